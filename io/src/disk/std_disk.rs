@@ -116,7 +116,7 @@ impl StdDisk {
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
-        let mode = Mode::from_raw_mode(FILE_MODE);
+        let mode = Mode::RUSR | Mode::WUSR;
         let file = retry_on_intr(|| openat(&self.directory, name, flags | OFlags::CLOEXEC, mode));
         file.map(File::from).map_err(|error| self.explain(error))
     }
@@ -350,6 +350,6 @@ impl From<Stat> for Identity {
     }
 }
 
-fn is_symbolic_link(mode: u32) -> bool {
+fn is_symbolic_link(mode: rustix::fs::RawMode) -> bool {
     FileType::from_raw_mode(mode) == FileType::Symlink
 }

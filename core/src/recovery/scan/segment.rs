@@ -198,7 +198,7 @@ impl SegmentWalk {
                 self.last_mark = None;
                 None
             }
-            Frame::Mark(mark) if !self.view.layout().has_marks() => {
+            Frame::Mark(_) if !self.view.layout().has_marks() => {
                 Some(Walked::Refused(Refusal::MarkInVersion1 {
                     segment: self.file.id,
                     offset: self.position,
