@@ -118,7 +118,7 @@ fn median(figures: impl Iterator<Item = f64>) -> f64 {
 }
 
 fn main() {
-    let servers = Servers::start("always");
+    let servers = Servers::start(strandline_testkit::Tool::Nats.find().unwrap(), "always");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     for len in COMMANDS {
         let mut rounds = Vec::new();

@@ -19,6 +19,7 @@ use servers::Servers;
 use strandline::{Directory, RecordJournal};
 use strandline_cluster::core::{NumberedCommand, Role, Status};
 use strandline_cluster::nats::{connect_options, watch};
+use strandline_testkit::need;
 use tempfile::TempDir;
 
 /// Three processes of the example `votes`.
@@ -133,7 +134,7 @@ fn vote(name: &str, ports: &[u16], is_over: &AtomicBool) -> Answers {
 
 fn signal(process: Option<u32>, signal: &str) {
     if let Some(process) = process {
-        Command::new("kill").args([signal, &process.to_string()]).status().unwrap();
+        strandline_testkit::signal(signal, process);
     }
 }
 
@@ -199,7 +200,7 @@ fn every_answered_vote_is_counted_once_on_all_nodes() {
     let number = |name, default| std::env::var(name).map_or(default, |text: String| text.parse().unwrap());
     let seconds: u64 = number("STRANDLINE_CHAOS_SECONDS", 15);
     let mut random: u64 = number("STRANDLINE_CHAOS_SEED", 1);
-    let mut servers = Servers::start("always");
+    let mut servers = Servers::start(need!(Nats), "always");
     let mut nodes = Nodes::start(&servers);
     let (ports, is_over) = (nodes.ports.clone(), AtomicBool::new(false));
     let clients: Vec<_> = (0..6).map(|client| format!("client-{client}")).collect();

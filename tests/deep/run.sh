@@ -20,6 +20,7 @@
 #   tests/deep/run.sh replay    the replay check of ten million events (REPLAY_EVENTS); needs 2.5 GB of disk
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+. tests/kit/skip.sh
 
 tests() {
     cargo test --quiet --release --locked -p strandline-tests --test it -- --nocapture "$@"
@@ -82,7 +83,7 @@ on_small() {
     shift
     mkdir -p "$work/mount"
     if ! mount "$@" "$work/mount"; then
-        printf 'SKIPPED %s: cannot be mounted here\n' "$name"
+        skip "$name" 'cannot be mounted here'
         return
     fi
     mounted=$work/mount
@@ -95,7 +96,7 @@ on_small() {
 
 full() {
     if [ "$(id -u)" -ne 0 ]; then
-        echo 'SKIPPED small file systems: mounting them needs root'
+        skip 'small file systems' 'mounting them needs root'
         return
     fi
     work=$(mktemp -d)
@@ -105,13 +106,13 @@ full() {
         mkfs.ext4 -q -b 1024 "$work/image"
         on_small ext4 -o loop "$work/image"
     else
-        echo 'SKIPPED ext4: mkfs.ext4 is not installed'
+        skip 'ext4' 'mkfs.ext4 is not installed'
     fi
 }
 
 cluster() {
     if ! command -v "${NATS_SERVER:-nats-server}" >/dev/null; then
-        echo 'SKIPPED three nodes: nats-server is not installed'
+        skip 'three nodes' 'nats-server is not installed'
         return
     fi
     STRANDLINE_CHAOS_SECONDS=${SECONDS_LONG:-1800} STRANDLINE_CHAOS_SEED=${CHAOS_SEED:-1} \

@@ -128,14 +128,12 @@ fn a_restore_refuses_a_number_or_a_time_outside_the_backup() {
     assert_eq!(until("99").succeeds().json()[0]["last"], 99);
 }
 
-/// The superuser can read the segment without permission. So this test checks nothing if it runs as the
-/// superuser.
 #[test]
 fn a_missing_permission_is_not_reported_as_corruption() {
     let place = Place::new();
     place.append(4 << 10, (0..100).map(|n| format!("{n:0200}")));
     fs::set_permissions(place.segment(), fs::Permissions::from_mode(0o000)).unwrap();
-    if fs::File::open(place.segment()).is_err() {
+    strandline_testkit::with_file_permissions(|| {
         let copy = place.sibling("copy");
         for (command, flags) in [
             ("backup", &["--to", copy.to_str().unwrap()][..]),
@@ -147,5 +145,5 @@ fn a_missing_permission_is_not_reported_as_corruption() {
         }
         place.feed("record", &[], b"1\n").fails(2, &["permission denied", "check the permissions"]);
         assert_eq!(place.run("tail", &[]).succeeds().lines().len(), 10, "newer segments are readable");
-    }
+    });
 }

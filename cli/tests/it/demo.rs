@@ -77,7 +77,7 @@ fn a_demo_that_is_interrupted_or_loses_its_reader_removes_its_files() {
         demo.env("TMPDIR", &place.journal).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut out = BufReader::new(demo.stdout.take().unwrap());
     out.read_line(&mut String::new()).unwrap();
-    assert!(Command::new("kill").arg(demo.id().to_string()).status().unwrap().success());
+    assert!(strandline_testkit::signal("-TERM", demo.id()));
     out.read_to_string(&mut String::new()).unwrap();
     // The demo may have finished before the signal.
     assert!(matches!(demo.wait().unwrap().code(), Some(0 | 1)));

@@ -112,20 +112,19 @@ fn a_directory_without_permission_is_refused() {
     let place = Place::new();
     place.record("1\n");
     std::fs::set_permissions(&place.journal, PermissionsExt::from_mode(0o000)).unwrap();
-    // The superuser can read the directory anyway.
-    if std::fs::read_dir(&place.journal).is_err() {
+    strandline_testkit::with_file_permissions(|| {
         place.feed("record", &[], b"2\n").fails(2, &["check the permissions"]);
         for command in ["cat", "verify", "stat", "tail"] {
             place.run(command, &[]).fails(2, &["permission denied"]);
         }
-    }
-    std::fs::set_permissions(&place.journal, PermissionsExt::from_mode(0o500)).unwrap();
-    assert_eq!(
-        place.run("cat", &["-o", "payload"]).succeeds().text(),
-        "1\n",
-        "reading needs no write permission"
-    );
-    place.run("verify", &[]).succeeds();
+        std::fs::set_permissions(&place.journal, PermissionsExt::from_mode(0o500)).unwrap();
+        assert_eq!(
+            place.run("cat", &["-o", "payload"]).succeeds().text(),
+            "1\n",
+            "reading needs no write permission"
+        );
+        place.run("verify", &[]).succeeds();
+    });
     std::fs::set_permissions(&place.journal, PermissionsExt::from_mode(0o700)).unwrap();
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 use strandline::{EventDraft, EventJournal, OwnedEvent, Timestamp};
 
-use crate::program::{Place, files_of};
+use crate::program::{Place, files_of, webhooks};
 
 /// Returns the events as `export` prints them.
 fn exported(place: &Place) -> String {
@@ -60,12 +60,9 @@ fn random_events_survive_an_export_and_an_import() {
     assert_eq!(events(&to.journal), expected);
 }
 
-/// Uses real webhooks, if their file exists next to the checkout.
 #[test]
 fn real_webhooks_survive_an_export_and_keep_their_own_times() {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/github-webhooks.cloudevents.jsonl");
-    let Ok(lines) = fs::read(path) else { return };
+    let lines = webhooks().into_bytes();
     let (place, copy) = (Place::new(), Place::new());
     place.feed("import", &[], &lines).succeeds();
     assert_eq!(place.run("cat", &["-o", "payload"]).succeeds().out, lines);

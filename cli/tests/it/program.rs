@@ -211,8 +211,7 @@ impl Running {
 
     /// Sends SIGTERM and waits. Returns the exit code, and the rest of standard output and standard error.
     pub(crate) fn terminate(self) -> (i32, Vec<String>, String) {
-        let killed = Command::new("kill").arg(self.child.id().to_string()).status();
-        assert!(killed.unwrap().success());
+        assert!(strandline_testkit::signal("-TERM", self.child.id()));
         self.finish()
     }
 
@@ -234,4 +233,14 @@ impl Drop for Running {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Returns webhooks as CloudEvents, one on each line: the file that `STRANDLINE_WEBHOOKS` names, or else a
+/// small sample.
+pub(crate) fn webhooks() -> String {
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/webhooks.jsonl");
+    let path = std::env::var_os("STRANDLINE_WEBHOOKS").unwrap_or_else(|| sample.into());
+    let lines = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    assert!(!lines.is_empty(), "{} is empty", path.display());
+    lines
 }

@@ -1,9 +1,8 @@
 use std::fs;
-use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::program::Place;
+use crate::program::{Place, webhooks};
 
 /// Returns CloudEvents with nesting, escapes, several scripts, and numbers that no float can represent.
 fn cloud_events() -> Vec<String> {
@@ -59,22 +58,19 @@ fn cloud_events_come_back_byte_for_byte() {
     );
 }
 
-/// Uses real webhooks, if their file exists next to the checkout.
 #[test]
 fn real_events_come_back_byte_for_byte() {
-    let data =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/github-webhooks.cloudevents.jsonl");
-    let Ok(input) = fs::read(data) else { return };
+    let input = webhooks();
+    let count = input.lines().count();
     let place = Place::new();
-    let recorded = place.feed("record", &[], &input);
-    assert_eq!(recorded.succeeds().json(), [json!({"first": 1, "last": 329, "count": 329})]);
-    assert_eq!(place.run("cat", &["-o", "payload"]).succeeds().out, input);
+    let recorded = place.feed("record", &[], input.as_bytes());
+    assert_eq!(recorded.succeeds().json(), [json!({"first": 1, "last": count, "count": count})]);
+    assert_eq!(place.run("cat", &["-o", "payload"]).succeeds().text(), input);
     let printed = place.run("cat", &[]);
-    let lines = std::str::from_utf8(&input).unwrap().lines();
-    for (event, line) in printed.succeeds().json().iter().zip(lines) {
+    for (event, line) in printed.succeeds().json().iter().zip(input.lines()) {
         assert_eq!(event["data"], serde_json::from_str::<Value>(line).unwrap()["data"]);
     }
-    assert_eq!(printed.lines().len(), 329);
+    assert_eq!(printed.lines().len(), count);
     place.run("verify", &[]).succeeds();
 }
 

@@ -17,6 +17,7 @@ use strandline::session::{Session, SessionSettings};
 use strandline::{Directory, Engine, EventDraft, Events, Seq};
 use strandline_cluster::nats::{NatsSettings, connect, connect_options};
 use strandline_http::client::{Client, Received, SubscribeRequest};
+use strandline_testkit::need;
 use tempfile::TempDir;
 
 /// Emits each command as an event.
@@ -68,7 +69,7 @@ fn messages(servers: &Servers, stream: &str) -> Vec<(u64, String, Option<String>
 
 #[test]
 fn a_relay_copies_each_event_once_and_continues_where_it_ended() {
-    let servers = Servers::start("always");
+    let servers = Servers::start(need!(Nats), "always");
     let root = TempDir::new().unwrap();
     let bus = EventBus::open(root.path().join("bus")).unwrap();
     let publish = |n: u64| bus.publish(EventDraft::new("order", "/shop", n.to_string().as_bytes())).unwrap();
@@ -122,7 +123,7 @@ fn a_relay_copies_each_event_once_and_continues_where_it_ended() {
 
 #[test]
 fn the_events_of_a_session_are_copied_and_its_cluster_is_shown() {
-    let servers = Servers::start("always");
+    let servers = Servers::start(need!(Nats), "always");
     let root = TempDir::new().unwrap();
     let alone = Session::<Echo>::open_or_create(root.path().join("alone"), b"").unwrap();
     alone.submit(b"buy").unwrap().wait().unwrap();
@@ -196,7 +197,7 @@ fn serve(directory: &Path, servers: &Servers, node: &str) -> (Process, Client) {
 
 #[test]
 fn a_subscriber_of_a_bus_continues_on_another_node_after_a_kill() {
-    let mut servers = Servers::start("always");
+    let mut servers = Servers::start(need!(Nats), "always");
     let root = TempDir::new().unwrap();
     let event = |id: u64| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/shop","type":"placed"}}"#);
     let (mut killed, a) = serve(&root.path().join("a"), &servers, "a");
@@ -239,8 +240,8 @@ fn a_subscriber_of_a_bus_continues_on_another_node_after_a_kill() {
     // A node ends although no server answers.
     (0..3).for_each(|server| servers.kill(server));
     std::thread::sleep(Duration::from_secs(2));
-    let terminated = Command::new("kill").arg(other.0.id().to_string()).status().unwrap();
-    assert!(terminated.success());
+    let terminated = strandline_testkit::signal("-TERM", other.0.id());
+    assert!(terminated);
     let deadline = Instant::now() + Duration::from_secs(30);
     while other.0.try_wait().unwrap().is_none() {
         assert!(Instant::now() < deadline, "the node does not end");

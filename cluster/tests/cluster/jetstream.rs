@@ -8,6 +8,7 @@ use strandline::session::replay_check;
 use strandline_cluster::core::{Numbered, SharedLog as _};
 use strandline_cluster::nats::{self, JetStreamLog, NatsError, NatsNetwork, NatsSettings, connect_options};
 use strandline_cluster::{Cluster, ReplicatedSession};
+use strandline_testkit::need;
 use tempfile::TempDir;
 
 use crate::contract;
@@ -25,7 +26,7 @@ fn connect(servers: &Servers, node: &str) -> Result<Cluster<JetStreamLog, NatsNe
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jetstream_fulfils_the_contract() {
-    let servers = Servers::start("always");
+    let servers = Servers::start(need!(Nats), "always");
     // A stream that was created by hand may not accept several records at once.
     let client = connect_options().connect(servers.addresses().split(',').collect::<Vec<_>>()).await.unwrap();
     let config = stream::Config {
@@ -49,7 +50,7 @@ async fn jetstream_fulfils_the_contract() {
 
 #[test]
 fn the_session_continues_after_the_leader_and_a_server_fail() {
-    let mut servers = Servers::start("always");
+    let mut servers = Servers::start(need!(Nats), "always");
     let directories = ["a", "b", "c"].map(|_| TempDir::new().unwrap());
     let nodes = ["a", "b", "c"].map(|node| connect(&servers, node).unwrap());
     let mut sessions: Vec<_> =
@@ -87,7 +88,7 @@ fn the_session_continues_after_the_leader_and_a_server_fail() {
 
 #[test]
 fn long_commands_are_executed_once_while_servers_fail() {
-    let mut servers = Servers::start("always");
+    let mut servers = Servers::start(need!(Nats), "always");
     let directories = ["a", "b"].map(|_| TempDir::new().unwrap());
     let nodes = ["a", "b"].map(|node| connect(&servers, node).unwrap());
     let sessions: Vec<_> =
@@ -112,7 +113,7 @@ fn long_commands_are_executed_once_while_servers_fail() {
 
 #[test]
 fn the_session_continues_after_its_whole_stream_was_purged() {
-    let servers = Servers::start("always");
+    let servers = Servers::start(need!(Nats), "always");
     let directory = TempDir::new().unwrap();
     let session = open(&connect(&servers, "a").unwrap(), &directory);
     session.submit(b"before").unwrap().wait().unwrap();
@@ -131,7 +132,7 @@ fn the_session_continues_after_its_whole_stream_was_purged() {
 
 #[test]
 fn servers_that_could_lose_commands_are_refused() {
-    let servers = Servers::start("\"2m\"");
+    let servers = Servers::start(need!(Nats), "\"2m\"");
     let refused = connect(&servers, "a").err().unwrap().to_string();
     assert!(refused.contains("sync_interval: always"), "{refused}");
 }

@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use tempfile::TempDir;
 
 /// Three servers on free ports, with their data in a temporary directory.
 pub(crate) struct Servers {
+    program: PathBuf,
     directory: TempDir,
     servers: Vec<Option<Child>>,
     /// For each server, the ports for clients, for the other servers, and for its settings.
@@ -18,7 +20,7 @@ pub(crate) struct Servers {
 
 impl Servers {
     /// Starts three servers. `sync` is the value of `sync_interval`.
-    pub(crate) fn start(sync: &str) -> Self {
+    pub(crate) fn start(program: PathBuf, sync: &str) -> Self {
         let directory = TempDir::new().unwrap();
         let listeners: Vec<_> = (0..9).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let ports: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
@@ -35,20 +37,17 @@ impl Servers {
             );
             fs::write(directory.path().join(format!("{n}.conf")), config).unwrap();
         }
-        let mut servers = Self { directory, servers: vec![None, None, None], ports };
+        let mut servers = Self { program, directory, servers: vec![None, None, None], ports };
         (0..3).for_each(|server| servers.restart(server));
         servers
     }
 
     pub(crate) fn restart(&mut self, server: usize) {
-        let program = std::env::var("NATS_SERVER").unwrap_or_else(|_| "nats-server".into());
         let log = File::create(self.directory.path().join(format!("{server}.log"))).unwrap();
         let config = self.directory.path().join(format!("{server}.conf"));
-        let started = Command::new(&program).arg("-c").arg(config).stderr(log).stdout(Stdio::null()).spawn();
-        let started = started.unwrap_or_else(|error| {
-            panic!("{program}: {error}; install nats-server 2.15 or newer, or name it in NATS_SERVER")
-        });
-        self.servers[server] = Some(started);
+        let started =
+            Command::new(&self.program).arg("-c").arg(config).stderr(log).stdout(Stdio::null()).spawn();
+        self.servers[server] = Some(started.unwrap());
         let deadline = Instant::now() + Duration::from_secs(20);
         while TcpStream::connect(("127.0.0.1", self.ports[server][0])).is_err() {
             assert!(Instant::now() < deadline, "server {server} does not start");

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the server with clients from other projects: curl, and the CloudEvents and EventSource libraries for
-# Python and node. The script installs the libraries in a temporary directory. It skips and reports what it
-# cannot install.
+# Python and node. The script installs the libraries in a temporary directory. A missing client is a failure in
+# CI, and is reported as skipped elsewhere.
 #
 # run.sh [STRANDLINE_BINARY]     builds a release binary if none is given
 set -euo pipefail
@@ -40,7 +40,7 @@ serve() {
   rm "$work/output"
 }
 
-skip() { printf '%s: skipped, %s\n' "$1" "$2"; }
+. tests/kit/skip.sh
 
 run_curl() {
   command -v curl >/dev/null || { skip curl 'it is not installed'; return; }
@@ -55,7 +55,7 @@ run_curl() {
 
 run_python() {
   command -v python3 >/dev/null || { skip Python 'it is not installed'; return; }
-  if ! { python3 -m venv "$work/python" && timeout 30 "$work/python/bin/pip" install -q --no-cache-dir --retries 0 \
+  if ! { python3 -m venv "$work/python" && timeout 180 "$work/python/bin/pip" install -q --no-cache-dir --retries 2 \
     --timeout 10 --disable-pip-version-check cloudevents==2.2.0; } >"$work/installed.txt" 2>&1; then
     skip Python "cloudevents 2.2.0 cannot be installed: $(grep -m 1 -i error "$work/installed.txt" || echo 'it took too long')"
     return
@@ -76,8 +76,8 @@ run_node() {
     return
   fi
   mkdir "$work/node"
-  if ! timeout 30 npm install --prefix "$work/node" --cache "$work/npm" --ignore-scripts --no-audit --no-fund \
-    --no-update-notifier --fetch-retries 0 --fetch-timeout 10000 eventsource@4.1.1 cloudevents@10.0.0 \
+  if ! timeout 180 npm install --prefix "$work/node" --cache "$work/npm" --ignore-scripts --no-audit --no-fund \
+    --no-update-notifier --fetch-retries 2 --fetch-timeout 10000 eventsource@4.1.1 cloudevents@10.0.0 \
     >"$work/installed.txt" 2>&1; then
     skip node "eventsource 4.1.1 and cloudevents 10.0.0 cannot be installed: $(grep -m 1 -i error "$work/installed.txt" || echo 'it took too long')"
     return

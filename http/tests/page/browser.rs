@@ -1,9 +1,8 @@
 //! Controls headless Chromium over a pipe. Each message of its DevTools protocol is JSON and ends with a zero
 //! byte.
 
-use std::env;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
@@ -16,14 +15,6 @@ use crate::server::Running;
 
 /// The maximum time to wait before a test fails.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Returns the first of these programs that is in the path.
-pub(crate) fn in_path(names: &[&str]) -> Option<PathBuf> {
-    let path = env::var_os("PATH")?;
-    let folders: Vec<_> = env::split_paths(&path).collect();
-    let each = names.iter().flat_map(|name| folders.iter().map(move |folder| folder.join(name)));
-    each.into_iter().find(|file| file.is_file())
-}
 
 /// A browser that shows the page of a server.
 pub(crate) struct Page {
@@ -38,12 +29,8 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Opens the page of a server. Returns `None` if there is no browser.
-    pub(crate) fn open(running: &Running) -> Option<Self> {
-        let Some(program) = in_path(&["chromium", "chromium-browser", "google-chrome"]) else {
-            eprintln!("skipped: chromium is not in the path");
-            return None;
-        };
+    /// Opens the page of a server.
+    pub(crate) fn open(program: &Path, running: &Running) -> Self {
         let home = TempDir::new().unwrap();
         let mut browser = Command::new("sh")
             .args(["-c", "exec \"$@\" 3<&0 4>&1 >/dev/null 2>&1 </dev/null", "sh"])
@@ -55,6 +42,10 @@ impl Page {
                 "--no-sandbox",
                 "--disable-gpu",
                 "--no-first-run",
+                "--disable-quic",
+                "--disable-background-networking",
+                "--disable-component-update",
+                "--disable-sync",
                 "--remote-debugging-pipe",
             ])
             .arg(format!("--user-data-dir={}", home.path().join("profile").display()))
@@ -79,7 +70,7 @@ impl Page {
         let mut page =
             Self { browser, to, from, session: String::new(), asked: 0, events: Vec::new(), _home: home };
         page.show(running);
-        Some(page)
+        page
     }
 
     fn show(&mut self, running: &Running) {

@@ -2,15 +2,19 @@
 
 use strandline::bus::{BusSettings, Retention};
 use strandline_http::Guard;
+use strandline_testkit::{Tool, skip};
 
 use crate::browser::Page;
 use crate::server::Running;
 
 /// Runs a test with an open page. Skips it if there is no browser.
 fn with_page(running: Running, test: impl FnOnce(Running, &mut Page) -> Running) {
-    let Some(mut page) = Page::open(&running) else {
-        running.end();
-        return;
+    let mut page = match Tool::Browser.find() {
+        Ok(browser) => Page::open(&browser, &running),
+        Err(reason) => {
+            running.end();
+            return skip(&reason);
+        }
     };
     let running = test(running, &mut page);
     page.check_errors();
@@ -126,7 +130,7 @@ fn each_notice_has_a_title_and_a_text() {
         page.evaluate(
             "import('/page/events.js').then(({ EventList }) => {
                const list = new EventList();
-               const notices = [['awaiting', '{\"sequence\":7}'], ['ended', '{}'], ['else', '<b>']];
+               const notices = [['awaiting_ack', '{\"sequence\":7}'], ['ended', '{}'], ['else', '<b>']];
                for (const [type, data] of notices) list.add({ id: null, type: `strandline.${type}`, data });
              })",
         );

@@ -1,4 +1,4 @@
-//! Tests the page in a browser. If no browser is installed, the tests that need it are skipped.
+//! Tests the page in a browser.
 #![allow(clippy::unwrap_used, reason = "a test fails at the first error")]
 
 mod browser; // Helpers: controls Chromium over a pipe.

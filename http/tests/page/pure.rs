@@ -2,11 +2,13 @@
 //! otherwise in the browser.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
+use strandline_testkit::{Tool, need};
 use tempfile::TempDir;
 
-use crate::browser::{Page, in_path};
+use crate::browser::Page;
 use crate::server::Running;
 
 const CASES: &str = include_str!("cases.js");
@@ -18,13 +20,7 @@ const MODULES: [(&str, &str); 3] = [
 
 #[test]
 fn the_parsers_of_streams_json_and_metrics_follow_their_formats() {
-    let failures = match in_path(&["node"]) {
-        Some(_) => with_node(),
-        None => match with_browser() {
-            Some(failures) => failures,
-            None => return,
-        },
-    };
+    let failures = if Tool::Node.find().is_ok() { with_node() } else { with_browser(&need!(Browser)) };
     assert_eq!(failures, "[]");
 }
 
@@ -45,13 +41,12 @@ fn with_node() -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_string()
 }
 
-fn with_browser() -> Option<String> {
+fn with_browser(browser: &Path) -> String {
     let running = Running::new();
-    let failures = Page::open(&running).map(|mut page| {
-        let imports = MODULES.map(|(name, _)| format!("{name}: await import('/page/{name}.js')")).join(", ");
-        let (_, cases) = CASES.split_once('\n').unwrap();
-        page.evaluate(&format!("(async () => ({cases})({{ {imports} }}))()")).to_string()
-    });
+    let imports = MODULES.map(|(name, _)| format!("{name}: await import('/page/{name}.js')")).join(", ");
+    let (_, cases) = CASES.split_once('\n').unwrap();
+    let script = format!("(async () => ({cases})({{ {imports} }}))()");
+    let failures = Page::open(browser, &running).evaluate(&script).to_string();
     running.end();
     failures
 }

@@ -239,13 +239,11 @@ mod tests {
         }
         let root = tempfile::tempdir().unwrap();
         let _held = Directory::open(root.path()).unwrap();
-        let status = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "disk::directory::tests::another_process_cannot_open_a_locked_directory"])
-            .env(CHILD, root.path())
-            .stdout(std::process::Stdio::null())
-            .status()
-            .unwrap();
-        assert!(status.success());
+        strandline_testkit::assert_one_test_passes(
+            std::process::Command::new(std::env::current_exe().unwrap())
+                .args(["--exact", "disk::directory::tests::another_process_cannot_open_a_locked_directory"])
+                .env(CHILD, root.path()),
+        );
         assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0, "no lock file remains");
     }
 

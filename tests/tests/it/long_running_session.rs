@@ -48,7 +48,9 @@ fn submit(session: &Session<Engine1>, commands: impl Iterator<Item = u64>) {
 #[test]
 #[ignore = "a process that another test starts and kills"]
 fn recorder() {
-    let Ok(directory) = std::env::var(DIRECTORY) else { return };
+    let Ok(directory) = std::env::var(DIRECTORY) else {
+        return strandline_testkit::skip("only another test can start this process");
+    };
     let directory = Directory::open(directory).unwrap();
     let setup = variable("STRANDLINE_YEARS_ACCOUNTS", 1_000).to_string();
     let session = Session::<Engine1>::create_new(&directory, setup.as_bytes(), settings()).unwrap();

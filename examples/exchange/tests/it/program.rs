@@ -140,9 +140,14 @@ fn a_replay_check_only_reads() {
     let before = files_of(&place.session);
     checked(&place);
     assert_eq!(files_of(&place.session), before);
-    // If `strace` is available, it shows that the check writes no file and uses no network.
+}
+
+#[test]
+fn a_replay_check_opens_no_file_for_writing_and_uses_no_network() {
+    let strace = strandline_testkit::need!(Strace);
+    let place = small();
     let log = place.root.path().join("calls");
-    let mut check = Command::new("strace");
+    let mut check = Command::new(strace);
     check.args([
         "-f",
         "-qq",
@@ -151,19 +156,12 @@ fn a_replay_check_only_reads() {
         "-o",
     ]);
     check.arg(&log).arg(PROGRAM).arg("replay-check").arg(&place.session);
-    let traced = check.output().is_ok_and(|output| output.status.success());
-    assert!(
-        traced || env::var_os("STRANDLINE_REQUIRE_STRACE").is_none(),
-        "strace is required but does not run"
-    );
-    if traced {
-        let calls = fs::read_to_string(&log).unwrap();
-        assert!(calls.contains("events-00000000000000000001.seg"), "{calls}");
-        let reads =
-            |call: &&str| call.contains("open") && call.contains("O_RDONLY") && !call.contains("O_CREAT");
-        let others: Vec<_> = calls.lines().filter(|call| !reads(call)).collect();
-        assert!(others.is_empty(), "{others:?}");
-    }
+    Ran::new(&mut check).succeeds();
+    let calls = fs::read_to_string(&log).unwrap();
+    assert!(calls.contains("events-00000000000000000001.seg"), "{calls}");
+    let reads = |call: &&str| call.contains("open") && call.contains("O_RDONLY") && !call.contains("O_CREAT");
+    let others: Vec<_> = calls.lines().filter(|call| !reads(call)).collect();
+    assert!(others.is_empty(), "{others:?}");
 }
 
 /// Runs a session until it has printed this many answers, and kills it. Returns the numbers of all printed

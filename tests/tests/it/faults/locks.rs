@@ -49,7 +49,7 @@ fn fault_128_a_second_process_is_refused_with_a_clear_error() {
     }
     let root = tempfile::tempdir().unwrap();
     let journal = open(root.path());
-    assert!(child(name, root.path()).status().unwrap().success());
+    strandline_testkit::assert_one_test_passes(child(name, root.path()).stdout(Stdio::piped()));
     journal.append(b"x").unwrap();
     journal.close().unwrap();
 }
@@ -119,10 +119,12 @@ fn fault_133_a_read_only_directory_can_be_read() {
     journal.append(b"x").unwrap();
     journal.close().unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o555)).unwrap();
-    let found =
-        inspect::<RecordFraming>(&path, &JournalName::parse(JOURNAL).unwrap(), ScanOptions::default());
+    strandline_testkit::with_file_permissions(|| {
+        let found =
+            inspect::<RecordFraming>(&path, &JournalName::parse(JOURNAL).unwrap(), ScanOptions::default());
+        assert_eq!(found.unwrap().report.end, Seq::new(1));
+    });
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
-    assert_eq!(found.unwrap().report.end, Seq::new(1));
 }
 
 #[test]

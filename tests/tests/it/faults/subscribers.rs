@@ -1,7 +1,7 @@
 //! Subscribers that stall, retention that drops their events, and the transition from missed to new events.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -265,8 +265,7 @@ fn fault_091_missed_events_take_no_memory() {
     let Ok(path) = std::env::var(CHILD) else {
         let root = tempfile::tempdir().unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap());
-        child.args(["--exact", name]).env(CHILD, root.path()).stdout(Stdio::null());
-        assert!(child.status().unwrap().success());
+        strandline_testkit::assert_one_test_passes(child.args(["--exact", name]).env(CHILD, root.path()));
         return;
     };
     let bus = open(path.as_ref(), sizes(MIB / 2, MIB));

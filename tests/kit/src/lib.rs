@@ -1,0 +1,53 @@
+//! The only way for a test to end without running: [`skip`]. In CI, that is a failure. Elsewhere, it prints
+//! a line that starts with `SKIPPED`. `skip.sh` does the same for scripts.
+
+mod permissions;
+mod tool;
+
+use std::io::{self, Write as _};
+use std::process::Command;
+use std::{env, thread};
+
+pub use permissions::with_file_permissions;
+pub use tool::Tool;
+
+/// Evaluates to the path of a [`Tool`]. If the tool is missing, calls [`skip`] and returns from the test.
+#[macro_export]
+macro_rules! need {
+    ($tool:ident) => {
+        match $crate::Tool::$tool.find() {
+            Ok(path) => path,
+            Err(reason) => return $crate::skip(&reason),
+        }
+    };
+}
+
+/// Reports that the current test cannot run.
+///
+/// # Panics
+/// Panics if the variable `CI` has a value other than `false` or `0`.
+pub fn skip(reason: &str) {
+    let is_ci = env::var("CI").is_ok_and(|value| !matches!(&*value, "" | "0" | "false"));
+    assert!(!is_ci, "{reason}; no test may be skipped while the variable CI is set");
+    let line = format!("SKIPPED {}: {reason}\n", thread::current().name().unwrap_or("a test"));
+    // The test harness hides what `eprintln!` prints, but not what is written to the handle.
+    io::stderr().write_all(line.as_bytes()).expect("standard error is writable");
+}
+
+/// Runs a test binary whose arguments select one test.
+///
+/// # Panics
+/// Panics unless one test ran and passed. The exit code is also 0 if the name matches no test.
+pub fn assert_one_test_passes(command: &mut Command) {
+    let output = command.output().expect("the test binary starts");
+    let has_run = String::from_utf8_lossy(&output.stdout).contains(" 1 passed;");
+    assert!(output.status.success() && has_run, "{output:?}");
+}
+
+/// Sends a signal such as `-TERM` to a process. Returns whether it was sent.
+///
+/// This uses the command of the shell, because small systems lack the program `kill`.
+pub fn signal(signal: &str, process: u32) -> bool {
+    let status = Command::new("sh").args(["-c", &format!("kill {signal} {process}")]).status();
+    status.is_ok_and(|status| status.success())
+}
