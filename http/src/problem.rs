@@ -90,7 +90,9 @@ impl From<EventBusError> for Problem {
             EventBusError::Acknowledge(
                 AcknowledgeError::TakenOver { .. }
                 | AcknowledgeError::NeverDelivered { .. }
-                | AcknowledgeError::GapNotDelivered { .. },
+                | AcknowledgeError::GapNotDelivered { .. }
+                | AcknowledgeError::NotGiven { .. }
+                | AcknowledgeError::GapAfterTakeover { .. },
             ) => StatusCode::CONFLICT,
             EventBusError::Acknowledge(_) | EventBusError::UnknownName { .. } => StatusCode::NOT_FOUND,
             _ => StatusCode::SERVICE_UNAVAILABLE,

@@ -1,6 +1,7 @@
 //! The delivery of events and gaps on a connection.
 
 use alloc::sync::Arc;
+use core::ops::Range;
 
 use bytes::Bytes;
 
@@ -90,22 +91,15 @@ impl EventBus {
         match current.cursor.next(&filter, limit, events) {
             EventStep::Events(batch, last) => {
                 subscription.delivered = subscription.delivered.max(last);
+                subscription.given.note_events(last);
                 Delivery::Events(EventBatch { batch, filter })
             }
             EventStep::Read(request) => Delivery::Read(request),
             EventStep::Corrupt(lost) => {
-                let (from, to) = (lost.start, lost.end.previous());
-                let count = Some(events.count_matches(&filter, from, lost.end));
-                subscription.delivered = subscription.delivered.max(to);
-                let reason = GapReason::Corrupt;
-                Delivery::Gap(SubscriptionGap { from, to, count, reason, resume_after: to })
+                let count = events.count_matches(&filter, lost.start, lost.end);
+                subscription.report_corrupt(lost, Some(count))
             }
-            EventStep::Lost(lost) => {
-                let (from, to) = (lost.start, lost.end.previous());
-                subscription.delivered = subscription.delivered.max(to);
-                let reason = GapReason::Corrupt;
-                Delivery::Gap(SubscriptionGap { from, to, count: None, reason, resume_after: to })
-            }
+            EventStep::Lost(lost) => subscription.report_corrupt(lost, None),
             EventStep::End => match subscription.end_of_replay() {
                 Some(delivery) => delivery,
                 // Poll again at once, because events may have become durable during the replay. Nothing would
@@ -137,6 +131,15 @@ impl EventBus {
 }
 
 impl super::Subscription {
+    /// Reports events that cannot be read. Delivery continues after them.
+    fn report_corrupt(&mut self, lost: Range<Seq>, count: Option<u64>) -> Delivery {
+        let (from, to) = (lost.start, lost.end.previous());
+        let gap = SubscriptionGap { from, to, count, reason: GapReason::Corrupt, resume_after: to };
+        self.delivered = self.delivered.max(to);
+        self.given.note_gap(&gap);
+        Delivery::Gap(gap)
+    }
+
     /// Ends a replay after its last event. Returns `None` if the connection is live from now on.
     fn end_of_replay(&mut self) -> Option<Delivery> {
         let Some(current) = &mut self.connection else { return Some(Delivery::Ended) };

@@ -106,6 +106,28 @@ pub enum AcknowledgeError {
         /// The number after the last durable event.
         end: Seq,
     },
+    /// The acknowledgement names no connection, and the newest connection was not given the event.
+    #[error(
+        "subscription {subscription} cannot acknowledge event {sequence}: its current connection was not given this event; subscribe, and acknowledge a received event or the `resume_after` of a received gap"
+    )]
+    #[non_exhaustive]
+    NotGiven {
+        /// The subscription.
+        subscription: SubscriptionId,
+        /// The event to acknowledge.
+        sequence: Seq,
+    },
+    /// The acknowledgement names no connection, and would settle a gap after a takeover.
+    #[error(
+        "subscription {subscription} cannot acknowledge event {sequence} without `connection`: a connection took over and got a gap; name that connection, or close it and subscribe again"
+    )]
+    #[non_exhaustive]
+    GapAfterTakeover {
+        /// The subscription.
+        subscription: SubscriptionId,
+        /// The event to acknowledge.
+        sequence: Seq,
+    },
 }
 
 /// An invalid record in the journal `subscriptions`.

@@ -22,6 +22,7 @@ mod deliver;
 mod error;
 mod event_cursor;
 mod gap;
+mod given;
 pub mod lifecycle;
 mod query;
 pub(crate) mod record;
@@ -190,7 +191,9 @@ impl EventBus {
         let Some(subscription) = self.subscriptions.get_mut(&id) else {
             return Err(AcknowledgeError::Unknown { subscription: id });
         };
-        if subscription.latest_connection != number {
+        if !ack.names_connection() {
+            subscription.check_given(sequence)?;
+        } else if subscription.latest_connection != number {
             return Err(AcknowledgeError::TakenOver { subscription: id, connection: number, sequence });
         }
         if !subscription.may_acknowledge(sequence) {

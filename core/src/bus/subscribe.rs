@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 
 use super::event_cursor::EventCursor;
 use super::gap::{GapReason, MissedEvents, RecordedGap, ReplayWindow};
+use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::record::Record;
 use super::subscription::{Connection, Phase, Undelivered, Unrecorded};
@@ -223,6 +224,7 @@ impl EventBus {
             reported_gap: None,
             connection: None,
             latest_connection: 0,
+            given: Given::default(),
             unrecorded: Unrecorded::Nothing,
             record: RecordId::default(),
         };
@@ -337,6 +339,7 @@ impl Subscription {
         };
         let cursor = EventCursor::new(from);
         self.latest_connection = number;
+        self.given = Given::new(self.connection.is_some(), undelivered.is_none().then(|| from.previous()));
         self.connection = Some(Connection { number, cursor, phase, awaits_acks, undelivered });
     }
 }

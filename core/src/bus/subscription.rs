@@ -6,6 +6,7 @@ use core::fmt;
 
 use super::event_cursor::EventCursor;
 use super::gap::{GapReason, RecordedGap, SubscriptionGap};
+use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::record::{Presence, Record, Recorded};
 use super::{Acknowledged, RecordId};
@@ -77,6 +78,7 @@ pub(super) struct Subscription {
     /// The number of the newest connection, which may have ended. 0 if no subscriber has connected since the
     /// bus was opened.
     pub(super) latest_connection: u64,
+    pub(super) given: Given,
     pub(super) unrecorded: Unrecorded,
     /// The newest requested record of this subscription.
     pub(super) record: RecordId,
@@ -141,6 +143,7 @@ impl Subscription {
             reported_gap: None,
             connection: None,
             latest_connection: 0,
+            given: Given::default(),
             unrecorded: Unrecorded::Nothing,
             record,
         }
@@ -267,6 +270,7 @@ impl Subscription {
                 connection.undelivered = None;
             }
         }
+        self.given.note_acknowledged(sequence);
         if !ends {
             return Acknowledged::Stored;
         }
@@ -312,6 +316,7 @@ impl Subscription {
         let Undelivered { from, lost: count, .. } = connection.undelivered?;
         let more = view.count_matches(&self.filter, gap.end, end);
         let report = RecordedGap { from, count, ..gap }.report(end, more);
+        self.given.note_gap(&report);
         connection.cursor = EventCursor::new(report.resume_after.next());
         connection.undelivered = Some(Undelivered { from, lost: count, reported: Some(report.resume_after) });
         if connection.awaits_acks {

@@ -6,7 +6,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
-use strandline::bus::{AckRequest, ConnectionId, EventBusError, SubscriptionStatus};
+use strandline::bus::{AckRequest, AcknowledgeError, ConnectionId, EventBusError, SubscriptionStatus};
 use strandline_core::Seq;
 
 use super::message::Gap;
@@ -110,7 +110,7 @@ fn parse_name(name: Name) -> Result<String, Problem> {
 #[serde(deny_unknown_fields)]
 struct Acknowledgement {
     sequence: u64,
-    /// The connection that received the event. Required without `force`.
+    /// The connection that received the event. Without it, [`AckRequest::without_connection`] applies.
     connection: Option<u64>,
     /// Whether to acknowledge on behalf of the subscriber, even if it did not receive the event.
     #[serde(default)]
@@ -118,9 +118,7 @@ struct Acknowledgement {
 }
 
 impl Acknowledgement {
-    /// Returns the event, and the number of the connection that received it. The number is `None` if an
-    /// operator acknowledges on behalf of the subscriber.
-    fn parse(body: &[u8]) -> Result<(Seq, Option<u64>), Problem> {
+    fn parse(body: &[u8]) -> Result<Self, Problem> {
         let bad = |why: &str| {
             Problem::bad(format!("the body is not {{\"sequence\": N, \"connection\": C}}: {why}"))
         };
@@ -128,15 +126,11 @@ impl Acknowledgement {
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err(bad("it is not an object"));
         }
-        let Self { sequence, connection, force } =
-            serde_json::from_slice(body).map_err(|error| bad(&error.to_string()))?;
-        match (connection, force) {
-            (None, false) => Err(bad(
-                "`connection` is missing; `strandline.subscribed`, the first message of the stream, contains it",
-            )),
-            (Some(_), true) => Err(bad("it has both `connection` and `force`; use one of them")),
-            (connection, _) => Ok((Seq::new(sequence), connection)),
+        let parsed: Self = serde_json::from_slice(body).map_err(|error| bad(&error.to_string()))?;
+        if parsed.force && parsed.connection.is_some() {
+            return Err(bad("it has both `connection` and `force`; use one of them"));
         }
+        Ok(parsed)
     }
 }
 
@@ -148,14 +142,22 @@ pub(crate) async fn acknowledge<S: Backend>(
 ) -> Result<StatusCode, Problem> {
     let name = parse_name(name)?;
     let body = shared.bodies.read(&headers, body).await?;
-    let (sequence, connection) = Acknowledgement::parse(&body.bytes)?;
+    let Acknowledgement { sequence, connection, force } = Acknowledgement::parse(&body.bytes)?;
+    let sequence = Seq::new(sequence);
     let Some(subscription) = shared.backend.find(&name) else {
         return Err(EventBusError::UnknownName { name: name.into() }.into());
     };
     let acknowledged = match connection {
         Some(number) => {
-            let connection = ConnectionId { subscription, number };
-            shared.backend.acknowledge(AckRequest { connection, sequence }).await
+            let ack = AckRequest { connection: ConnectionId { subscription, number }, sequence };
+            if ack.names_connection() {
+                shared.backend.acknowledge(ack).await
+            } else {
+                Err(AcknowledgeError::TakenOver { subscription, connection: number, sequence }.into())
+            }
+        }
+        None if !force => {
+            shared.backend.acknowledge(AckRequest::without_connection(subscription, sequence)).await
         }
         None => shared.backend.force_acknowledge(&name, sequence).await,
     };

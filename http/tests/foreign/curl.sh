@@ -123,7 +123,7 @@ same 'a durable subscription' "$(messages 4 | tail -n 3)" 'event: strandline.awa
 data: {"sequence":6}'
 answers ' 204' "$address/v1/subscriptions/billing/ack" -d "{\"sequence\":5,\"connection\":$connection}"
 refuses 409 'the last delivered event is 6' "$address/v1/subscriptions/billing/ack" -d "{\"sequence\":7,\"connection\":$connection}"
-refuses 400 strandline.subscribed "$address/v1/subscriptions/billing/ack" -d '{"sequence":5}'
+answers ' 204' "$address/v1/subscriptions/billing/ack" -d '{"sequence":5}'
 answers ' 204' "$address/v1/subscriptions/billing/ack" -d '{"sequence":6,"force":true}'
 answers '{"dry_run":true,"first":1,"dropped":0,"retained":6,"losses":[]} 200' "$address/v1/compact" -d '{"max_size":20971520,"dry_run":true}'
 refuses 400 'neither a size nor an age' "$address/v1/compact" -d '{"dry_run":true}'

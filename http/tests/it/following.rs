@@ -148,7 +148,7 @@ fn a_durable_subscription_continues_after_the_last_acknowledgement() {
             |body: &'static str| running.send("POST", "/v1/subscriptions/a%20b/ack", &[], body.as_bytes());
         acknowledge("{}").await.refuses(400, "sequence");
         acknowledge("[2]").await.refuses(400, "not an object");
-        acknowledge("{\"sequence\":2}").await.refuses(400, "`strandline.subscribed`");
+        acknowledge("{\"sequence\":4}").await.refuses(409, "was not given this event");
         running
             .acknowledge("a%20b", 4, &first)
             .await

@@ -15,7 +15,7 @@ fn an_operator_acknowledges_for_a_subscriber_that_is_not_connected() {
         drop(running.bus.subscribe(SubscribeRequest::durable("a b").after(0)).unwrap());
         let acknowledge =
             |body: &'static str| running.send("POST", "/v1/subscriptions/a%20b/ack", &[], body.as_bytes());
-        acknowledge(r#"{"sequence":5,"force":false}"#).await.refuses(400, "`connection` is missing");
+        acknowledge(r#"{"sequence":5,"force":false}"#).await.refuses(409, "was not given this event");
         acknowledge(r#"{"sequence":5,"force":true,"connection":1}"#).await.refuses(400, "use one of them");
         acknowledge(r#"{"sequence":10,"force":true}"#).await.refuses(404, "subscription `a b`");
         assert_eq!(acknowledge(r#"{"sequence":5,"force":true}"#).await.status, 204);

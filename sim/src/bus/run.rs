@@ -2,7 +2,7 @@
 
 use strandline::{Access, Disk};
 use strandline_core::EventDraft;
-use strandline_core::bus::{ConnectionId, SubscribeRequest};
+use strandline_core::bus::{AckRequest, ConnectionId, SubscribeRequest};
 
 use super::check::{BusPromise, Check};
 use super::machine::{Given, Machine, bytes, segment_bytes};
@@ -26,6 +26,8 @@ struct Subscriber {
     older: Option<ConnectionId>,
     /// The last event that it received, or the end of the last gap.
     position: u64,
+    /// The end of the last gap that the current connection received.
+    gap: Option<u64>,
 }
 
 struct ScenarioRun<'a> {
@@ -158,8 +160,14 @@ impl ScenarioRun<'_> {
     fn step(&mut self, step: Step) -> Result<(), Stopped> {
         match step {
             Step::Publish(count) => self.publish(count)?,
-            Step::Subscribe { who, says } => self.subscribe(who, says)?,
-            Step::Receive { who } => self.receive(who)?,
+            Step::Subscribe { who, says } => {
+                self.subscribe(who, says)?;
+                self.acknowledge_late(who)?;
+            }
+            Step::Receive { who } => {
+                self.receive(who)?;
+                self.acknowledge_late(who)?;
+            }
             Step::Acknowledge { who, back } => {
                 let sequence = self.subscribers[who].position.saturating_sub(back);
                 self.acknowledge(who, sequence)?;
@@ -176,6 +184,7 @@ impl ScenarioRun<'_> {
                 if let Some(older) = older {
                     assert!(!self.machine.acknowledge(older, position)?, "a newer connection has taken over");
                 }
+                self.acknowledge_late(who)?;
             }
             Step::Leave { who } => {
                 if let Some(connection) = self.subscribers[who].connection.take() {
@@ -248,7 +257,7 @@ impl ScenarioRun<'_> {
         let (acknowledged, _) = self.machine.acknowledged(NAMES[who]).unwrap_or_default();
         let position = says.unwrap_or(acknowledged);
         let older = self.subscribers[who].connection;
-        self.subscribers[who] = Subscriber { connection: Some(connection), older, position };
+        self.subscribers[who] = Subscriber { connection: Some(connection), older, position, gap: None };
         if self.machine.is_recorded(connection) {
             self.promises.promise(BusPromise::Subscribed { who, acknowledged });
         }
@@ -263,6 +272,7 @@ impl ScenarioRun<'_> {
                 Given::Gap(gap) => {
                     let resume_after = gap.resume_after.get();
                     self.subscribers[who].position = resume_after;
+                    self.subscribers[who].gap = Some(resume_after);
                     self.promises.promise(BusPromise::GapReported { who, resume_after });
                 }
                 Given::Awaiting(_) | Given::Nothing => {}
@@ -271,11 +281,31 @@ impl ScenarioRun<'_> {
         Ok(())
     }
 
+    /// Sends acknowledgements without a connection, as an earlier subscriber could. None of them may count.
+    fn acknowledge_late(&mut self, who: usize) -> Result<(), Stopped> {
+        let Subscriber { connection: Some(connection), older, position, gap } = self.subscribers[who] else {
+            return Ok(());
+        };
+        let unnamed = AckRequest::without_connection(connection.subscription, seq(0)).connection;
+        let acknowledged = |machine: &Machine| machine.acknowledged(NAMES[who]).map(|(position, _)| position);
+        let not_given = (position + 1..self.machine.end()).find(|number| wants(who, *number));
+        for sequence in [not_given, gap.filter(|_| older.is_some())].into_iter().flatten() {
+            let before = acknowledged(&self.machine);
+            self.machine.acknowledge(unnamed, sequence)?;
+            let after = acknowledged(&self.machine);
+            assert_eq!(after, before, "B2: an earlier subscriber acknowledged {sequence} for {}", NAMES[who]);
+        }
+        Ok(())
+    }
+
     fn acknowledge(&mut self, who: usize, sequence: u64) -> Result<(), Stopped> {
         let Some(connection) = self.subscribers[who].connection else { return Ok(()) };
         let (before, _) = self.machine.acknowledged(NAMES[who]).unwrap_or_default();
         self.promises.promise(BusPromise::AckRequested { who, sequence });
-        let durable = self.machine.acknowledge(connection, sequence)?;
+        // Without a takeover, an acknowledgement needs no connection. Every other one names none.
+        let is_unnamed = self.subscribers[who].older.is_none() && sequence.is_multiple_of(2);
+        let unnamed = AckRequest::without_connection(connection.subscription, seq(sequence)).connection;
+        let durable = self.machine.acknowledge(if is_unnamed { unnamed } else { connection }, sequence)?;
         let (acknowledged, gap) = self.machine.acknowledged(NAMES[who]).unwrap_or_default();
         assert!(
             acknowledged >= before,

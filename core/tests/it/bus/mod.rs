@@ -7,3 +7,4 @@ mod replay;
 mod requests;
 mod retention;
 mod salvaged;
+mod unnamed;
