@@ -43,6 +43,8 @@ struct Done<'a> {
     name: &'a str,
     /// The last event that is acknowledged.
     acknowledged: u64,
+    /// The deprecated name of `acknowledged`.
+    pointer: u64,
     /// The number of skipped events that match the subscriber's filter.
     skipped: u64,
     /// The removed gap, which the subscriber will not receive.
@@ -79,7 +81,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     let mut out = io::stdout().lock();
     let acknowledged = status.acknowledged.max(sequence).get();
-    serde_json::to_writer(&mut out, &Done { name, acknowledged, skipped, removed_gap })?;
+    serde_json::to_writer(
+        &mut out,
+        &Done { name, acknowledged, pointer: acknowledged, skipped, removed_gap },
+    )?;
     writeln!(out)?;
     Ok(Outcome::Sound)
 }

@@ -13,7 +13,7 @@ use strandline_core::{
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
 use crate::output::terminal::print_table;
-use crate::output::verdict::{Finding, unproven};
+use crate::output::verdict::{Finding, row, unproven};
 
 /// Check all journals of a directory for corruption: read every byte, and change nothing.
 ///
@@ -72,6 +72,10 @@ struct Segment {
     file_bytes: u64,
     diagnosis: Option<String>,
     proof: ProofField,
+    /// The deprecated form of `diagnosis`.
+    row: Option<char>,
+    /// The deprecated name of `bytes`.
+    offset: u64,
 }
 
 /// The proof that the records of a segment are durable.
@@ -152,6 +156,8 @@ impl Segment {
             bytes: report.bytes,
             file_bytes: report.file_bytes,
             diagnosis: report.diagnosis.map(|diagnosis| diagnosis.to_string()),
+            row: report.diagnosis.map(row),
+            offset: report.bytes,
             proof: match report.proof {
                 Proof::Successor => ProofField::Successor,
                 Proof::Mark { offset, durable_end } => {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use strandline::bus::SubscriptionGap;
+use strandline::bus::{GapReason, SubscriptionGap};
 use strandline_core::{Event, RESERVED_TYPES, Seq};
 
 use crate::cloud_event::{CloudEvent, Envelope};
@@ -57,6 +57,8 @@ fn wrapped(event: &Event<'_>) -> String {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
     Gap(Gap),
+    /// A gap for a client of 249e39d, which takes every message with an `id` for an event.
+    GapWithoutId(Gap),
     /// The first message of a durable subscription. Acknowledgements need the number of the connection.
     Subscribed {
         name: Box<str>,
@@ -66,6 +68,8 @@ pub(crate) enum Notice {
     Live(Seq),
     /// The server delivers no more events until this one is acknowledged.
     AwaitingAck(Seq),
+    /// The same under the name that clients of 249e39d know.
+    Awaiting(Seq),
     /// Another connection took over the subscription, or the subscription was removed.
     TakenOver,
     /// The server is ending, or the bus stopped. The client should reconnect.
@@ -75,9 +79,9 @@ pub(crate) enum Notice {
 impl Notice {
     pub(crate) fn encode(&self) -> Bytes {
         match self {
-            Self::Gap(gap) => {
+            Self::Gap(gap) | Self::GapWithoutId(gap) => {
                 let document = serde_json::to_string(gap).unwrap_or_default();
-                encode(Some(gap.resume_after.into()), GAP_TYPE, &document)
+                encode(matches!(self, Self::Gap(_)).then_some(gap.resume_after.into()), GAP_TYPE, &document)
             }
             Self::Subscribed { name, connection } => {
                 let document = serde_json::json!({ "subscription": name, "connection": connection });
@@ -91,8 +95,42 @@ impl Notice {
             Self::AwaitingAck(sequence) => {
                 encode(None, "strandline.awaiting_ack", &format!("{{\"sequence\":{sequence}}}"))
             }
+            Self::Awaiting(sequence) => {
+                encode(None, "strandline.awaiting", &format!("{{\"sequence\":{sequence}}}"))
+            }
             Self::TakenOver => encode(None, "strandline.ended", "{\"reason\":\"taken_over_or_removed\"}"),
             Self::Shutdown => encode(None, "strandline.shutdown", "{}"),
+        }
+    }
+}
+
+/// Encodes the notices of one stream that clients of 249e39d read differently.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Dialect {
+    /// Whether the request shows that the client is one of 249e39d. Most of their requests do not.
+    is_old: bool,
+    /// Whether such a client would have ignored the last gap, as an event that it already has.
+    may_ignore_gap: bool,
+}
+
+impl Dialect {
+    pub(super) const fn new(is_old: bool) -> Self {
+        Self { is_old, may_ignore_gap: false }
+    }
+
+    pub(super) fn gap(&mut self, gap: Gap) -> Bytes {
+        self.may_ignore_gap = !self.is_old && gap.reason == GapReason::PastEnd.label();
+        if self.is_old { Notice::GapWithoutId(gap) } else { Notice::Gap(gap) }.encode()
+    }
+
+    /// Requests an acknowledgement under both names. A client that ignored a gap must not acknowledge it,
+    /// because it would then ignore the new events with the old numbers too.
+    pub(super) fn awaiting_ack(self, sequence: Seq) -> Bytes {
+        let notice = Notice::AwaitingAck(sequence).encode();
+        if self.may_ignore_gap {
+            notice
+        } else {
+            [notice, Notice::Awaiting(sequence).encode()].concat().into()
         }
     }
 }

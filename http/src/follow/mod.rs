@@ -16,7 +16,7 @@ use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::stream;
-use message::Notice;
+use message::{Dialect, Notice};
 use message_cache::{NoRoom, Queue};
 use strandline::bus::{AckMode, Filter, GapReason, Received, SubscribeRequest, SubscriptionGap};
 use strandline_core::ReadError;
@@ -37,7 +37,7 @@ pub(crate) use message_cache::MessageCache;
 pub use subscriptions::{FilterDescription, SubscriptionDescription, SubscriptionDocument};
 
 const PARAMETERS: &[&str] =
-    &["last_sequence", "source", "type", "domain", "subscription", "ack", "delivered"];
+    &["last_sequence", "source", "type", "domain", "subscription", "ack", "delivered", "seen"];
 
 pub(crate) async fn subscribe<S: Backend>(
     State(shared): SharedState<S>,
@@ -47,12 +47,12 @@ pub(crate) async fn subscribe<S: Backend>(
     if fetch::is_requested(&headers) {
         return fetch::answer(&shared.backend, uri.query()).await;
     }
-    let mut request = parse_request(&headers, uri.query())?;
+    let (mut request, dialect) = parse_request(&headers, uri.query())?;
     if let Some(known) = request.last_sequence.max(request.received) {
         shared.backend.catch_up(known).await;
     }
     correct_position(&mut request, &shared.backend);
-    answer(&shared.backend, shared.streams.clone(), request).await
+    answer(&shared.backend, shared.streams.clone(), request, dialect).await
 }
 
 /// Answers `HEAD` like `GET`, but does not subscribe.
@@ -71,7 +71,7 @@ pub(crate) async fn check_subscription(headers: HeaderMap, uri: Uri) -> Result<R
 /// If a durable subscription has explicit acknowledgements, the header names an event that the client has
 /// received, but perhaps not processed. The stream then starts after the last acknowledgement, and skips the
 /// events that the client has received.
-fn parse_request(headers: &HeaderMap, query: Option<&str>) -> Result<SubscribeRequest, Problem> {
+fn parse_request(headers: &HeaderMap, query: Option<&str>) -> Result<(SubscribeRequest, Dialect), Problem> {
     let parameters =
         Parameters::parse(query, PARAMETERS).map_err(|refused| fetch::explain(refused, query))?;
     let last_event_id = header(headers, "Last-Event-ID")?;
@@ -90,14 +90,27 @@ fn parse_request(headers: &HeaderMap, query: Option<&str>) -> Result<SubscribeRe
             )));
         }
     };
-    let delivered = parameters.one("delivered")?.map(|value| sequence("delivered", value)).transpose()?;
+    let seen = parameters.one("seen")?;
+    let delivered = match (parameters.one("delivered")?, seen) {
+        (Some(_), Some(_)) => {
+            return Err(Problem::bad("`seen` is another name of `delivered`; send only `delivered`"));
+        }
+        (Some(value), None) => Some(sequence("delivered", value)?),
+        (None, Some(value)) => Some(sequence("seen", value)?),
+        (None, None) => None,
+    };
     let is_explicit = name.is_some() && ack_mode == AckMode::Explicit;
     let (last_sequence, received) = match last_sequence {
+        // Beside `seen`, the header names the last processed event, which can be an earlier one.
+        Some(processed) if is_explicit && last_event_id.is_some() && seen.is_some() => {
+            (None, delivered.max(Some(processed)))
+        }
         Some(received) if is_explicit && last_event_id.is_some() => (None, Some(received)),
         last_sequence => (last_sequence, delivered),
     };
     let (name, filter) = (name.map(Into::into), parameters.filter()?);
-    Ok(SubscribeRequest { name, filter, last_sequence, received, ack_mode })
+    let dialect = Dialect::new(is_explicit && seen.is_some());
+    Ok((SubscribeRequest { name, filter, last_sequence, received, ack_mode }, dialect))
 }
 
 /// Lets the stream start after the last event that the client received, in two cases:
@@ -154,6 +167,7 @@ struct EventStream<S: Backend> {
     queue: Queue,
     in_flight: Arc<InFlight>,
     mode: Mode,
+    dialect: Dialect,
     heartbeat: Instant,
     is_over: bool,
 }
@@ -163,6 +177,7 @@ async fn answer<S: Backend>(
     backend: &S,
     streams: Streams,
     mut request: SubscribeRequest,
+    dialect: Dialect,
 ) -> Result<Response, Problem> {
     let (name, filter) = (request.name.clone(), request.filter.clone());
     let mode = match (&name, request.ack_mode) {
@@ -189,6 +204,7 @@ async fn answer<S: Backend>(
         streams,
         in_flight: Arc::default(),
         mode,
+        dialect,
         heartbeat: Instant::now() + HEARTBEAT,
         is_over: false,
     };
@@ -264,9 +280,9 @@ impl<S: Backend> EventStream<S> {
             Ok(Received::Gap(gap)) => {
                 self.streams.metrics.gaps.get_or_create(&[("reason", gap.reason.label().to_string())]).inc();
                 self.mode.deliver();
-                Some(Notice::Gap(Gap { events: self.missed_events(&gap), ..gap.into() }).encode())
+                Some(self.dialect.gap(Gap { events: self.missed_events(&gap), ..gap.into() }))
             }
-            Ok(Received::AwaitingAck { sequence }) => Some(Notice::AwaitingAck(sequence).encode()),
+            Ok(Received::AwaitingAck { sequence }) => Some(self.dialect.awaiting_ack(sequence)),
             Ok(Received::TimedOut) => None,
             Ok(Received::Ended) => self.end(&Notice::TakenOver),
             Ok(Received::Closed) => self.end(&Notice::Shutdown),

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use strandline::bus::{AckRequest, AcknowledgeError, ConnectionId, EventBusError, SubscriptionStatus};
 use strandline_core::Seq;
 
@@ -32,7 +32,8 @@ pub struct SubscriptionDescription {
     pub state: &'static str,
     /// The time when the subscription entered this state, as an RFC 3339 timestamp.
     pub since: Option<String>,
-    /// The last event that the subscriber acknowledged.
+    /// The last event that the subscriber acknowledged. The JSON also has it as `pointer`.
+    #[serde(flatten, serialize_with = "with_pointer")]
     pub acknowledged: u64,
     /// The last event that was sent to the subscriber.
     pub delivered: u64,
@@ -46,6 +47,10 @@ pub struct SubscriptionDescription {
     pub filter: FilterDescription,
     /// The gap that the subscriber has not acknowledged yet.
     pub gap: Option<Gap>,
+}
+
+fn with_pointer<S: Serializer>(acknowledged: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("acknowledged", acknowledged), ("pointer", acknowledged)])
 }
 
 /// A filter. An empty list matches everything.

@@ -15,7 +15,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use strandline::CommitCounts;
-use strandline::bus::{BusReport, SubscriptionStatus, TrimReason};
+use strandline::bus::{BusReport, GapReason, SubscriptionStatus, TrimReason};
 use strandline_core::Verdict;
 use strandline_core::bus::lifecycle::SubscriptionState;
 
@@ -35,6 +35,10 @@ const STATES: [SubscriptionState; 4] = [
 /// All reasons to drop events.
 const TRIM_REASONS: [TrimReason; 4] =
     [TrimReason::Unneeded, TrimReason::Age, TrimReason::Size, TrimReason::Requested];
+
+/// All reasons for a gap. The metrics report 0 before the first gap.
+const GAP_REASONS: [GapReason; 4] =
+    [GapReason::TooMany, GapReason::Expired, GapReason::PastEnd, GapReason::Corrupt];
 
 /// The metrics of a server.
 #[derive(Debug)]
@@ -74,7 +78,10 @@ impl Metrics {
         let current = CurrentValues::default();
         let (published, deduplicated, delivered) =
             (Counter::default(), Counter::default(), Counter::default());
-        let gaps = Family::default();
+        let gaps = Family::<Labels, Counter>::default();
+        for reason in GAP_REASONS {
+            gaps.get_or_create(&[("reason", reason.label().to_string())]).inc_by(0);
+        }
         let (streams, connections) = (Gauge::default(), Gauge::default());
         let streams_evicted = Counter::default();
         let refused = Family::default();
@@ -88,6 +95,7 @@ impl Metrics {
             "Published events that were not stored again, because the bus already had them",
             deduplicated.clone(),
         );
+        registry.register("events_repeated", "Deprecated name of events_deduplicated", deduplicated.clone());
         registry.register("requests_refused", "Requests that were refused, by status", refused.clone());
         registry.register("events_delivered", "Events delivered to streams", delivered.clone());
         registry.register("gaps", "Gaps reported to streams, by reason", gaps.clone());
@@ -152,6 +160,8 @@ fn register_recovery(registry: &mut Registry, opened: &BusReport) {
         torn_tails.get_or_create(&label).set(i64::from(truncated.is_some()));
         bytes.get_or_create(&label).set(i64::try_from(truncated.unwrap_or(0)).unwrap_or(i64::MAX));
     }
+    registry.register("recovery_cuts", "Deprecated name of recovery_torn_tails", torn_tails.clone());
+    registry.register("recovery_cut_bytes", "Deprecated name of recovery_truncated_bytes", bytes.clone());
     registry.register(
         "recovery_torn_tails",
         "Torn tails that were truncated when the bus was opened, by journal",

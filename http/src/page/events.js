@@ -147,6 +147,7 @@ function notice({ type, data }) {
   switch (type) {
     case 'strandline.gap':
       return ['Gap', gap(JSON.parse(data))];
+    case 'strandline.awaiting':
     case 'strandline.awaiting_ack':
       return ['Awaiting', `the server waits until event ${JSON.parse(data).sequence} is acknowledged`];
     case 'strandline.ended':
