@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory as _};
 use crate::Cli;
 
 /// An example of each command.
-const EXAMPLES: [(&str, &str); 24] = [
+const EXAMPLES: [(&str, &str); 28] = [
     ("demo", "strandline demo"),
     ("record", "strandline record ./orders --type order < orders.jsonl"),
     ("cat", "strandline cat ./orders --since 1h --type order"),
@@ -28,6 +28,10 @@ const EXAMPLES: [(&str, &str); 24] = [
     ("compare", "strandline compare ./session --old ./v1 --new ./v2"),
     ("relay", "strandline relay ./bus --to nats://10.0.0.1:4222 --stream orders"),
     ("cluster", "strandline cluster status orders --servers nats://10.0.0.1:4222"),
+    ("sim", "strandline sim --seed 7 --smoke"),
+    ("exchange", "strandline exchange run ./session --commands 1000"),
+    ("replay-check", "strandline replay-check ./session"),
+    ("decode", "strandline decode ./session --journal events"),
     ("completions", "strandline completions bash > ~/.local/share/bash-completion/completions/strandline"),
     ("man", "strandline man ~/.local/share/man/man1"),
 ];

@@ -21,8 +21,8 @@ use std::sync::Arc;
 use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use commands::{
-    ack, backup, cat, cluster, compact, compare, demo, doctor, documentation, export, import, publish,
-    record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail, verify,
+    ack, backup, cat, cluster, compact, companion, compare, demo, doctor, documentation, export, import,
+    publish, record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail, verify,
 };
 
 /// A crash-safe event journal: record events, read them back, and verify the files.
@@ -61,6 +61,14 @@ enum Command {
     Compare(compare::Flags),
     Relay(relay::Flags),
     Cluster(cluster::Flags),
+    /// Run the crash simulator (needs the program strandline-sim)
+    Sim(companion::Flags),
+    /// Run the sample exchange (needs the program strandline-exchange)
+    Exchange(companion::Flags),
+    /// Check a session of the sample exchange (needs the program strandline-exchange)
+    ReplayCheck(companion::Flags),
+    /// Print a session of the sample exchange (needs the program strandline-exchange)
+    Decode(companion::Flags),
     Completions(documentation::CompletionsFlags),
     Man(documentation::ManFlags),
     #[command(hide = true)]
@@ -101,6 +109,10 @@ pub fn run() -> ExitCode {
         Command::Cluster(flags) => cluster::run(&flags),
         Command::Pub(flags) => publish::run(&flags),
         Command::Sub(flags) => subscribe::run(&flags),
+        Command::Sim(_) => companion::SIM.run(None),
+        Command::Exchange(_) => companion::EXCHANGE.run(None),
+        Command::ReplayCheck(_) => companion::EXCHANGE.run(Some("replay-check")),
+        Command::Decode(_) => companion::EXCHANGE.run(Some("decode")),
         Command::Demo(flags) => demo::run(&flags),
         Command::DemoServer(flags) => demo::server::run(&flags),
     };

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod cat;
 pub(crate) mod cluster;
 pub(crate) mod compact;
+pub(crate) mod companion;
 pub(crate) mod compare;
 pub(crate) mod demo;
 pub(crate) mod doctor;

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
 
 mod backups; // The commands `backup` and `restore`.
+mod companions; // Commands that start another program.
 mod corrupt; // Helpers that inject faults into journals.
 mod crash; // Kills of `record`: no acknowledged event is lost.
 mod damage; // Corrupt and foreign files: they are reported and not changed.

@@ -1,0 +1,62 @@
+//! `sim`, `exchange`, `replay-check` and `decode`: commands of other programs, which most users need not
+//! compile.
+
+use std::env;
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::anyhow;
+use clap::Args;
+
+use crate::outcome::{Failure, Outcome};
+
+#[derive(Args)]
+#[command(disable_help_flag = true)]
+pub(crate) struct Flags {
+    /// Arguments of that program; --help lists them
+    #[arg(value_name = "ARGUMENTS", trailing_var_arg = true, allow_hyphen_values = true)]
+    _arguments: Vec<OsString>,
+}
+
+/// A program that is installed separately.
+pub(crate) struct Companion {
+    name: &'static str,
+    /// The folder of its package in the repository.
+    folder: &'static str,
+}
+
+pub(crate) const SIM: Companion = Companion { name: "strandline-sim", folder: "sim" };
+pub(crate) const EXCHANGE: Companion = Companion { name: "strandline-exchange", folder: "examples/exchange" };
+
+impl Companion {
+    /// Replaces this process with the program, so that signals and the exit code are its own. Returns only
+    /// if the program does not start.
+    pub(crate) fn run(&self, command: Option<&str>) -> Result<Outcome, Failure> {
+        let Self { name, folder } = self;
+        let remedy =
+            format!("install it with `cargo install --locked --path {folder}` in a clone of Strandline");
+        let Some(program) = self.find() else {
+            return Err(Failure::cannot_run(anyhow!(
+                "this command needs the program {name}, which is neither beside strandline nor on the PATH; {remedy}"
+            )));
+        };
+        // The parsed arguments would lack a leading `--`.
+        let error = Command::new(&program).args(command).args(env::args_os().skip(2)).exec();
+        Err(Failure::cannot_run(anyhow!("{} does not start: {error}; {remedy}", program.display())))
+    }
+
+    /// Prefers the program beside this one, because it is likely to have the same version.
+    fn find(&self) -> Option<PathBuf> {
+        let beside = env::current_exe().ok().map(|own| own.with_file_name(self.name));
+        let path = env::var_os("PATH");
+        let on_path = path.iter().flat_map(env::split_paths).map(|folder| folder.join(self.name));
+        beside.into_iter().chain(on_path).find(|program| is_executable(program))
+    }
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
