@@ -9,6 +9,7 @@
 //! To use a journal in your own program, use the crate `strandline`.
 
 mod commands;
+mod deprecated;
 mod help;
 pub mod input;
 mod outcome;
@@ -24,6 +25,10 @@ use commands::{
     ack, backup, cat, cluster, compact, companion, compare, demo, doctor, documentation, export, import,
     publish, record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail, verify,
 };
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{duration, event_lines, lines, size};
 
 /// A crash-safe event journal: record events, read them back, and verify the files.
 #[derive(Parser)]

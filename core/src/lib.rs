@@ -78,6 +78,7 @@ pub mod bus;
 pub mod cluster;
 mod config;
 mod cursor;
+mod deprecated;
 mod effect;
 mod failure;
 mod files;
@@ -112,3 +113,7 @@ pub use recovery::{
 pub use seq::{CommitId, SegmentId, Seq};
 pub use session::engine::{Engine, Events, Part};
 pub use time::{Monotonic, Timestamp};
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{Cut, Occupied, Pcpj, Pryj, PryjRecord, Replay};

@@ -127,9 +127,9 @@ pub fn put_long_data(data: &[u8], out: &mut impl BufMut) {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "each method reads the type that its name states")]
 pub struct Fields<'a> {
-    rest: &'a [u8],
+    pub(crate) rest: &'a [u8],
     /// Whether fields at the end may be missing, because an older version of the schema did not have them.
-    is_older: bool,
+    pub(crate) is_older: bool,
 }
 
 #[allow(

@@ -10,6 +10,10 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::BadAttribute;
+
 /// The only supported version. An object with another version is plain JSON.
 const SPEC_VERSION: &str = "1.0";
 

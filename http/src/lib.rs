@@ -53,6 +53,7 @@ pub mod client;
 pub mod cloud_event;
 mod compact;
 mod connections;
+mod deprecated;
 mod fetch;
 mod follow;
 mod guard;
@@ -73,6 +74,10 @@ pub use observe::{DiskMeasures, MeasuredDisk};
 pub use problem::Problem;
 pub use publish::event_identity;
 pub use server::{Server, ServerSettings};
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{Accepted, Shell};
 
 /// Lets `cargo test` compile the Rust example in the guide.
 #[cfg(doctest)]

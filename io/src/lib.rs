@@ -55,6 +55,7 @@
 
 pub mod bus;
 mod clock;
+mod deprecated;
 pub mod disk;
 mod journal;
 mod read;
@@ -100,6 +101,10 @@ pub use strandline_core::{
 
 /// The state machines. This crate also re-exports their most important types at its root.
 pub use strandline_core as core;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{Cut, OfflineStep, Pcpj, Pryj, PryjRecord, config};
 
 /// Compiles the examples of the README and of the guides.
 #[cfg(doctest)]

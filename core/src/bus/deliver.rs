@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::event_cursor::EventStep;
 use super::subscription::Phase;
-use super::{ConnectionId, EventBus, GapReason, SubscriptionGap};
+use super::{ConnectionId, EventBus, GapReason, SubscriptionGap, SubscriptionId};
 use crate::cursor::ReadError;
 use crate::framing::{Batch, Records};
 use crate::{Event, EventFraming, Filter, IoFailure, ReadRequest, Seq, View};
@@ -107,6 +107,12 @@ impl EventBus {
                 None => self.poll_delivery(connection, events),
             },
         }
+    }
+
+    /// Returns whether the next delivery of a subscription is its gap.
+    pub(crate) fn is_gap_due(&self, id: SubscriptionId) -> bool {
+        let connection = self.subscriptions.get(&id).and_then(|found| found.connection.as_ref());
+        connection.is_some_and(|connection| connection.phase == Phase::GapDue)
     }
 
     /// Takes the result of the last [`Delivery::Read`] of this connection. Returns `Ok(Some(_))` if the read

@@ -54,6 +54,10 @@ use subscription::{Subscription, Unrecorded};
 
 use crate::{DiskUsage, EventFraming, Monotonic, Seq, Timestamp, TrimReason, View};
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::Subscribe;
+
 /// An acknowledgement of all events up to `sequence`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AckRequest {

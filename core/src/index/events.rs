@@ -304,7 +304,11 @@ impl View<EventFraming> {
     }
 
     /// The indexes of the segments that overlap `from..to`.
-    fn indexes(&self, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = (SegmentId, &EventIndex)> {
+    pub(crate) fn indexes(
+        &self,
+        from: Seq,
+        to: Seq,
+    ) -> impl DoubleEndedIterator<Item = (SegmentId, &EventIndex)> {
         let begin = self.segments.partition_point(|segment| segment.end() <= from);
         let end = self.segments.partition_point(|segment| segment.first() < to).max(begin);
         self.segments.range(begin..end).filter(|segment| !segment.is_empty()).filter_map(|segment| {

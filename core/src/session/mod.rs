@@ -39,6 +39,10 @@ pub use state::{PIECE_BYTES_MAX, Pieces, Position, Snapshot, StateRecord};
 
 use crate::Seq;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{Play, Playback, PlaybackError, Side};
+
 /// The number of the first event.
 pub const FIRST_EVENT: Seq = Seq::new(1);
 

@@ -33,6 +33,10 @@ pub use subscriber::{Received, Subscriber};
 
 use crate::guard::DIRECTORY;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{Delivered, Follow};
+
 /// The maximum length of an answer that is not a stream, in bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The maximum time to wait for an answer.

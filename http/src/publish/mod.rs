@@ -2,7 +2,7 @@
 
 mod dedup;
 mod parse;
-mod validate;
+pub(crate) mod validate;
 
 use std::sync::Arc;
 

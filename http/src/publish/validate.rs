@@ -9,7 +9,7 @@ use crate::cloud_event::{CloudEvent, text};
 
 /// The reason why an attribute of a CloudEvent is not valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BadAttribute {
+pub enum BadAttribute {
     /// A name contains half a surrogate pair.
     #[error("the name of an attribute is not valid text")]
     NoText,
@@ -88,7 +88,7 @@ fn is_rfc_3339(text: &str) -> bool {
 }
 
 /// Checks that the specification allows all names and values of the attributes. Returns the first error.
-pub(super) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
+pub(crate) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
     let mut seen = BTreeSet::new();
     for (name, value) in event.members() {
         let name = name.ok_or(BadAttribute::NoText)?;

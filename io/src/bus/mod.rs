@@ -68,10 +68,10 @@ pub use strandline_core::{Filter, Retention, TrimReason};
 
 use crate::clock::timestamp;
 pub use crate::journal::EVENT_JOURNAL;
+use crate::journal::RecordJournal;
 use crate::journal::append_all::AppendAllError;
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::ticket::Ticket;
-use crate::journal::{EventJournal, RecordJournal};
 use crate::read::backup::{self, BackupError, BackupReport};
 use crate::read::copy::Destination;
 use crate::sync::thread::{JoinHandle, ThreadId};
@@ -82,6 +82,10 @@ use recording::Records;
 use settings::Budget;
 pub use settings::BusSettings;
 pub use subscriber::{Received, Subscriber};
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{EventJournal, Subscribe, Subscription};
 
 /// A handle on an open event bus. Clones are handles on the same bus, and many threads can use them.
 ///

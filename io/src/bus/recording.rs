@@ -144,6 +144,8 @@ impl Inner {
             };
             match self.records.flush() {
                 Ok(()) => {}
+                #[allow(deprecated)]
+                Err(FlushError::Closed) => return Err(EventBusError::Closed),
                 Err(FlushError::NoSpace | FlushError::TooManyFiles) => return Err(EventBusError::NoSpace),
                 Err(FlushError::Poisoned(poisoned)) => return Err(poisoned.into()),
             }

@@ -54,6 +54,10 @@ use shared_engine::SharedEngine;
 use state::State;
 use ticket::{Slot, Unanswered};
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{PlaybackError, Side};
+
 /// The name of the journal that holds the setup and the commands.
 pub const INPUT: &str = "input";
 /// The name of the journal that holds the events.

@@ -25,6 +25,10 @@ pub use scenario::BusScenario;
 use crate::journal::explorer::{BrokenPromise, Options, Statistics, explore_application, guarded};
 use crate::violation::Broken;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::BusStory;
+
 /// Explores the bus scenario of one seed.
 ///
 /// # Errors

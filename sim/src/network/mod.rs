@@ -36,6 +36,10 @@ use crate::journal::explorer::guarded;
 use crate::trace::Trace;
 use crate::violation::Broken;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::NetworkStory;
+
 /// Runs a scenario, and traces everything that happens.
 ///
 /// # Errors

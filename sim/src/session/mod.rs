@@ -35,6 +35,10 @@ use crate::violation::Broken;
 use machine::{End, Machine, read_records, saved_state};
 use scenario::{Limits, Step, Teller, command, is_bad, reference};
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::SessionStory;
+
 /// More turns than the journals and the engine need to finish all work.
 const ALL: u32 = 100_000;
 

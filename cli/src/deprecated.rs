@@ -1,0 +1,29 @@
+//! The names of 249e39d that have other names now. `docs/upgrading.md` lists those that no alias can keep.
+
+#[doc(hidden)]
+#[deprecated = "use `input::units::parse_duration`"]
+pub mod duration {
+    pub fn parse_ms(text: &str) -> Result<u64, String> {
+        crate::input::units::parse_duration(text)
+    }
+}
+
+#[doc(hidden)]
+#[deprecated = "use `input::units::parse_size`"]
+pub mod size {
+    pub fn parse(text: &str) -> Result<u64, String> {
+        crate::input::units::parse_size(text)
+    }
+}
+
+#[doc(hidden)]
+#[deprecated = "use `input::event_lines`"]
+pub mod event_lines {
+    pub use crate::input::event_lines::*;
+}
+
+#[doc(hidden)]
+#[deprecated = "use `input::lines`"]
+pub mod lines {
+    pub use crate::input::lines::*;
+}
