@@ -34,10 +34,13 @@
 //! | copy journals while they are open | [`Journal::backup`], or [`backup_directory`] from another process |
 //! | read the valid records of a corrupt journal | [`JournalSalvage`] |
 //!
-//! The module [`core`](mod@core) makes all decisions, without access to files, threads or clocks. This crate
-//! carries out the decisions. A [`Performer`] turns the effects that the core requests into calls to a
-//! [`Disk`]. Threads that wait for their appends take turns as the leader. The leader writes and syncs one
-//! commit, which contains the waiting records of all threads.
+//! The module [`core`](mod@core) decides what to write, sync and deliver, without access to files, threads or
+//! clocks. A [`Performer`] turns the effects that the core requests into calls to a [`Disk`]. The crash
+//! simulator runs both. It does not run this crate's threads, its backups, or its checks before a bus or a
+//! session opens.
+//!
+//! Threads that wait for their appends take turns as the leader. The leader writes and syncs one commit,
+//! which contains the waiting records of all threads.
 //!
 //! # Sync policies
 //!

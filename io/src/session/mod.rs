@@ -1,10 +1,10 @@
-//! Sessions in a directory: many producers submit commands to one engine, and two journals record the
+//! Sessions in a directory: many producers submit commands to one engine, and up to three journals record the
 //! session.
 //!
 //! A command is appended to the journal `input` and committed. Then the engine's thread applies the command,
 //! appends its events to the journal `events` and commits them. Only then does the producer receive the
 //! answer. So a crash can undo neither a command that the engine has seen, nor an event that a producer has
-//! received.
+//! received. The journal `state` has the snapshots and the numbers of skipped commands.
 
 mod archive;
 mod check;
