@@ -5,7 +5,8 @@
 #
 # Prints the table of docs/proof.md. Exits with 1 if a bug is not found, or is found by a different check than
 # planted.tsv names. SEEDS (300) limits the smoke runs. FULL_SEEDS (40) limits the full runs, which follow if
-# the smoke runs find nothing. The network has eight times as many full runs.
+# the smoke runs find nothing. The network and the cluster have eight times as many full runs.
+# Standard error gets the seed or the test that found each bug, and the time.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -73,8 +74,7 @@ run_threads() {
 }
 
 missed=0
-printf '| %s | %s | %s | %s |\n' bug 'caught by' after seconds
-printf '|---|---|---|---|\n'
+printf '| bug | caught by |\n|---|---|\n'
 while IFS=$'\t' read -r name catcher checks _; do
     case $name in '#'* | '') continue ;; esac
     if [ $# -gt 0 ] && [[ " $* " != *" $name "* ]]; then continue; fi
@@ -102,6 +102,7 @@ while IFS=$'\t' read -r name catcher checks _; do
             missed=$((missed + 1))
             ;;
     esac
-    printf '| `%s` | %s | %s | %s |\n' "$name" "$verdict" "$after" $((SECONDS - started))
+    printf '| `%s` | %s |\n' "$name" "$verdict"
+    printf '%s: %s; %s s\n' "$name" "$after" $((SECONDS - started)) >&2
 done <"$here/planted.tsv"
 [ "$missed" -eq 0 ]
