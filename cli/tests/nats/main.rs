@@ -155,6 +155,7 @@ fn the_events_of_a_session_are_copied_and_its_cluster_is_shown() {
         }
         assert!(Instant::now() < deadline, "{text}");
     }
+    assert_released_members(&addresses);
     (0..150_u8).for_each(|n| _ = sessions[0].submit(&[n]).unwrap().wait().unwrap());
     let trim = ["cluster", "trim", "shop", "--servers", &addresses, "--keep", "100"];
     let trimmed = String::from_utf8(strandline(&trim).output().unwrap().stdout).unwrap();
@@ -165,6 +166,21 @@ fn the_events_of_a_session_are_copied_and_its_cluster_is_shown() {
     let shown = strandline(&["cluster", "status", "shop", "--servers", &addresses]).output().unwrap();
     assert_eq!(shown.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&shown.stderr).contains("no node runs or leads"), "{shown:?}");
+}
+
+/// Checks the members of `cluster status --json`, which `tests/releases` cannot pin without servers.
+fn assert_released_members(addresses: &str) {
+    let shown =
+        strandline(&["cluster", "status", "shop", "--servers", addresses, "--json"]).output().unwrap();
+    let shown: serde_json::Value = serde_json::from_slice(&shown.stdout).unwrap();
+    for (object, texts, numbers) in [
+        (&shown["nodes"][0], "name role digest", "recorded behind executed"),
+        (&shown["stream"], "leader", "records bytes servers replicas"),
+    ] {
+        assert!(texts.split(' ').all(|name| object[name].is_string()), "{shown}");
+        assert!(numbers.split(' ').all(|name| object[name].is_u64()), "{shown}");
+    }
+    assert!(shown["problems"].is_array(), "{shown}");
 }
 
 /// A process that ends with the test.

@@ -1,0 +1,129 @@
+//! Runs the program of a released guide that the first argument names, in the current directory.
+//!
+//! The programs of 25d379c are unchanged. Those of 249e39d have only the steps of `docs/upgrading.md`.
+#![allow(deprecated, unused_variables, clippy::unwrap_used, reason = "released programs cannot be changed")]
+
+use std::convert::Infallible;
+use std::env;
+
+use strandline::{Directory, Engine, Events, Seq};
+use strandline_cluster::Cluster;
+
+type Outcome = Result<(), Box<dyn std::error::Error>>;
+
+/// Compiles a file as a module, with further items, and evaluates `$start` in it.
+macro_rules! guide {
+    ($file:literal) => { guide!($file, main()) };
+    ($file:literal, $start:expr $(, $item:item)*) => {{
+        mod program {
+            $($item)*
+            include!($file);
+            pub(super) fn start() -> crate::Outcome { $start }
+        }
+        program::start()
+    }};
+}
+
+fn main() -> Outcome {
+    match &*env::args().nth(1).unwrap_or_default() {
+        "readme" => guide!("25d379c/readme.rs"),
+        "journal" => guide!("25d379c/journal.rs"),
+        "journal_settings" => guide!("25d379c/journal_settings.rs"),
+        "bus" => guide!("25d379c/bus.rs"),
+        "bus_retention" => guide!("25d379c/bus_retention.rs"),
+        "session" => guide!("25d379c/session.rs"),
+        "session_trim" => guide!("25d379c/session_trim.rs", {
+            let session = open::<crate::Printer>(b"")?;
+            trim(&session, Seq::new(1))
+        }),
+        "session_save" => guide!("25d379c/session_save.rs", {
+            let mut restored = Counter { bytes: 0, commands: 0 };
+            Counter { bytes: 5, commands: 1 }.save(&mut |piece| restored.restore(piece).unwrap());
+            println!("{} {}", restored.bytes, restored.commands);
+            Ok(())
+        }),
+        "simulator" => {
+            include!("25d379c/simulator.rs");
+            Ok(())
+        }
+        "cluster_repeat" => guide!("25d379c/cluster_repeat.rs", {
+            let directory = crate::Directory::open("session")?;
+            let session =
+                crate::Cluster::alone()?.session::<crate::Printer>(&directory, b"", <_>::default())?;
+            Ok(run(&session).and_then(|()| run(&session))?)
+        }),
+        "cluster" => guide!(
+            "25d379c/cluster.rs",
+            run::<crate::Printer>(),
+            use crate::redirected as strandline_cluster;
+        ),
+        "client" => guide!("25d379c/client.rs", main(), use crate::redirected as strandline_http;),
+        "old_journal" => guide!("249e39d/journal.rs"),
+        "old_bus" => guide!("249e39d/bus.rs"),
+        "old_session" => guide!("249e39d/session.rs"),
+        other => {
+            Err(format!("there is no program {other:?}; tests/releases/guides/main.rs lists them").into())
+        }
+    }
+}
+
+#[allow(dead_code, reason = "compiles the programs with their own addresses, which no test may use")]
+fn not_redirected() -> Outcome {
+    #[cfg(feature = "nats")]
+    guide!("25d379c/cluster.rs", run::<crate::Printer>())?;
+    guide!("25d379c/client.rs")
+}
+
+/// Replaces the two calls that have fixed addresses.
+mod redirected {
+    pub(crate) mod client {
+        use strandline_http::client::{self, ClientError};
+        pub(crate) use strandline_http::client::{Received, SubscribeRequest};
+
+        pub(crate) struct Client;
+
+        impl Client {
+            /// Uses the address in the second argument of the process.
+            #[allow(clippy::new_ret_no_self, reason = "returns the real client")]
+            pub(crate) fn new(_: &str) -> Result<client::Client, ClientError> {
+                client::Client::new(&std::env::args().nth(2).unwrap_or_default())
+            }
+        }
+    }
+
+    pub(crate) mod nats {
+        use strandline_cluster::{Cluster, LocalLog, NoNetwork};
+
+        pub(crate) type NatsSettings = Option<()>;
+
+        pub(crate) const fn connect_options() -> Option<()> {
+            None
+        }
+
+        /// Returns a cluster of one node.
+        pub(crate) fn connect(
+            _: &str,
+            _: Option<()>,
+            _: (&str, &str),
+            _: NatsSettings,
+        ) -> std::io::Result<Cluster<LocalLog, NoNetwork>> {
+            Cluster::alone()
+        }
+    }
+}
+
+/// Prints each command that it gets.
+struct Printer;
+
+impl Engine for Printer {
+    const ID: &'static str = "printer/1";
+    type Error = Infallible;
+
+    fn start(_: &[u8]) -> Result<Self, Infallible> {
+        Ok(Self)
+    }
+
+    fn apply(&mut self, _: Seq, command: &[u8], _: &mut Events) {
+        println!("{}", String::from_utf8_lossy(command));
+    }
+}

@@ -1,0 +1,76 @@
+//! The records that nodes of 25d379c appended to their streams serve an old node and a new one.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs;
+
+use strandline::bus::{EventBus, Filter};
+use strandline::session::SessionSettings;
+use strandline::{Directory, Engine, EventDraft, Events};
+use strandline_cluster::core::RecordId;
+use strandline_cluster::{Cluster, NoNetwork};
+use strandline_http::Backend;
+use strandline_sim::cluster::ModelLog;
+
+use crate::place::{PATIENCE, Place};
+
+/// The engine of the example `votes` in 25d379c.
+struct Votes(BTreeMap<String, u64>);
+
+impl Engine for Votes {
+    const ID: &'static str = "votes/1";
+    type Error = Infallible;
+
+    fn start(_: &[u8]) -> Result<Self, Infallible> {
+        Ok(Self(BTreeMap::new()))
+    }
+
+    fn apply(&mut self, _: strandline::Seq, command: &[u8], events: &mut Events) {
+        let choice = String::from_utf8_lossy(command);
+        let votes = self.0.entry(choice.to_string()).and_modify(|votes| *votes += 1).or_insert(1);
+        events.push(format!("{choice} has {votes}").as_bytes());
+    }
+}
+
+fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork> {
+    let bytes = |line: &str| {
+        (0..line.len()).step_by(2).map(|at| u8::from_str_radix(&line[at..at + 2], 16).unwrap()).collect()
+    };
+    let (log, text) = (ModelLog::default(), fs::read_to_string(place.path(stream)).unwrap());
+    assert!(log.try_append(RecordId::default(), text.lines().map(bytes).collect()));
+    Cluster::new(node, log, NoNetwork).unwrap()
+}
+
+#[test]
+fn a_replicated_session_continues_and_knows_its_clients() {
+    for (node, directory) in [("a", "node-votes"), ("b", "new")] {
+        let place = Place::with_data("25d379c");
+        let (cluster, directory) =
+            (join(&place, node, "node-votes.log"), Directory::open(place.path(directory)).unwrap());
+        let session = cluster.session::<Votes>(&directory, b"", SessionSettings::default()).unwrap();
+        for (client, number, choice, command, event) in
+            [("b", 2, "tea", 4, "tea has 3"), ("a", 2, "milk", 3, "milk has 1")]
+        {
+            let answer = session.submit_as(client, number, choice.as_bytes()).unwrap().wait().unwrap();
+            assert_eq!((answer.command.get(), answer.events.get(0)), (command, Some(event.as_bytes())));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
+    for (node, directory) in [("a", "node-bus"), ("b", "new")] {
+        let place = Place::with_data("25d379c");
+        let expected = place.run("strandline cat node-bus");
+        let bus =
+            join(&place, node, "node-bus.log").bus(EventBus::open(place.path(directory)).unwrap()).unwrap();
+        let published = bus.publish(EventDraft::new("t0", "/shop", b"7")).unwrap();
+        let sequence = tokio::time::timeout(PATIENCE, published).await.unwrap().unwrap();
+        assert_eq!(sequence.get(), 7);
+        // A node answers a change only after it has applied all earlier ones.
+        Backend::force_acknowledge(&bus, "even", 1.into()).await.unwrap();
+        assert_eq!(place.run(&format!("strandline cat {directory} --limit 6")), expected);
+        let [even] = &bus.local().subscriptions()[..] else { panic!("one subscription was removed") };
+        assert_eq!((even.acknowledged.get(), &*even.filter), (4, &Filter::all().event_type("t0")));
+    }
+}

@@ -1,0 +1,115 @@
+//! The programs of the released guides run, and print what they printed.
+
+use std::time::Instant;
+
+use crate::place::{PATIENCE, Place};
+
+#[test]
+fn the_programs_of_the_guides_run_and_continue() {
+    const FIRST: &str = "1 order.placed {\"id\":7}\n";
+    const SECOND: &str = "2 order.placed {\"id\":7}\n";
+    let runs: [&[(&str, &[&str])]; 6] = [
+        &[
+            ("readme", &["event 1 is durable\n", FIRST]),
+            ("journal", &[FIRST, SECOND]),
+            ("journal_settings", &["2 events, sound\n"]),
+        ],
+        &[("bus", &[FIRST]), ("bus", &[SECOND]), ("bus_retention", &["2 events\n"])],
+        &[
+            ("old_session", &["5\n1 events follow from 1 commands\n"]),
+            ("session", &["10\n2 events follow from 2 commands\n"]),
+        ],
+        &[("session_trim", &[]), ("session_save", &["5 1\n"]), ("simulator", &[])],
+        &[("cluster", &["buy 7\n"]), ("old_journal", &["0 events, sound\n", FIRST])],
+        &[("cluster_repeat", &["buy 7\n"])],
+    ];
+    for programs in runs {
+        let place = Place::new();
+        for (program, printed) in programs {
+            assert_eq!(place.run(&format!("guide {program}")), printed.concat(), "{program}");
+        }
+    }
+}
+
+/// Waits until the subscriber in the directory `bus` has acknowledged event 1.
+fn await_acknowledgement(place: &Place) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let listed = place.output("strandline subscriptions bus --json", "");
+        if String::from_utf8_lossy(&listed.stdout).contains("\"acknowledged\":1,") {
+            break;
+        }
+        assert!(Instant::now() < deadline, "{listed:?}");
+    }
+}
+
+#[test]
+fn the_http_client_of_the_guide_publishes_receives_and_acknowledges() {
+    let place = Place::new();
+    let (_server, address) = place.serve("bus");
+    let client = place.start(&format!("guide client {address}"));
+    assert_eq!(
+        client.line().unwrap(),
+        r#"1 {"specversion":"1.0","id":"8","source":"/shop","type":"order.placed"}"#
+    );
+    await_acknowledgement(&place);
+}
+
+#[test]
+fn the_subscriber_of_the_first_readme_acknowledges() {
+    let place = Place::new();
+    let _program = place.start("guide old_bus");
+    await_acknowledgement(&place);
+}
+
+/// `.ci/release` checks all public types. This one is checked here too, because each new setting invites a field.
+#[test]
+fn a_config_literal_with_all_released_fields_compiles() {
+    let strandline::Config {
+        version,
+        first_seq,
+        sync,
+        recovery,
+        verify,
+        segment_bytes,
+        preallocate_bytes,
+        payload_bytes_max,
+        commit_bytes_max,
+        pending_bytes_max,
+        tail_bytes_max,
+        idle_mark_ms,
+        removal_retry_ms,
+        keeps_old,
+        index_events,
+        segments_bytes_max,
+        waits_for_room,
+        salt_seed,
+        opened_at,
+        block_bytes,
+    } = strandline::Config::default();
+    assert_eq!(
+        strandline::Config {
+            version,
+            first_seq,
+            sync,
+            recovery,
+            verify,
+            segment_bytes,
+            preallocate_bytes,
+            payload_bytes_max,
+            commit_bytes_max,
+            pending_bytes_max,
+            tail_bytes_max,
+            idle_mark_ms,
+            removal_retry_ms,
+            keeps_old,
+            index_events,
+            segments_bytes_max,
+            waits_for_room,
+            salt_seed,
+            opened_at,
+            block_bytes
+        },
+        strandline::Config::default()
+    );
+}

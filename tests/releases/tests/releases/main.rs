@@ -1,0 +1,11 @@
+//! The two promises of `docs/upgrading.md`.
+#![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
+
+mod clients; // The released `pub` and `sub` with this server.
+mod cluster; // The stored records of clusters.
+mod guides; // The programs of the released guides.
+mod interface; // Commands, flags, routes, JSON members, SSE messages and metrics.
+mod names; // Deprecated Rust names.
+mod place; // Helpers: a copy of the data of a release, and programs that run in it.
+mod probe; // Helpers: describes the interface of the programs.
+mod stored; // The directories that releases wrote.

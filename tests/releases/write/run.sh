@@ -1,0 +1,136 @@
+#!/usr/bin/env bash
+# Builds a release from the history, and lets it write tests/releases/data/RELEASE.
+#
+#   tests/releases/write/run.sh 249e39d|25d379c      the second needs nats-server, and the ports 24001 to 24009
+set -euo pipefail
+release=$1
+here=$(cd "$(dirname "$0")" && pwd)
+data=$here/../data/$release
+[ ! -e "$data" ] || { echo "$data exists, and the data of a release never changes" >&2; exit 2; }
+work=$(mktemp -d)
+trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$work/target}
+PATH=$CARGO_TARGET_DIR/debug:$PATH
+
+build() (
+  mkdir -p "$work/source/cli/src/bin"
+  git -C "$here/../../.." archive "$release" | tar -x -m -C "$work/source"
+  cd "$work/source"
+  if [ "$release" = 249e39d ]; then
+    cp "$here/$release.rs" cli/src/bin/write-release.rs
+    cargo build -q --locked -p strandline-cli
+  else
+    install -D "$here/$release.rs" examples/src/bin/write-release.rs
+    sed -i '/^\[dependencies]/a strandline-exchange.workspace = true\ntokio.workspace = true' examples/Cargo.toml
+    cargo build -q --package=strandline-{cli,examples,exchange,sim} --features strandline-cli/nats,strandline-examples/nats
+  fi
+)
+
+# start COMMAND...: starts a server, and sets `server` and `address`.
+start() {
+  mkfifo "$work/line"
+  "$@" --listen 127.0.0.1:0 >"$work/line" &
+  server=$!
+  read -r _ _ address <"$work/line"
+  rm "$work/line"
+}
+
+stop() {
+  kill "$1" "$server"
+  wait "$server" || true
+}
+
+# events FIRST LAST: prints CloudEvents, whose types alternate.
+events() {
+  for n in $(seq "$1" "$2"); do
+    printf '{"specversion":"1.0","id":"%s","source":"/shop","type":"t%s","data":{"n":%s}}\n' "$n" $((n % 2)) "$n"
+  done
+}
+
+# subscribe NAME COUNT [FLAG...]: acknowledges the first events.
+subscribe() { strandline sub "$address" --durable "$1" --after 0 --limit "${@:2}"; }
+
+# The subscriber `late` loses the events 3 to 10.
+killed_bus() {
+  start strandline serve bus --max-size 1MiB
+  events 1 10 | strandline pub "$address"
+  subscribe late 2
+  subscribe billing 10
+  subscribe even 5 --type t0
+  sleep 4
+  events 11 20 | strandline pub "$address"
+  stop -TERM
+  strandline compact bus --max-age 3s
+  start strandline serve bus --max-size 1MiB
+  strandline sub "$address" --durable billing --limit 5
+  [ "$release" = 249e39d ] || strandline backup bus --to bus-backup
+  events 21 24 | strandline pub "$address"
+  stop -KILL
+}
+
+cluster() {
+  local servers=127.0.0.1:24001,127.0.0.1:24002,127.0.0.1:24003
+  local node=(--servers "$servers" --node a --monitors '127.0.0.1:24004,127.0.0.1:24005,127.0.0.1:24006')
+  for n in 1 2 3; do
+    cat >"$work/$n.conf" <<END
+server_name: n$n, listen: 127.0.0.1:2400$n, http: 127.0.0.1:2400$((n + 3))
+jetstream { store_dir: $work/nats$n, sync_interval: always }
+cluster { name: c, listen: 127.0.0.1:2400$((n + 6)), routes: [nats://127.0.0.1:24007, nats://127.0.0.1:24008] }
+END
+    "${NATS_SERVER:-nats-server}" -c "$work/$n.conf" 2>/dev/null &
+  done
+  sleep 5
+  start strandline serve node-bus --max-size 1MiB "${node[@]}"
+  events 1 6 | strandline pub "$address"
+  subscribe even 2 --type t0
+  subscribe removed 1
+  strandline subscriptions node-bus --remove removed
+  stop -TERM
+  start votes serve node-votes "${node[@]}"
+  exec 3<>"/dev/tcp/${address/://}"
+  printf 'a 1 tea\nb 1 tea\na 2 milk\n' >&3
+  head -n 3 <&3
+  stop -KILL
+  write-release "$servers"
+  # Most of these files is preallocated zeros, which the killed bus has too.
+  rm -f node-votes/*.spare
+  truncate -s '<4096' node-votes/*.seg
+}
+
+# Prints a command and its output.
+show() {
+  echo "\$ $*"
+  "$@"
+}
+
+# Prints the contents of a directory as the release reads them.
+describe() {
+  local exchange=strandline-exchange
+  [ "$release" != 249e39d ] || exchange=strandline
+  for journal in $(find "$1" -name '*.seg' -printf '%f\n' | sed 's/-[0-9]*.seg//' | sort -u); do
+    show strandline cat "$1" --journal "$journal"
+  done
+  [[ $1 != *bus* ]] || show strandline subscriptions "$1" --json
+  [[ $1 != session* ]] || show "$exchange" replay-check "$1" --json
+  [ "$release/$1" != 25d379c/session ] || show "$exchange" replay-check "$1" --json --archive "$1"
+}
+
+build
+mkdir "$work/data"
+cd "$work/data"
+{
+  write-release
+  events 1 60 | strandline record recorded --segment-size 4KiB
+  killed_bus
+  if [ "$release" = 249e39d ]; then
+    strandline exchange run session --commands 250 --in-turn
+  else
+    strandline backup session --to session-backup
+    cluster
+  fi
+} >/dev/null
+for directory in */; do describe "${directory%/}" >"${directory%/}.txt"; done
+find . -type f -printf '%P\n' | sort | xargs sha256sum >../SHA256SUMS
+mv ../SHA256SUMS .
+mkdir -p "$data"
+cp -r . "$data"
