@@ -7,7 +7,7 @@ use crate::Gap;
 use crate::client::{Client, ClientError, Received, SubscribeRequest, Subscriber};
 use crate::cloud_event::CloudEvent;
 use crate::publish::validate;
-// Rust cannot deprecate the second name of a trait.
+// The compiler gives no warning for the deprecated name of a trait.
 pub use crate::{Backend as Shell, PublishTicket as Accepted};
 
 #[doc(hidden)]

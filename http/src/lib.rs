@@ -76,7 +76,7 @@ pub use publish::event_identity;
 pub use server::{Server, ServerSettings};
 
 #[doc(hidden)]
-#[allow(deprecated)]
+#[deprecated = "use `PublishTicket` and `Backend`"]
 pub use crate::deprecated::{Accepted, Shell};
 
 /// Lets `cargo test` compile the Rust example in the guide.

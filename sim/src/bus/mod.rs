@@ -6,7 +6,7 @@
 //! | invariant | |
 //! |---|---|
 //! | B1 | a published event exists unless retention trimmed it, and its content is unchanged |
-//! | B2 | after a crash, an acknowledged position is between the last durable acknowledgement and the last requested one |
+//! | B2 | after a crash, an acknowledged position is between the last durable acknowledgement and the last requested one; no late acknowledgement of a replaced subscriber moves it |
 //! | B3 | every matching event is delivered, still to come, or in one reported gap (a range of missed events) |
 //! | B4 | a gap is reported until it is acknowledged, even after a crash |
 //! | B5 | between replayed and live events, none is skipped, and only unacknowledged ones are repeated |

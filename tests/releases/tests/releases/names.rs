@@ -1,4 +1,4 @@
-//! The Rust names of 249e39d. They are hidden, so `cargo-semver-checks` does not protect them.
+//! The Rust names of 249e39d. 25d379c lacks them, so the comparison with its API does not protect them.
 #![allow(deprecated)]
 
 use std::any::TypeId;
