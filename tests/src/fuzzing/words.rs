@@ -27,6 +27,8 @@ fn sizes(text: &str) {
                 "mb" => 1_000_000,
                 "g" | "gib" => 1 << 30,
                 "gb" => 1_000_000_000,
+                "t" | "tib" => 1 << 40,
+                "tb" => 1_000_000_000_000,
                 other => panic!("unknown unit {other:?}"),
             };
             assert_eq!(u128::from(bytes), number * factor, "{text:?}");
@@ -49,6 +51,7 @@ fn durations(text: &str) {
             "s" => 1_000,
             "m" | "min" => 60_000,
             "h" => 3_600_000,
+            "d" => 86_400_000,
             other => panic!("unknown unit {other:?}"),
         };
         assert_eq!(u128::from(ms), number * factor, "{text:?}");
