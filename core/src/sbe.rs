@@ -62,6 +62,9 @@ pub enum SbeError {
     /// A text is not valid UTF-8.
     #[error("the {0} is not valid UTF-8")]
     Text(&'static str),
+    /// A number is higher than any that a writer can reach.
+    #[error("the {0} is too high")]
+    TooHigh(&'static str),
 }
 
 impl Schema {

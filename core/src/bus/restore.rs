@@ -8,6 +8,7 @@ use super::record::{Record, Recorded};
 use super::retention::{Ages, SnapshotProgress};
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
+use crate::sbe::SbeError;
 use crate::{EventFraming, Monotonic, Seq, Timestamp, View};
 
 /// Builds an [`EventBus`] from the records of the journal `subscriptions`. Pass each record to
@@ -25,6 +26,8 @@ pub struct Restore {
 /// constant times the number of records ever written to `subscriptions`, or slightly higher. Connecting a
 /// durable subscriber adds a record, so the numbers after the next opening are higher.
 const CONNECTIONS_PER_RECORD: u64 = 1 << 20;
+/// The exclusive end of restored ids and connection numbers. It leaves room to count on without an overflow.
+const COUNTER_END: u64 = 1 << 63;
 
 impl Restore {
     /// Creates an instance without subscriptions.
@@ -44,7 +47,10 @@ impl Restore {
         if payload.is_empty() {
             return Ok(());
         }
+        let too_high = Err(RestoreError { seq, cause: SbeError::TooHigh("id of a subscription") });
         match Record::decode(payload).map_err(|cause| RestoreError { seq, cause })? {
+            Record::NextId(next) if next >= COUNTER_END => return too_high,
+            Record::Subscription(recorded) if recorded.id.get() >= COUNTER_END => return too_high,
             Record::NextId(next) => self.next_id = self.next_id.max(next),
             Record::Subscription(recorded) => {
                 self.next_id = self.next_id.max(recorded.id.get() + 1);
@@ -87,7 +93,8 @@ impl Restore {
     /// events on the restored one.
     fn first_connection(&self, wall: Timestamp) -> u64 {
         let milliseconds = wall.as_millis().unsigned_abs();
-        self.end.get().saturating_mul(CONNECTIONS_PER_RECORD) + milliseconds % (CONNECTIONS_PER_RECORD / 2)
+        let base = self.end.get().wrapping_mul(CONNECTIONS_PER_RECORD) % COUNTER_END;
+        base + milliseconds % (CONNECTIONS_PER_RECORD / 2)
     }
 
     /// Starts the bus with these events. A subscription gets a gap if it needs dropped events or is ahead of
@@ -159,5 +166,21 @@ impl Subscription {
             self.state = super::lifecycle::SubscriptionState::Expired;
             self.touch(Unrecorded::Everything);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restored_counters_leave_room_to_count_on() {
+        let mut restore = Restore::new();
+        let refused = restore.add_record(Seq::LAST, &Record::NextId(u64::MAX).encode()).unwrap_err();
+        assert_eq!(refused.cause, SbeError::TooHigh("id of a subscription"));
+        assert_eq!(
+            restore.first_connection(Timestamp::from_millis(7)),
+            COUNTER_END - CONNECTIONS_PER_RECORD + 7
+        );
     }
 }

@@ -73,7 +73,8 @@ impl EventDigest {
     /// payload. The bytes may begin or end inside an event.
     pub fn update_encoded(&mut self, mut piece: &[u8]) {
         let held = self.rest_len();
-        self.len += piece.len() as u64;
+        // A restored length can be any number. SHA-256 uses only its lower bits.
+        self.len = self.len.wrapping_add(piece.len() as u64);
         if held > 0 {
             let (now, later) = piece.split_at(piece.len().min(BLOCK_LEN - held));
             self.hold(held, now);
@@ -168,5 +169,12 @@ mod tests {
             }
         }
         assert_eq!(EventDigest::restore(START, 3, b"ab"), None);
+    }
+
+    #[test]
+    fn a_restored_length_wraps_around() {
+        let mut digest = EventDigest::restore([1; 8], u64::MAX - 63, &[]).unwrap();
+        digest.update_encoded(&[7; 65]);
+        assert!(matches!(digest.state(), (_, 1, [7])));
     }
 }
