@@ -270,14 +270,15 @@ impl<F: Framing> SegmentSalvage<F> {
         }
         let mut seq = None;
         let layout = self.layout.unwrap_or_else(|| stated_layout::<F>(frame));
+        // `read_frame` must accept the corrected frame. Otherwise, it could be corrected again without end.
         let corrected = correct::<F>(layout, frame, &mut |frame| match frame {
             Frame::Record(record, _) => {
                 seq = Some(F::seq(*record));
-                seq == Some(self.expected)
+                seq == Some(self.expected) && self.record_fits(self.expected, self.skipped)
             }
             Frame::Mark(mark) => {
                 seq = None;
-                self.mark_fits(mark, position, 0)
+                self.mark_fits(mark, position, 0) && self.mark_fits(mark, position, self.skipped)
             }
             Frame::Foreign | Frame::Corrupt => false,
         });
@@ -374,13 +375,15 @@ impl<F: Framing> SegmentSalvage<F> {
     /// Whether a valid frame at `at` belongs there, `skipped` bytes after the last valid frame.
     fn fits(&self, found: &Found, at: u64, skipped: u64) -> bool {
         match found {
-            Found::Record { seq, .. } => {
-                let is_before_next = skipped == 0 || self.next.is_none_or(|next| *seq < next);
-                *seq >= self.expected && *seq <= Seq::LAST && self.is_near(*seq, skipped) && is_before_next
-            }
+            Found::Record { seq, .. } => self.record_fits(*seq, skipped),
             Found::Mark { mark, .. } => self.mark_fits(mark, at, skipped),
             Found::Invalid { .. } => false,
         }
+    }
+
+    fn record_fits(&self, seq: Seq, skipped: u64) -> bool {
+        let is_before_next = skipped == 0 || self.next.is_none_or(|next| seq < next);
+        seq >= self.expected && seq <= Seq::LAST && self.is_near(seq, skipped) && is_before_next
     }
 
     fn mark_fits(&self, mark: &Mark, at: u64, skipped: u64) -> bool {
@@ -435,4 +438,24 @@ fn stated_layout<F: Framing>(frame: &[u8]) -> Layout {
 
 fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+    use crate::{EventDraft, EventFraming, SegmentId, Timestamp};
+
+    #[test]
+    fn a_version_1_event_with_an_impossible_number_is_skipped_and_not_corrected() {
+        let mut file = BytesMut::new();
+        let (layout, draft) = (EventFraming::layout(1), EventDraft::new("t", "s", b"payload"));
+        EventFraming::encode(layout, Seq::LAST.next(), Timestamp::default(), draft, &mut file);
+        let segment = SegmentFile { id: SegmentId(Seq::LAST), len: file.len() as u64 };
+        let mut salvage = SegmentSalvage::<EventFraming>::new(segment, Seq::LAST.next(), None);
+        assert!(matches!(salvage.poll(&mut []), SalvageStep::Read(_)));
+        let step = salvage.poll(&mut file);
+        assert!(matches!(step, SalvageStep::Invalid(InvalidRange { from: 0, to: 43, .. })), "{step:?}");
+    }
 }
