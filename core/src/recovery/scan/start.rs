@@ -43,7 +43,7 @@ impl StartPoint {
         };
         let mut files: Vec<_> = files.clone();
         files.sort_by_key(|file| file.id);
-        let mut search = MarkSearch::<F, _> { read, framing: PhantomData };
+        let mut search = MarkSearch::<F, _> { read, row: None, framing: PhantomData };
         // The newest mark states where the journal starts. The records before that place were trimmed. After a
         // crash, the last file can be empty, so try the file before it too.
         let newest = files.iter().rev().take(2).find_map(|file| search.last_mark(*file, |_| Some(true)));
@@ -83,9 +83,19 @@ struct FoundMark {
     next: Option<Seq>,
 }
 
+/// Marks without a record between them.
+struct MarkRow {
+    segment: SegmentId,
+    offsets: Range<u64>,
+    /// The first record after the marks. `None` if there is none, or it is invalid.
+    next: Option<Seq>,
+}
+
 /// Searches segments for marks.
 struct MarkSearch<F, R> {
     read: R,
+    /// The marks that were followed last. Without this, each mark of a row would read all later ones again.
+    row: Option<MarkRow>,
     framing: PhantomData<F>,
 }
 
@@ -137,6 +147,8 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
             if let Some((mark, latest)) = found {
                 drop(bytes);
                 let next = self.next_record(file, head.layout, mark.offset);
+                // A record with a lower number is stale, and a scan refuses it.
+                let next = next.filter(|next| *next >= mark.durable_end.max(head.first));
                 let found = FoundMark { mark, latest, next };
                 if let Some(is_early) = is_early(&found) {
                     return Some((found, is_early));
@@ -149,18 +161,26 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
         None
     }
 
-    /// Returns the first record after the marks at `offset`.
-    fn next_record(&mut self, file: SegmentFile, layout: Layout, mut offset: u64) -> Option<Seq> {
-        let mut len = PIECE;
-        loop {
-            let bytes = self.read(file, offset, len)?;
+    /// Returns the first record after the marks at `start`.
+    fn next_record(&mut self, file: SegmentFile, layout: Layout, start: u64) -> Option<Seq> {
+        let (mut offset, mut len) = (start, PIECE);
+        let next = loop {
+            if let Some(row) =
+                self.row.as_mut().filter(|row| row.segment == file.id && row.offsets.contains(&offset))
+            {
+                row.offsets.start = row.offsets.start.min(start);
+                return row.next;
+            }
+            let Some(bytes) = self.read(file, offset, len) else { break None };
             match front::<F>(layout, &bytes) {
-                Front::Whole { frame: Frame::Record(record, _), .. } => return Some(F::seq(record)),
+                Front::Whole { frame: Frame::Record(record, _), .. } => break Some(F::seq(record)),
                 Front::Whole { len, frame: Frame::Mark(_) } => offset += len as u64,
                 Front::Incomplete { need } if need > len => len = need,
-                _ => return None,
+                _ => break None,
             }
-        }
+        };
+        self.row = Some(MarkRow { segment: file.id, offsets: start..offset, next });
+        next
     }
 
     /// Returns the verified head of a segment.
@@ -175,5 +195,49 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
     fn read(&mut self, file: SegmentFile, offset: u64, len: usize) -> Option<Bytes> {
         let left = usize::try_from(file.len.checked_sub(offset)?).unwrap_or(usize::MAX);
         (self.read)(ReadRequest { segment: file.id, offset, len: len.min(left) }).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+    use crate::RecordFraming;
+
+    const FIRST: Seq = Seq::new(5);
+
+    #[test]
+    fn a_stale_record_after_a_mark_is_not_a_start() {
+        let (start, _) = find_after_marks(1, 4);
+        assert_eq!((start.offset, start.next), (0, FIRST));
+    }
+
+    #[test]
+    fn each_mark_of_a_row_is_read_a_few_times() {
+        let (start, reads) = find_after_marks(200, 5);
+        assert_eq!((start.offset, start.next), (16 + 199 * 40, FIRST));
+        assert!(reads < 4 * 200, "{reads}");
+    }
+
+    /// Searches a segment of some marks and one record. Also returns the number of reads.
+    fn find_after_marks(marks: usize, seq: u64) -> (StartPoint, usize) {
+        let (mut file, time) = (BytesMut::new(), Timestamp::default());
+        RecordFraming::encode_header(2, FIRST, &mut file);
+        for _ in 0..marks {
+            let mark = Mark { durable_end: FIRST, salt: 1, offset: file.len() as u64, first: FIRST };
+            let mut frame = [0; RecordFraming::MARK_LEN];
+            RecordFraming::encode_mark(&mark, time, &mut frame);
+            file.extend_from_slice(&frame);
+        }
+        RecordFraming::encode(RecordFraming::layout(2), Seq::new(seq), time, b"", &mut file);
+        let listing =
+            Listing::Segments([SegmentFile { id: SegmentId(FIRST), len: file.len() as u64 }].into());
+        let (file, mut reads) = (file.freeze(), 0);
+        let start = StartPoint::find::<RecordFraming>(&listing, FIRST, None, |request| {
+            reads += 1;
+            Ok(file.slice(usize::try_from(request.offset).unwrap()..).slice(..request.len))
+        });
+        (start, reads)
     }
 }
