@@ -1,5 +1,7 @@
 //! Parses sizes such as `64KiB`, durations such as `50ms` and `30d`, and times.
 
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 use strandline_core::Timestamp;
 
 /// The units of sizes, in bytes. A single letter means a power of two, as in the command `split`.
@@ -67,8 +69,10 @@ pub(crate) fn parse_date(text: &str) -> Option<i64> {
         return Some(timestamp.as_millisecond());
     }
     // `jiff::Timestamp` excludes the last hours of the year 9999, which some files use as "never".
-    let date = text.strip_suffix(['Z', 'z']).unwrap_or(text).parse::<jiff::civil::DateTime>().ok()?;
-    date.duration_since(EPOCH).as_millis().try_into().ok()
+    let text = text.strip_suffix(['Z', 'z']).unwrap_or(text);
+    let date = text.parse::<jiff::civil::DateTime>().ok()?;
+    let offset = Pieces::parse(text).ok()?.to_numeric_offset().unwrap_or(Offset::UTC);
+    (date.duration_since(EPOCH) - offset.duration_since(Offset::UTC)).as_millis().try_into().ok()
 }
 
 /// Parses a whole number and the unit after it. Returns the number and the factor of the unit.
@@ -136,6 +140,7 @@ mod tests {
             ("1970-01-02", 86_400_000),
             ("1970-01-01 00:00:01", 1_000),
             ("9999-12-31T23:59:59.999Z", 253_402_300_799_999),
+            ("9999-12-31T23:59:59.999+01:00", 253_402_297_199_999),
         ] {
             assert_eq!(parse_time(text).map(Timestamp::as_millis), Ok(ms), "{text}");
         }
