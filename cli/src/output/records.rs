@@ -154,9 +154,13 @@ fn print_event(event: &Event<'_>, body: &Body<'_>, out: &mut impl Write) -> io::
 }
 
 /// Replaces the line breaks of a JSON text with spaces. The value stays the same, because JSON allows line
-/// breaks only between tokens.
+/// breaks only between tokens. Other text is unchanged, because the spaces could turn it into JSON.
 fn on_one_line(text: &str) -> Cow<'_, str> {
-    if text.contains(['\n', '\r']) { text.replace(['\n', '\r'], " ").into() } else { text.into() }
+    if text.contains(['\n', '\r']) && serde_json::from_str::<&RawValue>(text).is_ok() {
+        text.replace(['\n', '\r'], " ").into()
+    } else {
+        text.into()
+    }
 }
 
 /// An opaque record as one JSON object.
@@ -221,6 +225,7 @@ mod tests {
         assert_eq!(line(b"{\"a\":\r\n [1,\n2]}", ms), format!("{HEAD}\"data\":{{\"a\":   [1, 2]}}}}\n"));
         assert_eq!(line(b"\xff", ms), format!("{HEAD}\"data_base64\":\"/w==\"}}\n"));
         assert_eq!(line(b"no json", ms), format!("{HEAD}\"data_base64\":\"bm8ganNvbg==\"}}\n"));
+        assert_eq!(line(b"\"a\nb\"", ms), format!("{HEAD}\"data_base64\":\"ImEKYiI=\"}}\n"));
         let event = br#"{"specversion":"1.0","id":"1","type":"t","source":"s","data":{"n":1.0}}"#;
         let attributes = r#"{"specversion":"1.0","id":"1","type":"t","source":"s"}"#;
         assert_eq!(line(event, ms), format!("{HEAD}\"data\":{{\"n\":1.0}},\"attributes\":{attributes}}}\n"));
