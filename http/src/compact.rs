@@ -57,11 +57,15 @@ pub struct LossDescription {
 }
 
 impl CompactRequest {
-    fn parse(body: &[u8]) -> Result<Self, Problem> {
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, Problem> {
         let bad = |why: &str| {
             let wanted = r#"{"max_size": BYTES, "max_age_ms": MILLISECONDS, "dry_run": true}"#;
             Problem::bad(format!("the body is not {wanted}: {why}"))
         };
+        // Without this check, an array such as `[null, 0]` would drop all events.
+        if !body.trim_ascii_start().starts_with(b"{") {
+            return Err(bad("it is not an object"));
+        }
         let request: Self = serde_json::from_slice(body).map_err(|error| bad(&error.to_string()))?;
         match request {
             Self { max_size: None, max_age_ms: None, .. } => Err(bad("it has neither a size nor an age")),
@@ -95,4 +99,14 @@ pub(crate) async fn compact<S: Backend>(
     let subscriptions = shared.backend.subscriptions();
     let plan = shared.backend.trim(limits, dry_run).await?;
     Ok(Json(CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_array_is_not_a_request() {
+        assert!(CompactRequest::parse(b"[null,0]").unwrap_err().detail.ends_with("it is not an object"));
+    }
 }

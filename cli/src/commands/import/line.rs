@@ -12,25 +12,27 @@ use crate::input::units::parse_date;
 
 /// An event that waits to be appended.
 #[derive(Debug)]
-pub(super) struct Imported {
+pub(crate) struct Imported {
     /// The number of its line, starting with 1.
-    pub(super) line: u64,
+    pub(crate) line: u64,
     /// The sequence number of an exported event. `None` if the line is not from `export`.
-    pub(super) sequence: Option<u64>,
-    pub(super) event: OwnedDraft,
+    pub(crate) sequence: Option<u64>,
+    pub(crate) event: OwnedDraft,
 }
 
 /// The default fields of events, and the names of the JSON members that contain the type and the time.
-pub(super) struct Fields {
-    pub(super) defaults: Defaults,
-    pub(super) type_member: Option<String>,
-    pub(super) time_member: Option<String>,
+pub(crate) struct Fields {
+    pub(crate) defaults: Defaults,
+    pub(crate) type_member: Option<String>,
+    pub(crate) time_member: Option<String>,
 }
 
 impl Fields {
     /// Returns the event of a line, or `None` for a blank line.
-    pub(super) fn parse(&self, number: u64, line: &[u8]) -> Result<Option<Imported>, String> {
-        let may_be_exported = self.type_member.is_none() && self.time_member.is_none();
+    pub(crate) fn parse(&self, number: u64, line: &[u8]) -> Result<Option<Imported>, String> {
+        // Serde would also read an array as the members of an exported event.
+        let is_object = line.trim_ascii_start().starts_with(b"{");
+        let may_be_exported = is_object && self.type_member.is_none() && self.time_member.is_none();
         let (sequence, event) = match serde_json::from_slice::<ExportedEvent<'_>>(line) {
             Ok(exported) if may_be_exported => {
                 let payload = exported.payload().ok_or(NOT_EXPORTED)?;
@@ -136,6 +138,16 @@ mod tests {
         }
         for value in [json!(null), json!("soon"), json!([]), json!("inf"), json!("NaN"), json!("")] {
             assert_eq!(parse_time(&value), None, "{value}");
+        }
+    }
+
+    #[test]
+    fn an_array_is_a_payload_and_not_an_exported_event() {
+        let defaults = Defaults { domain: 1, event_type: "event".into(), source: "import".into() };
+        let fields = Fields { defaults, type_member: None, time_member: None };
+        for line in [r#"[1,null,2,3,"t","s",4]"#, r#"[1,"a",2,3,"b","c"]"#] {
+            let imported = fields.parse(1, line.as_bytes()).unwrap().unwrap();
+            assert_eq!((imported.sequence, imported.event.payload), (None, line.into()));
         }
     }
 }

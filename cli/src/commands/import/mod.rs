@@ -1,6 +1,6 @@
 //! `import`: appends events from JSON Lines with their numbers and times.
 
-mod line;
+pub(crate) mod line;
 mod writer;
 
 use std::fs::{File, OpenOptions};
