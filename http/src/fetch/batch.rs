@@ -9,7 +9,7 @@ use crate::cloud_event::{CloudEvent, Envelope};
 use crate::follow::{Gap, to_json};
 
 /// The maximum length of a page in bytes. A longer event has a page for itself.
-pub(super) const BYTES_MAX: usize = 4 << 20;
+pub(crate) const BYTES_MAX: usize = 4 << 20;
 /// The name of the attribute that contains the sequence number of an event.
 pub(crate) const SEQUENCE: &str = "strandlineseq";
 /// The type of a CloudEvent that describes missing events.
@@ -19,7 +19,7 @@ pub(crate) const GAP_SOURCE: &str = "/v1/events";
 
 /// A JSON array of CloudEvents, up to a limit of events and bytes.
 #[derive(Debug)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     json: String,
     /// The number of events and gaps that can be added.
     left: usize,
@@ -31,12 +31,12 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(events_max: usize, bytes_max: usize) -> Self {
+    pub(crate) fn new(events_max: usize, bytes_max: usize) -> Self {
         Self { json: "[".to_string(), left: events_max, bytes_max, last: None, is_full: false }
     }
 
     /// Adds an event or a gap. Returns `Break` if the page has no room for it.
-    pub(super) fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
+    pub(crate) fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
         if self.left == 0 {
             self.is_full = true;
             return ControlFlow::Break(());
@@ -64,12 +64,12 @@ impl Batch {
     }
 
     /// Returns the number after which the next page starts. `None` if this is the last page.
-    pub(super) fn next_after(&self) -> Option<Seq> {
+    pub(crate) fn next_after(&self) -> Option<Seq> {
         self.last.filter(|_| self.is_full)
     }
 
     /// Returns the complete array.
-    pub(super) fn finish(mut self) -> Vec<u8> {
+    pub(crate) fn finish(mut self) -> Vec<u8> {
         self.json.push(']');
         self.json.into_bytes()
     }

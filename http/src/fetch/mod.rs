@@ -1,8 +1,8 @@
 //! Answers `GET /v1/events` with past events, if the client accepts a batch of CloudEvents. Each answer is
 //! one page, and names the next one.
 
-mod batch;
-mod request;
+pub(crate) mod batch;
+pub(crate) mod request;
 
 use std::time::Duration;
 

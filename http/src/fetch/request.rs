@@ -1,7 +1,7 @@
 //! Parses the request for a page of events, and writes the request for the next one.
 
 use form_urlencoded::Serializer;
-use jiff::SpanRelativeTo;
+use jiff::{SignedDuration, SpanRelativeTo};
 use strandline::bus::EventQuery;
 use strandline_core::{Filter, Seq, Timestamp};
 
@@ -19,19 +19,19 @@ const LIMIT_MAX: usize = 10_000;
 
 /// A request for a page of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PageRequest {
+pub(crate) struct PageRequest {
     /// The number before the first event. `None` to start with the oldest retained event.
     after: Option<Seq>,
     /// The number after the last event.
     before: Option<Seq>,
-    pub(super) limit: usize,
+    pub(crate) limit: usize,
     filter: Filter,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
 }
 
 impl PageRequest {
-    pub(super) fn parse(query: Option<&str>, now: Timestamp) -> Result<Self, Problem> {
+    pub(crate) fn parse(query: Option<&str>, now: Timestamp) -> Result<Self, Problem> {
         let parameters = Parameters::parse(query, PARAMETERS)?;
         let number = |name| parameters.one(name)?.map(|value| sequence(name, value)).transpose();
         let time = |name| parameters.one(name)?.map(|value| parse_time(name, value, now)).transpose();
@@ -50,11 +50,11 @@ impl PageRequest {
 
     /// Leaves out event `end` and all later events. The URL of the next page repeats this limit. The client
     /// therefore reaches the last page, even if new events are published faster than it reads.
-    pub(super) fn before(self, end: Seq) -> Self {
+    pub(crate) fn before(self, end: Seq) -> Self {
         Self { before: Some(self.before.map_or(end, |before| before.min(end))), ..self }
     }
 
-    pub(super) fn to_query(&self) -> EventQuery {
+    pub(crate) fn to_query(&self) -> EventQuery {
         let Self { after, before, ref filter, since, until, .. } = *self;
         let ever = Timestamp::from_millis(i64::MIN)..Timestamp::from_millis(i64::MAX);
         let times = since.unwrap_or(ever.start)..until.unwrap_or(ever.end);
@@ -64,7 +64,7 @@ impl PageRequest {
 
     /// Returns the URL of the page that starts after `after`. It is relative to the URL of this page, because
     /// the bus can be mounted under any path.
-    pub(super) fn next_page(&self, after: Seq) -> String {
+    pub(crate) fn next_page(&self, after: Seq) -> String {
         let mut query = Serializer::new(String::new());
         query.append_pair("after", &after.to_string());
         query.extend_pairs(self.before.map(|before| ("before", before.to_string())));
@@ -72,7 +72,9 @@ impl PageRequest {
             query.append_pair("limit", &self.limit.to_string());
         }
         for (name, time) in [("since", self.since), ("until", self.until)] {
-            let time = time.and_then(|time| jiff::Timestamp::from_millisecond(time.as_millis()).ok());
+            let time = time.map(|time| SignedDuration::from_millis(time.as_millis()));
+            // Only rounding up can exceed the latest time of `jiff`, and that time is rounded up again.
+            let time = time.map(|time| jiff::Timestamp::from_duration(time).unwrap_or(jiff::Timestamp::MAX));
             query.extend_pairs(time.map(|time| (name, time.to_string())));
         }
         write_filter(&mut query, &self.filter);
@@ -110,7 +112,9 @@ fn parse_time(name: &str, value: &str, now: Timestamp) -> Result<Timestamp, Prob
     let age =
         value.parse::<jiff::Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
     let age = age.ok().and_then(|age| i64::try_from(age.as_millis()).ok()).filter(|age| *age >= 0);
-    let time = age.map(|age| Timestamp::from_millis(now.as_millis().saturating_sub(age)));
+    // The URL of the next page must be able to state the time.
+    let earliest = jiff::Timestamp::MIN.as_millisecond();
+    let time = age.map(|age| Timestamp::from_millis(now.as_millis().saturating_sub(age).max(earliest)));
     time.ok_or_else(|| {
         let detail =
             format!("`{name}` is not a time; use one such as 2026-12-17T14:33:25Z, or an age such as 1h");
@@ -169,5 +173,11 @@ mod tests {
         ] {
             assert!(parse(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn the_url_of_the_next_page_keeps_extreme_times() {
+        let request = parse("after=1&since=7000000d&until=9999-12-30T22:00:00.9999Z").unwrap();
+        assert_eq!(parse(&request.next_page(Seq::new(1))[1..]), Ok(request));
     }
 }
