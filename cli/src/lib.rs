@@ -10,6 +10,9 @@
 
 mod commands;
 mod deprecated;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod help;
 pub mod input;
 mod outcome;

@@ -60,10 +60,7 @@ pub(crate) async fn check_host(State(guard): State<Arc<Guard>>, request: Request
 
 /// Accepts a request if its `Host`, its origin, its directory and its token are all valid.
 pub(crate) async fn check_client(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
-    let headers = request.headers();
-    let checked = guard.check_host(headers).and_then(|host| check_origin(headers, host));
-    let checked = checked.and_then(|()| guard.check_directory(headers));
-    match checked.and_then(|()| guard.check_token(headers)) {
+    match guard.check_client(request.headers()) {
         Ok(()) => next.run(request).await,
         Err(problem) => {
             let is_unauthorized = problem.status == StatusCode::UNAUTHORIZED;
@@ -77,6 +74,12 @@ pub(crate) async fn check_client(State(guard): State<Arc<Guard>>, request: Reque
 }
 
 impl Guard {
+    pub(crate) fn check_client(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        check_origin(headers, self.check_host(headers)?)?;
+        self.check_directory(headers)?;
+        self.check_token(headers)
+    }
+
     fn check_host<'a>(&self, headers: &'a HeaderMap) -> Result<&'a str, Problem> {
         let mut hosts = headers.get_all(HOST).iter();
         let (Some(host), None) = (hosts.next(), hosts.next()) else {

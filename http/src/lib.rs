@@ -56,6 +56,9 @@ mod connections;
 mod deprecated;
 mod fetch;
 mod follow;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod guard;
 mod observe;
 mod page;

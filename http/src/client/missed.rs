@@ -83,10 +83,15 @@ impl Client {
         if !status.is_success() {
             return Err(refused(status, &body));
         }
-        let events: Vec<&RawValue> =
-            serde_json::from_slice(&body).map_err(|error| ClientError::Answer(error.to_string()))?;
-        events.into_iter().map(|event| parse_event(event.get())).collect()
+        parse_page(&body)
     }
+}
+
+/// Parses the events and gaps of a page.
+pub(crate) fn parse_page(body: &[u8]) -> Result<VecDeque<Received>, ClientError> {
+    let events: Vec<&RawValue> =
+        serde_json::from_slice(body).map_err(|error| ClientError::Answer(error.to_string()))?;
+    events.into_iter().map(|event| parse_event(event.get())).collect()
 }
 
 /// Reads a body. The timeout applies to each piece of the body, so a slow connection can take longer in

@@ -4,9 +4,9 @@
 mod backoff;
 mod connect;
 mod error;
-mod missed;
+pub(crate) mod missed;
 mod operator;
-mod sse;
+pub(crate) mod sse;
 mod subscriber;
 
 use std::future::Future;

@@ -2,12 +2,12 @@
 
 /// One message of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Message {
+pub(crate) struct Message {
     /// The `id` field, if the message has one.
-    pub(super) id: Option<String>,
+    pub(crate) id: Option<String>,
     /// The `event` field, or `message` if there is none.
-    pub(super) event: String,
-    pub(super) data: String,
+    pub(crate) event: String,
+    pub(crate) data: String,
 }
 
 /// The maximum length of a line, and of the data of one message, in bytes. The server never sends more.
@@ -15,7 +15,7 @@ const LENGTH_MAX: usize = 48 << 20;
 
 /// The reason why a stream is not valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum SseError {
+pub(crate) enum SseError {
     #[error("a message has more than {LENGTH_MAX} bytes")]
     TooLong,
     #[error("a line is not UTF-8")]
@@ -24,7 +24,7 @@ pub(super) enum SseError {
 
 /// A parser of one stream.
 #[derive(Debug, Default)]
-pub(super) struct Parser {
+pub(crate) struct Parser {
     /// The current line, which is incomplete.
     line: Vec<u8>,
     /// Whether the last line ended with CR. A following LF belongs to the same line end.
@@ -32,12 +32,12 @@ pub(super) struct Parser {
     message: Message,
     has_data: bool,
     /// The pause before a reconnect that the server requested, in milliseconds.
-    pub(super) retry_ms: Option<u64>,
+    pub(crate) retry_ms: Option<u64>,
 }
 
 impl Parser {
     /// Parses the next bytes. Returns the messages that are complete.
-    pub(super) fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Message>, SseError> {
+    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Message>, SseError> {
         let mut messages = Vec::new();
         for &byte in bytes {
             let is_after_cr = std::mem::take(&mut self.after_cr);

@@ -106,7 +106,7 @@ impl Notice {
 
 /// Encodes the notices of one stream that clients of 249e39d read differently.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Dialect {
+pub(crate) struct Dialect {
     /// Whether the request shows that the client is one of 249e39d. Most of their requests do not.
     is_old: bool,
     /// Whether such a client would have ignored the last gap, as an event that it already has.

@@ -1,6 +1,6 @@
 //! Delivers events to subscribers: `GET /v1/events` and `/v1/subscriptions`.
 
-mod message;
+pub(crate) mod message;
 mod message_cache;
 pub(crate) mod subscriptions;
 
@@ -71,7 +71,10 @@ pub(crate) async fn check_subscription(headers: HeaderMap, uri: Uri) -> Result<R
 /// If a durable subscription has explicit acknowledgements, the header names an event that the client has
 /// received, but perhaps not processed. The stream then starts after the last acknowledgement, and skips the
 /// events that the client has received.
-fn parse_request(headers: &HeaderMap, query: Option<&str>) -> Result<(SubscribeRequest, Dialect), Problem> {
+pub(crate) fn parse_request(
+    headers: &HeaderMap,
+    query: Option<&str>,
+) -> Result<(SubscribeRequest, Dialect), Problem> {
     let parameters =
         Parameters::parse(query, PARAMETERS).map_err(|refused| fetch::explain(refused, query))?;
     let last_event_id = header(headers, "Last-Event-ID")?;

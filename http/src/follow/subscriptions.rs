@@ -113,7 +113,7 @@ fn parse_name(name: Name) -> Result<String, Problem> {
 /// The body of an acknowledgement.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Acknowledgement {
+pub(crate) struct Acknowledgement {
     sequence: u64,
     /// The connection that received the event. Without it, [`AckRequest::without_connection`] applies.
     connection: Option<u64>,
@@ -123,7 +123,7 @@ struct Acknowledgement {
 }
 
 impl Acknowledgement {
-    fn parse(body: &[u8]) -> Result<Self, Problem> {
+    pub(crate) fn parse(body: &[u8]) -> Result<Self, Problem> {
         let bad = |why: &str| {
             Problem::bad(format!("the body is not {{\"sequence\": N, \"connection\": C}}: {why}"))
         };

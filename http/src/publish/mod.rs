@@ -1,7 +1,7 @@
 //! Publishes events: `POST /v1/events`.
 
 mod dedup;
-mod parse;
+pub(crate) mod parse;
 pub(crate) mod validate;
 
 use std::sync::Arc;

@@ -1,0 +1,36 @@
+//! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
+
+use strandline_core::{Event, EventDraft, EventFraming};
+
+use crate::commands::import::line::Fields;
+use crate::input::event_lines::Defaults;
+use crate::input::exported::ExportedEvent;
+use crate::output::records::Printable as _;
+
+/// Parses a line as `import` does. Passes the event to `visit`, with its number if it was exported. Returns
+/// `None` for a blank line.
+pub fn import<T>(
+    line: &[u8],
+    type_member: Option<&str>,
+    time_member: Option<&str>,
+    visit: impl FnOnce(Option<u64>, EventDraft<'_>) -> T,
+) -> Result<Option<T>, String> {
+    let fields = Fields {
+        defaults: Defaults { domain: 1, event_type: "event".into(), source: "import".into() },
+        type_member: type_member.map(Into::into),
+        time_member: time_member.map(Into::into),
+    };
+    Ok(fields.parse(1, line)?.map(|imported| visit(imported.sequence, imported.event.as_draft())))
+}
+
+/// Returns the line that `export` prints, without its line feed.
+pub fn export(event: &Event<'_>) -> Vec<u8> {
+    serde_json::to_vec(&ExportedEvent::new(event)).expect("every event can be exported")
+}
+
+/// Returns the line that `cat` prints, without its line feed.
+pub fn cat(event: Event<'_>) -> Vec<u8> {
+    let mut line = Vec::new();
+    EventFraming::print_json(event, &mut line).expect("every event can be printed");
+    line
+}

@@ -1,0 +1,78 @@
+//! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
+
+pub use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use bytes::Bytes;
+use strandline::bus::{EventQuery, Found, SubscribeRequest};
+use strandline_core::{Event, EventDraft, Seq, Timestamp};
+
+use crate::client::{ClientError, Received, missed, sse};
+use crate::fetch::batch::Batch;
+use crate::fetch::request::PageRequest;
+use crate::follow::subscriptions::Acknowledgement;
+use crate::publish::parse::{ParsedBody, parse};
+use crate::{CompactRequest, Guard, Problem, follow};
+
+/// The fields `id`, `event` and `data` of an SSE message.
+pub type SseMessage = (Option<String>, String, String);
+
+/// Parses a request to publish. Passes each event to `visit`, with its `id` if it is a CloudEvent.
+pub fn publish(
+    headers: &HeaderMap,
+    query: &str,
+    body: &[u8],
+    mut visit: impl FnMut(Option<&str>, EventDraft<'_>),
+) -> Result<(), Problem> {
+    let events = match parse(headers, Some(query), body)? {
+        ParsedBody::One(event) => vec![event],
+        ParsedBody::Batch(events) => events,
+    };
+    events.iter().for_each(|event| visit(event.id.as_deref(), event.draft()));
+    Ok(())
+}
+
+/// Parses a request for a page. Also returns its limit, and the link to the page after the event `last`.
+pub fn page_request(query: &str, now: Timestamp, last: Seq) -> Result<(EventQuery, usize, String), Problem> {
+    let request = PageRequest::parse(Some(query), now)?;
+    Ok((request.to_query(), request.limit, request.next_page(last)))
+}
+
+/// Parses a request for a stream.
+pub fn subscribe(headers: &HeaderMap, query: &str) -> Result<SubscribeRequest, Problem> {
+    follow::parse_request(headers, Some(query)).map(|(request, _)| request)
+}
+
+/// Returns whether the body is a valid acknowledgement.
+pub fn is_acknowledgement(body: &[u8]) -> bool {
+    Acknowledgement::parse(body).is_ok()
+}
+
+/// Parses a request to drop old events.
+pub fn compact(body: &[u8]) -> Result<CompactRequest, Problem> {
+    CompactRequest::parse(body)
+}
+
+/// Checks the `Host`, the origin, the directory and the token of a request.
+pub fn admit(guard: &Guard, headers: &HeaderMap) -> Result<(), Problem> {
+    guard.check_client(headers)
+}
+
+/// Encodes an event as an SSE message and as a page.
+pub fn deliver(event: Event<'_>) -> (Bytes, Vec<u8>) {
+    let mut page = Batch::new(1, usize::MAX);
+    let _ = page.add(Found::Event(event));
+    (follow::message::encode_event(&event), page.finish())
+}
+
+/// Parses a stream that arrives in these pieces. Returns `None` if it is invalid.
+pub fn read_stream<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<SseMessage>> {
+    let (mut parser, mut messages) = (sse::Parser::default(), Vec::new());
+    for piece in pieces {
+        messages.extend(parser.feed(piece).ok()?.into_iter().map(|it| (it.id, it.event, it.data)));
+    }
+    Some(messages)
+}
+
+/// Parses a page of missed events.
+pub fn read_page(body: &[u8]) -> Result<Vec<Received>, ClientError> {
+    missed::parse_page(body).map(Vec::from)
+}
