@@ -150,7 +150,7 @@ fn kept(expected: &Expected) -> Vec<Owned> {
     expected.records.iter().filter(|record| record.seq >= expected.first).cloned().collect()
 }
 
-fn name() -> JournalName {
+pub(super) fn name() -> JournalName {
     JournalName::parse(JOURNAL).expect("a valid journal name")
 }
 
@@ -158,7 +158,7 @@ fn file_name(first: u64) -> String {
     name().segment_file(SegmentId(Seq::new(first)))
 }
 
-fn disk_of(files: &BTreeMap<u64, Vec<u8>>, settings: CheckSettings) -> Arc<WatchedDisk> {
+pub(super) fn disk_of(files: &BTreeMap<u64, Vec<u8>>, settings: CheckSettings) -> Arc<WatchedDisk> {
     let disk = SimDisk::new(512);
     for (first, bytes) in files {
         let name = if settings.bare { BARE.to_owned() } else { file_name(*first) };

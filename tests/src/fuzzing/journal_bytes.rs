@@ -60,7 +60,10 @@ impl Control {
 /// Splits the input into files. Each file starts with its length and the number of records that are missing
 /// before it. A negative number makes the file overlap the previous one. The last file contains the rest of
 /// the input.
-fn split_into_files(control: Control, input: &mut Unstructured<'_>) -> Result<BTreeMap<u64, Vec<u8>>> {
+pub(super) fn split_into_files(
+    control: Control,
+    input: &mut Unstructured<'_>,
+) -> Result<BTreeMap<u64, Vec<u8>>> {
     let mut files = BTreeMap::new();
     let mut next = control.first;
     while !input.is_empty() && files.len() < FILES_MAX {

@@ -62,15 +62,24 @@ pub enum Piece {
 pub(super) fn run(bytes: &[u8]) {
     let mut input = Unstructured::new(bytes);
     let Ok(control) = Control::read(&mut input) else { return };
-    let mut builder = Builder::new(control);
+    let files = build_files(control, &mut input, BYTES_MAX);
+    let _ = check_agreement(control.kind, &files, control.settings);
+}
+
+/// Builds files of at most `bytes_max` bytes in total, apart from their headers.
+pub(super) fn build_files(
+    control: Control,
+    input: &mut Unstructured<'_>,
+    bytes_max: usize,
+) -> BTreeMap<u64, Vec<u8>> {
+    let mut builder = Builder::new(control, bytes_max);
     let mut pieces = 0;
     while !input.is_empty() && pieces < PIECES_MAX {
-        let Ok(piece) = Piece::read(&mut input) else { break };
+        let Ok(piece) = Piece::read(input) else { break };
         builder.add(piece);
         pieces += 1;
     }
-    let files = builder.finish(control.settings.bare);
-    let _ = check_agreement(control.kind, &files, control.settings);
+    builder.finish(control.settings.bare)
 }
 
 impl Piece {
@@ -114,14 +123,14 @@ struct Builder {
     next: u64,
     file: Vec<u8>,
     done: BTreeMap<u64, Vec<u8>>,
-    total: usize,
+    bytes_left: usize,
 }
 
 impl Builder {
-    fn new(Control { kind, fixup, first, .. }: Control) -> Self {
+    fn new(Control { kind, fixup, first, .. }: Control, bytes_left: usize) -> Self {
         let (file, done, version) = (Vec::new(), BTreeMap::new(), fixup.version);
         let mut builder =
-            Self { kind, version, salt: 1, start: first, first, next: first, file, done, total: 0 };
+            Self { kind, version, salt: 1, start: first, first, next: first, file, done, bytes_left };
         builder.begin(fixup);
         builder
     }
@@ -256,8 +265,8 @@ impl Builder {
     }
 
     fn push(&mut self, bytes: &[u8]) {
-        if self.total + bytes.len() <= BYTES_MAX {
-            self.total += bytes.len();
+        if bytes.len() <= self.bytes_left {
+            self.bytes_left -= bytes.len();
             self.file.extend(bytes);
         }
     }

@@ -6,6 +6,9 @@
 mod agreement;
 mod exchange_messages;
 mod frames;
+mod http;
+mod http_answers;
+mod import;
 mod journal_bytes;
 mod journal_pieces;
 mod lines;
@@ -13,12 +16,18 @@ mod operations;
 mod plain;
 mod plain_encode;
 mod plain_journal;
+mod plain_time;
+mod records;
+mod salvage;
+mod subscription_records;
 mod watched_disk;
 mod words;
+mod written_journal;
 
 pub use agreement::{Agreement, CheckSettings, check_agreement};
 pub use journal_pieces::Piece;
 pub use plain::Owned;
+pub use records::SEPARATOR;
 pub use watched_disk::WatchedDisk;
 
 /// A fuzz target.
@@ -31,13 +40,17 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 11] = [
     Target { name: "exchange_messages", run: exchange_messages::run },
     Target { name: "frames", run: frames::run },
+    Target { name: "http", run: http::run },
+    Target { name: "import", run: import::run },
     Target { name: "journal_bytes", run: journal_bytes::run },
     Target { name: "journal_pieces", run: journal_pieces::run },
     Target { name: "lines", run: lines::run },
     Target { name: "operations", run: operations::run },
+    Target { name: "records", run: records::run },
+    Target { name: "salvage", run: salvage::run },
     Target { name: "words", run: words::run },
 ];
 

@@ -8,6 +8,8 @@
 //! - `begun-by-the-fuzzer`: The target makes the header, the first mark and nine frames valid.
 //! - `bare`: The target uses a single file without a number in its name.
 
+mod parsers;
+
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,6 +41,10 @@ fn main() -> Outcome {
     pieces(&root.join("journal_pieces"))?;
     lines(&root.join("lines"))?;
     operations(&root.join("operations"))?;
+    parsers::http(&root.join("http"))?;
+    parsers::import(&root.join("import"))?;
+    parsers::records(&root.join("records"))?;
+    parsers::salvage(&root.join("salvage"))?;
     words(&root.join("words"))
 }
 

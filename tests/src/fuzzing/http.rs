@@ -1,0 +1,241 @@
+//! Parses requests as the server does, and answers as the client does, without a connection.
+//!
+//! The first byte selects the parser. A request is a line with the query, lines with headers, an empty line
+//! and the body.
+
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use strandline::bus::EventQuery;
+use strandline::core::{EventDraft, EventFraming, Filter, Framing, PAYLOAD_BYTES_MAX, Seq, Timestamp};
+use strandline_http::fuzzing::{self as parsers, HeaderMap, HeaderName, HeaderValue};
+use strandline_http::{Guard, Problem, event_identity};
+
+use super::http_answers::{check_delivery, check_page, check_stream};
+use super::plain_time::nanoseconds;
+
+struct Request<'a> {
+    query: &'a str,
+    headers: HeaderMap,
+    body: &'a [u8],
+}
+
+pub(super) fn run(bytes: &[u8]) {
+    let Some((what, rest)) = bytes.split_first() else { return };
+    let check = match what % 8 {
+        0 | 1 => check_publish,
+        2 => check_page_request,
+        3 => check_subscribe,
+        4 => check_guard,
+        5 => return check_commands(rest),
+        6 => return check_stream(rest),
+        _ => return check_page(rest),
+    };
+    if let Some(Err(problem)) = Request::read(rest).as_ref().map(check) {
+        assert!(problem.status.is_client_error() && !problem.detail.is_empty(), "{problem:?}");
+    }
+}
+
+impl<'a> Request<'a> {
+    fn read(bytes: &'a [u8]) -> Option<Self> {
+        let end = bytes.windows(2).position(|pair| pair == b"\n\n").unwrap_or(bytes.len());
+        let mut lines = bytes[..end].split(|byte| *byte == b'\n');
+        let query = str::from_utf8(lines.next()?).ok()?;
+        let header = |line: &[u8]| {
+            let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
+            HeaderName::from_bytes(name).ok().zip(HeaderValue::from_bytes(value[1..].trim_ascii()).ok())
+        };
+        Some(Self {
+            query,
+            headers: lines.filter_map(header).collect(),
+            body: bytes.get(end + 2..).unwrap_or(&[]),
+        })
+    }
+
+    fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name).map(|value| value.to_str().unwrap_or_default())
+    }
+
+    /// Returns the values of a parameter. The query must be an accepted one.
+    fn values(&self, name: &str) -> Vec<String> {
+        let query = self.query.replace('+', " ");
+        let pairs = query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs.filter(|pair| unescape(pair.0) == name).map(|pair| unescape(pair.1)).collect()
+    }
+
+    fn value(&self, name: &str) -> Option<String> {
+        let mut values = self.values(name);
+        assert!(values.len() <= 1, "`{name}` was accepted twice");
+        values.pop()
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        self.value(name).map(|value| value.parse().expect("only a number is accepted"))
+    }
+
+    fn filter(&self) -> Filter {
+        let filter = self.values("type").iter().fold(Filter::all(), |all, it| all.event_type(it));
+        let filter = self.values("source").iter().fold(filter, |all, it| all.source(it));
+        self.values("domain").iter().fold(filter, |all, it| all.domain(it.parse().expect("a domain")))
+    }
+}
+
+/// A simple second decoder for percent-encoded text.
+fn unescape(text: &str) -> String {
+    let mut parts = text.split('%');
+    let mut bytes = Vec::from(parts.next().unwrap_or_default());
+    for part in parts {
+        let digits = part.get(..2).filter(|digits| !digits.starts_with('+'));
+        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(byte.unwrap_or(b'%'));
+        bytes.extend(part.bytes().skip(if byte.is_some() { 2 } else { 0 }));
+    }
+    String::from_utf8(bytes).expect("only UTF-8 is accepted")
+}
+
+fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
+    let mut payloads = Vec::new();
+    parsers::publish(&request.headers, request.query, request.body, |id, draft| {
+        EventFraming::measure(draft, PAYLOAD_BYTES_MAX).expect("an accepted event can be stored");
+        assert_eq!(u64::from(draft.domain), request.number("domain").unwrap_or(1));
+        if let Some(id) = id {
+            check_cloud_event(id, draft);
+        } else {
+            assert_eq!(request.values("type"), [draft.event_type]);
+            assert_eq!(request.values("source"), [draft.source]);
+        }
+        // After a restart, the server finds repeated events by the identity of the stored payload.
+        let identity = id.and_then(|id| {
+            let event =
+                serde_json::json!({"specversion": "1.0", "id": id, "source": draft.source, "type": "t"});
+            event_identity(event.to_string().as_bytes())
+        });
+        assert!(id.is_none() || event_identity(draft.payload) == identity, "the identity changed");
+        check_delivery(draft, id.is_some());
+        payloads.push(draft.payload.to_vec());
+    })?;
+    let content_type = request.header("content-type").unwrap_or_default().to_ascii_lowercase();
+    let media_type = content_type.split(';').next().unwrap_or_default().trim();
+    if media_type == "application/cloudevents-batch+json" {
+        let sent: Vec<&RawValue> = serde_json::from_slice(request.body).expect("a batch is an array");
+        assert_eq!(payloads, sent.iter().map(|event| event.get().as_bytes()).collect::<Vec<_>>());
+    } else if media_type != "application/cloudevents+json" && request.header("ce-specversion").is_some() {
+        check_binary(request, &payloads[0]);
+    } else {
+        assert_eq!(payloads, [request.body]);
+    }
+    Ok(())
+}
+
+/// Checks an accepted event against the rules of CloudEvents 1.0.
+fn check_cloud_event(id: &str, draft: EventDraft<'_>) {
+    // `Value` cannot represent all JSON, for example half a surrogate pair.
+    let Ok(event) = serde_json::from_slice::<Value>(draft.payload) else { return };
+    for (name, wanted) in
+        [("specversion", "1.0"), ("id", id), ("type", draft.event_type), ("source", draft.source)]
+    {
+        assert!(event[name] == wanted && !wanted.is_empty(), "{name} of {event}");
+    }
+    for (name, value) in event.as_object().expect("an event is an object") {
+        let is_valid = match (name.as_str(), value) {
+            ("data", _) | (_, Value::Null) => true,
+            ("data_base64", Value::String(text)) => {
+                BASE64_STANDARD.decode(text).is_ok() && event["data"].is_null()
+            }
+            _ if name.is_empty() || name.contains(|c| !matches!(c, 'a'..='z' | '0'..='9')) => false,
+            // The server also accepts offsets of 24 and 25 hours.
+            ("time", Value::String(text)) => {
+                text.get(..19).and_then(|it| nanoseconds(&format!("{it}Z"))).is_some()
+            }
+            (_, Value::String(_) | Value::Bool(_)) => true,
+            _ => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
+        };
+        assert!(is_valid, "{name} of {event}");
+    }
+}
+
+/// Checks that the stored event has the headers as its attributes, and the body as its data.
+fn check_binary(request: &Request<'_>, payload: &[u8]) {
+    let Ok(event) = serde_json::from_slice::<Value>(payload) else { return };
+    for (name, value) in &request.headers {
+        let value = value.to_str().ok().filter(|value| !value.starts_with('"'));
+        if let Some((name, value)) = name.as_str().strip_prefix("ce-").zip(value) {
+            assert_eq!(event[name], unescape(value));
+        }
+    }
+    let is_kept = match (event.get("data"), event["data_base64"].as_str()) {
+        (Some(Value::String(text)), _) if text.as_bytes() == request.body => true,
+        (Some(data), _) => serde_json::from_slice::<Value>(request.body).is_ok_and(|sent| sent == *data),
+        (None, base64) => base64.unwrap_or_default() == BASE64_STANDARD.encode(request.body),
+    };
+    assert!(is_kept, "the data of {event} differs from the body");
+}
+
+fn check_page_request(request: &Request<'_>) -> Result<(), Problem> {
+    let (now, last) = (Timestamp::from_millis(1_800_000_000_000), Seq::new(7));
+    let (query, limit, link) = parsers::page_request(request.query, now, last)?;
+    assert_eq!(query.filter, request.filter());
+    assert_eq!(query.after.unwrap_or_default().get(), request.number("after").unwrap_or(0));
+    assert_eq!(query.before.map(Seq::get), request.number("before"));
+    assert_eq!(limit as u64, request.number("limit").unwrap_or(1_000).clamp(1, 10_000));
+    let times = query.times.clone().unwrap_or_default();
+    for (name, time) in [("since", times.start), ("until", times.end)] {
+        if let Some(wanted) = request.value(name).as_deref().and_then(nanoseconds) {
+            let later = i128::from(time.as_millis()) * 1_000_000 - wanted;
+            assert!((0..1_000_000).contains(&later), "`{name}` became {time}");
+        }
+    }
+    let next = parsers::page_request(&link[1..], Timestamp::default(), last);
+    let wanted = (EventQuery { after: Some(last), ..query }, limit, link);
+    assert_eq!(next, Ok(wanted), "the next page selects other events");
+    Ok(())
+}
+
+fn check_subscribe(request: &Request<'_>) -> Result<(), Problem> {
+    let parsed = parsers::subscribe(&request.headers, request.query)?;
+    assert_eq!(parsed.filter, request.filter());
+    assert_eq!(parsed.name.as_deref(), request.value("subscription").as_deref());
+    let wanted = match request.header("last-event-id") {
+        // A received event is not processed yet, so it must not move the position.
+        Some(_) if parsed.name.is_some() && request.value("ack").as_deref() != Some("auto") => None,
+        Some(id) => Some(id.parse().expect("only a number is accepted")),
+        None => request.number("last_sequence"),
+    };
+    assert_eq!(parsed.last_sequence.map(Seq::get), wanted);
+    Ok(())
+}
+
+fn check_guard(request: &Request<'_>) -> Result<(), Problem> {
+    let with_token = Guard { token: Some("secret".into()), ..Guard::default() };
+    if parsers::admit(&with_token, &request.headers).is_ok() {
+        let shown = request.header("authorization").and_then(|value| value.strip_suffix(" secret"));
+        assert!(
+            shown.is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")),
+            "a wrong token was accepted"
+        );
+    }
+    parsers::admit(&Guard::default(), &request.headers)?;
+    assert_eq!(request.headers.get_all("host").iter().count(), 1);
+    let host = request.header("host").unwrap_or_default();
+    let name = host.strip_prefix('[').map_or(host.split(':').next(), |rest| rest.split(']').next());
+    let name = name.unwrap_or_default().to_ascii_lowercase();
+    assert!(name == "localhost" || name.parse::<IpAddr>().is_ok_and(|it| it.is_loopback()), "{host}");
+    for origin in request.headers.get_all("origin") {
+        assert!(*origin == format!("http://{host}") || *origin == format!("https://{host}"), "{origin:?}");
+    }
+    assert!(matches!(request.header("sec-fetch-site"), None | Some("same-origin" | "none")));
+    Ok(())
+}
+
+/// Parses the bodies of requests that acknowledge and that compact.
+fn check_commands(body: &[u8]) {
+    let sent = serde_json::from_slice::<Value>(body).unwrap_or_default();
+    assert!(!parsers::is_acknowledgement(body) || sent["sequence"].is_u64(), "{sent}");
+    if let Ok(request) = parsers::compact(body) {
+        let wanted = (sent["max_size"].as_u64(), sent["max_age_ms"].as_u64(), sent["dry_run"] == true);
+        assert_eq!((request.max_size, request.max_age_ms, request.dry_run), wanted, "{sent}");
+    }
+}

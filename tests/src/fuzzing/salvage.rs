@@ -1,0 +1,207 @@
+//! Salvages and examines a corrupt journal, and searches it for a number and a time.
+//!
+//! The first byte selects how the files are made, and the next two are the number and the time. The rest is
+//! an input of `journal_bytes`, an input of `journal_pieces`, or the settings and steps of a [`WrittenJournal`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use arbitrary::Unstructured;
+use strandline::core::{
+    EventFraming, FramingKind, RecordFraming, SalvageStep, ScanOptions, SegmentFile, SegmentId,
+    SegmentSalvage, Seq, Timestamp,
+};
+use strandline::{JournalSalvage, Problem, ReadStep, Target, VerifyingReader};
+
+use super::agreement::{CheckSettings, Known, disk_of, name};
+use super::journal_bytes::{Control, split_into_files};
+use super::journal_pieces::build_files;
+use super::plain::{Owned, Plain, Sum, frame, stated_len};
+use super::watched_disk::WatchedDisk;
+use super::written_journal::WrittenJournal;
+
+type Files = BTreeMap<u64, Vec<u8>>;
+
+/// The records that a reader needs.
+#[derive(Clone, Copy)]
+struct Needed {
+    from: u64,
+    since: Option<i64>,
+}
+
+/// The result of salvaging all files.
+#[derive(Default)]
+struct Found {
+    records: BTreeMap<u64, Owned>,
+    /// The records with a corrected bit.
+    corrected: BTreeSet<u64>,
+    /// The file and the place of each invalid frame that was skipped by the length that it states.
+    skipped: Vec<(u64, Range<usize>)>,
+}
+
+pub(super) fn run(bytes: &[u8]) {
+    let Some((&[source, skipped, since], rest)) = bytes.split_first_chunk() else { return };
+    let mut input = Unstructured::new(rest);
+    let Ok(mut control) = Control::read(&mut input) else { return };
+    control.settings.bare = false;
+    let is_event = control.kind == FramingKind::Event;
+    let since = (is_event && since > 0).then_some(since.into());
+    let needed = Needed { from: control.first.saturating_add(skipped.into()), since };
+    let (files, written) = match source % 4 {
+        0 => (split_into_files(control, &mut input).unwrap_or_default(), None),
+        1 => (build_files(control, &mut input, 32 << 10), None),
+        _ => {
+            let written =
+                WrittenJournal::new(control.kind, control.first.max(is_event.into()), input.take_rest());
+            (written.files.clone(), Some(written))
+        }
+    };
+    match control.kind {
+        _ if files.is_empty() => {}
+        FramingKind::Record => check::<RecordFraming>(&files, written.as_ref(), needed),
+        FramingKind::Event => check::<EventFraming>(&files, written.as_ref(), needed),
+    }
+}
+
+fn check<F: Known>(files: &Files, written: Option<&WrittenJournal>, needed: Needed) {
+    let mut found = Found::default();
+    for (index, (first, bytes)) in files.iter().enumerate() {
+        salvage::<F>(bytes, Seq::new(*first), files.keys().nth(index + 1).copied(), &mut found);
+    }
+    let disk = disk_of(files, CheckSettings::default());
+    // The number of reads may grow with the number of frames, but no faster.
+    let reads_max = files.values().map(|bytes| 32 + 12 * (bytes.len() / F::MARK_LEN) as u64).sum();
+    disk.begin(reads_max);
+    let problems = examine(&disk);
+    disk.begin(reads_max);
+    let read = search::<F>(&disk, needed);
+    let Some(written) = written else { return };
+
+    check_salvaged(written, &found, &problems);
+    for record in &read {
+        assert_eq!(Some(record), written.records.get(&record.seq).map(|it| &it.record), "never written");
+    }
+    if written.files == written.sound {
+        let retained = written.records.range(needed.from.max(written.first)..).map(|(_, it)| &it.record);
+        let number = |record: &Owned| (Some(record.timestamp) >= needed.since).then_some(record.seq);
+        let wanted: Vec<_> = retained.filter_map(number).collect();
+        assert_eq!(
+            read.iter().filter_map(number).collect::<Vec<_>>(),
+            wanted,
+            "the search differs from a scan"
+        );
+    }
+}
+
+/// Salvages one file. Each record must be a valid frame of the file, after the reported bits are corrected.
+fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Found) {
+    let file = SegmentFile { id: SegmentId(first), len: bytes.len() as u64 };
+    let mut salvage = SegmentSalvage::<F>::new(file, first, next.map(Seq::new));
+    let index = |offset: u64| usize::try_from(offset).expect("an offset in a short file");
+    let (mut corrected, mut buffer) = (bytes.to_vec(), Vec::new());
+    let (mut position, mut end, mut records, mut reported) = (0, first, 0, F::HEADER_LEN.min(bytes.len()));
+    for _ in 0..bytes.len() + 2 {
+        let range = match salvage.poll(&mut buffer) {
+            SalvageStep::Read(request) => {
+                buffer = bytes[index(request.offset)..][..request.len].to_vec();
+                continue;
+            }
+            SalvageStep::Corrected(bit) => {
+                corrected[index(bit.offset)] ^= 1 << bit.bit;
+                found.corrected.extend(bit.seq.map(Seq::get));
+                continue;
+            }
+            SalvageStep::Record { record, offset } => {
+                let rest = &corrected[index(offset)..];
+                let version = if F::KIND == FramingKind::Event { rest[4] } else { 2 };
+                let Plain::Record(len, plain) = frame(F::KIND, version, &mut Sum::Undecided, rest) else {
+                    panic!("no valid record begins at {offset}");
+                };
+                assert_eq!(F::own(record), plain);
+                assert!(F::seq(record) >= end, "the numbers do not ascend");
+                (end, records) = (F::seq(record).next(), records + 1);
+                found.records.insert(plain.seq, plain);
+                index(offset)..index(offset) + len
+            }
+            SalvageStep::Invalid(invalid) => {
+                let range = index(invalid.from)..index(invalid.to);
+                assert!(
+                    !invalid.is_zero || bytes[range.clone()].iter().all(|byte| *byte == 0),
+                    "{invalid:?}"
+                );
+                if stated_len(F::KIND, &bytes[range.start..]) == Ok(range.len()) {
+                    found.skipped.push((first.get(), range.clone()));
+                }
+                range
+            }
+            SalvageStep::End(summary) => {
+                assert!(summary.records == records && summary.end >= end, "{summary:?}");
+                let marks = index(summary.marks) * F::MARK_LEN;
+                return assert_eq!(reported + marks, bytes.len(), "bytes were skipped without a report");
+            }
+        };
+        assert!(position <= range.start && !range.is_empty(), "{range:?} follows {position}");
+        (position, reported) = (range.end, reported + range.len());
+    }
+    panic!("the salvage takes more steps than the file has bytes");
+}
+
+fn examine(disk: &Arc<WatchedDisk>) -> Vec<Problem> {
+    let salvage = JournalSalvage::new(disk.clone(), &name()).expect("the journal exists");
+    let problems = salvage.examine().expect("a disk without faults");
+    for problem in &problems {
+        let file = salvage.files().iter().find(|file| file.name == problem.file).expect("an existing file");
+        assert!(problem.offset <= file.len && problem.lost.start <= problem.lost.end, "{problem:?}");
+    }
+    problems
+}
+
+/// Reads from the place that `StartPoint::find` returns, as `cat --after --since` does.
+fn search<F: Known>(disk: &Arc<WatchedDisk>, needed: Needed) -> Vec<Owned> {
+    let (from, since) = (Some(Seq::new(needed.from)), needed.since.map(Timestamp::from_millis));
+    let reader = VerifyingReader::<F>::start(
+        disk.clone(),
+        Target::Journal(name()),
+        ScanOptions::default(),
+        from,
+        since,
+    );
+    let (mut reader, mut read) = (reader.expect("the journal exists"), Vec::new());
+    loop {
+        match reader.next_batch() {
+            ReadStep::Records(batch) => read.extend(batch.records().map(F::own)),
+            ReadStep::Trimmed { .. } => {}
+            _ => break,
+        }
+    }
+    assert!(read.iter().all(|record| record.seq >= needed.from), "a record precedes the requested one");
+    assert!(read.is_sorted_by(|a, b| a.seq + 1 == b.seq), "the reader skipped or repeated a record");
+    read
+}
+
+fn check_salvaged(written: &WrittenJournal, found: &Found, problems: &[Problem]) {
+    let flipped = written.flipped_bits();
+    let is_correctable = matches!(flipped, Some(0 | 1));
+    for (seq, record) in &found.records {
+        // Several wrong bits can look like one, so the correction can be wrong.
+        if is_correctable || !found.corrected.contains(seq) {
+            assert_eq!(Some(record), written.records.get(seq).map(|it| &it.record), "never written");
+        }
+    }
+    for (seq, placed) in &written.records {
+        // The salvage can take valid records for the contents of a payload: after removed bytes, and after a
+        // corrupt length that leads exactly to a later frame or to the end of the file.
+        let is_hidden = written.has_moved_bytes
+            || found.skipped.iter().any(|(file, range)| {
+                *file == placed.file && range.start < placed.frame.start && placed.frame.start < range.end
+            });
+        if is_correctable || (!is_hidden && written.is_intact(placed)) {
+            assert!(found.records.contains_key(seq), "record {seq} was not salvaged: {problems:?}");
+        }
+    }
+    if is_correctable {
+        assert_eq!(u32::try_from(problems.len()).ok(), flipped, "{problems:?}");
+        assert!(problems.iter().all(|problem| problem.lost.is_empty()), "{problems:?}");
+    }
+}
