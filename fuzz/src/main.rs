@@ -1,0 +1,19 @@
+//! Runs libFuzzer on the target that the variable `FUZZ_TARGET` names. `run.sh` builds and starts it.
+//!
+//! All targets share one program, so that the build links only once.
+
+#![no_main]
+
+use std::alloc::System;
+use std::sync::LazyLock;
+
+use cap::Cap;
+
+/// Aborts if a parser trusts a length in its input. libFuzzer sees allocations only through a sanitizer.
+#[global_allocator]
+static ALLOCATOR: Cap<System> = Cap::new(System, 64 << 20);
+
+static TARGET: LazyLock<String> =
+    LazyLock::new(|| std::env::var("FUZZ_TARGET").expect("FUZZ_TARGET is not set; use fuzz/run.sh"));
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| strandline_tests::fuzzing::run(&TARGET, bytes));
