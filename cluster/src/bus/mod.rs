@@ -243,6 +243,10 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// # Errors
     /// Returns a [`ClusterOpenError`] if the bus does not belong to the log.
     pub fn bus(&self, bus: EventBus) -> Result<ReplicatedBus, ClusterOpenError> {
+        // This node does not know where the subscribers connected before it started.
+        for name in bus.subscriptions().into_iter().filter_map(|status| status.name) {
+            bus.handle_connected_elsewhere(&name);
+        }
         let journal_end = bus.events().durable_end();
         let setup = Setup { engine: ID, setup: &last_event(&bus, journal_end) }.encode();
         let (log, start) =

@@ -128,7 +128,11 @@ impl Recorder {
                         continue;
                     }
                     added.and_then(|()| match connects {
-                        true => self.end_connection(request),
+                        true => {
+                            let ended = self.end_connection(request);
+                            self.bus.handle_connected_elsewhere(name);
+                            ended
+                        }
                         false => self.bus.force_acknowledge(name, after),
                     })
                 }

@@ -288,3 +288,38 @@ fn a_node_that_ran_alone_shares_its_events_and_subscriptions() {
     let refused = nodes.try_open(1).err().unwrap();
     assert!(refused.starts_with("event 1 in the journal differs"), "{refused}");
 }
+
+#[test]
+fn an_acknowledgement_without_a_connection_respects_a_takeover_on_another_node() {
+    use strandline::bus::{AckRequest, Received};
+    use strandline_http::{Backend, Subscriber as _};
+
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    let acknowledge = async |bus: &ReplicatedBus, sequence| {
+        let ack = AckRequest::without_connection(bus.find("billing").unwrap(), Seq::new(sequence));
+        bus.acknowledge(ack).await.map_err(|error| error.to_string())
+    };
+    runtime.block_on(async {
+        let request = || SubscribeRequest::durable("billing");
+        let mut first = a.subscribe(request()).await.unwrap();
+        for id in ["1", "2"] {
+            publish(&a, id).await.unwrap();
+            assert!(matches!(first.recv().await, Ok(Received::Events(_))));
+        }
+        acknowledge(&a, 1).await.unwrap();
+        drop(first);
+        let mut second = b.subscribe(request().after(9)).await.unwrap();
+        assert!(matches!(second.recv().await, Ok(Received::Gap(_))));
+        // After a change of its own, node a knows all earlier ones.
+        a.subscribe(SubscribeRequest::durable("other")).await.unwrap();
+        assert!(acknowledge(&a, 2).await.unwrap_err().contains("was not given"));
+        assert!(acknowledge(&b, 2).await.unwrap_err().contains("took over"));
+        drop(second);
+        let mut third = b.subscribe(request()).await.unwrap();
+        assert!(matches!(third.recv().await, Ok(Received::Gap(_))));
+        acknowledge(&b, 2).await.unwrap();
+    });
+    drop(b);
+    assert!(runtime.block_on(acknowledge(&nodes.open(1), 2)).unwrap_err().contains("was not given"));
+}

@@ -91,8 +91,9 @@ impl EventBus {
         match current.cursor.next(&filter, limit, events) {
             EventStep::Events(batch, last) => {
                 subscription.delivered = subscription.delivered.max(last);
-                subscription.given.note_events(last);
-                Delivery::Events(EventBatch { batch, filter })
+                let batch = EventBatch { batch, filter };
+                subscription.given.note_events(&batch, last);
+                Delivery::Events(batch)
             }
             EventStep::Read(request) => Delivery::Read(request),
             EventStep::Corrupt(lost) => {

@@ -4,11 +4,18 @@
 //! only for events that the newest connection was given. After a takeover, two subscribers may be running, so
 //! it settles no gap: the newer one may not have handled the gap yet.
 
-use super::{AckRequest, AcknowledgeError, ConnectionId, Subscription, SubscriptionGap, SubscriptionId};
+use alloc::collections::VecDeque;
+
+use super::{
+    AckRequest, AcknowledgeError, ConnectionId, EventBatch, EventBus, Subscription, SubscriptionGap,
+    SubscriptionId,
+};
 use crate::Seq;
 
 /// Stands for an unknown connection. No connection has this number.
 const UNNAMED: u64 = u64::MAX;
+/// The most events that are remembered singly. The acknowledgement of an older one is refused, which is safe.
+const EVENTS_MAX: usize = 4_096;
 
 impl AckRequest {
     /// Creates an acknowledgement for a subscriber that does not know its connection. It counts only for
@@ -27,25 +34,56 @@ impl AckRequest {
     }
 }
 
+impl EventBus {
+    /// Reports that the newest connection of a subscription may be on another node. No acknowledgement
+    /// without a connection counts until the next one here, which is a takeover.
+    #[doc(hidden)]
+    pub fn handle_connected_elsewhere(&mut self, name: &str) {
+        if let Some(subscription) = self.find(name).and_then(|id| self.subscriptions.get_mut(&id)) {
+            subscription.given.is_elsewhere = true;
+        }
+    }
+}
+
 /// The deliveries to the newest connection of a subscription, which may have ended.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Given {
-    /// Whether the connection replaced one that was still open.
+    /// Whether another node may have a newer connection.
+    is_elsewhere: bool,
+    /// Whether the connection replaced one that may still have been open.
     took_over: bool,
-    /// The last event that the connection received, or that its subscriber had when it connected.
+    /// The connection received all matching events up to this one, or its subscriber had them already.
     last: Option<Seq>,
+    /// The received events after `last`, once the filter has changed. An older connection may then have
+    /// received other events between them.
+    events: Option<VecDeque<Seq>>,
     /// The first event and the `resume_after` of the reported gaps that are not settled.
     gaps: Option<(Seq, Seq)>,
 }
 
 impl Given {
     /// Starts a connection whose subscriber has the events up to `last`. `None` if it starts with a gap.
-    pub(super) const fn new(took_over: bool, last: Option<Seq>) -> Self {
-        Self { took_over, last, gaps: None }
+    pub(super) fn note_connection(&mut self, was_open: bool, last: Option<Seq>) {
+        let (took_over, events) =
+            (was_open || self.is_elsewhere, self.events.as_ref().map(|_| VecDeque::new()));
+        *self = Self { is_elsewhere: false, took_over, last, events, gaps: None };
     }
 
-    pub(super) fn note_events(&mut self, last: Seq) {
-        self.last = self.last.max(Some(last));
+    pub(super) fn note_new_filter(&mut self) {
+        self.events = Some(VecDeque::new());
+    }
+
+    pub(super) fn note_events(&mut self, batch: &EventBatch, last: Seq) {
+        let Some(events) = &mut self.events else {
+            self.last = self.last.max(Some(last));
+            return;
+        };
+        for event in batch.events() {
+            if events.len() == EVENTS_MAX {
+                events.pop_front();
+            }
+            events.push_back(event.seq);
+        }
     }
 
     pub(super) fn note_gap(&mut self, gap: &SubscriptionGap) {
@@ -62,7 +100,11 @@ impl Given {
 impl Subscription {
     /// Checks an acknowledgement without a connection. The rules for all acknowledgements apply too.
     pub(super) fn check_given(&self, sequence: Seq) -> Result<(), AcknowledgeError> {
-        let (subscription, Given { took_over, last, gaps }) = (self.id, self.given);
+        let (subscription, &Given { is_elsewhere, took_over, last, ref events, gaps }) =
+            (self.id, &self.given);
+        if is_elsewhere {
+            return Err(AcknowledgeError::NotGiven { subscription, sequence });
+        }
         let covers_gap = self.gap.is_some_and(|gap| sequence.next() >= gap.end);
         if sequence <= self.acknowledged && !covers_gap {
             // A repetition skips nothing.
@@ -71,7 +113,8 @@ impl Subscription {
         if took_over && gaps.is_some_and(|(from, _)| sequence >= from) {
             return Err(AcknowledgeError::GapAfterTakeover { subscription, sequence });
         }
-        if Some(sequence) <= last || gaps.is_some_and(|(_, end)| sequence == end) {
+        let is_listed = events.as_ref().is_some_and(|events| events.contains(&sequence));
+        if Some(sequence) <= last || is_listed || gaps.is_some_and(|(_, end)| sequence == end) {
             return Ok(());
         }
         Err(AcknowledgeError::NotGiven { subscription, sequence })

@@ -105,6 +105,7 @@ impl EventBus {
         if *subscription.filter != request.filter {
             let before = subscription.record_bytes();
             subscription.filter = Arc::new(request.filter);
+            subscription.given.note_new_filter();
             self.recorded_bytes = self.recorded_bytes + subscription.record_bytes() - before;
             subscription.touch(Unrecorded::Everything);
         }
@@ -339,7 +340,7 @@ impl Subscription {
         };
         let cursor = EventCursor::new(from);
         self.latest_connection = number;
-        self.given = Given::new(self.connection.is_some(), undelivered.is_none().then(|| from.previous()));
+        self.given.note_connection(self.connection.is_some(), undelivered.is_none().then(|| from.previous()));
         self.connection = Some(Connection { number, cursor, phase, awaits_acks, undelivered });
     }
 }

@@ -104,11 +104,8 @@ pub(crate) fn parse_request(
     };
     let is_explicit = name.is_some() && ack_mode == AckMode::Explicit;
     let (last_sequence, received) = match last_sequence {
-        // Beside `seen`, the header names the last processed event, which can be an earlier one.
-        Some(processed) if is_explicit && last_event_id.is_some() && seen.is_some() => {
-            (None, delivered.max(Some(processed)))
-        }
-        Some(received) if is_explicit && last_event_id.is_some() => (None, Some(received)),
+        // Beside `seen`, the header names the last processed event, as it did in 249e39d.
+        Some(received) if is_explicit && last_event_id.is_some() && seen.is_none() => (None, Some(received)),
         last_sequence => (last_sequence, delivered),
     };
     let (name, filter) = (name.map(Into::into), parameters.filter()?);

@@ -5,6 +5,7 @@ use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
+use serde::ser::SerializeStruct as _;
 use serde::{Deserialize, Serialize, Serializer};
 use strandline::bus::{AckRequest, AcknowledgeError, ConnectionId, EventBusError, SubscriptionStatus};
 use strandline_core::Seq;
@@ -22,7 +23,7 @@ pub struct SubscriptionDocument {
 }
 
 /// The status of one subscription.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub struct SubscriptionDescription {
     /// The number of the subscription.
     pub id: u64,
@@ -33,7 +34,6 @@ pub struct SubscriptionDescription {
     /// The time when the subscription entered this state, as an RFC 3339 timestamp.
     pub since: Option<String>,
     /// The last event that the subscriber acknowledged. The JSON also has it as `pointer`.
-    #[serde(flatten, serialize_with = "with_pointer")]
     pub acknowledged: u64,
     /// The last event that was sent to the subscriber.
     pub delivered: u64,
@@ -49,8 +49,24 @@ pub struct SubscriptionDescription {
     pub gap: Option<Gap>,
 }
 
-fn with_pointer<S: Serializer>(acknowledged: &u64, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_map([("acknowledged", acknowledged), ("pointer", acknowledged)])
+/// Not derived, because `pointer` cannot be a field: that would break the literals of callers.
+impl Serialize for SubscriptionDescription {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut out = serializer.serialize_struct("SubscriptionDescription", 12)?;
+        out.serialize_field("id", &self.id)?;
+        out.serialize_field("name", &self.name)?;
+        out.serialize_field("state", &self.state)?;
+        out.serialize_field("since", &self.since)?;
+        out.serialize_field("acknowledged", &self.acknowledged)?;
+        out.serialize_field("pointer", &self.acknowledged)?;
+        out.serialize_field("delivered", &self.delivered)?;
+        out.serialize_field("lag_events", &self.lag_events)?;
+        out.serialize_field("lag_bytes", &self.lag_bytes)?;
+        out.serialize_field("pins", &self.pins)?;
+        out.serialize_field("filter", &self.filter)?;
+        out.serialize_field("gap", &self.gap)?;
+        out.end()
+    }
 }
 
 /// A filter. An empty list matches everything.
@@ -167,6 +183,10 @@ pub(crate) async fn acknowledge<S: Backend>(
         None => shared.backend.force_acknowledge(&name, sequence).await,
     };
     acknowledged.map_err(|error| {
+        if matches!(error, EventBusError::Acknowledge(AcknowledgeError::GapAfterTakeover { .. })) {
+            // Clients of 249e39d repeat the request without a message.
+            tracing::warn!("subscription {name:?} cannot settle its gap without `connection` after a takeover; restart or upgrade its client");
+        }
         let Problem { status, detail } = error.into();
         // The error names the subscription by its number, which clients do not know. Replace the number with
         // the name.

@@ -3,7 +3,7 @@
 use strandline_core::bus::{
     AckMode, AckRequest, AcknowledgeError, BusConfig, ConnectionId, SubscribeRequest,
 };
-use strandline_core::{EventDraft, Seq};
+use strandline_core::{EventDraft, Filter, Seq};
 
 use super::harness::{Harness, Seen, events_then, settings};
 
@@ -111,4 +111,18 @@ fn after_a_takeover_only_events_before_a_lost_one_count() {
     assert!(matches!(harness.receive(second)[2..], [Seen::Gap(_), Seen::Event(4), _]));
     acknowledge(&mut harness, 4).unwrap_err();
     acknowledge(&mut harness, 2).unwrap();
+}
+
+#[test]
+fn an_event_of_an_earlier_filter_does_not_count() {
+    let (mut harness, first) = connected(0);
+    ["a", "b", "a", "b"].iter().for_each(|kind| harness.publish_as("source", kind, 1));
+    harness.receive(first);
+    for _ in 0..2 {
+        let next = harness.subscribe(request().filter(Filter::all().event_type("b")));
+        assert_eq!(harness.receive(next), [Seen::Event(2), Seen::Event(4), Seen::Awaiting(4)]);
+        assert!(matches!(acknowledge(&mut harness, 3), Err(AcknowledgeError::NotGiven { .. })));
+    }
+    acknowledge(&mut harness, 2).unwrap();
+    acknowledge(&mut harness, 4).unwrap();
 }
