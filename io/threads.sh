@@ -17,4 +17,5 @@ export CARGO_PROFILE_DEV_OPT_LEVEL=1
 export RUSTFLAGS="--cfg strandline_shuttle ${RUSTFLAGS:-}"
 tests=("$@")
 [ $# -gt 0 ] || tests=("")
-exec cargo test --quiet --locked -p strandline --lib -- "${tests[@]/#/thread_tests::}" --nocapture
+. tests/kit/skip.sh
+cargo test --quiet --locked -p strandline --lib -- "${tests[@]/#/thread_tests::}" --nocapture | some_test_passed

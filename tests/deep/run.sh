@@ -22,6 +22,10 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/kit/skip.sh
 
+cargo() {
+    command cargo "$@" | some_test_passed
+}
+
 tests() {
     cargo test --quiet --release --locked -p strandline-tests --test it -- --nocapture "$@"
 }

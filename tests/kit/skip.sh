@@ -9,3 +9,9 @@ skip() {
       ;;
   esac
 }
+
+# Copies the output of `cargo test`, and fails if no test has passed. Cargo succeeds if a name matches no test.
+some_test_passed() {
+  awk '{ print; fflush() } /^test result: ok. [1-9]/ { passed = 1 }
+    END { if (!passed) print "no test has passed; check the names of the tests"; exit !passed }'
+}
