@@ -32,6 +32,9 @@ const COMMANDS: &[&str] = &[
     "strandline replay bus --after 2",
     "strandline subscriptions bus --json",
     "strandline compact operated --max-size 1MiB --dry-run --json",
+    "strandline replay recorded --after 1 --limit 5",
+    "strandline verify missing",
+    "strandline compact large --max-size 1MiB --dry-run --json",
     "strandline ack operated late 24 --force",
     "strandline subscriptions operated --remove late",
     "strandline exchange run traded --commands 100 --in-turn",
@@ -43,6 +46,7 @@ const COMMANDS: &[&str] = &[
     "strandline-exchange decode session --journal events",
     "strandline-exchange replay-check session --json",
     "strandline-exchange replay-check session --states 1000",
+    "strandline compare session --old strandline-exchange --new strandline-exchange",
     "strandline-exchange tamper session 9",
     "strandline-exchange replay-check session --json",
 ];
@@ -55,6 +59,12 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     copy(place, "bus", "operated", |_| {});
     copy(place, "recorded", "torn", |bytes| bytes.truncate(bytes.len() - 100));
     copy(place, "recorded", "corrupt", |bytes| bytes[200] ^= 0x55);
+    // The subscribers of this bus lose events to a limit of 1 MiB.
+    copy(place, "bus", "large", |_| {});
+    place.feed(
+        "strandline record large --segment-size 64KiB",
+        &format!("\"{}\"\n", "x".repeat(30_000)).repeat(50),
+    );
     COMMANDS.iter().filter(exists).for_each(|line| note_run(place, line, "", facts));
 }
 
@@ -62,7 +72,7 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
 pub(super) fn note_run(place: &Place, line: &str, address: &str, facts: &mut Facts) {
     let output = place.output(&line.replace("URL", address), "{\"n\":1}\n");
     let code = output.status.code().unwrap();
-    if code != 2 {
+    if code != 2 || line.ends_with("missing") {
         facts.insert(format!("exit {line}: {code}"));
         let command: Vec<_> = line.split(' ').take(2).collect();
         note_json(&command.join(" "), &String::from_utf8_lossy(&output.stdout), facts);

@@ -1,7 +1,9 @@
 //! Routes, parameters, SSE messages and metrics.
 
+use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
 
 use super::commands::note_run;
 use super::{Facts, note_json};
@@ -17,7 +19,6 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("GET /readyz", "", ""),
     ("GET /v1/journal", "", ""),
     ("GET /v1/subscriptions", "", ""),
-    ("GET /v1/events?unknown=1", "", ""),
     ("HEAD /v1/events?last_sequence=1&source=s&type=t&domain=1&subscription=s&ack=auto", "", ""),
     ("HEAD /v1/events?subscription=s&seen=1", "", ""),
     ("HEAD /v1/events?subscription=s&delivered=1", "", ""),
@@ -42,6 +43,16 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ),
     ("POST /v1/subscriptions/even/ack", "", r#"{"sequence":12,"force":true}"#),
     ("POST /v1/compact", "", r#"{"max_size":1048576,"max_age_ms":9000000000000,"dry_run":true}"#),
+];
+
+/// Requests that are refused. Clients decide by the status whether to try again.
+const REFUSED: &[(&str, &str, &str)] = &[
+    ("GET /v1/events?unknown=1", "", ""),
+    ("GET /v1/events", "Last-Event-ID: x", ""),
+    ("GET /unknown", "", ""),
+    ("PUT /v1/events", "", ""),
+    ("POST /v1/events", "Content-Type: text/plain", "x"),
+    ("DELETE /v1/subscriptions/unknown", "", ""),
 ];
 
 /// The query of each stream, and the start of the message that shows that it has begun.
@@ -95,7 +106,7 @@ impl Answer {
 
 pub(super) fn probe(place: &Place, facts: &mut Facts) {
     let (server, address) = place.serve("bus");
-    for request in REQUESTS {
+    for request in REQUESTS.iter().chain(REFUSED) {
         note_request(&address, *request, "", facts);
     }
     for line in ["strandline pub URL --ack", "strandline sub URL --after 20 --limit 1"] {
@@ -108,7 +119,12 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     });
     let connection = streams[0].text.split_once("\"connection\":").map_or("0", |(_, rest)| rest);
     let connection: String = connection.chars().take_while(char::is_ascii_digit).collect();
-    for body in [r#"{"sequence":16}"#, r#"{"sequence":17,"connection":CONNECTION}"#] {
+    for body in [
+        r#"{"sequence":16}"#,
+        r#"{"sequence":99}"#,
+        r#"{"sequence":99,"connection":CONNECTION}"#,
+        r#"{"sequence":17,"connection":CONNECTION}"#,
+    ] {
         note_request(&address, ("POST /v1/subscriptions/billing/ack", "", body), &connection, facts);
     }
     note_request(&address, ("GET /v1/subscriptions", "", ""), "", facts);
@@ -118,6 +134,18 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     note_messages(removed, facts);
     server.terminate();
     others.into_iter().for_each(|stream| note_messages(stream, facts));
+
+    fs::write(place.path("token"), "0123456789abcdef").unwrap();
+    fs::set_permissions(place.path("token"), PermissionsExt::from_mode(0o600)).unwrap();
+    let (_server, address) = place.serve("large --token-file token");
+    let token = "Authorization: Bearer 0123456789abcdef";
+    for request in [
+        ("GET /readyz", "Authorization: Bearer wrong", ""),
+        ("GET /readyz", token, ""),
+        ("POST /v1/compact", token, r#"{"max_size":1048576}"#),
+    ] {
+        note_request(&address, request, "", facts);
+    }
 }
 
 /// Sends a request, with `connection` in the place of the word `CONNECTION`. Returns the body of the answer.
@@ -126,7 +154,7 @@ fn note_request(address: &str, request: (&str, &str, &str), connection: &str, fa
     let (head, body) =
         Answer::request(address, (line, headers, &sent.replace("CONNECTION", connection))).finish();
     let status = head.split(' ').nth(1).unwrap();
-    if status.starts_with('2') || line.contains("unknown") {
+    if status.starts_with('2') || ["401", "409"].contains(&status) || REFUSED.contains(&request) {
         let parts: Vec<_> = [line, headers, sent].into_iter().filter(|part| !part.is_empty()).collect();
         facts.insert(format!("route {}: {status}", parts.join(" ")));
         let route = line.split('?').next().unwrap();
