@@ -130,6 +130,10 @@ impl Snapshot {
         let mut skipped = Vec::new();
         for _ in 0..count {
             let mut entry = rest.entry(entry_len, "skipped command")?;
+            // Every version has this field, so an empty entry must not read as null.
+            if entry.is_missing() {
+                return Err(SbeError::Short("skipped command"));
+            }
             skipped.push(Seq::new(entry.u64("skipped command")?));
         }
         let digest =

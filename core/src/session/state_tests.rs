@@ -115,3 +115,11 @@ fn the_golden_bytes_of_a_snapshot_stay_the_same() {
     .concat();
     assert_eq!(encoded, expected);
 }
+
+#[test]
+fn skipped_commands_without_bytes_are_refused() {
+    let header = [SNAPSHOT.block_len, SNAPSHOT.id, SCHEMA.id, 0].map(u16::to_le_bytes).concat();
+    let group = [0, 1_000].map(u16::to_le_bytes).concat();
+    let record = [&header[..], &[0; 72], &group, &[0; 6]].concat();
+    assert_eq!(StateRecord::decode(&record), Err(SbeError::Short("skipped command")));
+}
