@@ -265,3 +265,17 @@ proptest! {
 fn mostly_small() -> impl Strategy<Value = u8> {
     prop_oneof![4 => 0..3u8, 1 => any::<u8>()]
 }
+
+#[test]
+fn a_corrupt_length_that_leads_to_the_end_of_the_file_hides_no_record() {
+    for (version, next) in [(2, None), (1, Some(Seq::new(4)))] {
+        let payloads = payloads(&[9, 3, 30, 5]);
+        let mut file = segment::<RecordFraming>(version, &payloads);
+        let (_, offset) = salvage::<RecordFraming>(&file, Seq::ZERO, next).records[1];
+        let offset = usize::try_from(offset).unwrap();
+        let len = u32::try_from(file.len() - offset - RecordFraming::FRAME_LEN_MIN).unwrap();
+        file[offset..offset + 4].copy_from_slice(&len.to_le_bytes());
+        let found = salvage::<RecordFraming>(&file, Seq::ZERO, next);
+        assert_eq!(found.payloads, [0, 2, 3].map(|n| payloads[n].clone()), "{found:?}");
+    }
+}

@@ -294,20 +294,46 @@ impl<F: Framing> SegmentSalvage<F> {
         let len = invalid.len.filter(|_| !invalid.is_zero);
         if let Some(len) = len.map(|len| len as u64) {
             let at = self.position + len;
-            let found = self.frame_at(bytes, at)?;
-            // One frame contains at most one record, so at most one number may be missing.
-            let continues = match &found {
-                Found::Record { seq, .. } => self.skipped > 0 || *seq <= self.expected.next(),
-                Found::Mark { mark, .. } => self.skipped > 0 || mark.durable_end <= self.expected.next(),
-                Found::Invalid { .. } => false,
+            let is_right = if at == self.file.len {
+                self.may_be_last_frame(bytes)?
+            } else {
+                self.leads_to_frame(bytes, len)?
             };
-            if at == self.file.len || (continues && self.fits(&found, at, self.skipped + len)) {
+            if is_right {
                 return Ok(self.skip_to(at, invalid));
             }
         }
         let invalid = Invalid { is_zero: true, ..invalid };
         self.stage = Stage::Search { at: self.position, invalid };
         Ok(Progress::Continue)
+    }
+
+    /// Whether the next frame begins `len` bytes after the invalid one.
+    fn leads_to_frame(&self, bytes: &[u8], len: u64) -> Result<bool, ReadRequest> {
+        let at = self.position + len;
+        let found = self.frame_at(bytes, at)?;
+        // One frame contains at most one record, so at most one number may be missing.
+        let continues = match &found {
+            Found::Record { seq, .. } => self.skipped > 0 || *seq <= self.expected.next(),
+            Found::Mark { mark, .. } => self.skipped > 0 || mark.durable_end <= self.expected.next(),
+            Found::Invalid { .. } => false,
+        };
+        Ok(continues && self.fits(&found, at, self.skipped + len))
+    }
+
+    /// Whether the invalid frame can reach the end of the file, as its length states. It cannot if more
+    /// records precede the next segment, or if a mark ends the file. No payload can imitate either.
+    fn may_be_last_frame(&self, bytes: &[u8]) -> Result<bool, ReadRequest> {
+        if self.skipped == 0 && self.next.is_some_and(|next| next > self.expected.next()) {
+            return Ok(false);
+        }
+        let at = self.file.len.saturating_sub(F::MARK_LEN as u64);
+        if at <= self.position || self.salt.is_none() {
+            return Ok(true);
+        }
+        let found = self.frame_at(bytes, at)?;
+        Ok(!(matches!(found, Found::Mark { .. })
+            && self.fits(&found, at, self.skipped + (at - self.position))))
     }
 
     /// Searches for the next valid frame from `at`. `invalid.is_zero` states whether all skipped bytes before
