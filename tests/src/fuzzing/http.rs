@@ -198,9 +198,10 @@ fn check_subscribe(request: &Request<'_>) -> Result<(), Problem> {
     let parsed = parsers::subscribe(&request.headers, request.query)?;
     assert_eq!(parsed.filter, request.filter());
     assert_eq!(parsed.name.as_deref(), request.value("subscription").as_deref());
+    let is_explicit = parsed.name.is_some() && request.value("ack").as_deref() != Some("auto");
     let wanted = match request.header("last-event-id") {
         // A received event is not processed yet, so it must not move the position.
-        Some(_) if parsed.name.is_some() && request.value("ack").as_deref() != Some("auto") => None,
+        Some(_) if is_explicit && request.value("seen").is_none() => None,
         Some(id) => Some(id.parse().expect("only a number is accepted")),
         None => request.number("last_sequence"),
     };

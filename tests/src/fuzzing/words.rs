@@ -1,12 +1,17 @@
 //! Parses short texts from users and other programs: sizes, durations, names and scripts.
 
 use strandline::core::{FileKind, JournalName, SegmentId};
+use strandline::{Disk as _, files_of};
 use strandline_cli::input::units::{parse_duration, parse_size};
+use strandline_http::client::Client;
 use strandline_sim::Script;
+use strandline_sim::disk::SimDisk;
 
 pub(super) fn run(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     sizes(&text);
+    file_name(&text);
+    address(&text);
     durations(&text);
     names(&text);
     files(&text);
@@ -103,5 +108,24 @@ fn scripts(text: &str) {
     if let Ok(script) = text.parse::<Script>() {
         assert_eq!(script.operations.len(), text.split_whitespace().count());
         assert_eq!(script.to_string().parse(), Ok(script), "the script changed");
+    }
+}
+
+/// Lists a directory with a file whose name starts like that of a segment.
+fn file_name(suffix: &str) {
+    let (disk, journal) = (SimDisk::new(512), JournalName::parse("a").expect("a valid name"));
+    let Ok(file) = disk.create(&format!("a-00000000000000000007.seg{suffix}")) else { return };
+    disk.write_at(&file, 0, b"x").expect("the disk has space");
+    // Recovery removes old copies of torn tails, so no other file may be taken for one.
+    if files_of(&disk, &journal).is_ok_and(|files| files.torn_bytes > 0) {
+        let place = suffix.strip_prefix(".torn-").expect("the name of a copy");
+        assert!(place.splitn(2, '.').all(|number| number.parse::<u64>().is_ok()), "{suffix:?}");
+    }
+}
+
+/// Creates a client, which does not connect yet.
+fn address(text: &str) {
+    if Client::new(text).is_ok() {
+        assert!(text.to_ascii_lowercase().starts_with("http://") && !text.contains(['?', '#']), "{text:?}");
     }
 }
