@@ -110,7 +110,7 @@ impl SharedLog for JetStreamLog {
     }
 
     fn read(&self, from: Seq) -> JetStreamReader {
-        JetStreamReader { log: self.clone(), next: from, messages: None, has_begun: false }
+        JetStreamReader { log: self.clone(), next: from, messages: None }
     }
 
     async fn last(&self) -> Result<Seq, LogUnavailable> {
@@ -146,8 +146,6 @@ pub struct JetStreamReader {
     log: JetStreamLog,
     next: Seq,
     messages: Option<pull::Stream>,
-    /// Whether a record arrived since the last connection.
-    has_begun: bool,
 }
 
 impl JetStreamReader {
@@ -176,7 +174,7 @@ impl LogReader for JetStreamReader {
         loop {
             let Some(messages) = &mut self.messages else {
                 match self.connect().await {
-                    Ok(messages) => (self.messages, self.has_begun) = (Some(messages), false),
+                    Ok(messages) => self.messages = Some(messages),
                     Err(error) => {
                         tokio::time::sleep(Duration::from_millis(200)).await;
                         return Err(error);
@@ -185,25 +183,54 @@ impl LogReader for JetStreamReader {
                 continue;
             };
             let received = messages.next().await;
-            let position = match &received {
-                Some(Ok(message)) => message.info().map(|info| Seq::new(info.stream_sequence)).ok(),
+            let numbers = match &received {
+                Some(Ok(message)) => {
+                    message.info().map(|info| (Seq::new(info.stream_sequence), info.consumer_sequence)).ok()
+                }
                 _ => None,
             };
-            let (Some(Ok(message)), Some(position)) = (received, position) else {
+            let (Some(Ok(message)), Some((position, sent))) = (received, numbers) else {
                 // The next call continues with another consumer after the last record.
                 self.messages = None;
                 return Err(LogUnavailable::new(&"the connection was lost"));
             };
-            if position > self.next && self.has_begun {
+            // Only the first message that the consumer sent can prove that the stream has no earlier record.
+            if position > self.next && sent > 1 {
                 // Records were lost on the way, for example because a server failed. Ask for them again.
                 self.messages = None;
                 continue;
             }
-            self.has_begun = true;
             if position >= self.next {
                 self.next = position.next();
                 return Ok((position, message.message.payload));
             }
         }
+    }
+}
+
+#[cfg(test)]
+#[path = "../../tests/cluster/servers.rs"]
+mod servers;
+
+#[cfg(test)]
+mod tests {
+    use strandline_testkit::need;
+
+    use super::servers::Servers;
+    use super::*;
+    use crate::nats::{NatsSettings, connect_options, open};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reader_asks_again_if_its_first_record_is_lost_on_the_way() {
+        let servers = Servers::start(need!(Nats), "always");
+        let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
+        let (log, _) = open(&servers.addresses(), connect_options(), "orders", &settings).await.unwrap();
+        log.append(RecordId::default(), vec!["one".into(), "two".into()]).await.unwrap();
+
+        let mut reader = log.read(Seq::new(1));
+        let mut messages = reader.connect().await.unwrap();
+        assert_eq!(messages.next().await.unwrap().unwrap().payload, "one");
+        reader.messages = Some(messages);
+        assert_eq!(reader.next().await.unwrap(), (Seq::new(1), "one".into()));
     }
 }

@@ -28,6 +28,7 @@ pub(crate) fn digest(directory: &TempDir) -> (u64, [u8; 32]) {
 pub(crate) fn wait_for(behind: &ReplicatedSession<Tally>, ahead: &ReplicatedSession<Tally>) {
     let end = |session: &ReplicatedSession<Tally>| session.local().durable_end(SessionJournal::Events);
     while end(behind) < end(ahead) {
+        assert_eq!(behind.stopped(), None);
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
 }
