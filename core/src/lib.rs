@@ -84,6 +84,7 @@ mod failure;
 mod files;
 mod filter;
 mod framing;
+mod history;
 mod index;
 mod journal;
 mod recovery;
@@ -103,6 +104,9 @@ pub use framing::{
     Batch, Bounds, Checksum, DraftError, Event, EventDraft, EventFraming, Frame, Framing, FramingKind,
     LOST_TYPE, Layout, Mark, OpaqueRecord, RESERVED_TYPES, RecordFraming, Records,
 };
+#[doc(hidden)]
+pub use history::History;
+pub use history::{HistoryId, InvalidHistory};
 pub use index::{EventPlace, SegmentView, View};
 pub use journal::{Accepted, AppendError, BackupPlan, Journal, Output, Poison};
 pub use recovery::{

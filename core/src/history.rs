@@ -1,0 +1,81 @@
+//! The histories of a journal. After a restore or a loss, new records reuse numbers. So a number identifies a
+//! record only together with its history.
+
+use alloc::vec::Vec;
+use core::fmt;
+use core::str::FromStr;
+
+use crate::Seq;
+
+/// The name of one history of a journal. As text, it has 16 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct HistoryId(pub(crate) u64);
+
+/// A text that is not the name of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a history has 16 hexadecimal digits; use the value that the bus has reported")]
+#[non_exhaustive]
+pub struct InvalidHistory;
+
+impl fmt::Display for HistoryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for HistoryId {
+    type Err = InvalidHistory;
+
+    fn from_str(text: &str) -> Result<Self, InvalidHistory> {
+        let is_valid = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        u64::from_str_radix(text, 16).ok().filter(|_| is_valid).map(Self).ok_or(InvalidHistory)
+    }
+}
+
+/// The current history of a journal, and those from which it branched. Empty if it is unknown.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    /// Each history, oldest first, with the first number that it does not share with the one before.
+    pub(crate) branches: Vec<(HistoryId, Seq)>,
+}
+
+impl History {
+    /// The number of histories that a journal remembers. An older one counts as that of another journal.
+    pub(crate) const LEN_MAX: usize = 1_000;
+
+    /// Starts a history that shares only the records before `at` with the current one. The first history of a
+    /// new journal starts at 0.
+    pub fn branch(&mut self, random: u64, at: Seq) {
+        if self.branches.len() >= Self::LEN_MAX {
+            self.branches.remove(0);
+        }
+        self.branches.push((HistoryId(random), at));
+    }
+
+    /// The history to which new records belong.
+    #[must_use]
+    pub fn current(&self) -> Option<HistoryId> {
+        self.branches.last().map(|(id, _)| *id)
+    }
+
+    /// Returns each number from which numbers may have been used twice.
+    pub fn branch_points(&self) -> impl Iterator<Item = Seq> {
+        self.branches.iter().map(|(_, at)| *at).filter(|at| *at > Seq::ZERO)
+    }
+
+    /// Returns the end (exclusive) of the records that the history `id` shares with the current one. `None` if
+    /// the journal never had that history.
+    #[must_use]
+    pub fn shared_end(&self, id: HistoryId) -> Option<Seq> {
+        let position = self.branches.iter().rposition(|(known, _)| *known == id)?;
+        let later = self.branches.iter().skip(position + 1);
+        Some(later.map(|(_, at)| *at).min().unwrap_or(Seq::new(u64::MAX)))
+    }
+
+    /// Returns the end (exclusive) of the records that two journals share. `None` if they are unrelated.
+    #[must_use]
+    pub fn shared_with(&self, other: &Self) -> Option<Seq> {
+        let mut newest_first = self.branches.iter().rev();
+        newest_first.find_map(|(id, _)| Some(other.shared_end(*id)?.min(self.shared_end(*id)?)))
+    }
+}
