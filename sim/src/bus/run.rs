@@ -293,7 +293,7 @@ impl ScenarioRun<'_> {
             let before = acknowledged(&self.machine);
             self.machine.acknowledge(unnamed, sequence)?;
             let after = acknowledged(&self.machine);
-            assert_eq!(after, before, "B2: an earlier subscriber acknowledged {sequence} for {}", NAMES[who]);
+            assert!(after == before, "B2: an earlier subscriber acknowledged {sequence} for {}", NAMES[who]);
         }
         Ok(())
     }
