@@ -1,8 +1,8 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The first record of a session's journal `input`, and all records of its journal `state`. Message ids and the order of fields never change; new fields go to
-     the end of a message's fields, with a higher version. -->
+     the end of a message's fields, with a higher version. An empty record of `state` replaces one that a salvage lost. -->
 <sbe:messageSchema xmlns:sbe="http://fixprotocol.io/2016/sbe" package="strandline.session"
-                   id="7302" version="1" semanticVersion="1.1" byteOrder="littleEndian">
+                   id="7302" version="2" semanticVersion="1.2" byteOrder="littleEndian">
   <types>
     <composite name="messageHeader">
       <type name="blockLength" primitiveType="uint16"/>
@@ -65,6 +65,11 @@
   </sbe:message>
   <!-- A command that no engine gets. -->
   <sbe:message name="Skipped" id="4" blockLength="8" sinceVersion="1">
+    <field name="command" id="1" type="uint64" offset="0"/>
+  </sbe:message>
+  <!-- Withdraws all earlier snapshots, because one has proved wrong. They allow no trim. -->
+  <sbe:message name="Withdrawal" id="5" blockLength="8" sinceVersion="2">
+    <!-- The command up to which the session had run. The test of the next snapshot reaches at least this far. -->
     <field name="command" id="1" type="uint64" offset="0"/>
   </sbe:message>
 </sbe:messageSchema>

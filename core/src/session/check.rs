@@ -5,9 +5,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::audit::Audit;
 use super::digest::{Digester, EventDigest};
 use super::error::{ExecutionError, SessionJournal};
 use super::execution::{Execution, ExecutionStep};
+use super::provenance::Provenance;
 use super::restore::Origin;
 use super::source::FromView;
 use crate::{Engine, IoFailure, ReadError, ReadRequest, RecordFraming, Seq, View};
@@ -18,6 +20,36 @@ pub struct ReplayCheck<E, D = EventDigest, S = FromView> {
     execution: Execution<E, S>,
     digest: D,
     commands: u64,
+    scope: CheckScope<E>,
+    coverage: Coverage,
+    /// The result at the end of the recorded events, once the engine has emitted more.
+    until_missing: Option<Checked>,
+}
+
+/// The parts of a check that go beyond the recorded events.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct CheckScope<E> {
+    /// The snapshot to compare, if the check starts with the setup.
+    pub audit: Option<Audit<E>>,
+    /// The origin of the directory. The events of a copy may end before its commands.
+    pub provenance: Provenance,
+}
+
+/// The parts of a session that a successful check has compared or left out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Coverage {
+    /// The last command in the newest snapshot. `None` if there is none, or if the check began with it.
+    pub snapshot: Option<Seq>,
+    /// Whether the digest of this snapshot was compared. A running session can record it too late for that.
+    pub is_digest_compared: bool,
+    /// Whether its state was compared too. An engine that cannot restore it starts with the setup.
+    pub is_state_compared: bool,
+    /// The first command whose events are not all in this copy of a session.
+    pub uncompared_from: Option<Seq>,
+    /// The number of events that the copy does not have. Opening it appends them.
+    pub uncompared_events: u64,
 }
 
 /// The result of [`ReplayCheck::poll`].
@@ -115,8 +147,24 @@ impl<E: Engine, D: Digester> ReplayCheck<E, D> {
 }
 
 impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
-    pub(super) const fn of(execution: Execution<E, S>, digest: D) -> Self {
-        Self { execution, digest, commands: 0 }
+    pub(super) fn of(execution: Execution<E, S>, digest: D) -> Self {
+        let scope = CheckScope { audit: None, provenance: Provenance::default() };
+        Self { execution, digest, commands: 0, scope, coverage: Coverage::default(), until_missing: None }
+    }
+
+    /// Extends the check. Call this before the first poll.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_scope(mut self, scope: CheckScope<E>) -> Self {
+        self.coverage.snapshot = scope.audit.as_ref().map(|audit| audit.snapshot().position.command);
+        Self { scope, ..self }
+    }
+
+    /// Returns the parts that were compared or left out so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn coverage(&self) -> Coverage {
+        self.coverage
     }
 
     /// Returns the number of commands that were applied so far.
@@ -128,6 +176,9 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     /// Returns the result for the events that were compared so far.
     #[must_use]
     pub fn compared(&mut self) -> Checked {
+        if let Some(checked) = &self.until_missing {
+            return checked.clone();
+        }
         let needs = self.execution.needs();
         Checked {
             after: needs.input.previous(),
@@ -147,14 +198,11 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
             match play(&mut self.execution)? {
                 ExecutionStep::Read(side, request) => return Ok(CheckStep::Read(side, request)),
                 ExecutionStep::Started => {}
-                ExecutionStep::Command => {
-                    self.execution.apply();
-                    self.commands += 1;
-                }
-                ExecutionStep::Event { is_recorded: false } => {
-                    return Err(self.execution.difference(None).into());
-                }
-                ExecutionStep::Event { is_recorded: true } => {
+                ExecutionStep::Command => self.apply()?,
+                ExecutionStep::Event { is_recorded } => {
+                    if !is_recorded {
+                        self.accept_missing_event()?;
+                    }
                     if let Some((seq, event)) = self.execution.event() {
                         self.digest.take(seq, event);
                     }
@@ -163,6 +211,50 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
                 ExecutionStep::CaughtUp => return self.end(),
             }
         }
+    }
+
+    fn apply(&mut self) -> Result<(), ExecutionError<E::Error>> {
+        let command = self.execution.command().unwrap_or_default();
+        if self.scope.provenance.is_lost(command) {
+            self.scope.provenance.check_commands(command..Seq::new(u64::MAX), self.execution.skipped())?;
+        }
+        self.compare_snapshot(command.previous())?;
+        self.execution.apply();
+        self.commands += 1;
+        match (&mut self.scope.audit, self.execution.applied()) {
+            (Some(audit), Some((seq, command, events))) if self.coverage.is_digest_compared => {
+                audit.follow(seq, command, events)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Compares the snapshot once, when the engine has `applied` its last command.
+    fn compare_snapshot(&mut self, applied: Seq) -> Result<(), ExecutionError<E::Error>> {
+        let (Some(audit), Some(engine)) = (&self.scope.audit, self.execution.engine()) else { return Ok(()) };
+        if !self.coverage.is_digest_compared && applied >= audit.snapshot().position.command {
+            audit.check_setup(&self.execution.setup)?;
+            audit.check_events(self.execution.next_event(), self.digest.so_far())?;
+            audit.check_state(engine)?;
+            (self.coverage.is_digest_compared, self.coverage.is_state_compared) = (true, audit.is_restored());
+        }
+        Ok(())
+    }
+
+    /// Counts an event after the end of the log, if the directory is a copy and opening it appends the event.
+    fn accept_missing_event(&mut self) -> Result<(), ExecutionError<E::Error>> {
+        let Provenance { is_copy, is_salvaged, .. } = self.scope.provenance;
+        let is_in_snapshot = self.scope.audit.is_some() && !self.coverage.is_digest_compared;
+        if !is_salvaged && (!is_copy || is_in_snapshot) {
+            return Err(self.execution.difference(None));
+        }
+        if self.until_missing.is_none() {
+            self.until_missing =
+                Some(Checked { commands: self.commands.saturating_sub(1), ..self.compared() });
+            self.coverage.uncompared_from = self.execution.command();
+        }
+        self.coverage.uncompared_events += 1;
+        Ok(())
     }
 
     pub(super) const fn execution(&self) -> &Execution<E, S> {
@@ -178,8 +270,10 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     }
 
     fn end(&mut self) -> Result<CheckStep, CheckError<E::Error>> {
-        if self.execution.engine().is_none() {
-            return Err(CheckError::NoSession);
+        let engine = self.execution.engine().ok_or(CheckError::NoSession)?;
+        match &self.scope.audit {
+            Some(audit) if self.coverage.is_digest_compared => audit.check_state(engine)?,
+            _ => self.compare_snapshot(self.execution.command().unwrap_or_default())?,
         }
         Ok(CheckStep::Same(self.compared()))
     }

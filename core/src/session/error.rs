@@ -95,6 +95,54 @@ pub enum ExecutionError<E> {
         /// The oldest record of the journal.
         first: Seq,
     },
+    /// The newest snapshot differs from the history, or this engine restores another state from it.
+    #[error("the snapshot after command {command} differs: {why}")]
+    WrongSnapshot {
+        /// The last command that the snapshot contains.
+        command: Seq,
+        /// The difference, and what to do.
+        why: &'static str,
+    },
+    /// A salvage could not recover commands that the engine needs.
+    #[error(
+        "journal `input`: command {first} was lost before a salvage; restore a backup, or set `SessionSettings::skip` to {last} to continue without all lost commands up to that one"
+    )]
+    CommandsLost {
+        /// The first lost command that is not skipped.
+        first: Seq,
+        /// The last one.
+        last: Seq,
+    },
+    /// A salvage could not recover the setup, and no snapshot replaces it.
+    #[error(
+        "journal `input`: the setup was lost before a salvage, and no snapshot replaces it; restore a backup"
+    )]
+    SetupLost,
+    /// A salvage could not recover the snapshot of a trimmed session.
+    #[error(
+        "journal `state`: the snapshot was lost before a salvage, and the commands that it contained were trimmed; restore a backup"
+    )]
+    SnapshotLost,
+    /// Events before the snapshot are missing, and the session is trimmed, so they cannot be rebuilt.
+    #[error(
+        "journal `events`: it ends before event {end}, and a trimmed session cannot rebuild the events before {needed}; restore a backup, or move the files of `events` away and set `rebuild_events` to continue with event {needed}"
+    )]
+    EventsLost {
+        /// The exclusive end of the journal.
+        end: Seq,
+        /// The first event after the snapshot.
+        needed: Seq,
+    },
+    /// The recorded events differ after a lost command was skipped.
+    #[error(
+        "{difference}; if the lost command {command} is the cause, restore a backup, or move the files of `events` away and set `rebuild_events`, which changes events that readers may have received"
+    )]
+    DiffersAfterLoss {
+        /// The lost command.
+        command: Seq,
+        /// The first difference.
+        difference: Box<Difference>,
+    },
 }
 
 /// The first difference between the recorded events and those that the engine emits.

@@ -20,6 +20,8 @@ use crate::{Engine, Events, IoFailure, Part, ReadError, ReadRequest, RecordFrami
 pub struct Execution<E, S = FromView> {
     /// `None` until the setup was read.
     engine: Option<E>,
+    /// The first record of the journal `input`, once it was read.
+    pub(super) setup: Bytes,
     commands: S,
     recorded: S,
     /// The events of the last command.
@@ -134,6 +136,7 @@ impl<E: Engine, S> Execution<E, S> {
         let (engine, position) = origin.restored.unzip();
         Self {
             engine,
+            setup: Bytes::new(),
             commands,
             recorded,
             emitted: Events::default(),
@@ -180,6 +183,11 @@ impl<E: Engine, S> Execution<E, S> {
         &self.skipped
     }
 
+    /// Returns the command that was just applied, with its number and its events.
+    pub(super) fn applied(&self) -> Option<(Seq, &[u8], &Events)> {
+        self.command.as_ref().map(|(seq, command)| (*seq, &**command, &self.emitted))
+    }
+
     pub(super) const fn needs(&self) -> FirstRecords {
         self.needs
     }
@@ -217,6 +225,8 @@ impl<E: Engine, S> Execution<E, S> {
                 SourceStep::Read(request) => return Ok(ExecutionStep::Read(SessionJournal::Input, request)),
                 SourceStep::Record(SETUP, setup) => {
                     self.engine = Some(start_engine(&setup)?);
+                    // A copy does not keep the buffer of the read alive.
+                    self.setup = Bytes::copy_from_slice(&setup);
                     return Ok(ExecutionStep::Started);
                 }
                 SourceStep::Record(seq, command) => {

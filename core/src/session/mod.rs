@@ -12,20 +12,24 @@
 //! the emitted events with the log. [`Session`] also appends missing events and reports the answered
 //! commands. [`ReplayCheck`] only reads, and computes a digest of the events.
 
+mod audit;
 mod check;
 mod digest;
 pub(crate) mod engine;
 mod error;
 mod execution;
 mod live;
+mod opening;
+mod provenance;
 mod restore;
 mod scanning_check;
 mod setup;
 mod snapshots;
 mod source;
 mod state;
+mod usable;
 
-pub use check::{CheckError, CheckStep, Checked, ReplayCheck};
+pub use check::{CheckError, CheckStep, Checked, Coverage, ReplayCheck};
 pub use digest::{Digester, EventDigest};
 pub use error::{Described, Difference, ExecutionError, SessionJournal};
 pub use execution::{Execution, ExecutionStep};
@@ -36,6 +40,15 @@ pub use setup::Setup;
 pub use snapshots::{SnapshotError, SnapshotMaker, SnapshotStep};
 pub use source::{FromScan, FromView};
 pub use state::{PIECE_BYTES_MAX, Pieces, Position, Snapshot, StateRecord};
+
+#[doc(hidden)]
+pub use {
+    audit::{Audit, StateDigest},
+    check::CheckScope,
+    opening::{OpenRefusal, OpenRequest, Opened, Opening},
+    provenance::Provenance,
+    usable::{StoredState, TrimLimit},
+};
 
 use crate::Seq;
 

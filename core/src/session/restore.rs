@@ -4,9 +4,10 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::audit::StateDigest;
 use super::error::ExecutionError;
 use super::setup::Setup;
-use super::state::{Position, Snapshot, StateRecord};
+use super::state::{Position, Snapshot, StateRecord, Withdrawal};
 use crate::sbe::SbeError;
 use crate::{Engine, Seq};
 
@@ -23,7 +24,7 @@ pub struct Origin<E> {
 /// The newest snapshot of a session, and its skipped commands. Both come from the journal `state`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SavedState {
-    /// The newest snapshot.
+    /// The newest snapshot. `None` if there is none, or if it was withdrawn.
     pub snapshot: Option<Snapshot>,
     /// The skipped commands, in ascending order.
     pub skipped: Vec<Seq>,
@@ -35,6 +36,8 @@ pub struct SavedState {
 pub struct Restorer<E> {
     engine: E,
     snapshot: Snapshot,
+    /// The digest of the restored pieces. `None` if they are not compared.
+    pieces: Option<StateDigest>,
 }
 
 impl<E> Default for Origin<E> {
@@ -44,11 +47,18 @@ impl<E> Default for Origin<E> {
 }
 
 impl SavedState {
-    /// Adds the next record of the journal `state`.
+    /// Adds the next record of the journal `state`. Ignores an empty record, which replaces a lost one.
     ///
     /// # Errors
     /// Returns an [`SbeError`] if the record does not belong to this journal.
     pub fn add(&mut self, payload: &[u8]) -> Result<(), SbeError> {
+        if payload.is_empty() {
+            return Ok(());
+        }
+        if Withdrawal::decode(payload).is_some() {
+            self.snapshot = None;
+            return Ok(());
+        }
         match StateRecord::decode(payload)? {
             StateRecord::Pieces(_) => {}
             StateRecord::Snapshot(snapshot) => {
@@ -75,7 +85,14 @@ impl<E: Engine> Restorer<E> {
     /// Returns an [`ExecutionError`] if the snapshot belongs to another engine, or if the engine rejects the
     /// setup.
     pub fn new(snapshot: Snapshot) -> Result<Self, ExecutionError<E::Error>> {
-        Ok(Self { engine: start_engine(&snapshot.setup)?, snapshot })
+        Ok(Self { engine: start_engine(&snapshot.setup)?, snapshot, pieces: None })
+    }
+
+    /// Sets whether [`finish`](Self::finish) requires that the engine saves the restored pieces again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_same_pieces(self, is_required: bool) -> Self {
+        Self { pieces: is_required.then(StateDigest::default), ..self }
     }
 
     /// Returns the records of the journal `state` that have to be passed to [`add`](Self::add), in order.
@@ -93,7 +110,11 @@ impl<E: Engine> Restorer<E> {
         let invalid = |error| ExecutionError::State { record, error };
         if let StateRecord::Pieces(pieces) = StateRecord::decode(payload).map_err(invalid)? {
             for piece in pieces {
-                let restored = self.engine.restore(piece.map_err(invalid)?);
+                let piece = piece.map_err(invalid)?;
+                if let Some(digest) = &mut self.pieces {
+                    digest.add(piece);
+                }
+                let restored = self.engine.restore(piece);
                 restored.map_err(|error| ExecutionError::Restore {
                     command: self.snapshot.position.command,
                     error,
@@ -112,6 +133,12 @@ impl<E: Engine> Restorer<E> {
         let record = self.snapshot.pieces.start;
         if record < self.snapshot.pieces.end {
             return Err(ExecutionError::State { record, error: SbeError::Short("pieces of the snapshot") });
+        }
+        if self.pieces.is_some_and(|pieces| pieces.finish() != StateDigest::of(&self.engine)) {
+            return Err(ExecutionError::WrongSnapshot {
+                command: self.snapshot.position.command,
+                why: "an engine that is restored from it saves other pieces; correct `save` or `restore`, or if only their format is new, check with --archive or --new-state-format",
+            });
         }
         Ok((self.engine, self.snapshot.position))
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::check::{CheckError, CheckStep, Checked, ReplayCheck};
+use super::check::{CheckError, CheckScope, CheckStep, Checked, Coverage, ReplayCheck};
 use super::digest::Digester;
 use super::error::SessionJournal;
 use super::execution::{Execution, FirstRecords};
@@ -51,6 +51,20 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
         let commands = FromScan::new(input, needs.input);
         let execution = Execution::of(origin, commands, FromScan::new(events, needs.log));
         Self { check: ReplayCheck::of(execution, digest), ended: None }
+    }
+
+    /// Extends the check. Call this before the first poll.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_scope(self, scope: CheckScope<E>) -> Self {
+        Self { check: self.check.with_scope(scope), ..self }
+    }
+
+    /// Returns the parts that were compared or left out so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn coverage(&self) -> Coverage {
+        self.check.coverage()
     }
 
     /// Returns the next read. Pass its result to [`handle_read`](Self::handle_read). Returns `None` at the

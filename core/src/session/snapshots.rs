@@ -38,6 +38,8 @@ pub struct SnapshotMaker<E> {
     /// The state that the next snapshot will contain, once it has passed the test.
     candidate: Option<SavedEngine>,
     stage: Stage<E>,
+    /// The command that the test of each snapshot must reach.
+    test_until: Seq,
 }
 
 /// A saved state.
@@ -107,6 +109,20 @@ pub enum SnapshotError<E> {
     },
 }
 
+impl<E> SnapshotError<E> {
+    /// Returns whether the error shows that saving and restoring changes the engine. The recorded snapshot
+    /// then cannot be trusted either.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn withdraws_snapshot(&self) -> bool {
+        matches!(
+            self,
+            Self::Differs { .. }
+                | Self::Execution(ExecutionError::Differs(_) | ExecutionError::Restore { .. })
+        )
+    }
+}
+
 impl<E: Engine> SnapshotMaker<E> {
     /// Prepares to make a snapshot after every `every` commands, starting at `origin`. `setup` is the first
     /// record of the journal `input`.
@@ -126,7 +142,15 @@ impl<E: Engine> SnapshotMaker<E> {
             answered: after,
             candidate: None,
             stage: Stage::Starting,
+            test_until: Seq::ZERO,
         }
+    }
+
+    /// Extends the first test up to this command. A shorter test could pass a withdrawn snapshot again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_test_until(self, test_until: Seq) -> Self {
+        Self { test_until, ..self }
     }
 
     /// Returns the next step. `answered` is the last answered command. Later commands may still be skipped,
@@ -242,6 +266,9 @@ impl<E: Engine> SnapshotMaker<E> {
         let every = self.every.get();
         let next = command.get().saturating_add(every).max(self.answered.get().saturating_sub(every));
         let mut target = Seq::new(next);
+        if self.candidate.is_some() {
+            target = target.max(self.test_until);
+        }
         while self.skipped.binary_search(&target).is_ok() {
             target = target.next();
         }

@@ -17,6 +17,9 @@ pub(crate) const SCHEMA: Schema = Schema { id: 7302, version: 1 };
 pub(crate) const PIECES: Template = Template { id: 2, block_len: 0 };
 pub(crate) const SNAPSHOT: Template = Template { id: 3, block_len: 72 };
 pub(crate) const SKIPPED: Template = Template { id: 4, block_len: 8 };
+/// Version 2 adds one message. The others still state version 1.
+const SCHEMA_2: Schema = Schema { version: 2, ..SCHEMA };
+const WITHDRAWAL: Template = Template { id: 5, block_len: 8 };
 /// The length of a skipped command's number, the only field of its entry in a snapshot.
 const SKIPPED_ENTRY_LEN: u16 = 8;
 
@@ -34,6 +37,29 @@ pub enum StateRecord<'a> {
     Snapshot(Snapshot),
     /// The number of a skipped command.
     Skipped(Seq),
+}
+
+/// A record of the journal `state` that withdraws all earlier snapshots. It is not a [`StateRecord`], because
+/// programs match that type exhaustively.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Withdrawal {
+    /// The command up to which the session had run when a snapshot proved wrong.
+    pub(super) command: Seq,
+}
+
+impl Withdrawal {
+    pub(super) fn encode(self) -> Bytes {
+        let mut out = BytesMut::new();
+        SCHEMA_2.put_header(WITHDRAWAL, &mut out);
+        out.put_u64_le(self.command.get());
+        out.freeze()
+    }
+
+    /// Returns `None` for any other payload.
+    pub(super) fn decode(payload: &[u8]) -> Option<Self> {
+        let (_, mut block, _) = SCHEMA_2.open(payload, &[WITHDRAWAL]).ok()?;
+        Some(Self { command: Seq::new(block.u64("command").ok()?) })
+    }
 }
 
 /// The position of an engine in its session, after it has applied a command.
@@ -72,7 +98,8 @@ impl<'a> StateRecord<'a> {
     /// Decodes the payload of a record.
     ///
     /// # Errors
-    /// Returns an [`SbeError`] if the payload does not belong to the journal `state`.
+    /// Returns an [`SbeError`] if the payload is none of these records. [`SavedState`](super::SavedState)
+    /// also reads the record that withdraws a snapshot.
     pub fn decode(payload: &'a [u8]) -> Result<Self, SbeError> {
         let (template, mut block, mut rest) = SCHEMA.open(payload, &[PIECES, SNAPSHOT, SKIPPED])?;
         Ok(match template {

@@ -71,7 +71,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
     let document = Document::parse(XML).unwrap();
     let root = document.root_element();
     let number = |node: &Node<'_, '_>, name: &str| node.attribute(name).unwrap().parse::<u64>().unwrap();
-    assert_eq!((number(&root, "id"), number(&root, "version")), (SCHEMA.id.into(), SCHEMA.version.into()));
+    assert_eq!((number(&root, "id"), number(&root, "version")), (SCHEMA.id.into(), SCHEMA_2.version.into()));
     for (name, template, count, encoded) in [
         ("Pieces", PIECES, 0, {
             let mut packer = Packer::new();
@@ -79,6 +79,7 @@ fn ids_offsets_and_lengths_match_the_schema() {
             packer.finish().unwrap()
         }),
         ("Snapshot", SNAPSHOT, 13, snapshot().encode()),
+        ("Withdrawal", WITHDRAWAL, 1, Withdrawal { command: Seq::new(1) }.encode()),
         ("Skipped", SKIPPED, 1, StateRecord::encode_skipped(Seq::new(1))),
     ] {
         let message = root.children().find(|node| node.attribute("name") == Some(name)).unwrap();
@@ -122,4 +123,13 @@ fn skipped_commands_without_bytes_are_refused() {
     let group = [0, 1_000].map(u16::to_le_bytes).concat();
     let record = [&header[..], &[0; 72], &group, &[0; 6]].concat();
     assert_eq!(StateRecord::decode(&record), Err(SbeError::Short("skipped command")));
+}
+
+#[test]
+fn the_golden_bytes_of_a_withdrawal_stay_the_same() {
+    let withdrawal = Withdrawal { command: Seq::new(9) };
+    let encoded = withdrawal.encode();
+    assert_eq!(&encoded[..], b"\x08\0\x05\0\x86\x1c\x02\0\x09\0\0\0\0\0\0\0");
+    assert_eq!(Withdrawal::decode(&encoded), Some(withdrawal));
+    assert!((0..encoded.len()).all(|len| Withdrawal::decode(&encoded[..len]).is_none()));
 }

@@ -2,6 +2,7 @@
 
 mod checking;
 mod harness;
+mod opening;
 mod resuming;
 mod running;
 mod snapshots;

@@ -1,0 +1,309 @@
+//! The rules of creating and opening a session. The caller opens the journals, restores the engine and
+//! appends the records that these rules request.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::error::ExecutionError;
+use super::provenance::Provenance;
+use super::restore::SavedState;
+use super::state::{Snapshot, StateRecord, Withdrawal};
+use super::usable::{StoredState, TrimLimit};
+use super::{FIRST_EVENT, SETUP};
+use crate::Seq;
+use crate::sbe::LEN_MAX;
+
+/// The reason why a session cannot be created or opened. `strandline` has an error for each variant.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenRefusal {
+    NoSession,
+    InputMissing,
+    AlreadyExists { input: u64 },
+    EventsMissing { commands: u64 },
+    Skip { command: Seq, why: &'static str },
+}
+
+/// The directory before any journal is opened, and the settings that affect opening.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct OpenRequest {
+    /// Whether the journal `input` has a file that is not empty.
+    pub has_input: bool,
+    /// The same for the journal `events`.
+    pub has_events: bool,
+    /// The same for the journal `state`.
+    pub has_state: bool,
+    /// The origin of the directory.
+    pub provenance: Provenance,
+    /// Whether the operator allows rebuilding the events.
+    pub rebuild_events: bool,
+    /// The command that the operator skips.
+    pub skip: Option<Seq>,
+}
+
+impl OpenRequest {
+    /// Checks that a session can be created. Call it before each journal is opened and at the end, with the
+    /// records of the journals that are open. So a refusal creates no further journal.
+    ///
+    /// # Errors
+    /// Returns an [`OpenRefusal`] if the directory has a session or a part of one.
+    pub fn check_create(
+        &self,
+        input: Option<Range<Seq>>,
+        events_end: Option<Seq>,
+    ) -> Result<(), OpenRefusal> {
+        if let Some(input) = input.filter(|input| input.end != SETUP) {
+            return Err(OpenRefusal::AlreadyExists { input: input.start.until(input.end) });
+        }
+        let has_rest = !self.has_input && (self.has_events || self.has_state);
+        if has_rest || events_end.is_some_and(|end| end != FIRST_EVENT) {
+            return Err(OpenRefusal::InputMissing);
+        }
+        Ok(())
+    }
+
+    /// Checks that a session can be opened. Call it before the journal `input` is opened, and again with its
+    /// end.
+    ///
+    /// # Errors
+    /// Returns an [`OpenRefusal`] if there is no session, or if a journal is missing.
+    pub fn check_open(&self, input_end: Option<Seq>) -> Result<(), OpenRefusal> {
+        let commands = input_end.map_or(0, |end| SETUP.next().until(end));
+        if !self.has_input && self.has_events {
+            Err(OpenRefusal::InputMissing)
+        } else if !self.has_input || input_end == Some(SETUP) {
+            Err(OpenRefusal::NoSession)
+        } else if !self.has_events && commands > 0 && !self.rebuild_events {
+            Err(OpenRefusal::EventsMissing { commands })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns the number with which a missing journal `events` begins. If the commands before the snapshot
+    /// are gone, only the events after it can be rebuilt.
+    #[must_use]
+    pub fn first_event(&self, stored: &StoredState, input_first: Seq) -> Seq {
+        let Some(Snapshot { position, .. }) = stored.newest().filter(|_| !self.has_events) else {
+            return FIRST_EVENT;
+        };
+        let is_complete = self.provenance.reaches(position.command, &stored.saved.skipped);
+        if input_first == SETUP && is_complete {
+            FIRST_EVENT
+        } else {
+            position.next_event.clamp(FIRST_EVENT, Seq::LAST)
+        }
+    }
+}
+
+/// Decides where a session starts. Call its functions in the order in which they are declared.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Opening {
+    request: OpenRequest,
+    stored: StoredState,
+    input_end: Seq,
+    /// Whether neither commands nor events were trimmed.
+    is_whole: bool,
+    uses_snapshot: bool,
+    /// Whether the engine failed after it had started with the snapshot.
+    has_fallen_back: bool,
+}
+
+/// The last changes of opening a session, and the start of its snapshots.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Opened {
+    /// The records to append to the journal `state`. They must be durable before the session is used.
+    pub records: Vec<Bytes>,
+    /// The first record of the journal `state` that is needed once `records` are durable.
+    pub state_first: Seq,
+    /// The snapshot with which the engine started, and all skipped commands.
+    pub start: SavedState,
+    /// The records that may be trimmed.
+    pub limit: TrimLimit,
+    /// The command that the test of the next snapshot must reach.
+    pub test_until: Seq,
+}
+
+impl Opening {
+    /// Chooses the start, given the retained records of the journals `input` and `events`.
+    ///
+    /// # Errors
+    /// Returns an [`ExecutionError`] if a trimmed session has lost its snapshot, or events before it.
+    pub fn new<X>(
+        request: OpenRequest,
+        stored: StoredState,
+        input: Range<Seq>,
+        events: Range<Seq>,
+    ) -> Result<Self, ExecutionError<X>> {
+        let is_whole = input.start == SETUP && events.start <= FIRST_EVENT;
+        let rebuilds = request.rebuild_events || request.provenance.is_salvaged;
+        let uses_snapshot = match stored.newest().map(|snapshot| snapshot.position.next_event) {
+            None if !is_whole && !stored.lost.is_empty() => return Err(ExecutionError::SnapshotLost),
+            None => false,
+            Some(needed) if rebuilds && events.end < needed => {
+                if !is_whole {
+                    return Err(ExecutionError::EventsLost { end: events.end, needed });
+                }
+                false
+            }
+            // A defective build can cause a withdrawal. That must not make a trimmed session unusable for all
+            // other builds.
+            Some(_) => stored.withdrawn.is_none() || !is_whole,
+        };
+        Ok(Self { request, stored, input_end: input.end, is_whole, uses_snapshot, has_fallen_back: false })
+    }
+
+    /// The snapshot to start with. `None` to start with the setup.
+    #[must_use]
+    pub fn snapshot(&self) -> Option<&Snapshot> {
+        self.stored.newest().filter(|_| self.uses_snapshot)
+    }
+
+    /// Returns whether the restored engine must save the pieces of the snapshot again to count as restored.
+    /// Other pieces mean a mistake or a new format. They are accepted only from a trusted snapshot that the
+    /// commands cannot replace.
+    #[must_use]
+    pub fn needs_same_pieces(&self) -> bool {
+        self.stored.withdrawn.is_some() || self.can_replace_snapshot()
+    }
+
+    fn can_replace_snapshot(&self) -> bool {
+        let is_reached =
+            |snapshot: &Snapshot| self.request.provenance.reaches(snapshot.position.command, self.skipped());
+        self.is_whole && self.snapshot().is_some_and(is_reached)
+    }
+
+    /// Reports that this build cannot restore the snapshot. Returns whether the session starts with the setup
+    /// instead. The snapshot remains usable for other builds.
+    pub const fn handle_not_restored(&mut self) -> bool {
+        self.uses_snapshot &= !self.is_whole;
+        self.is_whole
+    }
+
+    fn commands(&self) -> Range<Seq> {
+        self.snapshot().map_or(SETUP, |snapshot| snapshot.position.command.next())..self.input_end
+    }
+
+    /// Checks the command to skip. Returns records for the journal `state`, which must be durable before the
+    /// engine runs. Skipping a lost command also skips the earlier lost commands that the engine would get.
+    ///
+    /// # Errors
+    /// Returns an [`OpenRefusal`] unless the command is recorded and comes after the start.
+    pub fn check_skip(&mut self) -> Result<Vec<Bytes>, OpenRefusal> {
+        let Some(command) = self.skip() else { return Ok(Vec::new()) };
+        let (commands, provenance) = (self.commands(), &self.request.provenance);
+        // A snapshot lists all skipped commands in one group.
+        let room = usize::from(LEN_MAX).saturating_sub(self.skipped().len());
+        let mut lost = Vec::new();
+        if provenance.is_lost(command) {
+            let earlier = commands.start.max(SETUP.next())..command.next();
+            lost.extend(provenance.unskipped(earlier, self.skipped()).flatten().take(room + 1));
+        }
+        let refuse = |why| Err(OpenRefusal::Skip { command, why });
+        match command {
+            SETUP => return refuse("it is the setup"),
+            _ if command >= commands.end => return refuse("it is not recorded"),
+            _ if command < commands.start => return refuse("a snapshot already contains it"),
+            _ if lost.len().max(1) > room => return refuse("a session skips at most 65,534 commands"),
+            _ => {}
+        }
+        let mut records = Vec::new();
+        let first = lost.iter().copied().min().unwrap_or(command);
+        if self.stored.saved.snapshot.as_ref().is_some_and(|unused| first <= unused.position.command) {
+            // A later start with this snapshot would bring the effects of the command back.
+            records.push(self.withdraw());
+        }
+        for command in lost {
+            self.stored.saved.skip(command);
+            records.push(StateRecord::encode_skipped(command));
+        }
+        Ok(records)
+    }
+
+    fn withdraw(&mut self) -> Bytes {
+        let withdrawal = Withdrawal { command: self.input_end.previous() };
+        self.stored.withdraw(withdrawal);
+        withdrawal.encode()
+    }
+
+    /// Checks that the engine gets no lost command.
+    ///
+    /// # Errors
+    /// Returns an [`ExecutionError`] if a lost command comes after the start and is not skipped.
+    pub fn check_lost<X>(&self) -> Result<(), ExecutionError<X>> {
+        self.request.provenance.check_commands(self.commands(), self.skipped())
+    }
+
+    /// The commands that are recorded as skipped.
+    #[must_use]
+    pub fn skipped(&self) -> &[Seq] {
+        &self.stored.saved.skipped
+    }
+
+    /// The command that is recorded as skipped once the recorded events have followed without it.
+    #[must_use]
+    pub fn skip(&self) -> Option<Seq> {
+        self.request.skip.filter(|command| self.skipped().binary_search(command).is_err())
+    }
+
+    /// Reports that the engine panicked, or emitted other events than the recorded ones. Returns whether to
+    /// try again with the setup. If that succeeds, the snapshot has proved wrong.
+    pub fn handle_difference(&mut self) -> bool {
+        let falls_back = self.can_replace_snapshot();
+        if falls_back {
+            (self.uses_snapshot, self.has_fallen_back) = (false, true);
+        }
+        falls_back
+    }
+
+    /// Explains the error that ends the opening, if a skipped command can be its cause.
+    ///
+    /// # Errors
+    /// Returns an [`OpenRefusal`] if the events differ while a new command is skipped.
+    pub fn explain<X>(&self, error: ExecutionError<X>) -> Result<ExecutionError<X>, OpenRefusal> {
+        let ExecutionError::Differs(difference) = error else { return Ok(error) };
+        if let Some(command) = self.skip() {
+            return Err(OpenRefusal::Skip { command, why: "the recorded events do not follow without it" });
+        }
+        let applied = self.commands().start..difference.command.unwrap_or_default().next();
+        Ok(match self.request.provenance.unskipped(applied, &[]).flatten().next() {
+            Some(command) => ExecutionError::DiffersAfterLoss { command, difference },
+            None => ExecutionError::Differs(difference),
+        })
+    }
+
+    /// Ends the opening after the engine has applied all recorded commands. `state` are the retained records
+    /// of the journal `state`.
+    #[must_use]
+    pub fn finish(mut self, state: Range<Seq>) -> Opened {
+        let (mut records, mut state_first) = (Vec::new(), state.start);
+        if let Some(command) = self.skip() {
+            self.stored.saved.skip(command);
+        }
+        if self.has_fallen_back {
+            records.push(self.withdraw());
+        } else if !self.uses_snapshot && self.stored.saved.snapshot.is_none() {
+            // Pieces that belong to no usable snapshot would accumulate with each start.
+            let skips = self.skipped().iter().copied().map(StateRecord::encode_skipped);
+            let kept: Vec<_> = skips.chain(self.stored.withdrawal.map(Withdrawal::encode)).collect();
+            if state.start.until(state.end) > kept.len() as u64 {
+                (records, state_first) = (kept, state.end);
+            }
+        }
+        Opened {
+            records,
+            state_first,
+            limit: TrimLimit::of(self.snapshot().filter(|_| self.stored.withdrawn.is_none())),
+            test_until: self
+                .stored
+                .withdrawal
+                .map_or(SETUP, |found| found.command.min(self.input_end.previous())),
+            start: SavedState { snapshot: self.snapshot().cloned(), skipped: self.stored.saved.skipped },
+        }
+    }
+}
