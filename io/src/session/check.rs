@@ -8,19 +8,19 @@ mod start;
 mod tests;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use strandline_core::session::{
-    CheckError, CheckStep, Checked, Found, ReplayCheck, ScanningCheck, SessionJournal,
+    CheckError, CheckStep, Checked, Coverage, Found, ReplayCheck, ScanningCheck, SessionJournal,
 };
 use strandline_core::{
-    Engine, InvalidName, JournalName, ReadError, RecordFraming, Report, ScanOptions, Verdict, View,
+    Engine, InvalidName, JournalName, ReadError, RecordFraming, Report, ScanOptions, Seq, Verdict, View,
 };
 
-pub use apply::{Applied, apply_commands};
+pub use apply::{Applied, apply_commands, check_snapshot};
 
 use super::files::SessionFiles;
 use super::{EVENTS, ExecutionError, INPUT, with_archive};
@@ -40,6 +40,17 @@ const QUIET_CHECKS_MAX: u32 = 3;
 /// events. Each pause is twice as long as the one before, so all pauses take five seconds.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(if cfg!(test) { 640 } else { 2_560 });
+
+/// The options of [`replay_check_with`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct CheckOptions {
+    /// The directory with the trimmed segments. See [`replay_check_with_archive`].
+    pub archive: Option<PathBuf>,
+    /// Whether the engine may save other pieces than it has restored from the snapshot of a trimmed session.
+    /// Without the history, a check cannot distinguish a new format from a mistake. Default no.
+    pub new_state_format: bool,
+}
 
 /// The error of a replay check.
 #[derive(Debug, thiserror::Error)]
@@ -85,11 +96,27 @@ impl<E> ReplayCheckError<E> {
             _ => None,
         }
     }
+
+    /// Returns the last command in the snapshot, if the check found that the snapshot differs.
+    #[must_use]
+    pub const fn wrong_snapshot(&self) -> Option<Seq> {
+        match self {
+            Self::Check(CheckError::Execution(ExecutionError::WrongSnapshot { command, .. })) => {
+                Some(*command)
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Applies the recorded commands of a session to a new engine and compares every recorded event with the
 /// engine's event. If the oldest commands were trimmed, the check starts with the newest snapshot. The check
 /// changes no files. Its memory use is constant, except for 16 bytes for each 64 KiB of the journals.
+///
+/// The check also covers the snapshot that opening would use. Its digest, its state and its later events must
+/// equal those of the history, which takes a second engine. If the history was trimmed, the restored engine
+/// must save the same pieces again. In a backup, or a restored or salvaged copy, the events may end before
+/// the commands. [`replay_check_with`] reports what was not compared then.
 ///
 /// The check skips a torn write at the end of a journal, which opening the session would truncate. Another
 /// process may run the session at the same time. In that case, the check covers at least the commands that
@@ -112,9 +139,7 @@ pub fn replay_check<E: Engine>(
     path: impl AsRef<Path>,
     progress: impl FnMut(u64, u64),
 ) -> Result<Checked, ReplayCheckError<E::Error>> {
-    let directory = Arc::new(open_directory(path.as_ref())?);
-    let disk: Arc<dyn Disk> = directory.clone();
-    check_session::<E>(&disk, &directory, progress)
+    Ok(replay_check_with::<E>(path, &CheckOptions::default(), progress)?.0)
 }
 
 /// Works like [`replay_check`], but also reads the trimmed segments in the directory `archive`. A session
@@ -133,9 +158,43 @@ pub fn replay_check_with_archive<E: Engine>(
     archive: impl AsRef<Path>,
     progress: impl FnMut(u64, u64),
 ) -> Result<Checked, ReplayCheckError<E::Error>> {
+    let options = CheckOptions { archive: Some(archive.as_ref().into()), ..CheckOptions::default() };
+    Ok(replay_check_with::<E>(path, &options, progress)?.0)
+}
+
+/// Works like [`replay_check`], but takes options, and also returns which parts were compared.
+///
+/// # Errors
+/// Returns the same errors as [`replay_check`].
+///
+/// # Panics
+/// Panics if the engine panics.
+pub fn replay_check_with<E: Engine>(
+    path: impl AsRef<Path>,
+    options: &CheckOptions,
+    progress: impl FnMut(u64, u64),
+) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let directory = Arc::new(open_directory(path.as_ref())?);
-    let disk = with_archive(directory.clone(), Arc::new(open_directory(archive.as_ref())?));
-    check_session::<E>(&disk, &directory, progress)
+    let disk: Arc<dyn Disk> = match &options.archive {
+        Some(archive) => with_archive(directory.clone(), Arc::new(open_directory(archive)?)),
+        None => directory.clone(),
+    };
+    let (checked, coverage) = check_session::<E>(&disk, options, &directory, progress)?;
+    require_commands_of_snapshot(&disk, coverage).map(|()| (checked, coverage))
+}
+
+/// Returns an error if the check did not reach the snapshot because commands are missing, and not because a
+/// running session has recorded them later.
+fn require_commands_of_snapshot<X>(
+    disk: &Arc<dyn Disk>,
+    coverage: Coverage,
+) -> Result<(), ReplayCheckError<X>> {
+    let Some(command) = coverage.snapshot.filter(|_| !coverage.is_digest_compared) else { return Ok(()) };
+    let (end, needed) = (scan_journal(disk, INPUT, TRIES)?.report.end, command.next());
+    if end < needed {
+        return Err(ExecutionError::Ahead { side: SessionJournal::Input, end, needed }.into());
+    }
+    Ok(())
 }
 
 /// The maximum number of times that a check begins again because a running session trimmed its journals.
@@ -143,14 +202,15 @@ const TRIMS_MAX: usize = 20;
 
 fn check_session<E: Engine>(
     disk: &Arc<dyn Disk>,
+    options: &CheckOptions,
     directory: &StdDisk,
     mut progress: impl FnMut(u64, u64),
-) -> Result<Checked, ReplayCheckError<E::Error>> {
+) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let mut trims = 0;
     loop {
-        let checked = match check_both::<E>(disk, &mut progress) {
+        let checked = match check_both::<E>(disk, options, &mut progress) {
             Err(error) if differs_at_end(&error) => {
-                check_running_session::<E>(disk, directory, &mut progress)
+                check_running_session::<E>(disk, options, directory, &mut progress)
             }
             checked => checked,
         };
@@ -193,23 +253,25 @@ pub fn replay_check_on<E: Engine>(
     disk: Arc<dyn Disk>,
     progress: impl FnMut(u64, u64),
 ) -> Result<Checked, ReplayCheckError<E::Error>> {
-    check_both::<E>(&disk, progress)
+    let (checked, coverage) = check_both::<E>(&disk, &CheckOptions::default(), progress)?;
+    require_commands_of_snapshot(&disk, coverage).map(|()| checked)
 }
 
 /// Checks both journals in one pass. If one of them cannot be listed, the check in two passes reports the
 /// error.
 fn check_both<E: Engine>(
     disk: &Arc<dyn Disk>,
+    options: &CheckOptions,
     progress: impl FnMut(u64, u64),
-) -> Result<Checked, ReplayCheckError<E::Error>> {
+) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let (Ok((events, _)), Ok((input, _))) = (list(&**disk, &target(EVENTS)?), list(&**disk, &target(INPUT)?))
     else {
-        return check_in_two_passes::<E>(disk, TRIES, progress);
+        return check_in_two_passes::<E>(disk, options, TRIES, progress);
     };
-    let origin = find_start(disk)?;
+    let (origin, scope) = find_start(disk, options)?;
     let digest = DigestThread::after(&origin);
-    let check = ScanningCheck::new(origin, input, events, digest);
-    check_in_one_pass::<E>(disk, check, TRIES, progress)
+    let check = ScanningCheck::new(origin, input, events, digest).with_scope(scope);
+    check_in_one_pass::<E>(disk, options, check, TRIES, progress)
 }
 
 /// Checks again after a difference at the end of a journal, because another process may be running the
@@ -217,9 +279,10 @@ fn check_both<E: Engine>(
 /// so that a running session can commit its events. If `events` stays too short, the difference is real.
 fn check_running_session<E: Engine>(
     disk: &Arc<dyn Disk>,
+    options: &CheckOptions,
     directory: &StdDisk,
     mut progress: impl FnMut(u64, u64),
-) -> Result<Checked, ReplayCheckError<E::Error>> {
+) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let input = require_readable(SessionJournal::Input, scan_journal(disk, INPUT, TRIES)?)?;
     let (mut last_end, mut quiet_checks, mut pause) = (None, 0, PAUSE_MIN);
     // Returns whether no process has locked the directory. If the lock cannot be tested, a writer may be
@@ -235,7 +298,7 @@ fn check_running_session<E: Engine>(
             let now = scan_journal::<E::Error>(disk, INPUT, TRIES);
             now.is_ok_and(|now| now.report.end > input.report.end)
         };
-        let checked = re_execute::<E>(disk, &events, &input, has_more, &mut progress);
+        let checked = re_execute::<E>(disk, options, &events, &input, has_more, &mut progress);
         let Err(error) = checked else { return checked };
         // Between the two tests of the lock, a session may have been opened and closed, so compare the end of
         // the events too.
@@ -254,10 +317,11 @@ fn check_running_session<E: Engine>(
 /// active. If the end has changed meanwhile, the session is re-executed from the files.
 fn check_in_one_pass<E: Engine>(
     disk: &Arc<dyn Disk>,
+    options: &CheckOptions,
     mut check: ScanningCheck<E, DigestThread>,
     tries: usize,
     mut progress: impl FnMut(u64, u64),
-) -> Result<Checked, ReplayCheckError<E::Error>> {
+) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let mut files = SessionFiles::new(disk, target(INPUT)?, target(EVENTS)?);
     let mut panicked = None;
     loop {
@@ -273,27 +337,29 @@ fn check_in_one_pass<E: Engine>(
         let (commands, total) = check.progress();
         progress(commands, total);
     }
+    let coverage = check.coverage();
     let Some(Found { input, events, checked: played }) = check.finish() else {
-        return check_in_two_passes::<E>(disk, tries, progress);
+        return check_in_two_passes::<E>(disk, options, tries, progress);
     };
     let (events, events_unchanged) = settle(disk, SessionJournal::Events, events, tries)?;
     let (input, input_unchanged) = settle(disk, SessionJournal::Input, input, tries)?;
     match (events_unchanged && input_unchanged, panicked, played) {
         (true, Some(panic), _) => resume_unwind(panic),
-        (true, None, Some(played)) => Ok(played?),
-        _ => re_execute::<E>(disk, &events, &input, || false, progress),
+        (true, None, Some(played)) => Ok((played?, coverage)),
+        _ => re_execute::<E>(disk, options, &events, &input, || false, progress),
     }
 }
 
 /// Scans both journals, then reads them again to re-execute the session.
 fn check_in_two_passes<E: Engine>(
     disk: &Arc<dyn Disk>,
+    options: &CheckOptions,
     tries: usize,
     progress: impl FnMut(u64, u64),
-) -> Result<Checked, ReplayCheckError<E::Error>> {
+) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let events = require_readable(SessionJournal::Events, scan_journal(disk, EVENTS, tries)?)?;
     let input = require_readable(SessionJournal::Input, scan_journal(disk, INPUT, tries)?)?;
-    re_execute::<E>(disk, &events, &input, || false, progress)
+    re_execute::<E>(disk, options, &events, &input, || false, progress)
 }
 
 fn scan_journal<X>(
@@ -308,26 +374,27 @@ fn scan_journal<X>(
 /// new commands since its scan. Their events may already be in `events`.
 fn re_execute<E: Engine>(
     disk: &Arc<dyn Disk>,
+    options: &CheckOptions,
     events: &Inspection<RecordFraming>,
     input: &Inspection<RecordFraming>,
     has_more: impl Fn() -> bool,
     mut progress: impl FnMut(u64, u64),
-) -> Result<Checked, ReplayCheckError<E::Error>> {
+) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let total = input.report.records().saturating_sub(1);
     let mut files = SessionFiles::new(disk, input.target.clone(), events.target.clone());
     let [input, events] = [input, events].map(|found| found.view.clone().as_recovered().with_trimmed());
-    let origin = find_start(disk)?;
+    let (origin, scope) = find_start(disk, options)?;
     let digest = DigestThread::after(&origin);
-    let mut check = ReplayCheck::<E, _>::start_from(origin, digest);
+    let mut check = ReplayCheck::<E, _>::start_from(origin, digest).with_scope(scope);
     loop {
         match check.poll(&input, &events) {
             Err(CheckError::Execution(ExecutionError::Differs(found)))
                 if found.replayed.is_none() && has_more() =>
             {
-                return Ok(check.compared());
+                return Ok((check.compared(), check.coverage()));
             }
             Err(error) => return Err(error.into()),
-            Ok(CheckStep::Same(checked)) => return Ok(checked),
+            Ok(CheckStep::Same(checked)) => return Ok((checked, check.coverage())),
             Ok(CheckStep::Read(side, request)) => {
                 check.handle_read(side, files.read(side, request))?;
                 progress(check.commands(), total);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use strandline_core::session::{Answered, Origin, Session, SessionJournal, SessionStep};
+use strandline_core::session::{Answered, ExecutionError, Origin, Session, SessionJournal, SessionStep};
 use strandline_core::{Engine, Events, ReadRequest, RecordFraming, Seq, View};
 
 use super::error::guard;
@@ -11,6 +11,7 @@ use super::files::SessionFiles;
 use super::shared_engine::SharedEngine;
 use super::{Inner, SessionStopped};
 use crate::journal::Journal;
+use crate::journal::error::AppendError;
 use crate::read::segment_reader::Target;
 use crate::sync::Instant;
 
@@ -217,12 +218,28 @@ impl<E: Engine> EngineThread<E> {
         for_long || self.gathered_bytes >= GATHERED_BYTES_MAX
     }
 
+    /// Appends the gathered events that are not durable yet.
+    fn append_gathered(&self) -> Result<(), AppendError> {
+        let append = |first: usize| {
+            self.inner
+                .events
+                .append_all((first..self.gathered.len()).filter_map(|event| self.gathered.get(event)))
+        };
+        match append(self.gathered_appended).map_err(|error| error.source) {
+            // A snapshot that does not fit takes all free space until it is rolled back.
+            Err(AppendError::NoSpace) => {
+                let _paused = self.inner.state.pause_if_full().ok_or(AppendError::NoSpace)?;
+                let durable = self.gathered_first.until(self.inner.events.durable_end());
+                append(usize::try_from(durable).unwrap_or(usize::MAX)).map(drop).map_err(|error| error.source)
+            }
+            appended => appended.map(drop),
+        }
+    }
+
     /// Makes the gathered events durable and answers their commands.
     fn commit(&mut self) -> Result<(), Stop<E>> {
         if self.gathered_appended < self.gathered.len() {
-            let new = self.gathered_appended..self.gathered.len();
-            let committed = self.inner.events.append_all(new.filter_map(|event| self.gathered.get(event)));
-            committed.map_err(|error| Stop::Session(SessionStopped::from_append(error.source)))?;
+            self.append_gathered().map_err(|error| Stop::Session(SessionStopped::from_append(error)))?;
             self.appended += (self.gathered.len() - self.gathered_appended) as u64;
             (self.gathered_appended, self.gathered_bytes) = (self.gathered.len(), 0);
         }
@@ -262,6 +279,17 @@ impl Drop for StopOnUnwind {
 
 /// The reason why the engine's thread stopped.
 pub(super) enum Stop<E: Engine> {
-    Execution(strandline_core::session::ExecutionError<E::Error>),
+    Execution(ExecutionError<E::Error>),
     Session(SessionStopped),
+}
+
+impl<E: Engine> Stop<E> {
+    /// Returns the command at which the engine panicked, or emitted other events than the recorded ones.
+    pub(super) fn failed_command(&self) -> Option<Seq> {
+        match self {
+            Self::Execution(ExecutionError::Differs(difference)) => difference.command,
+            Self::Session(SessionStopped::Panicked { command, .. }) => Some(*command),
+            _ => None,
+        }
+    }
 }

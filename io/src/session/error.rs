@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use strandline_core::session::ExecutionError;
+use strandline_core::session::{ExecutionError, OpenRefusal};
 use strandline_core::{ReadError, Seq};
 
 use crate::disk::listing::ListingError;
@@ -11,7 +11,8 @@ use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::open::OpenError;
 
 /// The error of opening or creating a session. The recorded session is unchanged, except that torn writes
-/// were truncated and missing events may have been appended.
+/// were truncated, and missing events, a requested skip or the withdrawal of a snapshot may have been
+/// appended.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SessionOpenError<E> {
@@ -57,6 +58,9 @@ pub enum SessionOpenError<E> {
     /// The setup could not be appended.
     #[error("the setup could not be recorded, so no session was created: {0}")]
     Append(#[from] AppendError),
+    /// A skip or the withdrawal of a snapshot could not be appended.
+    #[error("journal `state`: {0}")]
+    State(AppendError),
     /// Missing events could not be appended.
     #[error(transparent)]
     Stopped(SessionStopped),
@@ -146,6 +150,18 @@ impl From<AppendError> for SubmitError {
     }
 }
 
+impl<X> From<OpenRefusal> for SessionOpenError<X> {
+    fn from(refusal: OpenRefusal) -> Self {
+        match refusal {
+            OpenRefusal::NoSession => Self::NoSession,
+            OpenRefusal::InputMissing => Self::InputMissing,
+            OpenRefusal::AlreadyExists { input } => Self::AlreadyExists { input },
+            OpenRefusal::EventsMissing { commands } => Self::EventsMissing { commands },
+            OpenRefusal::Skip { command, why } => Self::Skip { command, why },
+        }
+    }
+}
+
 impl<X> From<SessionStopped> for SessionOpenError<X> {
     fn from(stopped: SessionStopped) -> Self {
         match stopped {
@@ -181,5 +197,7 @@ fn describe_append_error(error: &AppendError) -> String {
         AppendError::TooManyFiles => "too many files were open; raise the limit (ulimit -n)".to_string(),
         other => other.to_string(),
     };
-    format!("{why}. The commands are recorded, so opening the session again appends the missing events")
+    format!(
+        "{why}. Opening the session again appends the missing events. A command that was submitted after the stop is not recorded"
+    )
 }

@@ -12,6 +12,7 @@ mod engine_thread;
 mod error;
 mod files;
 mod open;
+mod provenance;
 mod settings;
 mod shared_engine;
 mod snapshots;
@@ -22,25 +23,29 @@ mod ticket;
 mod state_tests;
 #[cfg(all(test, not(strandline_shuttle)))]
 mod tests;
+#[cfg(all(test, not(strandline_shuttle)))]
+mod trust_tests;
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, PoisonError};
 use std::task::Waker;
+use std::time::Duration;
 
 use strandline_core::session::Answered;
 use strandline_core::{Engine, Events, ReadUpTo, RecordFraming, Seq};
 
 pub use archive::{open_with_archive, with_archive};
 pub use check::{
-    Applied, ReplayCheckError, apply_commands, replay_check, replay_check_on, replay_check_with_archive,
+    Applied, CheckOptions, ReplayCheckError, apply_commands, check_snapshot, replay_check, replay_check_on,
+    replay_check_with, replay_check_with_archive,
 };
 pub use error::{SessionOpenError, SessionStopped, SubmitError};
-pub use open::Resumed;
+pub use open::{Resumed, withdraw_snapshot};
 pub use settings::SessionSettings;
 pub use state::Snapshots;
 pub use strandline_core::session::{
-    Checked, Difference, EventDigest, ExecutionError, FIRST_EVENT, SessionJournal, Setup,
+    Checked, Coverage, Difference, EventDigest, ExecutionError, FIRST_EVENT, SessionJournal, Setup,
 };
 pub use ticket::{Answer, SessionTicket};
 
@@ -234,14 +239,16 @@ impl<E: Engine> Session<E> {
     /// `events_before`. Whole segments are removed, so some of these records can remain.
     ///
     /// A session never removes records by itself. Pass `Seq::new(u64::MAX)` if no program needs the old
-    /// events.
+    /// events. Nothing is removed if the snapshot has proved wrong; [`Snapshots::failed`] then has the reason.
     ///
     /// # Errors
     /// Returns [`Poisoned`] if a journal is poisoned.
     pub fn trim(&self, events_before: Seq) -> Result<(), Poisoned> {
-        let Snapshots { newest: Some(command), next_event, .. } = self.snapshots() else { return Ok(()) };
-        self.inner.input.trim_to(command.next())?;
-        self.inner.events.trim_to(events_before.min(next_event))
+        let Some((command, event)) = self.inner.state.limit().first_kept(events_before) else {
+            return Ok(());
+        };
+        self.inner.input.trim_to(command)?;
+        self.inner.events.trim_to(event)
     }
 
     /// Returns the reason if the session stopped.
@@ -378,6 +385,19 @@ impl Inner {
             queue = self.snapshot_due.wait(queue).unwrap_or_else(PoisonError::into_inner);
         }
         None
+    }
+
+    /// Waits until this many more commands are answered, but at most for `timeout`. Returns false without
+    /// waiting if the session has ended.
+    fn pause(&self, commands: u64, timeout: Duration) -> bool {
+        let mut queue = self.lock();
+        if queue.closing || queue.stopped.is_some() {
+            return false;
+        }
+        queue.snapshot_at = Some(Seq::new(queue.answered.get().saturating_add(commands)));
+        queue = self.snapshot_due.wait_timeout(queue, timeout).unwrap_or_else(PoisonError::into_inner).0;
+        queue.snapshot_at = None;
+        true
     }
 
     /// Notes that the engine has panicked. The session stops after it has answered the earlier commands.

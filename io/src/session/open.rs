@@ -1,15 +1,20 @@
 //! Creating and opening sessions. Before a session accepts new commands, it applies the recorded ones again,
 //! starting with the newest snapshot if there is one.
 
+use std::convert::Infallible;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::session::{ExecutionError, FIRST_EVENT, Origin, SavedState, Setup};
-use strandline_core::{Engine, JournalName, Listing, RecordFraming, Report, Seq};
+use strandline_core::session::{
+    FIRST_EVENT, OpenRequest, Opening, Origin, Position, Setup, StoredState, TrimLimit,
+};
+use strandline_core::{Engine, JournalName, Listing, RecordFraming, Report, ScanOptions, Seq};
 
 use super::engine_thread::{EngineThread, Stop};
 use super::error::guard;
+use super::provenance::provenance;
 use super::settings::{ENGINE_ID_BYTES_MAX, SessionSettings, session_config};
 use super::shared_engine::SharedEngine;
 use super::snapshots::make_snapshots;
@@ -20,6 +25,8 @@ use crate::disk::listing::files_of;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
 use crate::journal::open::OpenError;
+use crate::read::inspect::inspect_within;
+use crate::read::segment_reader::Target;
 use crate::sync::{Condvar, Mutex, thread};
 
 /// The result of opening a session.
@@ -48,7 +55,7 @@ struct Journals {
     events: Journal<RecordFraming>,
     events_report: Report,
     state: State,
-    saved: SavedState,
+    stored: StoredState,
 }
 
 impl<E: Engine + Send + 'static> Session<E> {
@@ -77,25 +84,23 @@ impl<E: Engine + Send + 'static> Session<E> {
     ) -> Result<Self, SessionOpenError<E::Error>> {
         const { assert!(E::ID.len() <= ENGINE_ID_BYTES_MAX, "the ID of an engine has at most 255 bytes") };
         guard(Seq::ZERO, || E::start(setup))?.map_err(SessionOpenError::Start)?;
-        if !exists(directory, INPUT)? && (exists(directory, EVENTS)? || exists(directory, STATE)?) {
-            return Err(SessionOpenError::InputMissing);
-        }
-        let (input, input_report) = open_input(directory, &settings)?;
-        if input_report.end != Seq::ZERO {
-            return Err(SessionOpenError::AlreadyExists { input: input_report.records() });
-        }
-        let journals = open_events(directory, &settings, (input, input_report))?;
-        if journals.events_report.end != FIRST_EVENT {
-            return Err(SessionOpenError::InputMissing);
-        }
+        let request = request(directory, &settings)?;
+        request.check_create(None, None)?;
+        let input = open_input(directory, &settings)?;
+        request.check_create(Some(retained(&input.0)), None)?;
+        let journals = open_others(directory, &settings, &request, input)?;
+        request.check_create(None, Some(journals.events_report.end))?;
         // The session exists once this record is durable.
         journals.input.append(&Setup { engine: E::ID, setup }.encode())?;
-        Self::start(journals, &settings).map(|(session, _)| session)
+        Self::start(journals, request, &settings).map(|(session, _)| session)
     }
 
     /// Opens a session and resumes it. The engine starts with the newest snapshot, or with the setup if there
     /// is none. It applies all later commands again, and its events are compared with the recorded ones.
     /// Events that are missing at the end are appended.
+    ///
+    /// If nothing was trimmed, the engine also starts with the setup if it cannot restore the snapshot
+    /// exactly, or if the recorded events do not follow from it. In the second case, the snapshot is withdrawn.
     ///
     /// # Errors
     /// Returns a [`SessionOpenError`] if there is no session, a journal cannot be opened or read, or the
@@ -104,27 +109,11 @@ impl<E: Engine + Send + 'static> Session<E> {
         directory: &Directory,
         settings: SessionSettings,
     ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {
-        if !exists(directory, INPUT)? {
-            let lost = exists(directory, EVENTS)?;
-            return Err(if lost { SessionOpenError::InputMissing } else { SessionOpenError::NoSession });
-        }
-        let has_events = exists(directory, EVENTS)?;
+        let request = request(directory, &settings)?;
+        request.check_open(None)?;
         let input = open_input(directory, &settings)?;
-        let commands = Seq::new(1).until(input.1.end);
-        if input.1.end == Seq::ZERO {
-            return Err(SessionOpenError::NoSession);
-        }
-        if !has_events && commands > 0 && !settings.rebuild_events {
-            return Err(SessionOpenError::EventsMissing { commands });
-        }
-        let mut journals = open_events(directory, &settings, input)?;
-        let end = journals.events.durable_end();
-        let is_behind = journals.saved.snapshot.as_ref().is_some_and(|saved| end < saved.position.next_event);
-        if !has_events || settings.rebuild_events && is_behind {
-            // All events are rebuilt, so the execution must start with the setup.
-            journals.ignore_snapshot();
-        }
-        Self::start(journals, &settings)
+        request.check_open(Some(input.1.end))?;
+        Self::start(open_others(directory, &settings, &request, input)?, request, &settings)
     }
 
     /// Opens a session like [`open_or_create`](Session::open_or_create), with your own directory and
@@ -146,50 +135,41 @@ impl<E: Engine + Send + 'static> Session<E> {
     }
 
     fn start(
-        mut journals: Journals,
+        journals: Journals,
+        request: OpenRequest,
         settings: &SessionSettings,
     ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {
-        let origin = journals.restore::<E>()?;
-        let Journals { input, input_report, events, events_report, state, mut saved } = journals;
-        let skip = settings.skip.filter(|command| saved.skipped.binary_search(command).is_err());
-        if let Some(command) = skip {
-            check_skip(command, input.durable_end(), &saved)?;
-        }
-        let snapshot = saved.snapshot.as_ref().map(|snapshot| snapshot.position.command);
-        let setup = match &saved.snapshot {
-            Some(snapshot) => Some(snapshot.setup.clone()),
-            None => input.records(..=Seq::ZERO).next().transpose()?.map(|(_, setup)| setup),
-        };
+        let Journals { input, input_report, events, events_report, state, stored } = journals;
+        let mut opening = Opening::new(request, stored, retained(&input), retained(&events))
+            .map_err(SessionOpenError::Execution)?;
         let inner = Arc::new(Inner {
             input,
             events,
             state,
-            queue: Mutex::new(Queue { answered: snapshot.unwrap_or_default(), ..Queue::default() }),
+            queue: Mutex::default(),
             room: Condvar::new(),
             snapshot_due: Condvar::new(),
             unanswered_max: settings.unanswered_max.max(1),
             threads: Mutex::default(),
         });
-        let mut engine_thread = EngineThread::<E>::new(Arc::clone(&inner), origin, skip);
-        engine_thread.resume().map_err(|stop| match stop {
-            Stop::Execution(error) => match (skip, error) {
-                (Some(command), ExecutionError::Differs(_)) => {
-                    SessionOpenError::Skip { command, why: "the recorded events do not follow without it" }
-                }
-                (_, error) => SessionOpenError::Execution(error),
-            },
-            Stop::Session(stopped) => stopped.into(),
-        })?;
+        let engine_thread = resume::<E>(&inner, &mut opening)?;
         let engine = engine_thread.engine().ok_or(SessionOpenError::NoSession)?;
-        skip.into_iter().for_each(|command| saved.skip(command));
+        let opened = opening.finish(inner.state.retained());
+        inner.state.append_all(&opened.records)?;
+        inner.state.trim_to(opened.state_first);
+        inner.state.set_limit(opened.limit);
+        let setup = match &opened.start.snapshot {
+            Some(snapshot) => Some(snapshot.setup.clone()),
+            None => inner.input.records(..=Seq::ZERO).next().transpose()?.map(|(_, setup)| setup),
+        };
         let resumed = Resumed {
             input: input_report,
             events_report,
             commands: engine_thread.commands,
             events: FIRST_EVENT.until(inner.events.durable_end()),
             appended: engine_thread.appended,
-            snapshot,
-            skipped: saved.skipped.clone(),
+            snapshot: opened.start.snapshot.as_ref().map(|snapshot| snapshot.position.command),
+            skipped: opened.start.skipped.clone(),
         };
         let thread = thread::spawn("strandline-engine".into(), move || engine_thread.run());
         let thread = thread.map_err(SessionOpenError::Thread)?;
@@ -198,7 +178,7 @@ impl<E: Engine + Send + 'static> Session<E> {
         let closer = Arc::new(Closer { inner: Arc::clone(&inner) });
         if let (Some(every), Some(setup)) = (settings.snapshot_every.and_then(NonZeroU64::new), setup) {
             let maker = Arc::clone(&inner);
-            let run = move || make_snapshots::<E>(&maker, every, setup, saved);
+            let run = move || make_snapshots::<E>(&maker, every, setup, &opened);
             inner.add_thread(
                 thread::spawn("strandline-snapshots".into(), run).map_err(SessionOpenError::Thread)?,
             );
@@ -207,37 +187,92 @@ impl<E: Engine + Send + 'static> Session<E> {
     }
 }
 
-/// Checks that a command can be skipped: it is recorded, and no snapshot contains its effects.
-fn check_skip<X>(command: Seq, end: Seq, saved: &SavedState) -> Result<(), SessionOpenError<X>> {
-    let is_in_snapshot = saved.snapshot.as_ref().is_some_and(|snapshot| command <= snapshot.position.command);
-    let why = match command {
-        Seq::ZERO => "it is the setup",
-        command if command >= end => "it is not recorded",
-        _ if is_in_snapshot => "a snapshot already contains it",
-        _ => return Ok(()),
-    };
-    Err(SessionOpenError::Skip { command, why })
+/// Withdraws the newest snapshot of a session that is not running, for example because a
+/// [`replay_check`](super::replay_check) has found it wrong. Returns its last command, or `None` if there is
+/// no snapshot to withdraw.
+///
+/// The next start applies all commands again. A session that was already trimmed still starts with this
+/// snapshot, but only if the engine restores it exactly.
+///
+/// # Errors
+/// Returns a [`SessionOpenError`] if there is no session, or a journal cannot be opened or written.
+pub fn withdraw_snapshot(directory: &Directory) -> Result<Option<Seq>, SessionOpenError<Infallible>> {
+    let settings = SessionSettings::default();
+    let request = request(directory, &settings)?;
+    request.check_open(None)?;
+    let input = Target::Journal(JournalName::parse(INPUT).map_err(OpenError::from)?);
+    // Opening `input` could remove trimmed segments, because the session's own settings are unknown here.
+    let found =
+        inspect_within::<RecordFraming>(Arc::clone(directory.disk()), input, ScanOptions::default(), 1);
+    let last = found.map_or(Seq::LAST, |found| found.report.end.previous());
+    let (state, stored) = State::open(directory, &settings, request.has_state)?;
+    let snapshot = stored.saved.snapshot;
+    state.append_all(TrimLimit::of(snapshot.as_ref()).withdraw(last).as_slice())?;
+    state.close();
+    Ok(snapshot.map(|snapshot| snapshot.position.command))
 }
 
-impl Journals {
-    /// Starts the session with its setup, although there is a snapshot.
-    fn ignore_snapshot(&mut self) {
-        self.saved.snapshot = None;
-        self.state.set_newest(None);
-    }
-
-    /// Restores the engine of the newest snapshot. If this version of the engine cannot read the snapshot,
-    /// the session starts with the setup. This requires that no command was trimmed.
-    fn restore<E: Engine>(&mut self) -> Result<Origin<SharedEngine<E>>, SessionOpenError<E::Error>> {
-        match self.state.restore(self.saved.clone()) {
-            Err(error @ SessionOpenError::NotRestored { .. }) if self.input.first() == Seq::ZERO => {
-                tracing::warn!("{error}; all commands are applied again instead");
-                self.ignore_snapshot();
-                Ok(Origin { restored: None, skipped: self.saved.skipped.clone() })
-            }
-            restored => restored,
+/// Starts an engine where `opening` decides, and applies the recorded commands.
+fn resume<E: Engine>(
+    inner: &Arc<Inner>,
+    opening: &mut Opening,
+) -> Result<EngineThread<E>, SessionOpenError<E::Error>> {
+    let restored = match inner.state.restore(opening.snapshot(), &[], opening.needs_same_pieces()) {
+        Err(error @ SessionOpenError::NotRestored { .. }) if opening.handle_not_restored() => {
+            tracing::warn!("{error}; all commands are applied again instead");
+            None
+        }
+        origin => origin?.restored,
+    };
+    inner.state.append_all(&opening.check_skip()?)?;
+    opening.check_lost().map_err(SessionOpenError::Execution)?;
+    let snapshot = opening.snapshot().map(|snapshot| snapshot.position.command);
+    let mut stop = match execute(inner, opening, restored) {
+        Ok(thread) => return Ok(thread),
+        Err(stop) => stop,
+    };
+    if let Some(command) = stop.failed_command().filter(|_| opening.handle_difference()) {
+        tracing::warn!(
+            "the restored engine fails at command {command}; all commands are applied again to test the snapshot"
+        );
+        match execute(inner, opening, None) {
+            Ok(thread) => return Ok(thread),
+            // This build does not even reach the snapshot, so the first error is the one to resolve.
+            Err(second) if second.failed_command().is_some_and(|failed| Some(failed) <= snapshot) => {}
+            Err(second) => stop = second,
         }
     }
+    Err(match stop {
+        Stop::Execution(error) => SessionOpenError::Execution(opening.explain(error)?),
+        Stop::Session(stopped) => stopped.into(),
+    })
+}
+
+fn execute<E: Engine>(
+    inner: &Arc<Inner>,
+    opening: &Opening,
+    restored: Option<(SharedEngine<E>, Position)>,
+) -> Result<EngineThread<E>, Stop<E>> {
+    let answered = restored.as_ref().map_or(Seq::ZERO, |(_, position)| position.command);
+    *inner.lock() = Queue { answered, ..Queue::default() };
+    let origin = Origin { restored, skipped: opening.skipped().to_vec() };
+    let mut thread = EngineThread::new(Arc::clone(inner), origin, opening.skip());
+    thread.resume().map(|()| thread)
+}
+
+fn request<X>(directory: &Directory, settings: &SessionSettings) -> Result<OpenRequest, SessionOpenError<X>> {
+    Ok(OpenRequest {
+        has_input: exists(directory, INPUT)?,
+        has_events: exists(directory, EVENTS)?,
+        has_state: exists(directory, STATE)?,
+        provenance: provenance(&**directory.disk()),
+        rebuild_events: settings.rebuild_events,
+        skip: settings.skip,
+    })
+}
+
+fn retained(journal: &Journal<RecordFraming>) -> Range<Seq> {
+    journal.first()..journal.durable_end()
 }
 
 /// Returns whether a journal has any data. Empty files count as missing.
@@ -255,15 +290,16 @@ fn open_input(directory: &Directory, settings: &SessionSettings) -> Result<Input
     Journal::open_with(directory, INPUT, session_config(&settings.input, Seq::ZERO))
 }
 
-fn open_events<X>(
+fn open_others<X>(
     directory: &Directory,
     settings: &SessionSettings,
+    request: &OpenRequest,
     (input, input_report): Input,
 ) -> Result<Journals, SessionOpenError<X>> {
-    let config = session_config(&settings.events, FIRST_EVENT);
+    let (state, stored) = State::open(directory, settings, request.has_state)?;
+    let config = session_config(&settings.events, request.first_event(&stored, input.first()));
     let (events, events_report) = Journal::open_with(directory, EVENTS, config)?;
-    let (state, saved) = State::open(directory, settings, exists(directory, STATE)?)?;
-    Ok(Journals { input, input_report, events, events_report, state, saved })
+    Ok(Journals { input, input_report, events, events_report, state, stored })
 }
 
 impl SessionStopped {

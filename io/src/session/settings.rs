@@ -17,7 +17,7 @@ pub struct SessionSettings {
     pub unanswered_max: usize,
     /// Whether opening rebuilds the journal `events` if all of its files are missing. Default no, because the
     /// files may be missing by mistake, and a changed engine may emit other events than readers have
-    /// received.
+    /// received. A trimmed session rebuilds only the events after its snapshot.
     pub rebuild_events: bool,
     /// The number of commands between two snapshots of the engine. Opening the session then applies only the
     /// commands after the newest snapshot again. [`Session::trim`](super::Session::trim) can remove the
@@ -25,7 +25,8 @@ pub struct SessionSettings {
     /// snapshots.
     pub snapshot_every: Option<u64>,
     /// A recorded command to skip, for example because the engine panics at it. Opening the session records
-    /// the skip permanently, so no engine ever gets this command again. Default `None`.
+    /// the skip permanently, so no engine ever gets this command again. If a salvage has lost the command,
+    /// this also skips the earlier lost commands. Default `None`.
     pub skip: Option<Seq>,
 }
 

@@ -1,83 +1,143 @@
 //! The thread that makes snapshots. It has an engine of its own, so the engine that answers commands never
 //! waits.
 
+use std::error::Error;
 use std::num::NonZeroU64;
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use strandline_core::session::{SavedState, SnapshotMaker, SnapshotStep};
+use strandline_core::session::{Opened, SnapshotError, SnapshotMaker, SnapshotStep, TrimLimit};
 use strandline_core::{Engine, Seq};
 
 use super::error::guard;
 use super::files::SessionFiles;
-use super::{Inner, SessionStopped};
+use super::{Inner, SessionOpenError, SessionStopped};
+use crate::journal::error::AppendError;
 use crate::read::segment_reader::Target;
 
-/// Makes a snapshot after every `every` commands until the session is closed. After an error, the session
-/// continues without new snapshots.
-pub(super) fn make_snapshots<E: Engine>(
-    inner: &Arc<Inner>,
+/// The longest pause before a failed read or write is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// The thread's handle on its session.
+struct SnapshotThread<'a> {
+    inner: &'a Inner,
     every: NonZeroU64,
-    setup: Bytes,
-    saved: SavedState,
-) {
-    let made =
-        guard(Seq::ZERO, || make::<E>(inner, every, setup, saved)).unwrap_or_else(|panic| match panic {
-            SessionStopped::Panicked { message, .. } => Err(format!("the second engine panicked: {message}")),
-            other => Err(other.to_string()),
-        });
-    if let Err(why) = made {
-        tracing::error!("the session makes no more snapshots: {why}");
-        inner.state.set_failed(&why);
-    }
 }
 
-fn make<E: Engine>(
-    inner: &Arc<Inner>,
-    every: NonZeroU64,
-    setup: Bytes,
-    saved: SavedState,
-) -> Result<(), String> {
-    let origin = inner.state.restore::<E>(saved).map_err(text)?;
-    let mut maker = SnapshotMaker::new(every, setup, origin);
-    let [input, events] =
-        [&inner.input, &inner.events].map(|journal| Target::Journal(journal.name().clone()));
-    let mut files = SessionFiles::new(inner.input.shared().performer.disk(), input, events);
-    let (mut input, mut events, mut answered) = (inner.input.view(), inner.events.view(), Seq::ZERO);
-    while !inner.lock().closing {
-        match maker.poll(&input, &events, answered).map_err(text)? {
-            SnapshotStep::Wait(command) => {
-                let Some(now) = inner.wait_for_answer(command) else { return Ok(()) };
-                (input, events, answered) = (inner.input.view(), inner.events.view(), now);
-            }
-            SnapshotStep::Read(side, request) => {
-                maker.handle_read(side, files.read(side, request)).map_err(text)?;
-            }
-            SnapshotStep::Save => maker.save(|record| inner.state.append(record)).map_err(text)?,
-            SnapshotStep::Restore(records) => {
-                for record in inner.state.records(records) {
-                    maker.restore(&record.map_err(text)?).map_err(text)?;
+/// The reason why the snapshots end.
+struct Failed {
+    why: String,
+    /// Whether the recorded snapshot cannot be trusted any more.
+    withdraws: bool,
+}
+
+/// Makes a snapshot after every `every` commands until the session is closed. After a lasting error, the
+/// session continues without new snapshots.
+pub(super) fn make_snapshots<E: Engine>(inner: &Inner, every: NonZeroU64, setup: Bytes, opened: &Opened) {
+    let thread = SnapshotThread { inner, every };
+    let made = guard(Seq::ZERO, || thread.make::<E>(setup, opened)).unwrap_or_else(|panic| match panic {
+        // The first engine has applied the same commands without a panic.
+        SessionStopped::Panicked { message, .. } => {
+            Err(Failed { why: format!("the second engine panicked: {message}"), withdraws: true })
+        }
+        other => Err(failed(other)),
+    });
+    let Err(Failed { why, withdraws }) = made else { return };
+    tracing::error!("the session makes no more snapshots: {why}");
+    let answered = inner.lock().answered;
+    if let Some(record) = withdraws.then(|| inner.state.withdraw(answered)).flatten() {
+        match thread.append(&record) {
+            Ok(_) => tracing::error!("the newest snapshot is withdrawn, so `trim` removes nothing"),
+            Err(error) => tracing::error!("the withdrawal of the snapshot is not recorded: {}", error.why),
+        }
+    }
+    inner.state.set_failed(Some(&why));
+}
+
+impl SnapshotThread<'_> {
+    fn make<E: Engine>(&self, setup: Bytes, opened: &Opened) -> Result<(), Failed> {
+        let inner = self.inner;
+        let restore =
+            || inner.state.restore::<E>(opened.start.snapshot.as_ref(), &opened.start.skipped, false);
+        let origin = self.retry(restore, |error| matches!(error, SessionOpenError::Read(_)))?;
+        let mut maker = SnapshotMaker::new(self.every, setup, origin).with_test_until(opened.test_until);
+        let [input, events] =
+            [&inner.input, &inner.events].map(|journal| Target::Journal(journal.name().clone()));
+        let mut files = SessionFiles::new(inner.input.shared().performer.disk(), input, events);
+        let (mut input, mut events, mut answered) = (inner.input.view(), inner.events.view(), Seq::ZERO);
+        while !inner.lock().closing {
+            match maker.poll(&input, &events, answered)? {
+                SnapshotStep::Wait(command) => {
+                    let Some(now) = inner.wait_for_answer(command) else { return Ok(()) };
+                    (input, events, answered) = (inner.input.view(), inner.events.view(), now);
+                }
+                SnapshotStep::Read(side, request) => {
+                    let bytes = self.retry(|| files.read(side, request), |_| true)?;
+                    maker.handle_read(side, Ok(bytes)).map_err(failed)?;
+                }
+                SnapshotStep::Save => maker.save(|record| self.append(record))?,
+                SnapshotStep::Restore(records) => {
+                    let read = || inner.state.records(records.clone()).next().transpose();
+                    maker.restore(&self.retry(read, |_| true)?.unwrap_or_default())?;
+                }
+                SnapshotStep::Record => {
+                    let Some(snapshot) = maker.snapshot() else { return Ok(()) };
+                    self.append(&snapshot.encode())?;
+                    inner.state.set_limit(TrimLimit::of(Some(&snapshot)));
+                    if let Some(needed) = maker.handle_recorded() {
+                        inner.state.trim_to(needed);
+                    }
+                }
+                SnapshotStep::Unsupported => {
+                    return Err(failed(
+                        "the engine does not save its state; implement `Engine::save` and `restore`",
+                    ));
                 }
             }
-            SnapshotStep::Record => {
-                let Some(snapshot) = maker.snapshot() else { return Ok(()) };
-                inner.state.append(&snapshot.encode()).map_err(text)?;
-                inner.state.set_newest(Some(&snapshot));
-                if let Some(needed) = maker.handle_recorded() {
-                    inner.state.trim_to(needed);
+        }
+        Ok(())
+    }
+
+    fn append(&self, record: &[u8]) -> Result<Seq, Failed> {
+        self.retry(
+            || self.inner.state.append(record),
+            |error| matches!(error, AppendError::NoSpace | AppendError::TooManyFiles),
+        )
+    }
+
+    /// Repeats an operation while its error may be temporary, until the session ends.
+    fn retry<T, X: ToString>(
+        &self,
+        mut attempt: impl FnMut() -> Result<T, X>,
+        is_temporary: impl Fn(&X) -> bool,
+    ) -> Result<T, Failed> {
+        let mut has_failed = false;
+        loop {
+            let why = match attempt() {
+                Err(error) if is_temporary(&error) => error.to_string(),
+                Ok(done) if has_failed => {
+                    self.inner.state.set_failed(None);
+                    return Ok(done);
                 }
+                result => return result.map_err(failed),
+            };
+            if !std::mem::replace(&mut has_failed, true) {
+                tracing::warn!("the next snapshot is delayed: {why}");
             }
-            SnapshotStep::Unsupported => {
-                return Err(
-                    "the engine does not save its state; implement `Engine::save` and `restore`".into()
-                );
+            self.inner.state.set_failed(Some(&why));
+            if !self.inner.pause(self.every.get(), RETRY_PAUSE) {
+                return Err(failed(why));
             }
         }
     }
-    Ok(())
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-fn text(error: impl std::error::Error) -> String {
-    error.to_string()
+impl<X: Error + 'static> From<SnapshotError<X>> for Failed {
+    fn from(error: SnapshotError<X>) -> Self {
+        Self { why: error.to_string(), withdraws: error.withdraws_snapshot() }
+    }
+}
+
+fn failed(why: impl ToString) -> Failed {
+    Failed { why: why.to_string(), withdraws: false }
 }

@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
-use strandline_core::session::{ExecutionError, Origin, Restorer, SavedState, Snapshot, StateRecord};
+use strandline_core::session::{
+    ExecutionError, Origin, Restorer, Snapshot, StateRecord, StoredState, TrimLimit,
+};
 use strandline_core::{Config, Engine, ReadError, RecordFraming, Seq};
 
 use super::error::guard;
@@ -13,25 +15,35 @@ use super::{STATE, SessionOpenError, SessionStopped};
 use crate::disk::directory::Directory;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
-use crate::sync::Mutex;
+use crate::sync::{Mutex, MutexGuard};
 
 /// The journal `state`, and the position of the newest snapshot in it.
 #[derive(Default)]
 pub(super) struct State {
     /// `None` if the session has neither snapshots nor skipped commands, and makes none.
     journal: Option<Journal<RecordFraming>>,
-    snapshots: Mutex<Snapshots>,
+    status: Mutex<Status>,
+    /// Whether the last append found no space. Each append holds the lock.
+    is_full: Mutex<bool>,
+}
+
+#[derive(Default)]
+struct Status {
+    limit: TrimLimit,
+    failed: Option<Arc<str>>,
 }
 
 /// The snapshots of a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Snapshots {
-    /// The last command that the newest snapshot contains. `None` if there is no snapshot.
+    /// The last command that the newest snapshot contains. `None` if there is no snapshot, or if it was
+    /// withdrawn because it proved wrong.
     pub newest: Option<Seq>,
     /// The number of the first event after the newest snapshot. 0 if there is no snapshot.
     pub next_event: Seq,
-    /// The reason why no more snapshots are made until the session is opened again.
+    /// The reason why no snapshots are made. After a full disk or a failed read, the session tries again, and
+    /// clears this when it succeeds. Other reasons last until the session is opened again.
     pub failed: Option<Arc<str>>,
 }
 
@@ -41,10 +53,10 @@ impl State {
         directory: &Directory,
         settings: &SessionSettings,
         exists: bool,
-    ) -> Result<(Self, SavedState), SessionOpenError<X>> {
-        let mut saved = SavedState::default();
+    ) -> Result<(Self, StoredState), SessionOpenError<X>> {
+        let mut stored = StoredState::default();
         if !exists && settings.skip.is_none() && settings.snapshot_every.is_none() {
-            return Ok((Self::default(), saved));
+            return Ok((Self::default(), stored));
         }
         // Preallocating would write the space twice, because a snapshot fills it at once. The journal `state`
         // shares only `segment_bytes` with the journal `input`, not its limits.
@@ -54,47 +66,60 @@ impl State {
         let (journal, _) = Journal::open_with(directory, STATE, config)?;
         for record in journal.records(..) {
             let (record, payload) = record?;
-            let added = saved.add(&payload);
-            added.map_err(|error| SessionOpenError::Execution(ExecutionError::State { record, error }))?;
+            stored.add(record, &payload).map_err(SessionOpenError::Execution)?;
         }
-        let state = Self { journal: Some(journal), snapshots: Mutex::default() };
-        state.set_newest(saved.snapshot.as_ref());
-        if saved.snapshot.is_none() {
-            state.remove_pieces(&saved.skipped)?;
-        }
-        Ok((state, saved))
+        Ok((Self { journal: Some(journal), ..Self::default() }, stored))
+    }
+
+    fn status(&self) -> MutexGuard<'_, Status> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn snapshots(&self) -> Snapshots {
-        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        let status = self.status();
+        let (newest, next_event) = status.limit.newest().unzip();
+        Snapshots { newest, next_event: next_event.unwrap_or_default(), failed: status.failed.clone() }
     }
 
-    /// Removes the saved pieces of the engine's state that belong to no completed snapshot. Otherwise, they
-    /// could accumulate with each start.
-    fn remove_pieces(&self, skipped: &[Seq]) -> Result<(), AppendError> {
-        let Some(journal) = &self.journal else { return Ok(()) };
-        let end = journal.durable_end();
-        if journal.first().until(end) > skipped.len() as u64 {
-            skipped.iter().try_for_each(|command| self.skip(*command))?;
-            self.trim_to(end);
-        }
-        Ok(())
+    /// The retained records.
+    pub(super) fn retained(&self) -> Range<Seq> {
+        self.journal.as_ref().map(|journal| journal.first()..journal.durable_end()).unwrap_or_default()
     }
 
-    /// Sets the snapshot with which the session can start.
-    pub(super) fn set_newest(&self, snapshot: Option<&Snapshot>) {
-        let mut snapshots = self.snapshots.lock().unwrap_or_else(PoisonError::into_inner);
-        snapshots.newest = snapshot.map(|snapshot| snapshot.position.command);
-        snapshots.next_event = snapshot.map_or(Seq::ZERO, |snapshot| snapshot.position.next_event);
+    pub(super) fn limit(&self) -> TrimLimit {
+        self.status().limit
     }
 
-    pub(super) fn set_failed(&self, why: &str) {
-        self.snapshots.lock().unwrap_or_else(PoisonError::into_inner).failed = Some(why.into());
+    pub(super) fn set_limit(&self, limit: TrimLimit) {
+        self.status().limit = limit;
+    }
+
+    /// Forbids all trims. Returns the record that withdraws the snapshot, if there is one.
+    pub(super) fn withdraw(&self, answered: Seq) -> Option<Bytes> {
+        self.status().limit.withdraw(answered)
+    }
+
+    pub(super) fn set_failed(&self, why: Option<&str>) {
+        self.status().failed = why.map(Arc::from);
     }
 
     /// Appends a record and waits until it is durable.
     pub(super) fn append(&self, record: &[u8]) -> Result<Seq, AppendError> {
-        self.journal.as_ref().map_or(Err(AppendError::Closed), |journal| journal.append(record))
+        let mut is_full = self.is_full.lock().unwrap_or_else(PoisonError::into_inner);
+        let appended =
+            self.journal.as_ref().map_or(Err(AppendError::Closed), |journal| journal.append(record));
+        *is_full = matches!(appended, Err(AppendError::NoSpace));
+        appended
+    }
+
+    /// Appends the records that opening requests.
+    pub(super) fn append_all<X>(&self, records: &[Bytes]) -> Result<(), SessionOpenError<X>> {
+        records.iter().try_for_each(|record| self.append(record).map(drop)).map_err(SessionOpenError::State)
+    }
+
+    /// Waits for a running append. If the last append found no space, returns a guard that delays the next one.
+    pub(super) fn pause_if_full(&self) -> Option<MutexGuard<'_, bool>> {
+        Some(self.is_full.lock().unwrap_or_else(PoisonError::into_inner)).filter(|is_full| **is_full)
     }
 
     /// Records that no engine gets this command.
@@ -119,17 +144,20 @@ impl State {
         found.map(|record| record.map(|(_, payload)| payload))
     }
 
-    /// Restores the engine of the newest snapshot. Without one, the execution starts with the setup.
+    /// Restores the engine of a snapshot. Without one, the execution starts with the setup.
     pub(super) fn restore<E: Engine>(
         &self,
-        saved: SavedState,
+        snapshot: Option<&Snapshot>,
+        skipped: &[Seq],
+        needs_same_pieces: bool,
     ) -> Result<Origin<E>, SessionOpenError<E::Error>> {
-        let SavedState { snapshot, skipped } = saved;
+        let skipped = skipped.to_vec();
         let Some(snapshot) = snapshot else { return Ok(Origin { restored: None, skipped }) };
         let command = snapshot.position.command;
         let restored = guard(command, || -> Result<_, SessionOpenError<E::Error>> {
             let pieces = snapshot.pieces.clone();
-            let mut restorer = Restorer::new(snapshot).map_err(SessionOpenError::Execution)?;
+            let restorer = Restorer::new(snapshot.clone()).map_err(SessionOpenError::Execution)?;
+            let mut restorer = restorer.with_same_pieces(needs_same_pieces);
             for record in self.records(pieces) {
                 restorer.add(&record?).map_err(SessionOpenError::Execution)?;
             }
@@ -138,6 +166,9 @@ impl State {
         match restored {
             Ok(Err(SessionOpenError::Execution(ExecutionError::Restore { command, error }))) => {
                 Err(SessionOpenError::NotRestored { command, message: error.to_string().into() })
+            }
+            Ok(Err(SessionOpenError::Execution(ExecutionError::WrongSnapshot { .. }))) => {
+                Err(SessionOpenError::NotRestored { command, message: "it then saves other pieces".into() })
             }
             Err(SessionStopped::Panicked { command, message }) => {
                 Err(SessionOpenError::NotRestored { command, message })

@@ -4,15 +4,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::session::{Origin, start_engine};
+use strandline_core::session::{Audit, EventDigest, FIRST_EVENT, Origin, start_engine};
 use strandline_core::{Engine, Events, RecordFraming, ScanOptions, Seq, Verdict};
 
-use super::start::find_start;
+use super::start::Start;
 use super::{ExecutionError, ReplayCheckError, SessionJournal, target};
 use crate::disk::Disk;
+use crate::read::inspect::InspectError;
 use crate::read::reader::ReadStep;
 use crate::read::verifying_reader::VerifyingReader;
-use crate::session::INPUT;
+use crate::session::{EVENTS, INPUT};
 
 /// An engine that has just applied a command.
 #[derive(Debug)]
@@ -32,15 +33,75 @@ pub struct Applied<'a, E> {
 /// are not compared with the recorded ones, so you can also use an engine with changed rules.
 ///
 /// # Errors
-/// Returns a [`ReplayCheckError`] if the session cannot be read, or belongs to another engine.
+/// Returns a [`ReplayCheckError`] if the session cannot be read, or belongs to another engine. Also returns one
+/// at a lost command, and if the recorded events do not have the digest that the newest snapshot states.
 ///
 /// # Panics
 /// Panics if the engine panics.
 pub fn apply_commands<E: Engine>(
     disk: Arc<dyn Disk>,
+    visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
+) -> Result<(), ReplayCheckError<E::Error>> {
+    let start = Start::find(&disk)?;
+    if let Some(snapshot) = start.snapshot.clone().filter(|_| start.has_history) {
+        check_recorded_events(&disk, &Audit::<E>::new(snapshot, None))?;
+    }
+    apply_from(disk, &start, visit)
+}
+
+/// Compares the state in the newest snapshot with that of a new engine after the same commands. If these were
+/// trimmed, checks that a restored engine saves the same pieces again. [`replay_check`](super::replay_check)
+/// includes this check, but [`apply_commands`] does not.
+///
+/// # Errors
+/// Returns a [`ReplayCheckError`] if the states differ, or if the session cannot be read.
+///
+/// # Panics
+/// Panics if the engine panics.
+#[doc(hidden)]
+pub fn check_snapshot<E: Engine>(disk: Arc<dyn Disk>) -> Result<(), ReplayCheckError<E::Error>> {
+    let start = Start::find(&disk)?;
+    let Some(audit) = start.audit::<E>(&disk)? else { return start.origin::<E>(&disk, true).map(drop) };
+    let mut compared = Ok(());
+    apply_from(disk, &start, |applied| {
+        if applied.seq < audit.snapshot().position.command {
+            return ControlFlow::Continue(());
+        }
+        compared = audit.check_state(applied.engine);
+        ControlFlow::Break(())
+    })?;
+    Ok(compared?)
+}
+
+/// Checks that the recorded events lead to the snapshot. This does not depend on the rules of the engine.
+fn check_recorded_events<E: Engine>(
+    disk: &Arc<dyn Disk>,
+    audit: &Audit<E>,
+) -> Result<(), ReplayCheckError<E::Error>> {
+    let mut reader = match VerifyingReader::<RecordFraming>::start_whole(Arc::clone(disk), target(EVENTS)?) {
+        Err(InspectError::NoJournal(_)) => return Ok(()),
+        reader => reader?,
+    };
+    let (mut digest, mut next, end) =
+        (EventDigest::default(), FIRST_EVENT, audit.snapshot().position.next_event);
+    while next < end {
+        let ReadStep::Records(batch) = reader.next_batch() else {
+            return finish(reader, SessionJournal::Events);
+        };
+        for event in batch.records().take_while(|event| event.seq < end) {
+            digest.update(event.seq, event.payload);
+            next = event.seq.next();
+        }
+    }
+    Ok(audit.check_events(next, digest.finish())?)
+}
+
+fn apply_from<E: Engine>(
+    disk: Arc<dyn Disk>,
+    start: &Start,
     mut visit: impl FnMut(&Applied<'_, E>) -> ControlFlow<()>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let Origin { restored, skipped } = find_start::<E>(&disk)?;
+    let Origin { restored, skipped } = start.origin::<E>(&disk, false)?;
     let (mut engine, from) = match restored {
         Some((engine, position)) => (Some(engine), position.command.next()),
         None => (None, Seq::ZERO),
@@ -50,9 +111,19 @@ pub fn apply_commands<E: Engine>(
     let mut apply = |seq: Seq, command: &Bytes| {
         events.clear();
         match &mut engine {
-            Some(engine) if skipped.binary_search(&seq).is_err() => engine.apply(seq, command, &mut events),
+            Some(engine) if skipped.binary_search(&seq).is_err() => {
+                if start.provenance.is_lost(seq) {
+                    start.provenance.check_commands(seq..Seq::new(u64::MAX), &skipped)?;
+                }
+                engine.apply(seq, command, &mut events);
+            }
             Some(_) => {}
-            None => engine = Some(start_engine(command)?),
+            None => {
+                engine = Some(start_engine(command)?);
+                if let Some(snapshot) = &start.snapshot {
+                    Audit::<E>::new(snapshot.clone(), None).check_setup(command)?;
+                }
+            }
         }
         let Some(engine) = &engine else { return Ok(ControlFlow::Continue(())) };
         let command = if seq == Seq::ZERO { &[][..] } else { command };
@@ -84,11 +155,17 @@ pub fn apply_commands<E: Engine>(
             _ => break,
         }
     }
+    finish(reader, SessionJournal::Input)
+}
+
+/// Returns an error if the reader has stopped at corruption.
+fn finish<X>(
+    reader: VerifyingReader<RecordFraming>,
+    side: SessionJournal,
+) -> Result<(), ReplayCheckError<X>> {
     let report = reader.finish()?.report;
     match report.verdict {
-        Verdict::Refused(_) => {
-            Err(ReplayCheckError::Corrupt { side: SessionJournal::Input, report: Box::new(report) })
-        }
+        Verdict::Refused(_) => Err(ReplayCheckError::Corrupt { side, report: Box::new(report) }),
         _ => Ok(()),
     }
 }

@@ -1,38 +1,111 @@
 //! Decides where a replay check starts: with the setup, or with the newest snapshot if older commands or
 //! events were removed.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
-use strandline_core::session::{FIRST_EVENT, Origin, Restorer, SavedState};
+use strandline_core::session::{
+    Audit, CheckError, CheckScope, FIRST_EVENT, Origin, Position, Provenance, Restorer, Snapshot, StoredState,
+};
 use strandline_core::{Batch, Engine, Listing, RecordFraming, ScanOptions, Seq, Verdict};
 
-use super::{ReplayCheckError, target};
+use super::{CheckOptions, ReplayCheckError, scan_journal, target};
 use crate::disk::Disk;
-use crate::read::inspect::{InspectError, list};
+use crate::read::inspect::{InspectError, TRIES, list};
 use crate::read::reader::ReadStep;
 use crate::read::verifying_reader::VerifyingReader;
+use crate::session::provenance::provenance;
 use crate::session::{EVENTS, ExecutionError, INPUT, STATE};
 
-/// Returns where the check of the session starts.
-pub(super) fn find_start<E: Engine>(disk: &Arc<dyn Disk>) -> Result<Origin<E>, ReplayCheckError<E::Error>> {
-    let mut saved = SavedState::default();
-    read_state(disk, Seq::ZERO, |record, payload| {
-        saved.add(payload).map_err(|error| ExecutionError::State { record, error })
+/// The start of a check.
+pub(super) struct Start {
+    /// The snapshot with which opening the session would start.
+    pub(super) snapshot: Option<Snapshot>,
+    /// Whether the files contain everything before this snapshot, so that the check starts with the setup.
+    pub(super) has_history: bool,
+    pub(super) skipped: Vec<Seq>,
+    pub(super) provenance: Provenance,
+}
+
+impl Start {
+    pub(super) fn find<X>(disk: &Arc<dyn Disk>) -> Result<Self, ReplayCheckError<X>> {
+        let (provenance, mut stored) = (provenance(&**disk), StoredState::default());
+        read_state(disk, Seq::ZERO, |record, payload| stored.add(record, payload))?;
+        let snapshot = stored.newest().filter(|_| stored.withdrawn.is_none() || is_trimmed(disk)).cloned();
+        let skipped = stored.saved.skipped;
+        let has_history = snapshot
+            .as_ref()
+            .is_none_or(|snapshot| is_whole(disk) && provenance.reaches(snapshot.position.command, &skipped));
+        if has_history {
+            provenance.check_commands(Seq::ZERO..Seq::new(1), &[])?;
+        }
+        Ok(Self { snapshot, has_history, skipped, provenance })
+    }
+
+    /// Restores the engine if the check starts with the snapshot.
+    pub(super) fn origin<E: Engine>(
+        &self,
+        disk: &Arc<dyn Disk>,
+        needs_same_pieces: bool,
+    ) -> Result<Origin<E>, ReplayCheckError<E::Error>> {
+        let snapshot = self.snapshot.as_ref().filter(|_| !self.has_history);
+        let restored = snapshot.map(|snapshot| restore(disk, snapshot, needs_same_pieces)).transpose()?;
+        Ok(Origin { restored, skipped: self.skipped.clone() })
+    }
+
+    /// Restores the engine to compare with, if the check starts with the setup.
+    pub(super) fn audit<E: Engine>(
+        &self,
+        disk: &Arc<dyn Disk>,
+    ) -> Result<Option<Audit<E>>, ReplayCheckError<E::Error>> {
+        let Some(snapshot) = self.snapshot.as_ref().filter(|_| self.has_history) else { return Ok(None) };
+        let restored = match catch_unwind(AssertUnwindSafe(|| restore(disk, snapshot, false))) {
+            // Opening would start with the setup instead.
+            Err(_)
+            | Ok(Err(ReplayCheckError::Check(CheckError::Execution(ExecutionError::Restore { .. }))))
+                if !is_trimmed(disk) =>
+            {
+                None
+            }
+            Err(panic) => resume_unwind(panic),
+            Ok(restored) => Some(restored?.0),
+        };
+        Ok(Some(Audit::new(snapshot.clone(), restored)))
+    }
+}
+
+type Prepared<E> = (Origin<E>, CheckScope<E>);
+
+/// Returns where the check of the session starts, and what it compares besides the events.
+pub(super) fn find_start<E: Engine>(
+    disk: &Arc<dyn Disk>,
+    options: &CheckOptions,
+) -> Result<Prepared<E>, ReplayCheckError<E::Error>> {
+    let start = Start::find(disk)?;
+    let origin = start.origin(disk, !options.new_state_format)?;
+    Ok((origin, CheckScope { audit: start.audit(disk)?, provenance: start.provenance }))
+}
+
+fn restore<E: Engine>(
+    disk: &Arc<dyn Disk>,
+    snapshot: &Snapshot,
+    needs_same_pieces: bool,
+) -> Result<(E, Position), ReplayCheckError<E::Error>> {
+    let mut restorer = Restorer::new(snapshot.clone())?.with_same_pieces(needs_same_pieces);
+    read_state(disk, snapshot.pieces.start, |record, payload| {
+        // A running session may have trimmed the first pieces meanwhile. `finish` reports that.
+        let is_next = record == restorer.missing().start && record < snapshot.pieces.end;
+        if is_next { restorer.add(payload) } else { Ok(()) }
     })?;
-    let SavedState { snapshot, skipped } = saved;
-    let Some(snapshot) = snapshot.filter(|_| !is_whole(disk)) else {
-        return Ok(Origin { restored: None, skipped });
-    };
-    let pieces = snapshot.pieces.clone();
-    let mut restorer = Restorer::new(snapshot)?;
-    read_state(
-        disk,
-        pieces.start,
-        |record, payload| {
-            if record < pieces.end { restorer.add(payload) } else { Ok(()) }
-        },
-    )?;
-    Ok(Origin { restored: Some(restorer.finish()?), skipped })
+    Ok(restorer.finish()?)
+}
+
+/// Returns whether the session was trimmed, even if files still contain the trimmed records. Reads both
+/// journals completely.
+fn is_trimmed(disk: &Arc<dyn Disk>) -> bool {
+    [(INPUT, Seq::ZERO), (EVENTS, FIRST_EVENT)].into_iter().any(|(name, first)| {
+        scan_journal::<()>(disk, name, TRIES).is_ok_and(|found| found.report.first > first)
+    })
 }
 
 /// Returns whether the files contain the session from its beginning.
