@@ -8,7 +8,7 @@ use std::process::{Child, ChildStdout, Command, ExitCode, Stdio};
 
 use clap::Args;
 use strandline::session::INPUT;
-use strandline_core::{RecordFraming, Seq};
+use strandline_core::RecordFraming;
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, exit_code};
@@ -16,6 +16,12 @@ use crate::replay_check::states::StateLine;
 
 /// The approximate number of states that one run compares. They are spread evenly over a range of commands.
 const SAMPLES: u64 = 100;
+/// The number of saved bytes that each program digests at most, unless `--every` is given.
+const COST_MAX: u64 = 16 << 30;
+/// Describing a byte of text takes about this many times as long as digesting a saved byte.
+const TEXT_COST: u64 = 8;
+/// The flag with which a program digests its saved bytes. Programs of earlier releases do not have it.
+const SAVED_BYTES: &str = "--saved-bytes";
 /// The maximum number of lines to print of each version's state.
 const LINES_MAX: usize = 10;
 /// Lines up to this length are printed completely.
@@ -29,7 +35,7 @@ const NOT_COMPARED: u8 = 125;
 ///
 /// Both programs must run `strandline_cli::replay_check`. They apply the recorded commands, but do not
 /// compare their events with the recorded ones. So the new version may have other rules. The command changes
-/// nothing.
+/// nothing. It compares the events and the saved bytes after every command, or prints what it has left out.
 ///
 /// Exit code 0 if the versions agree, 1 if they differ, 125 if they could not be compared. `git bisect run`
 /// understands these codes.
@@ -44,6 +50,21 @@ pub(crate) struct Flags {
     /// New program
     #[arg(long, value_name = "PROGRAM")]
     new: String,
+    /// Compare the states after every N commands [default: 1, or more if all states together exceed 16 GiB]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    every: Option<u64>,
+    /// Compare the descriptions of the states instead of their bytes, if the versions save different formats
+    #[arg(long)]
+    described: bool,
+}
+
+/// The search for a difference.
+struct Search<'a> {
+    flags: &'a Flags,
+    /// Whether the programs digest saved bytes instead of descriptions.
+    has_bytes: bool,
+    /// The highest cost of a state so far.
+    cost: Option<u64>,
 }
 
 /// Compares the two programs.
@@ -59,57 +80,121 @@ pub(crate) fn run(flags: &Flags) -> ExitCode {
 
 fn compare(flags: &Flags) -> Result<Outcome, Failure> {
     let input = Source::one(&flags.directory, Some(INPUT))?;
-    let last = input.inspect_end::<RecordFraming>()?.report.end.previous();
+    let last = input.inspect_end::<RecordFraming>()?.report.end.previous().get();
+    let has_bytes =
+        !flags.described && has_saved_bytes(flags, &flags.old)? && has_saved_bytes(flags, &flags.new)?;
+    let mut search = Search { flags, has_bytes, cost: None };
+    let first = first_command(&search, last)?;
+    // A few samples find a lasting difference fast, and show how large the states are.
+    let sampled_every = (last.saturating_sub(first) / SAMPLES).max(1);
+    let mut found = find_difference(&mut search, first, last, sampled_every)?;
+    let until = found.unwrap_or(last);
+    let every =
+        flags.every.map_or_else(|| affordable_interval(&search, first, until), Ok)?.min(sampled_every);
+    if every < sampled_every {
+        found = find_difference(&mut search, first, until, every)?.or(found);
+    }
     let mut out = io::stdout().lock();
-    let Some(command) = find_difference(flags, last)? else {
-        writeln!(out, "same state and events after all {last} commands")?;
-        return Ok(Outcome::Sound);
-    };
-    let [old, new] = [&flags.old, &flags.new].map(|program| state_after(flags, program, command));
-    print(command, &old?, &new?, &mut out)?;
+    match found {
+        Some(command) => print_difference(&search, command, &mut out)?,
+        None if first == 0 && every == 1 && has_bytes => {
+            writeln!(out, "same state and events after all {last} commands")?
+        }
+        None => writeln!(out, "no difference found in commands {} to {last}", first.max(1))?,
+    }
+    if first > 0 {
+        writeln!(
+            out,
+            "not compared: commands 1 to {}, which the snapshot replaces; add --archive to both programs",
+            first - 1
+        )?;
+    }
+    if every > 1 {
+        writeln!(
+            out,
+            "not compared: the states between samples that are {every} commands apart; add --every 1"
+        )?;
+    }
+    if !has_bytes {
+        let why = if flags.described { "--described is set" } else { "a program has an earlier Strandline" };
+        writeln!(out, "not compared: saved bytes that `Engine::describe` omits, because {why}")?;
+    }
     out.flush()?;
-    Ok(Outcome::Problem)
+    Ok(if found.is_some() { Outcome::Problem } else { Outcome::Sound })
 }
 
-/// Returns the first command after which the programs differ. Each run compares about 100 states of a range
-/// of commands. The next run searches between the last equal state and the first different one.
-fn find_difference(flags: &Flags, last: Seq) -> Result<Option<u64>, Failure> {
-    let (mut from, mut until) = (0, last.get());
-    let mut every = (until / SAMPLES).max(1);
-    loop {
-        match first_different_sample(flags, from, until, every)? {
-            None if until == last.get() => return Ok(None),
-            None => {
-                return Err(Failure::cannot_run(anyhow::anyhow!(
-                    "the programs differed after command {until} in one run, but not in the next; an engine is not deterministic"
-                )));
-            }
-            Some((_, command)) if every == 1 => return Ok(Some(command)),
-            // A trimmed session has no states before its snapshot. So if the first available state differs,
-            // the range may not get smaller. The next run then compares every state of the range.
-            Some(range) if range == (from, until) => every = 1,
-            Some((same, different)) => {
-                (from, until) = (same, different);
-                every = ((until - from) / SAMPLES).max(1);
-            }
-        }
+fn has_saved_bytes(flags: &Flags, program: &str) -> Result<bool, Failure> {
+    let help =
+        command(flags, program)?.arg("--help").output().map_err(|error| cannot_start(program, error))?;
+    Ok(String::from_utf8_lossy(&help.stdout).contains(SAVED_BYTES))
+}
+
+/// Returns the first command after which the programs have a state. 0 is the setup.
+fn first_command(search: &Search<'_>, last: u64) -> Result<u64, Failure> {
+    let first = |program| Run::start(search, program, 0, last, 1)?.next();
+    match (first(&search.flags.old)?, first(&search.flags.new)?) {
+        (Some(old), Some(new)) if old.command == new.command => Ok(old.command),
+        (Some(old), Some(new)) => Err(Failure::cannot_run(anyhow::anyhow!(
+            "the programs begin with commands {} and {}; give both the same --archive",
+            old.command,
+            new.command
+        ))),
+        _ => Err(Failure::cannot_run(anyhow::anyhow!(
+            "a program printed no state; both must run `strandline_cli::replay_check`"
+        ))),
     }
+}
+
+/// Returns the shortest interval between compared states that stays within [`COST_MAX`].
+fn affordable_interval(search: &Search<'_>, first: u64, until: u64) -> Result<u64, Failure> {
+    let cost = match search.cost {
+        Some(cost) => cost,
+        None => {
+            let lines = state_after(search.flags, &search.flags.old, until, false)?;
+            lines.iter().map(|line| line.len() as u64 * TEXT_COST).sum()
+        }
+    };
+    Ok(cost.saturating_mul(until.saturating_sub(first)).div_ceil(COST_MAX).max(1))
+}
+
+/// Compares the states after every `every` commands, and returns a command at which the programs begin to
+/// differ. Each further run compares about 100 states between the last equal state and the first different
+/// one.
+fn find_difference(
+    search: &mut Search<'_>,
+    from: u64,
+    until: u64,
+    mut every: u64,
+) -> Result<Option<u64>, Failure> {
+    let Some((mut same, mut different)) = first_different_sample(search, from, until, every)? else {
+        return Ok(None);
+    };
+    while every > 1 && different > same {
+        every = ((different - same).min(every) / SAMPLES).max(1);
+        (same, different) = first_different_sample(search, same, different, every)?.ok_or_else(|| {
+            Failure::cannot_run(anyhow::anyhow!(
+                "the programs differed after command {different} in one run, but not in the next; an engine is not deterministic"
+            ))
+        })?;
+    }
+    Ok(Some(different))
 }
 
 /// Compares the states after every `every` commands. If they differ somewhere, returns two command numbers:
 /// the last one with equal states, and the first one with different states.
 fn first_different_sample(
-    flags: &Flags,
+    search: &mut Search<'_>,
     from: u64,
     until: u64,
     every: u64,
 ) -> Result<Option<(u64, u64)>, Failure> {
-    let mut runs = [&flags.old, &flags.new].map(|program| Run::start(flags, program, from, until, every));
+    let mut runs =
+        [&search.flags.old, &search.flags.new].map(|program| Run::start(search, program, from, until, every));
     let [Ok(old), Ok(new)] = &mut runs else {
         let [old, new] = runs;
         return old.and(new).map(|_| None);
     };
-    let mut same = from;
+    let (mut same, mut expected) = (from, from);
     loop {
         match (old.next()?, new.next()?) {
             (None, None) if same == until => return Ok(None),
@@ -118,7 +203,15 @@ fn first_different_sample(
                     "both programs ended after command {same} instead of {until}; they must run `strandline_cli::replay_check`"
                 )));
             }
-            (Some(old), Some(new)) if old == new => same = old.command,
+            (Some(old), Some(new)) if (old.command, new.command) != (expected, expected) => {
+                return Err(Failure::cannot_run(anyhow::anyhow!(
+                    "a program has no state after command {expected}, because the session has a new snapshot; compare a backup instead"
+                )));
+            }
+            (Some(old), Some(new)) if old == new => {
+                (same, expected) = (old.command, old.command.saturating_add(every).min(until));
+                search.cost = search.cost.max(old.cost);
+            }
             (Some(old), Some(_)) => return Ok(Some((same, old.command))),
             _ => {
                 return Err(Failure::cannot_run(anyhow::anyhow!(
@@ -137,10 +230,11 @@ struct Run {
 }
 
 impl Run {
-    fn start(flags: &Flags, program: &str, from: u64, until: u64, every: u64) -> Result<Self, Failure> {
+    fn start(search: &Search<'_>, program: &str, from: u64, until: u64, every: u64) -> Result<Self, Failure> {
         let range = [("--states", every), ("--from", from), ("--until", until)];
         let arguments = range.iter().flat_map(|(flag, value)| [(*flag).to_string(), value.to_string()]);
-        let mut command = command(flags, program)?;
+        let mut command = command(search.flags, program)?;
+        command.args(search.has_bytes.then_some(SAVED_BYTES));
         let child = command.args(arguments).stdout(Stdio::piped()).spawn();
         let mut child = child.map_err(|error| cannot_start(program, error))?;
         let Some(lines) = child.stdout.take() else { unreachable!("the output is a pipe") };
@@ -184,14 +278,35 @@ fn cannot_start(program: &str, error: io::Error) -> Failure {
 }
 
 /// Returns the command, its events and the state after it, one part in each line.
-fn state_after(flags: &Flags, program: &str, number: u64) -> Result<Vec<String>, Failure> {
-    let output = command(flags, program)?.args(["--state", &number.to_string()]).output();
+fn state_after(flags: &Flags, program: &str, number: u64, as_bytes: bool) -> Result<Vec<String>, Failure> {
+    let output = command(flags, program)?
+        .args(["--state", &number.to_string()])
+        .args(as_bytes.then_some(SAVED_BYTES))
+        .output();
     let output = output.map_err(|error| cannot_start(program, error))?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr).trim().to_string();
         return Err(Failure::cannot_run(anyhow::anyhow!("`{program}`: {error}")));
     }
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(str::to_string).collect())
+}
+
+/// Prints the descriptions that differ after a command, or the bytes if the descriptions are equal.
+fn print_difference(search: &Search<'_>, command: u64, out: &mut impl Write) -> Result<(), Failure> {
+    let flags = search.flags;
+    let states = |as_bytes| {
+        Ok::<_, Failure>((
+            state_after(flags, &flags.old, command, as_bytes)?,
+            state_after(flags, &flags.new, command, as_bytes)?,
+        ))
+    };
+    let (old, new) = states(false)?;
+    if old != new || !search.has_bytes {
+        return Ok(print(command, &old, &new, out)?);
+    }
+    let (old, new) = states(true)?;
+    print(command, &old, &new, out)?;
+    Ok(writeln!(out, "the descriptions are equal; if only the format of the state is new, add --described")?)
 }
 
 /// Prints the lines that only one version has.

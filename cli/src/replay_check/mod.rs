@@ -29,25 +29,27 @@ use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Parser};
 use serde::Serialize;
 use strandline::session::{
-    Checked, Difference, ReplayCheckError, open_with_archive, replay_check, replay_check_with_archive,
+    CheckOptions, Checked, Coverage, Difference, ReplayCheckError, open_with_archive, replay_check_with,
+    withdraw_snapshot,
 };
-use strandline::{Disk, Engine, InspectError, Seq, StdDisk};
+use strandline::{Directory, Disk, Engine, InspectError, Seq, StdDisk};
 
 use crate::outcome::{Failure, Outcome, exit_code};
 use crate::output::progress::Progress;
-use resaved::{Resaved, describe_panic};
+use resaved::{Resaved, RestoredDiffers, describe_panic};
 use states::hex;
 
 /// Apply the recorded commands of a session to a new engine, and compare the events with the recorded ones.
 ///
 /// Prints the number of commands and events, and the SHA-256 digest of the events. If the events differ,
-/// prints the first difference, with the command that causes it and both payloads.
+/// prints the first difference, with the command that causes it and both payloads. Also compares the snapshot
+/// that the next start will use with the history.
 ///
-/// Exit code 0 if all events are the same, 1 if not, 2 if the check could not run. The check cannot run if
-/// there is no session, if the session belongs to another engine, if a journal is corrupt, or if the engine
-/// panics.
+/// Exit code 0 if all events and the snapshot are the same, 1 if not, 2 if the check could not run. The check
+/// cannot run if there is no session, if the session belongs to another engine, if a journal is corrupt, if a
+/// command was lost, or if the engine panics.
 ///
-/// The command changes nothing. The session may be running: the check then waits for the events of recorded
+/// The check changes nothing. The session may be running: the check then waits for the events of recorded
 /// commands. It ignores an incomplete write at the end of a journal, which opening the session would
 /// truncate.
 #[derive(Args, Clone, Debug)]
@@ -66,7 +68,7 @@ pub struct Flags {
     /// `restore` forgets
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     restore_every: Option<u64>,
-    /// Compare nothing, and print digests of the events and of the state after every N commands
+    /// Compare no events, and print digests of the events and of the state after every N commands
     #[arg(long, value_name = "N", conflicts_with_all = ["restore_every", "json"], value_parser = clap::value_parser!(u64).range(1..))]
     states: Option<u64>,
     /// First command after which `--states` prints a line
@@ -75,9 +77,19 @@ pub struct Flags {
     /// Last command that `--states` applies
     #[arg(long, value_name = "COMMAND", requires = "states")]
     until: Option<u64>,
-    /// Compare nothing, and print this command, its events and the state after it
+    /// Compare no events, and print this command, its events and the state after it
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["states", "restore_every", "json"])]
     state: Option<u64>,
+    /// Let `--states` and `--state` use the saved bytes of the state instead of their description
+    #[arg(long)]
+    saved_bytes: bool,
+    /// Accept that the engine saves other pieces than it has restored from the snapshot of a trimmed session
+    #[arg(long)]
+    new_state_format: bool,
+    /// Check nothing, and withdraw the newest snapshot of a stopped session, so that it allows no trim and the
+    /// next start applies all commands
+    #[arg(long, conflicts_with_all = ["states", "state", "restore_every", "json", "archive"])]
+    withdraw_snapshot: bool,
 }
 
 #[derive(Parser)]
@@ -99,6 +111,13 @@ enum Document {
         sha256: String,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         skipped: Vec<u64>,
+        /// A sentence for each part that the check has left out.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        not_compared: Vec<String>,
+    },
+    StateDiffers {
+        command: u64,
+        reason: String,
     },
     Differs {
         event: u64,
@@ -120,11 +139,12 @@ pub fn main<E: Engine>() -> ExitCode {
 pub fn run<E: Engine>(flags: &Flags) -> ExitCode {
     let place = flags.directory.display();
     exit_code(match (flags.states, flags.state, flags.restore_every) {
+        _ if flags.withdraw_snapshot => withdraw(flags),
         (Some(every), ..) => {
             open(flags).and_then(|disk| states::print_states::<Resaved<E>>(flags, disk, every))
         }
         (_, Some(command), _) => {
-            open(flags).and_then(|disk| states::print_state::<Resaved<E>>(disk, command))
+            open(flags).and_then(|disk| states::print_state::<Resaved<E>>(flags, disk, command))
         }
         (.., Some(every)) => {
             resaved::set_every(every);
@@ -134,6 +154,19 @@ pub fn run<E: Engine>(flags: &Flags) -> ExitCode {
         }
         _ => check::<Resaved<E>>(flags),
     })
+}
+
+fn withdraw(flags: &Flags) -> Result<Outcome, Failure> {
+    // `Directory::open` would create a missing directory.
+    open(flags)?;
+    let withdrawn = withdraw_snapshot(&Directory::open(&flags.directory)?);
+    match withdrawn
+        .map_err(|error| Failure::cannot_run(error).context(flags.directory.display().to_string()))?
+    {
+        Some(command) => writeln!(io::stdout(), "withdrew the snapshot after command {command}")?,
+        None => writeln!(io::stdout(), "the session has no snapshot to withdraw")?,
+    }
+    Ok(Outcome::Sound)
 }
 
 /// Opens the directory of the session, together with its archive.
@@ -149,38 +182,65 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
     let steps =
         Progress::new("{msg} {bar:30} {human_pos} of {human_len} ({per_sec}, {eta} left)", "commands");
     let progress = |done, total| steps.set(done, total);
-    let checked = catch_unwind(AssertUnwindSafe(|| match &flags.archive {
-        Some(archive) => replay_check_with_archive::<E>(&flags.directory, archive, progress),
-        None => replay_check::<E>(&flags.directory, progress),
-    }));
+    let mut options = CheckOptions::default();
+    (options.archive, options.new_state_format) = (flags.archive.clone(), flags.new_state_format);
+    let checked =
+        catch_unwind(AssertUnwindSafe(|| replay_check_with::<E>(&flags.directory, &options, progress)));
     steps.finish();
-    let checked = checked.map_err(|panic| {
-        Failure::cannot_run(describe_panic(&*panic)).context(flags.directory.display().to_string())
-    })?;
-    match checked {
-        Ok(checked) if flags.archive.is_some() && checked.after > Seq::ZERO => {
-            Err(Failure::cannot_run(anyhow::anyhow!(
-                "{}: the archive does not have all commands and events before {}; add the missing `.old` files, or check only the rest without --archive",
-                flags.directory.display(),
-                checked.after.next()
-            )))
+    let place = flags.directory.display().to_string();
+    let state_differs = |command: Seq, reason| Document::StateDiffers { command: command.get(), reason };
+    let (document, failure) = match checked {
+        Ok(Ok((checked, coverage))) => {
+            require_whole_archive(flags, checked.after)?;
+            print_result(&checked, not_compared(flags, &checked, coverage), flags.json)?;
+            return Ok(Outcome::Sound);
         }
-        Ok(checked) => {
-            print_result(&checked, flags.json)?;
-            Ok(Outcome::Sound)
-        }
-        Err(error) => match error.difference() {
-            Some(difference) if flags.json => {
-                // The exit code reports the difference even if nothing reads the output.
-                match print(&Document::of(difference)) {
-                    Ok(()) | Err(Failure::ReaderGone) => Ok(Outcome::Problem),
-                    Err(failure) => Err(failure),
-                }
-            }
-            Some(_) => Err(Failure::problem(error).context(flags.directory.display().to_string())),
-            None => Err(cannot_check(error).context(flags.directory.display().to_string())),
+        Ok(Err(error)) => match (error.difference(), error.wrong_snapshot()) {
+            (Some(difference), _) => (Document::of(difference), Failure::problem(error)),
+            (_, Some(command)) => (state_differs(command, error.to_string()), Failure::problem(error)),
+            _ => return Err(cannot_check(error).context(place)),
         },
+        Err(panic) => match panic.downcast::<RestoredDiffers>() {
+            Ok(error) => (state_differs(error.0, error.to_string()), Failure::problem(*error)),
+            Err(panic) => return Err(Failure::cannot_run(describe_panic(&*panic)).context(place)),
+        },
+    };
+    if flags.json { Outcome::Problem.once_printed(print(&document)) } else { Err(failure.context(place)) }
+}
+
+/// Refuses a run with an archive that began `after` a snapshot instead of with the setup.
+fn require_whole_archive(flags: &Flags, after: Seq) -> Result<(), Failure> {
+    if flags.archive.is_none() || after == Seq::ZERO {
+        return Ok(());
     }
+    Err(Failure::cannot_run(anyhow::anyhow!(
+        "{}: the archive does not have all commands and events before {}; add the missing `.old` files, or check only the rest without --archive",
+        flags.directory.display(),
+        after.next()
+    )))
+}
+
+/// Describes the parts that a successful check has left out.
+fn not_compared(flags: &Flags, checked: &Checked, coverage: Coverage) -> Vec<String> {
+    let events = coverage.uncompared_from.map(|command| {
+        let count = coverage.uncompared_events;
+        format!(
+            "{count} events from command {command} on, which this copy does not have; opening it appends them"
+        )
+    });
+    let snapshot = match coverage.snapshot {
+        Some(command) if !coverage.is_digest_compared => Some((command, "it is newer than this check")),
+        Some(command) if !coverage.is_state_compared => {
+            Some((command, "this build cannot restore it, and starts with the setup"))
+        }
+        None if flags.new_state_format && checked.after > Seq::ZERO => {
+            Some((checked.after, "--new-state-format is set"))
+        }
+        _ => None,
+    };
+    let snapshot = snapshot
+        .map(|(command, why)| format!("the state in the snapshot after command {command}, because {why}"));
+    events.into_iter().chain(snapshot).collect()
 }
 
 /// Adds an explanation to the error for a missing journal, because the user named a session and not a
@@ -190,17 +250,18 @@ fn cannot_check<E: std::error::Error + Send + Sync + 'static>(error: ReplayCheck
         ReplayCheckError::Inspect(InspectError::NoJournal(name)) => Failure::cannot_run(anyhow::anyhow!(
             "there is no complete session: its journal `{name}` is missing; open the session to see how to recover it"
         )),
+        other if other.wrong_snapshot().is_some() => Failure::problem(other),
         other => Failure::cannot_run(other),
     }
 }
 
-fn print_result(checked: &Checked, json: bool) -> Result<(), Failure> {
+fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Result<(), Failure> {
     let Checked { after, commands, events, sha256, ref skipped } = *checked;
     let sha256 = hex(&sha256);
     let after = Some(after.get()).filter(|after| *after > 0);
     let skipped: Vec<_> = skipped.iter().map(|command| command.get()).collect();
     if json {
-        return print(&Document::Same { after, commands, events, sha256, skipped });
+        return print(&Document::Same { after, commands, events, sha256, skipped, not_compared });
     }
     let mut out = io::stdout().lock();
     if let Some(after) = after {
@@ -212,6 +273,9 @@ fn print_result(checked: &Checked, json: bool) -> Result<(), Failure> {
     writeln!(out, "commands  {commands}")?;
     writeln!(out, "events    {events}, all as recorded")?;
     writeln!(out, "sha256    {sha256}")?;
+    for part in not_compared {
+        writeln!(out, "not compared: {part}")?;
+    }
     Ok(out.flush()?)
 }
 

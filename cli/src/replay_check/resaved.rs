@@ -3,8 +3,10 @@
 
 use std::any::Any;
 use std::cell::Cell;
+use std::panic::resume_unwind;
 
 use strandline::{Engine, Events, Part, Seq};
+use strandline_core::session::StateDigest;
 
 thread_local! {
     /// The number of commands after which the engine is restored. This is a thread-local variable, because
@@ -13,6 +15,12 @@ thread_local! {
     /// The command that the engine is applying, to name it if the engine panics.
     static CURRENT: Cell<Seq> = const { Cell::new(Seq::ZERO) };
 }
+
+/// The command after which a restored engine saved other pieces than it got. This unwinds the check, because
+/// [`Engine::apply`] cannot return an error.
+#[derive(Debug, thiserror::Error)]
+#[error("after command {0}, the restored engine saves other pieces than it got; correct `save` or `restore`")]
+pub(super) struct RestoredDiffers(pub(super) Seq);
 
 /// Returns an error for a panic of the engine.
 pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> anyhow::Error {
@@ -69,6 +77,9 @@ impl<E: Engine> Engine for Resaved<E> {
         if self.commands == EVERY.get() {
             self.commands = 0;
             match self.rebuild() {
+                Ok(engine) if StateDigest::of(&engine) != StateDigest::of(&self.engine) => {
+                    resume_unwind(Box::new(RestoredDiffers(seq)))
+                }
                 Ok(engine) => self.engine = engine,
                 Err(error) => panic!("the engine cannot restore the state that it has saved: {error}"),
             }

@@ -8,12 +8,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use strandline::session::{Applied, EventDigest, FIRST_EVENT, apply_commands};
+use strandline::session::{Applied, EventDigest, FIRST_EVENT, apply_commands, check_snapshot};
 use strandline::{Disk, Engine, Part};
+use strandline_core::session::StateDigest;
 
 use super::resaved::describe_panic;
-use super::{Flags, cannot_check};
+use super::{Flags, cannot_check, require_whole_archive};
 use crate::outcome::{Failure, Outcome};
+
+/// The number of bytes that take about as long to digest as an empty piece takes to save.
+const PIECE_COST: u64 = 64;
 
 /// The digests after a command, one line of `--states`.
 #[derive(Debug, Deserialize, PartialEq, Eq, Serialize)]
@@ -22,8 +26,12 @@ pub(crate) struct StateLine {
     pub(crate) command: u64,
     /// The digest of all events that the engine has emitted so far.
     pub(crate) events: String,
-    /// The digest of the state, in the text form that [`Engine::describe`] returns.
+    /// The digest of the state, in the text form that [`Engine::describe`] returns. With `--saved-bytes`, the
+    /// digest of the saved bytes.
     pub(crate) state: String,
+    /// With `--saved-bytes`, the size of the state in bytes, plus [`PIECE_COST`] for each piece.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cost: Option<u64>,
 }
 
 /// Prints a line after every `every` commands, from `--from` to `--until`.
@@ -34,22 +42,16 @@ pub(super) fn print_states<E: Engine>(
 ) -> Result<Outcome, Failure> {
     let (from, until) = (flags.from.unwrap_or(0), flags.until.unwrap_or(u64::MAX));
     let (mut digest, mut next_event) = (EventDigest::default(), FIRST_EVENT);
-    visit::<E>(disk, |applied| {
+    let mut out = io::stdout().lock();
+    visit::<E>(flags, disk, |applied| {
         for event in applied.events.iter() {
             digest.update(next_event, event);
             next_event = next_event.next();
         }
         let command = applied.seq.get();
         if command == until || command >= from && (command - from).is_multiple_of(every.max(1)) {
-            let mut state = Sha256::new();
-            save(applied.engine, |line| {
-                state.update(line);
-                state.update(b"\n");
-                Ok(())
-            })?;
-            let line =
-                StateLine { command, events: hex(&digest.clone().finish()), state: hex(&state.finalize()) };
-            let mut out = io::stdout().lock();
+            let (state, cost) = digest_state(flags, applied.engine)?;
+            let line = StateLine { command, events: hex(&digest.clone().finish()), state: hex(&state), cost };
             serde_json::to_writer(&mut out, &line)?;
             writeln!(out)?;
         }
@@ -57,10 +59,30 @@ pub(super) fn print_states<E: Engine>(
     })
 }
 
+/// Returns the `state` and the `cost` of a [`StateLine`].
+fn digest_state<E: Engine>(flags: &Flags, engine: &E) -> Result<([u8; 32], Option<u64>), Failure> {
+    let (mut text, mut bytes, mut cost) = (Sha256::new(), StateDigest::default(), 0);
+    save(engine, |piece| {
+        if flags.saved_bytes {
+            bytes.add(piece);
+            cost += piece.len() as u64 + PIECE_COST;
+        } else {
+            text.update(describe::<E>(Part::Piece, piece));
+            text.update(b"\n");
+        }
+        Ok(())
+    })?;
+    Ok(if flags.saved_bytes { (bytes.finish(), Some(cost)) } else { (text.finalize().into(), None) })
+}
+
 /// Prints a command, its events, and the state after it.
-pub(super) fn print_state<E: Engine>(disk: Arc<dyn Disk>, command: u64) -> Result<Outcome, Failure> {
+pub(super) fn print_state<E: Engine>(
+    flags: &Flags,
+    disk: Arc<dyn Disk>,
+    command: u64,
+) -> Result<Outcome, Failure> {
     let mut is_found = false;
-    let outcome = visit::<E>(disk, |applied| {
+    let outcome = visit::<E>(flags, disk, |applied| {
         if applied.seq.get() < command {
             return Ok(ControlFlow::Continue(()));
         }
@@ -70,10 +92,12 @@ pub(super) fn print_state<E: Engine>(disk: Arc<dyn Disk>, command: u64) -> Resul
         }
         let mut out = io::stdout().lock();
         writeln!(out, "command {command}: {}", describe::<E>(Part::Command, applied.command))?;
+        let show =
+            |part, bytes: &[u8]| if flags.saved_bytes { hex(bytes) } else { describe::<E>(part, bytes) };
         for event in applied.events.iter() {
-            writeln!(out, "event: {}", describe::<E>(Part::Event, event))?;
+            writeln!(out, "event: {}", show(Part::Event, event))?;
         }
-        save(applied.engine, |line| Ok(writeln!(out, "state: {line}")?))?;
+        save(applied.engine, |piece| Ok(writeln!(out, "state: {}", show(Part::Piece, piece))?))?;
         Ok(ControlFlow::Break(()))
     })?;
     if is_found {
@@ -84,32 +108,48 @@ pub(super) fn print_state<E: Engine>(disk: Arc<dyn Disk>, command: u64) -> Resul
 
 /// Applies all commands until `take` stops or fails.
 fn visit<E: Engine>(
+    flags: &Flags,
     disk: Arc<dyn Disk>,
     mut take: impl FnMut(&Applied<'_, E>) -> Result<ControlFlow<()>, Failure>,
 ) -> Result<Outcome, Failure> {
-    let mut failed = Ok(());
+    let (mut failed, mut first) = (Ok(()), None);
     let applied = catch_unwind(AssertUnwindSafe(|| {
-        apply_commands::<E>(disk, |applied| {
-            take(applied).unwrap_or_else(|failure| {
+        apply_commands::<E>(Arc::clone(&disk), |applied| {
+            let after = first.get_or_insert(applied.seq).previous();
+            require_whole_archive(flags, after).and_then(|()| take(applied)).unwrap_or_else(|failure| {
                 failed = Err(failure);
                 ControlFlow::Break(())
             })
         })
     }));
     failed?;
-    match applied {
-        Ok(applied) => applied.map(|()| Outcome::Sound).map_err(cannot_check),
-        Err(panic) => Err(Failure::cannot_run(describe_panic(&*panic))),
+    applied.map_err(|panic| Failure::cannot_run(describe_panic(&*panic)))?.map_err(cannot_check)?;
+    // `compare` runs with `--saved-bytes` many times, and reports differences itself.
+    if !flags.saved_bytes {
+        warn_of_snapshot::<E>(disk);
     }
+    Ok(Outcome::Sound)
 }
 
-/// Passes the description of each piece of the state to `take`.
-fn save<E: Engine>(engine: &E, mut take: impl FnMut(&str) -> Result<(), Failure>) -> Result<(), Failure> {
+/// Warns if the engine does not reach the state in the snapshot. This is not an error, because these modes
+/// also serve to examine a build with other rules.
+fn warn_of_snapshot<E: Engine>(disk: Arc<dyn Disk>) {
+    let warning = match catch_unwind(AssertUnwindSafe(|| check_snapshot::<E>(disk))) {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(panic) => format!("the snapshot was not compared: {}", describe_panic(&*panic)),
+    };
+    // Ignore a failure, because the requested output is complete.
+    let _ = writeln!(io::stderr(), "warning: {warning}");
+}
+
+/// Passes each piece of the state to `take`.
+fn save<E: Engine>(engine: &E, mut take: impl FnMut(&[u8]) -> Result<(), Failure>) -> Result<(), Failure> {
     let (mut result, mut pieces) = (Ok(()), 0_u64);
     engine.save(&mut |piece| {
         pieces += 1;
         if result.is_ok() {
-            result = take(&describe::<E>(Part::Piece, piece));
+            result = take(piece);
         }
     });
     if pieces == 0 {
@@ -125,5 +165,9 @@ fn describe<E: Engine>(part: Part, bytes: &[u8]) -> String {
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    bytes
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
 }

@@ -12,3 +12,4 @@ mod long_running_session;
 mod long_session;
 mod real_disk;
 mod replaced_directory;
+mod session_claims;
