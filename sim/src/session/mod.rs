@@ -8,14 +8,14 @@
 //! | S4 | the replay check succeeds, with the digest of a session without a crash |
 //! | S5 | the session accepts commands after a crash, and has the same events when it is opened again |
 //! | S6 | a snapshot has the state, the next event number and the digest of a session without a crash |
-//! | S7 | every session can be opened again, whether its old records were trimmed or not |
+//! | S7 | every session can be opened again, also after a trim, and after its snapshot proved wrong |
 //! | S8 | retained and trimmed segments together contain the whole session |
 //! | S9 | no engine applies a skipped command |
 //! | S10 | a read of the engine sees the effects of all answered commands, and only of durable ones |
 //! | S11 | no snapshot is recorded of an engine that forgets a part of its state |
 
-mod machine;
-mod scenario;
+pub(crate) mod machine;
+pub(crate) mod scenario;
 
 pub use scenario::SessionScenario;
 
@@ -32,7 +32,7 @@ use crate::journal::explorer::{
     Application, BrokenPromise, Options, Promises, Statistics, explore_application, guarded,
 };
 use crate::violation::Broken;
-use machine::{End, Machine, read_records, saved_state};
+use machine::{End, Machine, read_records, request, saved_state};
 use scenario::{Limits, Step, Teller, command, is_bad, reference};
 
 #[doc(hidden)]
@@ -50,11 +50,10 @@ pub struct CommandAnswered {
     end: u64,
 }
 
-impl Application for SessionScenario {
-    type Promise = CommandAnswered;
-
-    fn run(&self, disk: SimDisk, promises: &mut Promises<CommandAnswered>) {
-        let mut machine = Machine::open(&disk, self.limits, None).expect("an empty disk");
+impl SessionScenario {
+    fn run_build<const OMITS_FEE: bool>(&self, disk: &SimDisk, promises: &mut Promises<CommandAnswered>) {
+        let open = |skip| Machine::<Teller<OMITS_FEE>>::open_with(disk, self.limits, request(disk, skip)?);
+        let mut machine = open(None).expect("an empty disk");
         let mut answered = |answer: Answered| {
             promises.promise(CommandAnswered { command: answer.command.get(), end: answer.end.get() });
         };
@@ -80,8 +79,20 @@ impl Application for SessionScenario {
                 // The session may have stopped because the disk was full. Opening it needs space.
                 disk.set_capacity(None);
                 let skip = if let End::Panicked(command) = end { Some(command) } else { None };
-                machine = Machine::open(&disk, self.limits, skip).expect("the disk has space again");
+                machine = open(skip).expect("the disk has space again");
             }
+        }
+    }
+}
+
+impl Application for SessionScenario {
+    type Promise = CommandAnswered;
+
+    fn run(&self, disk: SimDisk, promises: &mut Promises<CommandAnswered>) {
+        if self.omits_fee {
+            self.run_build::<true>(&disk, promises);
+        } else {
+            self.run_build::<false>(&disk, promises);
         }
     }
 

@@ -1,17 +1,22 @@
 //! The scenario of a seed: the sizes of files, and the steps of a session.
 
 use std::fmt;
+use std::ops::Range;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::{Config, Engine, Events, Seq, Timestamp};
 
 /// An engine whose state depends on all previous commands. It emits up to three events for each command.
+///
+/// The build with `OMITS_FEE` does not save the fee. Its snapshots pass their tests until the fee is charged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Teller {
+pub(crate) struct Teller<const OMITS_FEE: bool = false> {
+    /// The amount that is due from command `FEE_DUE.start` on, until command `FEE_DUE.end` charges it.
+    fee: u8,
     value: u64,
     /// The last command that was applied.
-    pub(super) last: u64,
+    pub(crate) last: u64,
     /// Whether `restore` forgets a part of the state. No snapshot of such an engine may be recorded.
     forgets: bool,
 }
@@ -19,17 +24,25 @@ pub(super) struct Teller {
 /// The setup of an engine that restores its whole state, and of one that forgets a part of it.
 const SETUPS: [&[u8]; 2] = [b"setup", b"forgets"];
 
-impl Engine for Teller {
+/// The commands after which the fee is a part of the state.
+const FEE_DUE: Range<u64> = 8..18;
+
+impl<const OMITS_FEE: bool> Engine for Teller<OMITS_FEE> {
     const ID: &'static str = "teller/1";
     type Error = std::convert::Infallible;
 
     fn start(setup: &[u8]) -> Result<Self, Self::Error> {
-        Ok(Self { value: setup.len() as u64, last: 0, forgets: setup == SETUPS[1] })
+        Ok(Self { fee: 0, value: setup.len() as u64, last: 0, forgets: setup == SETUPS[1] })
     }
 
     fn apply(&mut self, seq: Seq, command: &[u8], events: &mut Events) {
         assert!(!is_bad(seq.get()), "S9: command {seq} must be skipped");
         self.last = seq.get();
+        if self.last == FEE_DUE.start {
+            self.fee = 5;
+        } else if self.last == FEE_DUE.end {
+            events.push(&[std::mem::take(&mut self.fee)]);
+        }
         for byte in command {
             self.value = self.value.wrapping_mul(31).wrapping_add(u64::from(*byte));
         }
@@ -44,9 +57,16 @@ impl Engine for Teller {
     fn save(&self, emit: &mut dyn FnMut(&[u8])) {
         emit(&self.value.to_le_bytes());
         emit(&self.last.to_le_bytes());
+        if !OMITS_FEE && FEE_DUE.contains(&self.last) {
+            emit(&[self.fee]);
+        }
     }
 
     fn restore(&mut self, piece: &[u8]) -> Result<(), Self::Error> {
+        if let [fee] = piece {
+            self.fee = *fee;
+            return Ok(());
+        }
         let number = u64::from_le_bytes(piece.try_into().unwrap_or_default());
         // The first piece is `value`, and the second one is `last`. Between them, `last` is `u64::MAX`.
         (self.value, self.last) = if self.last == 0 { (number, u64::MAX) } else { (self.value, number) };
@@ -58,19 +78,19 @@ impl Engine for Teller {
 }
 
 /// Returns the command with this number.
-pub(super) fn command(seq: u64) -> Vec<u8> {
+pub(crate) fn command(seq: u64) -> Vec<u8> {
     let len = usize::try_from(seq.wrapping_mul(13) % 29).unwrap_or_default();
     seq.to_le_bytes().iter().copied().cycle().take(len).collect()
 }
 
 /// Whether the engine panics at the command with this number, so that it has to be skipped.
-pub(super) const fn is_bad(seq: u64) -> bool {
+pub(crate) const fn is_bad(seq: u64) -> bool {
     seq % 19 == 7
 }
 
 /// Returns the engine and the events of a session that never crashes, after this many commands.
-pub(super) fn reference(setup: &[u8], commands: u64) -> (Teller, Vec<Vec<u8>>) {
-    let Ok(mut engine) = Teller::start(setup);
+pub(crate) fn reference(setup: &[u8], commands: u64) -> (Teller, Vec<Vec<u8>>) {
+    let Ok(mut engine) = <Teller>::start(setup);
     let (mut emitted, mut events) = (Events::default(), Vec::new());
     for seq in (1..=commands).filter(|seq| !is_bad(*seq)) {
         emitted.clear();
@@ -82,23 +102,23 @@ pub(super) fn reference(setup: &[u8], commands: u64) -> (Teller, Vec<Vec<u8>>) {
 
 /// The parameters of a scenario: sizes in bytes, intervals and seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     input_segment: u64,
     log_segment: u64,
     preallocates: bool,
     /// The number of commands between two snapshots.
-    pub(super) snapshot_every: u64,
+    pub(crate) snapshot_every: u64,
     /// Whether trimmed segments are kept, so that the whole history can be checked.
-    pub(super) keeps_old: bool,
+    pub(crate) keeps_old: bool,
     /// Whether the engine forgets a part of its state when it is restored.
-    pub(super) forgets: bool,
+    pub(crate) forgets: bool,
     /// The seed that decides whose turn is next.
-    pub(super) turns: u64,
+    pub(crate) turns: u64,
     salt: u64,
 }
 
 impl Limits {
-    pub(super) const SECTOR_BYTES: usize = 64;
+    pub(crate) const SECTOR_BYTES: usize = 64;
 
     fn config(&self, first: Seq, segment_bytes: u64) -> Config {
         Config {
@@ -113,28 +133,28 @@ impl Limits {
         }
     }
 
-    pub(super) fn input(&self) -> Config {
+    pub(crate) fn input(&self) -> Config {
         self.config(Seq::ZERO, self.input_segment)
     }
 
     /// The settings of the journal `state`. Its trimmed segments are not kept, because a check of the whole
     /// history does not need them.
-    pub(super) fn state(&self) -> Config {
+    pub(crate) fn state(&self) -> Config {
         Config { keeps_old: false, ..self.config(Seq::ZERO, self.input_segment) }
     }
 
-    pub(super) const fn setup(&self) -> &'static [u8] {
+    pub(crate) const fn setup(&self) -> &'static [u8] {
         SETUPS[self.forgets as usize]
     }
 
-    pub(super) fn log(&self) -> Config {
+    pub(crate) fn log(&self) -> Config {
         self.config(strandline_core::session::FIRST_EVENT, self.log_segment)
     }
 }
 
 /// One step of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The program submits this many commands.
     Submit(u64),
     /// The journals and the engine take up to this many turns in total. The seed decides whose turn is next.
@@ -152,8 +172,10 @@ pub(super) enum Step {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionScenario {
     seed: u64,
-    pub(super) limits: Limits,
-    pub(super) steps: Vec<Step>,
+    pub(crate) limits: Limits,
+    pub(crate) steps: Vec<Step>,
+    /// Whether a build that omits the fee runs the steps. The checks always use the correct build.
+    pub(crate) omits_fee: bool,
 }
 
 impl SessionScenario {
@@ -161,7 +183,7 @@ impl SessionScenario {
     #[must_use]
     pub fn from_seed(seed: u64, smoke: bool) -> Self {
         let mut choice = ChaCha8Rng::seed_from_u64(seed);
-        let limits = Limits {
+        let mut limits = Limits {
             input_segment: choice.random_range(200..500),
             log_segment: choice.random_range(200..500),
             preallocates: choice.random_bool(0.5),
@@ -171,10 +193,34 @@ impl SessionScenario {
             turns: choice.random(),
             salt: choice.random(),
         };
-        let len = if smoke { choice.random_range(6..14) } else { choice.random_range(12..24) };
-        let steps = (0..len).map(|_| step(&mut choice)).collect();
-        Self { seed, limits, steps }
+        let len: usize = if smoke { choice.random_range(6..14) } else { choice.random_range(12..24) };
+        let mut steps: Vec<_> = (0..len).map(|_| step(&mut choice)).collect();
+        let omits_fee = !limits.forgets && choice.random_bool(0.15);
+        if omits_fee {
+            limits.snapshot_every = choice.random_range(2..4);
+            steps.splice(..len - 3, steps_until_fee_shows(choice.random()));
+        }
+        Self { seed, limits, steps, omits_fee }
     }
+}
+
+/// Returns steps after which a session has found that its snapshot omits the fee, and is then trimmed. They
+/// neither trim nor restart while the fee is due, because nothing can show the mistake then.
+fn steps_until_fee_shows(restarts: bool) -> [Step; 10] {
+    [
+        // The engine panics at the last of these commands, so the session settles twice.
+        Step::Submit(FEE_DUE.start - 1),
+        Step::Settle,
+        Step::Settle,
+        Step::Submit(FEE_DUE.end - FEE_DUE.start),
+        Step::Settle,
+        Step::Submit(1),
+        Step::Settle,
+        // Either opening or the second engine finds the difference.
+        if restarts { Step::Restart } else { Step::Submit(6) },
+        Step::Settle,
+        Step::Trim,
+    ]
 }
 
 fn step(choice: &mut ChaCha8Rng) -> Step {
@@ -200,6 +246,7 @@ impl fmt::Display for SessionScenario {
             f,
             "snapshots         every {snapshot_every} commands, by an engine that forgets: {forgets}"
         )?;
+        writeln!(f, "omits the fee     {}", self.omits_fee)?;
         writeln!(f, "old segments kept {keeps_old}")?;
         writeln!(f, "turns             {turns:#018x}")?;
         write!(f, "steps             {:?}", self.steps)
