@@ -66,6 +66,7 @@ mod parameters;
 mod problem;
 mod publish;
 mod server;
+mod transport;
 
 pub use backend::{Backend, JournalStatus, PublishTicket, SegmentStatus, Subscriber, ThreadedSubscriber};
 pub use cloud_event::Envelope;

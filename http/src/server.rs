@@ -14,7 +14,6 @@ use strandline_core::ReadError;
 
 use crate::backend::Backend;
 use crate::body::Bodies;
-use crate::client::BoxFuture;
 use crate::compact;
 use crate::connections::Shutdown;
 use crate::follow::{self, MessageCache, Streams, subscriptions};
@@ -23,6 +22,7 @@ use crate::observe::{self, DiskMeasures, Metrics, RecentShortage};
 use crate::page;
 use crate::problem::Problem;
 use crate::publish::{self, Published};
+use crate::transport::BoxFuture;
 
 /// The settings of a [`Server`].
 #[derive(Clone, Debug)]

@@ -25,13 +25,14 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use backoff::Backoff;
-pub(crate) use connect::BoxFuture;
-pub use connect::{Address, Connect, Connecting, Stream};
+pub use connect::{Address, Connect, Connecting};
 pub use error::ClientError;
 pub use strandline::bus::SubscribeRequest;
 pub use subscriber::{Received, Subscriber};
 
 use crate::guard::DIRECTORY;
+use crate::transport::BoxFuture;
+pub use crate::transport::Stream;
 
 #[doc(hidden)]
 #[allow(deprecated)]

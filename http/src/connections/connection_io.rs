@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Sleep, sleep, timeout};
 
-use crate::client::Stream;
+use crate::transport::Stream;
 
 /// A connection with a timeout for writes.
 pub(crate) struct ConnectionIo {

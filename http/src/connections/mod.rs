@@ -24,11 +24,11 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::Stream;
 use crate::follow::Streams;
 use crate::observe::Metrics;
 use crate::problem::Problem;
 use crate::server::Server;
+use crate::transport::Stream;
 
 pub use listener::{Listener, OwnSocket};
 
