@@ -44,9 +44,21 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 /// # Errors
 /// Returns a message for the user if the text is not a valid duration.
 pub fn parse_duration(text: &str) -> Result<u64, String> {
+    refuse_ambiguous(text)?;
     let (number, factor) = parse(text, &DURATIONS)
         .ok_or("write a duration as a whole number and a unit, such as 50ms, 2s, 1h or 30d")?;
     number.checked_mul(factor).ok_or_else(|| "the duration is too long".to_string())
+}
+
+/// Refuses the unit `M`, which means months in some programs and minutes in others.
+fn refuse_ambiguous(text: &str) -> Result<(), String> {
+    match parse(text, &DURATIONS) {
+        Some((number, _)) if text.trim_end().ends_with('M') => Err(format!(
+            "the unit M is ambiguous; write {number}m for minutes, or days such as {}d for months",
+            number.saturating_mul(30)
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Parses a time: RFC 3339, a date with or without a time in UTC, or an age such as `1h`.
@@ -54,6 +66,7 @@ pub fn parse_duration(text: &str) -> Result<u64, String> {
 /// # Errors
 /// Returns a message for the user if the text is not a valid time.
 pub fn parse_time(text: &str) -> Result<Timestamp, String> {
+    refuse_ambiguous(text)?;
     let ms = match parse_duration(text) {
         Ok(age) => jiff::Timestamp::now().as_millisecond().saturating_sub_unsigned(age),
         Err(_) => parse_date(text)
@@ -146,6 +159,16 @@ mod tests {
         }
         assert!(parse_time("1h").unwrap() < parse_time("1m").unwrap());
         assert!(parse_time("yesterday").is_err() && parse_time("").is_err());
+    }
+
+    #[test]
+    fn a_capital_m_is_refused_as_ambiguous_in_durations_and_ages() {
+        for text in ["6M", "6 M", " 6M "] {
+            assert!(parse_duration(text).unwrap_err().contains("ambiguous; write 6m"), "{text}");
+            assert!(parse_time(text).unwrap_err().contains("180d"), "{text}");
+        }
+        assert_eq!(["6MIN", "6MS"].map(parse_duration), [Ok(360_000), Ok(6)]);
+        assert_eq!(parse_size("6M"), Ok(6 << 20));
     }
 
     #[test]

@@ -50,6 +50,7 @@ fn sizes(text: &str) {
 
 fn durations(text: &str) {
     if let Ok(ms) = parse_duration(text) {
+        assert!(!text.trim().ends_with('M'), "{text:?} can mean months");
         let (number, unit) = number_and_unit(text);
         let factor: u128 = match unit.as_str() {
             "ms" => 1,
