@@ -18,9 +18,10 @@ struct Salvaged {
     corrected: Vec<CorrectedBit>,
     invalid: Vec<InvalidRange>,
     end: SalvagedSegment,
+    left_out: u64,
 }
 
-trait Sample: Framing {
+pub(crate) trait Sample: Framing {
     fn draft(payload: &[u8]) -> Self::Draft<'_>;
     fn payload<'a: 'a>(record: Self::Record<'a>) -> &'a [u8];
 }
@@ -65,7 +66,7 @@ fn salvage<F: Sample>(file: &[u8], first: Seq, next: Option<Seq>) -> Salvaged {
             SalvageStep::Corrected(corrected) => found.corrected.push(corrected),
             SalvageStep::Invalid(range) => found.invalid.push(range),
             SalvageStep::End(end) => {
-                found.end = end;
+                (found.end, found.left_out) = (end, salvage.left_out());
                 return found;
             }
         }
@@ -73,7 +74,7 @@ fn salvage<F: Sample>(file: &[u8], first: Seq, next: Option<Seq>) -> Salvaged {
 }
 
 /// Writes one commit for each payload, closes the journal, and returns its only segment.
-fn segment<F: Sample>(version: u8, payloads: &[Vec<u8>]) -> Vec<u8> {
+pub(crate) fn segment<F: Sample>(version: u8, payloads: &[Vec<u8>]) -> Vec<u8> {
     let mut disk = Disk::default();
     let (mut journal, _) = open::<F>(&mut disk, small(version)).unwrap();
     for payload in payloads {
@@ -278,4 +279,91 @@ fn a_corrupt_length_that_leads_to_the_end_of_the_file_hides_no_record() {
         let found = salvage::<RecordFraming>(&file, Seq::ZERO, next);
         assert_eq!(found.payloads, [0, 2, 3].map(|n| payloads[n].clone()), "{found:?}");
     }
+}
+
+/// Returns the place of each record in a sound file.
+pub(crate) fn frames<F: Sample>(file: &[u8]) -> Vec<std::ops::Range<usize>> {
+    let sound = salvage::<F>(file, F::FIRST_SEQ, None);
+    let starts = sound.records.iter().map(|(_, offset)| usize::try_from(*offset).unwrap());
+    let lens = sound.payloads.iter().map(|payload| F::measure(F::draft(payload), usize::MAX).unwrap());
+    starts.zip(lens).map(|(start, len)| start..start + len).collect()
+}
+
+fn in_each_format(opaque: fn(u8), events: fn(u8)) {
+    for version in [1, 2] {
+        opaque(version);
+        events(version);
+    }
+}
+
+#[test]
+fn every_record_after_removed_bytes_is_found() {
+    fn check<F: Sample>(version: u8) {
+        let payloads = payloads(&[20; 40]);
+        let file = segment::<F>(version, &payloads);
+        let frames = frames::<F>(&file);
+        for from in frames[3].start..frames[4].start {
+            for to in (frames[30].start..frames[31].start).step_by(5) {
+                let found = salvage::<F>(&[&file[..from], &file[to..]].concat(), F::FIRST_SEQ, None);
+                assert!(found.payloads.starts_with(&payloads[..3]), "{from}..{to}");
+                assert!(found.payloads.ends_with(&payloads[31..]), "{from}..{to}: {found:?}");
+                assert!(matches!(found.invalid.len(), 1..=2), "{from}..{to}: {found:?}");
+            }
+        }
+    }
+    in_each_format(check::<RecordFraming>, check::<EventFraming>);
+}
+
+#[test]
+fn records_whose_numbers_start_again_are_counted() {
+    fn check<F: Sample>(version: u8) {
+        let [old, new] = [&[20; 10][..], &[9; 7]].map(|lens| segment::<F>(version, &payloads(lens)));
+        let found = salvage::<F>(&[old, new].concat(), F::FIRST_SEQ, None);
+        assert_eq!((found.payloads, found.left_out), (payloads(&[20; 10]), 7));
+    }
+    in_each_format(check::<RecordFraming>, check::<EventFraming>);
+}
+
+#[test]
+fn misplaced_later_records_do_not_displace_the_ones_before_them() {
+    fn check<F: Sample>(version: u8) {
+        let payloads = payloads(&[20; 40]);
+        let file = segment::<F>(version, &payloads);
+        let frames = frames::<F>(&file);
+        let (before, after) = file.split_at(frames[5].start);
+        let mixed = [before, &file[frames[30].start..frames[33].end], after].concat();
+        let found = salvage::<F>(&mixed, F::FIRST_SEQ, None);
+        assert_eq!((found.payloads, found.left_out), (payloads, 4));
+    }
+    in_each_format(check::<RecordFraming>, check::<EventFraming>);
+}
+
+#[test]
+fn records_that_a_length_up_to_the_end_of_an_unclosed_file_hides_are_counted() {
+    fn check<F: Sample>(version: u8) {
+        let mut file = segment::<F>(version, &payloads(&[9, 3, 30, 5]));
+        let frames = frames::<F>(&file);
+        file.truncate(frames[3].end);
+        let len = u32::try_from(3 + file.len() - frames[1].end).unwrap();
+        file[frames[1].start + F::PREFIX_LEN - 4..][..4].copy_from_slice(&len.to_le_bytes());
+        let found = salvage::<F>(&file, F::FIRST_SEQ, None);
+        assert_eq!((found.records.len(), found.left_out), (1, 2), "{found:?}");
+    }
+    in_each_format(check::<RecordFraming>, check::<EventFraming>);
+}
+
+#[test]
+fn far_numbers_in_a_torn_payload_are_not_records() {
+    let other = segment::<RecordFraming>(1, &payloads(&[1; 40]));
+    let inner = other[frames::<RecordFraming>(&other)[35].start..].to_vec();
+    let file = segment::<RecordFraming>(1, &[vec![1], inner]);
+    assert_eq!(salvage::<RecordFraming>(&file[..file.len() - 9], Seq::ZERO, None).payloads, [[1]]);
+}
+
+#[test]
+fn a_moved_mark_proves_that_the_last_records_were_removed() {
+    let mut file = segment::<EventFraming>(2, &payloads(&[20; 10]));
+    let frames = frames::<EventFraming>(&file);
+    file.drain(frames[2].start..frames[9].end);
+    assert_eq!(salvage::<EventFraming>(&file, Seq::new(1), None).end.end, Seq::new(11));
 }

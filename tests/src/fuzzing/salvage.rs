@@ -38,6 +38,8 @@ struct Found {
     corrected: BTreeSet<u64>,
     /// The file and the place of each invalid frame that was skipped by the length that it states.
     skipped: Vec<(u64, Range<usize>)>,
+    /// The number of valid records that could not be used.
+    left_out: u64,
 }
 
 pub(super) fn run(bytes: &[u8]) {
@@ -101,6 +103,8 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
     let index = |offset: u64| usize::try_from(offset).expect("an offset in a short file");
     let (mut corrected, mut buffer) = (bytes.to_vec(), Vec::new());
     let (mut position, mut end, mut records, mut reported) = (0, first, 0, F::HEADER_LEN.min(bytes.len()));
+    // The first missing record, after an empty invalid range.
+    let mut missing = None;
     for _ in 0..bytes.len() + 2 {
         let range = match salvage.poll(&mut buffer) {
             SalvageStep::Read(request) => {
@@ -120,9 +124,14 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
                 };
                 assert_eq!(F::own(record), plain);
                 assert!(F::seq(record) >= end, "the numbers do not ascend");
+                assert!(missing.take() < Some(F::seq(record)), "no record is missing");
                 (end, records) = (F::seq(record).next(), records + 1);
                 found.records.insert(plain.seq, plain);
                 index(offset)..index(offset) + len
+            }
+            SalvageStep::Invalid(invalid) if invalid.from == invalid.to && missing.is_none() => {
+                missing = Some(invalid.expected);
+                continue;
             }
             SalvageStep::Invalid(invalid) => {
                 let range = index(invalid.from)..index(invalid.to);
@@ -137,6 +146,8 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
             }
             SalvageStep::End(summary) => {
                 assert!(summary.records == records && summary.end >= end, "{summary:?}");
+                assert_eq!(missing, None, "no record follows an empty range");
+                found.left_out += salvage.left_out();
                 let marks = index(summary.marks) * F::MARK_LEN;
                 return assert_eq!(reported + marks, bytes.len(), "bytes were skipped without a report");
             }
@@ -200,6 +211,14 @@ fn check_salvaged(written: &WrittenJournal, found: &Found, problems: &[Problem])
             assert!(found.records.contains_key(seq), "record {seq} was not salvaged: {problems:?}");
         }
     }
+    let missed = written
+        .records
+        .iter()
+        .filter(|(seq, placed)| !found.records.contains_key(seq) && written.survives(placed));
+    assert!(
+        missed.count() as u64 <= found.left_out,
+        "valid records are missing without a report: {problems:?}"
+    );
     if is_correctable {
         assert_eq!(u32::try_from(problems.len()).ok(), flipped, "{problems:?}");
         assert!(problems.iter().all(|problem| problem.lost.is_empty()), "{problems:?}");

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use strandline::core::FramingKind;
 
-use super::plain::{Owned, PlainMark};
+use super::plain::{Owned, PlainMark, header_len};
 use super::plain_encode::{header, mark, record, seal};
 
 const STEPS_MAX: usize = 100;
@@ -83,6 +83,12 @@ impl WrittenJournal {
 
     pub(super) fn is_intact(&self, Placed { file, frame, .. }: &Placed) -> bool {
         self.files[file].get(frame.clone()) == self.sound[file].get(frame.clone())
+    }
+
+    /// Returns whether the frame is still in its file, at any place after the header.
+    pub(super) fn survives(&self, Placed { file, frame, .. }: &Placed) -> bool {
+        let mut places = self.files[file].windows(frame.len()).skip(header_len(self.kind));
+        places.any(|bytes| *bytes == self.sound[file][frame.clone()])
     }
 
     fn rotate(&mut self) {

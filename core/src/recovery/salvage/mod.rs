@@ -4,12 +4,16 @@
 //!
 //! 1. If one flipped bit explains the invalid frame, it corrects the bit.
 //! 2. If the next frame begins where the invalid one ends, it skips only the invalid one.
-//! 3. Otherwise, it tries every byte as the start of a frame. It accepts a frame only if the skipped bytes
-//!    are long enough for all records that are missing before it. So frames inside a payload are rarely
-//!    mistaken for records.
+//! 3. Otherwise, it tries every byte as the start of a frame. It accepts a record if the skipped bytes are
+//!    long enough for all records that are missing before it.
+//! 4. If more records are missing, bytes were removed or the record is misplaced. The later records decide.
+//!
+//! It counts the valid records that it cannot use.
 
 mod cause;
 mod correct;
+mod runs;
+mod search;
 mod start;
 
 use core::marker::PhantomData;
@@ -17,16 +21,12 @@ use core::marker::PhantomData;
 pub use cause::{Cause, InvalidBytes, InvalidRange, cause_of_missing, wrong_header};
 pub use correct::CorrectedBit;
 use correct::{CORRECTED_LEN_MAX, correct};
+use runs::Runs;
+pub(super) use search::plausible_len;
 pub use start::{first_despite_name, proven_first};
 
-use crate::config::PAYLOAD_BYTES_MAX;
 use crate::framing::{Front, front};
-use crate::{Bounds, Frame, Framing, Layout, Mark, ReadRequest, SegmentFile, Seq};
-
-/// The search may compute checksums over this many bytes. Each byte that it skips allows
-/// [`CHECKED_PER_SKIPPED`] bytes more. Without a limit, crafted payloads could make the search take hours.
-const CHECKED_MIN: u64 = 4 * PAYLOAD_BYTES_MAX as u64;
-const CHECKED_PER_SKIPPED: u64 = 64;
+use crate::{Frame, Framing, Layout, Mark, ReadRequest, SegmentFile, Seq};
 
 /// The next step of a salvage.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub enum SalvageStep<'a, F: Framing> {
     },
     /// A single flipped bit was corrected. The next step returns the record, unless the bit was in a mark.
     Corrected(CorrectedBit),
-    /// No frame in these bytes is valid.
+    /// No frame in these bytes can be used. The range is empty if records are missing between two frames.
     Invalid(InvalidRange),
     /// The segment ends here.
     End(SalvagedSegment),
@@ -110,6 +110,13 @@ pub struct SegmentSalvage<F: Framing> {
     stage: Stage,
     /// The total length in bytes of the frames whose checksums the current search found to be wrong.
     checked: u64,
+    /// The same for the frames of all searches whose numbers are not near the expected one.
+    checked_far: u64,
+    /// The records in the rest of the file. Empty until the numbers jump.
+    runs: Runs,
+    /// The stated offset of the last moved mark minus its real one, wrapping.
+    shift: u64,
+    left_out: u64,
     found: SalvagedSegment,
     framing: PhantomData<F>,
 }
@@ -124,6 +131,10 @@ enum Stage {
     NextFrame(Invalid),
     /// Try every byte from `at`.
     Search { at: u64, invalid: Invalid },
+    /// Collect the runs from `at` to the end of the file. Then continue the search at `back`.
+    Survey { at: u64, back: u64, invalid: Invalid },
+    /// Count the records before the number `end` in the bytes `at..to` of the invalid frame. Then skip it.
+    Count { at: u64, to: u64, end: Seq, invalid: Invalid },
 }
 
 /// An invalid frame.
@@ -169,6 +180,10 @@ impl<F: Framing> SegmentSalvage<F> {
             skipped: 0,
             stage: Stage::Frame,
             checked: 0,
+            checked_far: 0,
+            runs: Runs::default(),
+            shift: 0,
+            left_out: 0,
             found: SalvagedSegment::default(),
             framing: PhantomData,
         }
@@ -204,8 +219,16 @@ impl<F: Framing> SegmentSalvage<F> {
         }
     }
 
+    /// Returns the number of valid records that were not returned, for example because their numbers repeat.
+    /// All of them are inside the invalid ranges.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn left_out(&self) -> u64 {
+        self.left_out
+    }
+
     fn end(&self) -> SalvagedSegment {
-        SalvagedSegment { end: self.expected, ..self.found }
+        SalvagedSegment { end: self.expected.max(self.found.end), ..self.found }
     }
 
     fn advance(&mut self, bytes: &mut [u8]) -> Result<Progress, ReadRequest> {
@@ -214,6 +237,8 @@ impl<F: Framing> SegmentSalvage<F> {
             Stage::Correct(invalid) => self.correct(bytes, invalid),
             Stage::NextFrame(invalid) => self.check_next_frame(bytes, invalid),
             Stage::Search { at, invalid } => self.search(bytes, at, invalid),
+            Stage::Survey { at, back, invalid } => self.survey(bytes, at, back, invalid),
+            Stage::Count { at, to, end, invalid } => self.count(bytes, at..to, end, invalid),
         }
     }
 
@@ -224,11 +249,11 @@ impl<F: Framing> SegmentSalvage<F> {
         }
         let found = self.frame_at(bytes, offset)?;
         if !self.fits(&found, offset, self.skipped) {
-            let (len, cut_short) = match found {
-                Found::Record { len, .. } | Found::Mark { len, .. } => (Some(len), false),
-                Found::Invalid { len, cut_short } => (len, cut_short),
+            let invalid = Invalid { len: None, cut_short: false, is_zero: false };
+            self.stage = match found {
+                Found::Record { .. } | Found::Mark { .. } => Stage::Search { at: offset, invalid },
+                Found::Invalid { len, cut_short } => Stage::Correct(Invalid { len, cut_short, ..invalid }),
             };
-            self.stage = Stage::Correct(Invalid { len, cut_short, is_zero: false });
             return Ok(Progress::Continue);
         }
         match found {
@@ -300,7 +325,12 @@ impl<F: Framing> SegmentSalvage<F> {
                 self.leads_to_frame(bytes, len)?
             };
             if is_right {
-                return Ok(self.skip_to(at, invalid));
+                let end = match self.frame_at(bytes, at)? {
+                    Found::Record { seq, .. } => seq,
+                    _ => Seq::new(u64::MAX),
+                };
+                self.stage = Stage::Count { at: self.position + 1, to: at, end, invalid };
+                return Ok(Progress::Continue);
             }
         }
         let invalid = Invalid { is_zero: true, ..invalid };
@@ -314,8 +344,8 @@ impl<F: Framing> SegmentSalvage<F> {
         let found = self.frame_at(bytes, at)?;
         // One frame contains at most one record, so at most one number may be missing.
         let continues = match &found {
-            Found::Record { seq, .. } => self.skipped > 0 || *seq <= self.expected.next(),
-            Found::Mark { mark, .. } => self.skipped > 0 || mark.durable_end <= self.expected.next(),
+            Found::Record { seq, .. } => *seq <= self.expected.next(),
+            Found::Mark { mark, .. } => mark.durable_end <= self.expected.next(),
             Found::Invalid { .. } => false,
         };
         Ok(continues && self.fits(&found, at, self.skipped + len))
@@ -334,46 +364,6 @@ impl<F: Framing> SegmentSalvage<F> {
         let found = self.frame_at(bytes, at)?;
         Ok(!(matches!(found, Found::Mark { .. })
             && self.fits(&found, at, self.skipped + (at - self.position))))
-    }
-
-    /// Searches for the next valid frame from `at`. `invalid.is_zero` states whether all skipped bytes before
-    /// `at` are zero.
-    fn search(&mut self, bytes: &[u8], at: u64, mut invalid: Invalid) -> Result<Progress, ReadRequest> {
-        let rest = self.window(bytes, at, F::FRAME_LEN_MIN)?;
-        let rest_is_zero = is_zero(rest);
-        invalid.is_zero &= rest_is_zero;
-        let Some(last_start) = rest.len().checked_sub(F::FRAME_LEN_MIN) else {
-            return Ok(self.skip_to(self.file.len, invalid));
-        };
-        let skipped = self.skipped + at.saturating_sub(self.position);
-        let starts = if rest_is_zero { 0..0 } else { 0..last_start + 1 };
-        let begins = |start: &usize| {
-            rest.get(*start..).is_some_and(|rest| self.may_begin_frame(rest, skipped + *start as u64))
-        };
-        let Some(start) = starts.into_iter().find(begins) else {
-            self.stage = Stage::Search { at: at + last_start as u64 + 1, invalid };
-            return Ok(Progress::Continue);
-        };
-        let at = at + start as u64;
-        // If more bytes of the frame must be read, the search continues here afterwards.
-        self.stage = Stage::Search { at, invalid };
-        let found = self.frame_at(bytes, at)?;
-        if at > self.position && self.fits(&found, at, skipped + start as u64) {
-            return Ok(self.skip_to(at, invalid));
-        }
-        if let Found::Invalid { len: Some(len), .. } = found {
-            self.checked = self.checked.saturating_add(len as u64);
-        }
-        self.stage = Stage::Search { at: at + 1, invalid };
-        Ok(Progress::Continue)
-    }
-
-    /// Whether a frame with a possible number may begin here. The checksum is not verified.
-    fn may_begin_frame(&self, bytes: &[u8], skipped: u64) -> bool {
-        let Bounds::Len(len) = F::bounds(bytes) else { return false };
-        let limit = skipped.saturating_mul(CHECKED_PER_SKIPPED).saturating_add(CHECKED_MIN);
-        self.checked.saturating_add(len as u64) <= limit
-            && F::stated_seq(bytes).is_some_and(|seq| seq >= self.expected && self.is_near(seq, skipped))
     }
 
     fn skip_to(&mut self, to: u64, invalid: Invalid) -> Progress {
@@ -413,7 +403,7 @@ impl<F: Framing> SegmentSalvage<F> {
     }
 
     fn mark_fits(&self, mark: &Mark, at: u64, skipped: u64) -> bool {
-        mark.offset == at
+        (mark.offset == at || mark.offset == at.wrapping_add(self.shift))
             && self.salt.is_none_or(|salt| salt == mark.salt)
             && mark.first <= mark.durable_end
             && self.is_near(mark.durable_end, skipped)
