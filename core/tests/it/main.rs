@@ -24,4 +24,5 @@ mod salvage;
 mod scanning;
 mod session;
 mod state;
+mod unmarked;
 mod waiting;

@@ -17,6 +17,7 @@ mod plain;
 mod plain_encode;
 mod plain_journal;
 mod plain_time;
+mod plain_unmarked;
 mod records;
 mod salvage;
 mod subscription_records;

@@ -8,9 +8,10 @@ use strandline::core::{FramingKind, RecoveryPolicy};
 use super::plain::{
     Owned, Plain, PlainMark, Sum, frame, header_len, magic, mark_len, number, shortest_frame,
 };
+use super::plain_unmarked::Unmarked;
 
 /// The size of a disk block, in bytes. A torn write leaves each block either written or zero.
-const BLOCK: usize = 512;
+pub(super) const BLOCK: usize = 512;
 
 /// The files of a journal by their first sequence number, and the settings of the scan.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +50,7 @@ struct Walked {
     end: u64,
     newest: Option<PlainMark>,
     bad: Option<Bad>,
+    sum: Sum,
 }
 
 /// The first invalid frame.
@@ -198,10 +200,9 @@ fn walk(
     records: &mut Vec<Owned>,
 ) -> Walked {
     let salt = mark.map(|mark| mark.salt);
-    let mut walked = Walked { version, salt, end: first, newest: mark, bad: None };
-    let mut sum = Sum::default();
+    let mut walked = Walked { version, salt, end: first, newest: mark, bad: None, sum: Sum::default() };
     while at < bytes.len() {
-        let frame = frame(kind, version, &mut sum, &bytes[at..]);
+        let frame = frame(kind, version, &mut walked.sum, &bytes[at..]);
         let whole = |len, checksum_right| Bad { len: Some(len), checksum_right, ..Bad::at(at) };
         let bad = match frame {
             Plain::Record(len, record) if record.seq == walked.end && record.seq < u64::MAX => {
@@ -252,6 +253,7 @@ fn diagnosis(judged: Judged<'_>, walked: &Walked, bad: Bad, bytes: &[u8], next: 
     let rest_zero = bytes[bad.at..].iter().all(|byte| *byte == 0);
     let last = next.is_none();
     let torn = is_torn(judged.kind, bad, bytes);
+    let unmarked = Unmarked { kind: judged.kind, sum: walked.sum, expected: walked.end, bytes, at: bad.at };
     let cut = |diagnosis| {
         let content = content_end(bytes).saturating_sub(bad.at) as u64;
         PlainVerdict::TornTail { diagnosis, segment: 0, offset: bad.at as u64, bytes: content }
@@ -261,6 +263,7 @@ fn diagnosis(judged: Judged<'_>, walked: &Walked, bad: Bad, bytes: &[u8], next: 
         () if !last => refused("sealed_segment", bad.at),
         () if proof.is_some() => refused("proven_durable", bad.at),
         () if bad.checksum_right => refused("misplaced", bad.at),
+        () if walked.version == 1 && unmarked.is_corrupt() => refused("proven_durable", bad.at),
         () if torn => cut("torn_write"),
         () if judged.policy == RecoveryPolicy::Strict => refused("unproven", bad.at),
         () => cut("unproven"),

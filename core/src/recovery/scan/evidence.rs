@@ -3,6 +3,7 @@
 use crate::framing::{Front, front, possible_marks};
 use crate::{Framing, Layout, Mark, SegmentId, Seq};
 
+use super::unmarked::UnmarkedTail;
 use super::verdict::Evidence;
 
 /// Zeros to compare with, one page at a time.
@@ -52,6 +53,8 @@ pub(super) struct Search {
     first_zero_block: Option<u64>,
     block_is_zero: bool,
     proof: Option<Mark>,
+    /// The searched bytes, if the segment has no marks and the frame may be torn.
+    unmarked: Option<UnmarkedTail>,
 }
 
 impl Search {
@@ -67,6 +70,8 @@ impl Search {
             first_zero_block: None,
             block_is_zero: true,
             proof: None,
+            unmarked: (!criteria.layout.has_marks() && !bad.checksum_right)
+                .then(|| UnmarkedTail::new(criteria, bad.offset, block_bytes.max(1))),
         }
     }
 
@@ -87,6 +92,14 @@ impl Search {
     pub(super) fn feed<F: Framing>(&mut self, piece: &[u8], base: u64) {
         self.search_zeros(piece, base);
         self.search_marks::<F>(piece, base);
+        if let Some(tail) = self.unmarked.as_mut().filter(|_| self.last_non_zero >= Some(base)) {
+            tail.feed(piece, base);
+        }
+    }
+
+    /// Whether later records prove that the invalid frame of a version 1 file is corrupt.
+    pub(super) fn is_proven_by_records<F: Framing>(&self) -> bool {
+        self.unmarked.as_ref().is_some_and(UnmarkedTail::is_corrupt::<F>)
     }
 
     /// The number of bytes from the first invalid byte to the last byte that is not zero.

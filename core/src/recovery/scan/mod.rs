@@ -6,6 +6,7 @@ mod report;
 mod sealed;
 mod segment;
 mod start;
+mod unmarked;
 pub mod verdict;
 
 use alloc::boxed::Box;
@@ -79,7 +80,8 @@ struct VerifiedFrames {
 }
 
 /// A scan in progress. The caller provides the buffers, except for frames larger than
-/// [`ReadRequest::LEN_MAX`]. Apart from the index, the memory of a scan does not grow with the journal.
+/// [`ReadRequest::LEN_MAX`]. Apart from the index, the memory of a scan does not grow with the journal. It
+/// holds up to 34 MiB after an invalid frame of version 1.
 ///
 /// ```
 /// use strandline_core::{Listing, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq, Verdict};
@@ -404,7 +406,8 @@ impl<F: Framing> Scan<F> {
         let next = self.files.get(self.at + 1).copied();
         let expected = walk.expected();
         let meets_successor = next.is_some_and(|next| next.id.0 == expected);
-        let evidence = search.evidence::<F>(next.is_none(), meets_successor);
+        let mut evidence = search.evidence::<F>(next.is_none(), meets_successor);
+        evidence.proven_beyond |= evidence.last && search.is_proven_by_records::<F>();
         let (diagnosis, action) = judge(&evidence, self.options.policy);
         let (segment, offset) = (search.segment(), search.bad.offset);
         if let (Some(mark), false) = (search.proof(), self.has_marks(&walk)) {

@@ -210,7 +210,7 @@ pub enum Refusal {
         offset: u64,
     },
     /// A frame is invalid, and the verdict table requires a refusal.
-    #[error("segment {segment}: corrupt at offset {offset}, where record {expected} was expected ({}){}", diagnosis.rule().meaning, Proven(*proof))]
+    #[error("segment {segment}: corrupt at offset {offset}, where record {expected} was expected ({}){}", diagnosis.meaning(proof.is_some()), Proven(*proof))]
     Corrupt {
         /// The segment.
         segment: SegmentId,

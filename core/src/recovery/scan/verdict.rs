@@ -8,7 +8,7 @@
 //! | [`CorruptHeader`](Diagnosis::CorruptHeader) | the header or first mark is complete but invalid | refuse | refuse |
 //! | [`CleanEnd`](Diagnosis::CleanEnd) | only preallocated zeros follow. In a segment with a successor, an incomplete seal left them, and the successor starts with the expected number | clean end | clean end |
 //! | [`SealedSegment`](Diagnosis::SealedSegment) | the segment has a successor | refuse | refuse |
-//! | [`ProvenDurable`](Diagnosis::ProvenDurable) | a valid mark at or after this byte proves that the record expected here was durable | refuse | refuse |
+//! | [`ProvenDurable`](Diagnosis::ProvenDurable) | a valid mark at or after this byte proves that the record expected here was durable. In version 1, valid records follow a frame that no crash explains | refuse | refuse |
 //! | [`Misplaced`](Diagnosis::Misplaced) | the frame has a correct checksum but does not belong here | refuse | refuse |
 //! | [`TornWrite`](Diagnosis::TornWrite) | the frame is certainly torn | truncate | truncate |
 //! | [`Unproven`](Diagnosis::Unproven) | anything else | truncate | refuse |
@@ -36,7 +36,8 @@ pub enum Diagnosis {
     CleanEnd,
     /// The segment has a successor, so all of it was durable.
     SealedSegment,
-    /// A valid mark proves that the invalid bytes were durable.
+    /// A valid mark proves that the invalid bytes were durable. In version 1, later records prove the
+    /// corruption.
     ProvenDurable,
     /// The checksum is correct, but the sequence number, salt, offset or type does not belong here.
     Misplaced,
@@ -65,6 +66,14 @@ impl Diagnosis {
             Self::Misplaced => "misplaced",
             Self::TornWrite => "torn_write",
             Self::Unproven => "unproven",
+        }
+    }
+
+    /// Returns the meaning for a message. `has_mark` states whether a mark is the proof.
+    pub(super) fn meaning(self, has_mark: bool) -> &'static str {
+        match self {
+            Self::ProvenDurable if !has_mark => "valid records follow, and no crash leaves such bytes",
+            _ => self.rule().meaning,
         }
     }
 
@@ -101,7 +110,8 @@ pub struct Evidence {
     pub rest_zero: bool,
     /// Whether the next segment starts with the sequence number that is expected here.
     pub meets_successor: bool,
-    /// Whether a valid mark at or after this byte proves that the record expected here was durable.
+    /// Whether a valid mark at or after this byte proves that the record expected here was durable. In
+    /// version 1, whether valid records follow a frame that no crash explains.
     pub proven_beyond: bool,
     /// Whether the checksum of the frame is correct.
     pub checksum_right: bool,
