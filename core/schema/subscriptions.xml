@@ -2,7 +2,7 @@
 <!-- The records of the journal `subscriptions`. Message ids, enum values and the order of fields never change; new
      fields go to the end of a message's fields, with a higher version. -->
 <sbe:messageSchema xmlns:sbe="http://fixprotocol.io/2016/sbe" package="strandline.subscriptions"
-                   id="7301" version="0" semanticVersion="1.0" byteOrder="littleEndian">
+                   id="7301" version="1" semanticVersion="1.1" byteOrder="littleEndian">
   <types>
     <composite name="messageHeader">
       <type name="blockLength" primitiveType="uint16"/>
@@ -41,8 +41,9 @@
   </sbe:message>
   <!-- The full state of a subscription. acknowledged: the last event that the subscriber processed. resume_from:
        every event before it is acknowledged or does not match the filter. gapEnd: exclusive. gapCount: null if
-       unknown. -->
-  <sbe:message name="Subscription" id="2" blockLength="58">
+       unknown. history: the history of the events in which a subscriber last connected. A message without a history
+       is written in version 0. -->
+  <sbe:message name="Subscription" id="2" blockLength="66">
     <field name="id" id="1" type="uint64" offset="0"/>
     <field name="acknowledged" id="2" type="uint64" offset="8"/>
     <field name="resume_from" id="3" type="uint64" offset="16"/>
@@ -52,6 +53,7 @@
     <field name="gapFrom" id="7" type="uint64" offset="34"/>
     <field name="gapEnd" id="8" type="uint64" offset="42"/>
     <field name="gapCount" id="9" type="uint64" offset="50" presence="optional"/>
+    <field name="history" id="16" type="uint64" offset="58" presence="optional" sinceVersion="1"/>
     <group name="sources" id="10" dimensionType="groupSizeEncoding" blockLength="0">
       <data name="source" id="11" type="varString"/>
     </group>
@@ -71,7 +73,8 @@
   <sbe:message name="Removed" id="4" blockLength="8">
     <field name="id" id="1" type="uint64" offset="0"/>
   </sbe:message>
-  <!-- Every event before end was durable, so that its number is never given out again. -->
+  <!-- Every event before end was durable, so that its number is never given out again in the same history.
+       The newest message counts. -->
   <sbe:message name="EventsEnd" id="5" blockLength="8">
     <field name="end" id="1" type="uint64" offset="0"/>
   </sbe:message>

@@ -273,6 +273,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     }
 
     fn start_bus(&self, bus: EventBus, replica: BusReplica) -> Result<ReplicatedBus, ClusterOpenError> {
+        bus.ignore_history();
         let stop = Arc::<Stop>::default();
         let (work, received) = mpsc::channel(WORK_MAX);
         let (requests, receiver) = mpsc::unbounded_channel();

@@ -14,7 +14,8 @@ pub enum GapReason {
     TooMany,
     /// Retention dropped the events because of the limit on size or age.
     Expired,
-    /// The subscriber is ahead of the journal, which was emptied or restored from a copy.
+    /// The subscriber is ahead of the journal, which was emptied or restored from a copy. New events may have
+    /// reached the subscriber's number since.
     PastEnd,
     /// The events cannot be read, because their bytes changed or their file is missing.
     Corrupt,

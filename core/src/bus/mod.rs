@@ -23,6 +23,7 @@ mod error;
 mod event_cursor;
 mod gap;
 mod given;
+mod history;
 pub mod lifecycle;
 mod query;
 pub(crate) mod record;
@@ -52,7 +53,7 @@ pub use subscribe::{AckMode, SubscribeRequest};
 pub use subscription::{ConnectionId, SubscriptionId};
 use subscription::{Subscription, Unrecorded};
 
-use crate::{DiskUsage, EventFraming, Monotonic, Seq, Timestamp, TrimReason, View};
+use crate::{DiskUsage, EventFraming, History, Monotonic, Seq, Timestamp, TrimReason, View};
 
 #[doc(hidden)]
 #[allow(deprecated)]
@@ -137,6 +138,7 @@ pub enum Urgency {
 #[derive(Debug)]
 pub struct EventBus {
     config: BusConfig,
+    history: History,
     subscriptions: BTreeMap<SubscriptionId, Subscription>,
     /// The durable subscriptions by name.
     names: BTreeMap<Box<str>, SubscriptionId>,

@@ -10,14 +10,17 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::gap::{GapReason, RecordedGap};
 use super::subscription::SubscriptionId;
 use crate::sbe::{Fields, LEN_MAX, SbeError, Schema, Template, put_data};
-use crate::{Filter, Seq, Timestamp};
+use crate::{Filter, HistoryId, Seq, Timestamp};
 
 pub(crate) const SCHEMA: Schema = Schema { id: 7301, version: 0 };
+/// The version that added the history of a subscription. Only records with a history have this version.
+const SCHEMA_1: Schema = Schema { version: 1, ..SCHEMA };
 /// The value of an optional unsigned field that is absent.
 const NULL: u64 = u64::MAX;
 
 pub(crate) const NEXT_ID: Template = Template { id: 1, block_len: 8 };
 pub(crate) const SUBSCRIPTION: Template = Template { id: 2, block_len: 58 };
+const SUBSCRIPTION_1: Template = Template { block_len: 66, ..SUBSCRIPTION };
 pub(crate) const POSITION: Template = Template { id: 3, block_len: 24 };
 pub(crate) const REMOVED: Template = Template { id: 4, block_len: 8 };
 pub(crate) const EVENTS_END: Template = Template { id: 5, block_len: 8 };
@@ -43,6 +46,8 @@ pub(crate) struct Recorded {
     pub(crate) presence: Presence,
     pub(crate) since: Timestamp,
     pub(crate) gap: Option<RecordedGap>,
+    /// The history in which a subscriber last connected. `None` if it is unknown.
+    pub(crate) history: Option<HistoryId>,
 }
 
 /// A record of the journal `subscriptions`.
@@ -106,7 +111,10 @@ impl Record {
 
 impl Recorded {
     fn encode(&self, out: &mut BytesMut) {
-        SCHEMA.put_header(SUBSCRIPTION, out);
+        match self.history {
+            None => SCHEMA.put_header(SUBSCRIPTION, out),
+            Some(_) => SCHEMA_1.put_header(SUBSCRIPTION_1, out),
+        }
         out.put_u64_le(self.id.get());
         out.put_u64_le(self.acknowledged.get());
         out.put_u64_le(self.resume_from.get());
@@ -116,6 +124,9 @@ impl Recorded {
         out.put_u64_le(self.gap.map_or(0, |gap| gap.from.get()));
         out.put_u64_le(self.gap.map_or(0, |gap| gap.end.get()));
         out.put_u64_le(self.gap.and_then(|gap| gap.count).unwrap_or(NULL));
+        if let Some(history) = self.history {
+            out.put_u64_le(history.0);
+        }
         put_filter(&self.filter, &self.name, out);
     }
 
@@ -128,8 +139,9 @@ impl Recorded {
         let (from, end) = (seq(block, "gapFrom")?, seq(block, "gapEnd")?);
         let count = Some(block.u64("gapCount")?).filter(|count| *count != NULL);
         let gap = reason.map(|reason| RecordedGap { from, end, count, reason });
+        let history = block.u64("history").ok().filter(|id| *id != NULL).map(HistoryId);
         let (name, filter) = get_filter(rest)?;
-        Ok(Self { id, name, filter, acknowledged, resume_from, presence, since, gap })
+        Ok(Self { id, name, filter, acknowledged, resume_from, presence, since, gap, history })
     }
 }
 

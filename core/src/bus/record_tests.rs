@@ -33,11 +33,13 @@ fn recorded() -> Recorded {
             count: Some(17),
             reason: GapReason::TooMany,
         }),
+        history: None,
     }
 }
 
 fn records() -> Vec<Record> {
     let (id, acknowledged, resume_from) = (SubscriptionId::new(3), Seq::new(1), Seq::new(2));
+    let recorded = || Recorded { history: Some(HistoryId(0xfeed)), ..recorded() };
     let plain = Recorded { filter: Filter::all(), gap: None, presence: Presence::Connected, ..recorded() };
     vec![
         Record::NextId(7),
@@ -86,6 +88,7 @@ fn fields(record: &Record) -> (&'static str, BTreeMap<&'static str, Vec<u8>>) {
                 ("gapFrom", le(gap.map_or(0, |gap| gap.from.get()))),
                 ("gapEnd", le(gap.map_or(0, |gap| gap.end.get()))),
                 ("gapCount", le(gap.and_then(|gap| gap.count).unwrap_or(u64::MAX))),
+                ("history", le(of.history.unwrap().0)),
             ];
             ("Subscription", BTreeMap::from(fields))
         }
@@ -111,7 +114,7 @@ fn offsets_ids_and_lengths_match_the_schema() {
     let root = document.root_element();
     assert_eq!(
         (attribute::<u16>(root, "id"), attribute::<u16>(root, "version")),
-        (super::SCHEMA.id, super::SCHEMA.version)
+        (SCHEMA_1.id, SCHEMA_1.version)
     );
     let message = |name: &str| {
         let named =
@@ -123,7 +126,9 @@ fn offsets_ids_and_lengths_match_the_schema() {
         let (name, fields) = fields(&record);
         let (node, bytes) = (message(name), record.encode());
         let (block_len, id) = (attribute::<u16>(node, "blockLength"), attribute::<u16>(node, "id"));
-        let header: Vec<u8> = [block_len, id, super::SCHEMA.id, super::SCHEMA.version]
+        let version =
+            children(node, "field").filter_map(|it| it.attribute("sinceVersion")?.parse().ok()).max();
+        let header: Vec<u8> = [block_len, id, super::SCHEMA.id, version.unwrap_or(0)]
             .iter()
             .flat_map(|field| field.to_le_bytes())
             .collect();
@@ -211,7 +216,7 @@ fn encoded_records_match_the_golden_bytes() {
 
 #[test]
 fn only_complete_records_are_decoded() {
-    for record in records() {
+    for record in records().into_iter().chain([Record::Subscription(recorded())]) {
         let bytes = record.encode();
         assert_eq!(Record::decode(&bytes), Ok(record));
         for len in 0..bytes.len() {

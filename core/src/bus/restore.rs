@@ -9,7 +9,7 @@ use super::retention::{Ages, SnapshotProgress};
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
 use crate::sbe::SbeError;
-use crate::{EventFraming, Monotonic, Seq, Timestamp, View};
+use crate::{EventFraming, History, Monotonic, Seq, Timestamp, View};
 
 /// Builds an [`EventBus`] from the records of the journal `subscriptions`. Pass each record to
 /// [`add_record`](Self::add_record) in order, then call [`start`](Self::start).
@@ -20,6 +20,8 @@ pub struct Restore {
     events_end: Seq,
     /// The number after the last record.
     end: Seq,
+    history: History,
+    reused_from: Option<Seq>,
 }
 
 /// Keeps the connection numbers of different openings apart. After an opening, the numbers start at this
@@ -65,9 +67,17 @@ impl Restore {
             Record::Removed(id) => {
                 self.subscriptions.remove(&id);
             }
-            Record::EventsEnd(end) => self.events_end = self.events_end.max(end),
+            Record::EventsEnd(end) => self.events_end = end,
         }
         Ok(())
+    }
+
+    /// Sets the history of the events. `reused_from` is the first number that was reused since the
+    /// subscriptions were last recorded. A subscription that reaches past it gets a gap, unless its subscriber
+    /// has connected in the current history. So the call can be repeated after a crash.
+    #[doc(hidden)]
+    pub fn set_history(&mut self, history: History, reused_from: Option<Seq>) {
+        (self.history, self.reused_from) = (history, reused_from);
     }
 
     /// Returns the name of each durable subscription, and the first event that its subscriber still needs.
@@ -114,19 +124,23 @@ impl Restore {
         for (id, recorded) in self.subscriptions {
             names.insert(recorded.name.clone(), id);
             let mut subscription = Subscription::restored(recorded, RecordId::default());
+            subscription.fit_to_history(&self.history, self.reused_from, events);
             subscription.fit_to_journal(wall, events);
             recorded_bytes += subscription.record_bytes();
             subscriptions.insert(id, subscription);
         }
+        // The end of the lost history would look like a new loss at each opening.
+        let new_end = self.reused_from.map(|_| stated_end.min(events.durable_end()));
         EventBus {
             config,
+            history: self.history,
             subscriptions,
             names,
             recorded_bytes,
             next_id: self.next_id.max(1),
             newest_connection,
             ages: Ages::new(now, events.durable_end(), config.retention.age_ms_max),
-            records: VecDeque::new(),
+            records: VecDeque::from_iter(new_end.map(Record::EventsEnd)),
             urgent: true,
             record_by: None,
             requested: RecordId::default(),
@@ -134,7 +148,7 @@ impl Restore {
             refused: RecordId::default(),
             removed: alloc::vec::Vec::new(),
             trim: None,
-            events_end: stated_end,
+            events_end: new_end.unwrap_or(stated_end),
             opened_end: Some(events.durable_end()),
             compacts_from: None,
             frees_segment: false,

@@ -10,7 +10,7 @@ use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::record::Record;
 use super::subscription::{Connection, Phase, Undelivered, Unrecorded};
 use super::{ConnectionId, EventBus, RecordId, SubscribeError, Subscription, SubscriptionId};
-use crate::{EventFraming, Filter, Seq, Timestamp, View};
+use crate::{EventFraming, Filter, HistoryId, Seq, Timestamp, View};
 
 /// The longest name of a subscription, in bytes.
 const NAME_BYTES_MAX: usize = 128;
@@ -87,7 +87,25 @@ impl EventBus {
         request: SubscribeRequest,
         events: &View<EventFraming>,
     ) -> Result<ConnectionId, SubscribeError> {
+        self.subscribe_in(wall, request, None, events)
+    }
+
+    /// Works like [`subscribe`](Self::subscribe) for a subscriber whose position belongs to the history
+    /// `followed`. If the current history does not share the position, the subscriber gets a gap.
+    #[doc(hidden)]
+    pub fn subscribe_in(
+        &mut self,
+        wall: Timestamp,
+        mut request: SubscribeRequest,
+        followed: Option<HistoryId>,
+        events: &View<EventFraming>,
+    ) -> Result<ConnectionId, SubscribeError> {
         let known = self.check(&request)?;
+        let is_foreign = self.is_foreign(&request, known, followed);
+        if is_foreign {
+            // The position must acknowledge nothing.
+            request.last_sequence = Some(Seq::ZERO);
+        }
         let end = events.durable_end();
         let first = events.first().max(self.trim.as_ref().map_or(Seq::ZERO, |trim| trim.to));
         let window = ReplayWindow { first, end, events_max: self.config.replay_events_max };
@@ -110,7 +128,9 @@ impl EventBus {
             subscription.touch(Unrecorded::Everything);
         }
         let before = subscription.resume_from;
+        subscription.enter_history(self.history.current(), is_foreign);
         let from = match request.last_sequence {
+            _ if is_foreign => None,
             Some(last) => subscription.start_position(wall, last, window),
             None => Some(subscription.continues_from(request.received)),
         };
@@ -226,6 +246,8 @@ impl EventBus {
             connection: None,
             latest_connection: 0,
             given: Given::default(),
+            history: None,
+            known_end: Seq::ZERO,
             unrecorded: Unrecorded::Nothing,
             record: RecordId::default(),
         };
@@ -259,7 +281,6 @@ impl Subscription {
             }
             return Some(next);
         }
-        self.delivered = self.delivered.max(last);
         // A subscriber that has processed an event after the gap no longer needs the report of the gap. But
         // after the journal was emptied, `last` can be the number of an old event. So a `PastEnd` gap ends
         // only if it was reported.
@@ -268,6 +289,9 @@ impl Subscription {
             |gap: &RecordedGap| was_reported || gap.reason != GapReason::PastEnd && next >= gap.end;
         if self.gap.as_ref().is_some_and(covers_gap) {
             self.settle_gap(wall, last);
+        }
+        if self.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd) {
+            self.delivered = self.delivered.max(last);
         }
         // A number before the acknowledged position requests older events again. Otherwise, delivery skips
         // the events before the resume position, which do not match the filter.

@@ -10,7 +10,7 @@ use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::record::{Presence, Record, Recorded};
 use super::{Acknowledged, RecordId};
-use crate::{EventFraming, Filter, Seq, Timestamp, View};
+use crate::{EventFraming, Filter, HistoryId, Seq, Timestamp, View};
 
 /// The identity of a subscription. A directory never reuses an identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,6 +79,11 @@ pub(super) struct Subscription {
     /// bus was opened.
     pub(super) latest_connection: u64,
     pub(super) given: Given,
+    /// The history in which a subscriber last connected. `None` if it is unknown.
+    pub(super) history: Option<HistoryId>,
+    /// The exclusive end of the numbers of the current history that the subscriber may know besides the
+    /// delivered ones: from a gap, or from before the bus was opened.
+    pub(super) known_end: Seq,
     pub(super) unrecorded: Unrecorded,
     /// The newest requested record of this subscription.
     pub(super) record: RecordId,
@@ -124,7 +129,8 @@ pub(super) enum Phase {
 
 impl Subscription {
     pub(super) fn restored(recorded: Recorded, record: RecordId) -> Self {
-        let Recorded { id, name, filter, acknowledged, resume_from, presence, since, gap } = recorded;
+        let Recorded { id, name, filter, acknowledged, resume_from, presence, since, gap, history } =
+            recorded;
         let state = match presence {
             Presence::Expired => SubscriptionState::Expired,
             // Connected subscribers lost their connections when the earlier process ended.
@@ -144,6 +150,8 @@ impl Subscription {
             connection: None,
             latest_connection: 0,
             given: Given::default(),
+            history,
+            known_end: Seq::ZERO,
             unrecorded: Unrecorded::Nothing,
             record,
         }
@@ -175,6 +183,7 @@ impl Subscription {
                 },
                 since: self.since,
                 gap: self.gap,
+                history: self.history,
             })),
         }
     }
@@ -317,6 +326,7 @@ impl Subscription {
         let more = view.count_matches(&self.filter, gap.end, end);
         let report = RecordedGap { from, count, ..gap }.report(end, more);
         self.given.note_gap(&report);
+        self.known_end = end;
         connection.cursor = EventCursor::new(report.resume_after.next());
         connection.undelivered = Some(Undelivered { from, lost: count, reported: Some(report.resume_after) });
         if connection.awaits_acks {

@@ -44,6 +44,7 @@
 //! [`strandline_core::bus`] decides everything else.
 
 mod error;
+mod history;
 mod open;
 mod query;
 mod recording;
@@ -64,7 +65,7 @@ pub use strandline_core::bus::{
 };
 use strandline_core::bus::{Acknowledged, BusRequest, RecordId, Urgency};
 use strandline_core::{EventDraft, EventFraming, Seq};
-pub use strandline_core::{Filter, Retention, TrimReason};
+pub use strandline_core::{Filter, HistoryId, InvalidHistory, Retention, TrimReason};
 
 use crate::clock::timestamp;
 pub use crate::journal::EVENT_JOURNAL;
@@ -161,7 +162,7 @@ impl EventBus {
     /// Returns an [`EventBusError`] if the request is refused, the subscription cannot be recorded, or the
     /// bus is closed.
     pub fn subscribe(&self, request: SubscribeRequest) -> Result<Subscriber, EventBusError> {
-        Subscriber::begin(&self.inner, request)
+        Subscriber::begin(&self.inner, request, None)
     }
 
     /// Adds a durable subscription whose subscriber is connected to another machine, unless it exists. The

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use strandline_core::bus::Delivery;
-use strandline_core::{ReadError, ReadRequest, Seq};
+use strandline_core::{HistoryId, ReadError, ReadRequest, Seq};
 
 use super::{
     AckRequest, ConnectionId, EventBatch, EventBusError, Inner, SubscribeRequest, SubscriptionGap,
@@ -54,13 +54,18 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(super) fn begin(inner: &Arc<Inner>, request: SubscribeRequest) -> Result<Self, EventBusError> {
+    pub(super) fn begin(
+        inner: &Arc<Inner>,
+        request: SubscribeRequest,
+        followed: Option<HistoryId>,
+    ) -> Result<Self, EventBusError> {
         let mut state = inner.lock();
         if state.closing {
             return Err(EventBusError::Closed);
         }
-        let connection =
-            inner.events.with_view(|events| state.core.subscribe(timestamp(), request, events))?;
+        let connection = inner
+            .events
+            .with_view(|events| state.core.subscribe_in(timestamp(), request, followed, events))?;
         let performer = &inner.events.shared().performer;
         let target = Target::Journal(performer.journal().clone());
         let files = SegmentReader::new(Arc::clone(performer.disk()), target);

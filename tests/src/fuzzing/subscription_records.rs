@@ -60,7 +60,7 @@ impl<'a> Plain<'a> {
                     .and_modify(|it| it.resume_from = it.resume_from.max(field(16)));
             }
             (4, _) => _ = self.subscriptions.remove(&field(0)),
-            (5, _) => self.events_end = self.events_end.max(field(0)),
+            (5, _) => self.events_end = field(0),
             _ => return None,
         }
         Some(())

@@ -7,8 +7,8 @@ use strandline_core::bus::{
     SubscribeRequest, SubscriptionGap, SubscriptionId, SubscriptionStatus, Urgency,
 };
 use strandline_core::{
-    Config, DiskUsage, EventDraft, EventFraming, IoCause, IoFailure, IoOperation, Journal, Monotonic, Output,
-    ReadRequest, ReadUpTo, RecordFraming, SegmentId, Seq, Timestamp,
+    Config, DiskUsage, EventDraft, EventFraming, History, IoCause, IoFailure, IoOperation, Journal,
+    Monotonic, Output, ReadRequest, ReadUpTo, RecordFraming, SegmentId, Seq, Timestamp,
 };
 
 use crate::disk::{Disk, close, drain, open, read_from, small};
@@ -50,11 +50,17 @@ impl Harness {
     }
 
     /// Opens the bus on these disks. `now` is the time in milliseconds.
-    pub(crate) fn over(
+    pub(crate) fn over(events_disk: Disk, records_disk: Disk, config: (Config, BusConfig), now: u64) -> Self {
+        Self::in_history(events_disk, records_disk, config, now, (History::default(), None))
+    }
+
+    /// Like [`over`](Self::over), with the arguments of `Restore::set_history`.
+    pub(crate) fn in_history(
         mut events_disk: Disk,
         mut records_disk: Disk,
         config: (Config, BusConfig),
         now: u64,
+        (history, reused_from): (History, Option<Seq>),
     ) -> Self {
         let (events, _) = open::<EventFraming>(&mut events_disk, config.0.clone()).unwrap();
         let record_settings = Config { segment_bytes: 1_024, index_events: false, ..config.0.clone() };
@@ -67,6 +73,7 @@ impl Harness {
         for (seq, payload) in payloads {
             restore.add_record(seq, &payload).unwrap();
         }
+        restore.set_history(history, reused_from);
         let bus = restore.start(config.1, Monotonic::from_millis(now), wall(now), events.view());
         let mut harness = Self {
             events_disk,

@@ -1,6 +1,7 @@
 //! Tests of the event bus.
 
 mod harness;
+mod history;
 mod model;
 mod queries;
 mod replay;

@@ -1,0 +1,92 @@
+//! Detects positions whose numbers belong to other events, because the journal was restored or lost events.
+
+use super::gap::{GapReason, RecordedGap};
+use super::subscription::Unrecorded;
+use super::{EventBus, SubscribeRequest, Subscription, SubscriptionId};
+use crate::{EventFraming, History, HistoryId, Seq, View};
+
+impl EventBus {
+    /// Returns the history to which new events belong. `None` if it is unknown.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn history(&self) -> Option<HistoryId> {
+        self.history.current()
+    }
+
+    /// Returns whether the events up to `last` are the same in the history `followed` and in the current one.
+    /// A bus that does not know its history assumes so.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shares_history(&self, followed: HistoryId, last: Seq) -> bool {
+        last == Seq::ZERO || self.history().is_none() || Some(last) < self.history.shared_end(followed)
+    }
+
+    /// Stops reporting and checking histories. The nodes of a cluster have the same events in different
+    /// directories.
+    #[doc(hidden)]
+    pub fn ignore_history(&mut self) {
+        self.history = History::default();
+    }
+
+    /// Returns whether the position in a request belongs to another history.
+    pub(super) fn is_foreign(
+        &self,
+        request: &SubscribeRequest,
+        known: Option<SubscriptionId>,
+        followed: Option<HistoryId>,
+    ) -> bool {
+        let Some(position) = request.last_sequence.max(request.received) else { return false };
+        match (followed, known.and_then(|id| self.subscriptions.get(&id))) {
+            (Some(followed), _) => !self.shares_history(followed, position),
+            (None, Some(subscription)) => subscription.was_never_given(position, &self.history),
+            (None, None) => false,
+        }
+    }
+}
+
+impl Subscription {
+    /// Returns whether `position` is a reused number that the subscriber cannot have from the current history.
+    /// Once it has acknowledged an event after the branch, a higher number is a request to skip events.
+    fn was_never_given(&self, position: Seq, history: &History) -> bool {
+        let left_at = self.history.and_then(|id| history.shared_end(id));
+        let is_unknown = position > self.delivered && position >= self.known_end;
+        left_at.is_some_and(|at| position > Seq::ZERO && position >= at)
+            || is_unknown && history.branch_points().any(|at| self.acknowledged < at && at <= position)
+    }
+
+    /// Notes that a subscriber connects in the history `current`.
+    pub(super) fn enter_history(&mut self, current: Option<HistoryId>, is_foreign: bool) {
+        if self.history != current {
+            self.history = current;
+            self.touch(Unrecorded::Everything);
+        }
+        if is_foreign {
+            // The report of an earlier gap must not settle the new one.
+            self.reported_gap = None;
+        }
+    }
+
+    /// Compares a restored subscription with the history, and adds a gap if it reaches past `reused_from`.
+    pub(super) fn fit_to_history(
+        &mut self,
+        history: &History,
+        reused_from: Option<Seq>,
+        events: &View<EventFraming>,
+    ) {
+        let (first, end) = (events.first(), events.durable_end());
+        let reach = self.gap.map_or(self.resume_from, |gap| gap.end.max(self.resume_from));
+        let is_current = self.history.is_some() && self.history == history.current();
+        if let Some(reused) = reused_from.filter(|reused| reach > *reused && !is_current) {
+            let from = self.gap.map_or(first, |gap| gap.from.min(first));
+            self.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
+            self.resume_from = self.resume_from.min(reused.max(first));
+            self.acknowledged = self.acknowledged.min(reused.previous());
+            self.delivered = self.acknowledged;
+            self.touch(Unrecorded::Everything);
+        }
+        // Deliveries are not recorded. So the subscriber may have any event of the history that it followed.
+        if self.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd) {
+            self.known_end = self.history.and_then(|id| history.shared_end(id)).unwrap_or(Seq::ZERO).min(end);
+        }
+    }
+}
