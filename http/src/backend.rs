@@ -9,7 +9,7 @@ use strandline::bus::{
     SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
 use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, ReadStep, ReadUpTo, Ticket};
-use strandline_core::{Event, ReadError, Seq};
+use strandline_core::{Event, HistoryId, ReadError, Seq};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
@@ -46,6 +46,25 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         request: SubscribeRequest,
     ) -> impl Future<Output = Result<Self::Subscriber, EventBusError>> + Send;
+
+    /// Returns the history of the events. `None` if the bus neither reports nor checks histories.
+    fn history(&self) -> Option<HistoryId> {
+        None
+    }
+
+    /// Returns whether the events up to `last` are the same in `history` and in the current history.
+    fn shares_history(&self, _history: HistoryId, _last: Seq) -> bool {
+        true
+    }
+
+    /// Subscribes with a position that the client reached in `history`.
+    fn subscribe_in(
+        &self,
+        _history: HistoryId,
+        request: SubscribeRequest,
+    ) -> impl Future<Output = Result<Self::Subscriber, EventBusError>> + Send {
+        self.subscribe(request)
+    }
 
     /// Acknowledges events. The acknowledgement is durable when the future completes.
     fn acknowledge(&self, ack: AckRequest) -> impl Future<Output = Result<(), EventBusError>> + Send;
@@ -175,6 +194,23 @@ impl Backend for EventBus {
     async fn subscribe(&self, request: SubscribeRequest) -> Result<Self::Subscriber, EventBusError> {
         let bus = self.clone();
         blocking(move || Self::subscribe(&bus, request)).await.map(ThreadedSubscriber::from)
+    }
+
+    fn history(&self) -> Option<HistoryId> {
+        Self::history(self)
+    }
+
+    fn shares_history(&self, history: HistoryId, last: Seq) -> bool {
+        Self::shares_history(self, history, last)
+    }
+
+    async fn subscribe_in(
+        &self,
+        history: HistoryId,
+        request: SubscribeRequest,
+    ) -> Result<Self::Subscriber, EventBusError> {
+        let bus = self.clone();
+        blocking(move || Self::subscribe_in(&bus, history, request)).await.map(ThreadedSubscriber::from)
     }
 
     async fn acknowledge(&self, ack: AckRequest) -> Result<(), EventBusError> {

@@ -60,6 +60,7 @@ mod follow;
 #[doc(hidden)]
 pub mod fuzzing;
 mod guard;
+mod history;
 mod observe;
 mod page;
 mod parameters;

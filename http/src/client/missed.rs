@@ -3,13 +3,12 @@
 use std::collections::VecDeque;
 use std::io;
 
-use axum::http::Method;
 use axum::http::header::ACCEPT;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use serde_json::value::RawValue;
-use strandline_core::Filter;
+use strandline_core::{Filter, HistoryId};
 
 use super::error::ClientError;
 use super::subscriber::Received;
@@ -59,9 +58,13 @@ impl Missed {
 
     /// Returns the next event, or a gap if some events are no longer retained or cannot be read. Returns
     /// `None` after the last event. Dropping the future loses nothing.
-    pub(super) async fn next(&mut self, client: &Client) -> Result<Option<Received>, ClientError> {
+    pub(super) async fn next(
+        &mut self,
+        client: &Client,
+        followed: Option<HistoryId>,
+    ) -> Result<Option<Received>, ClientError> {
         if self.page.is_empty() && self.after < self.gap.to {
-            self.page = client.page(&page_url(self.after + 1, self.gap.to, &self.filter)).await?;
+            self.page = client.page(followed, &page_url(self.after + 1, self.gap.to, &self.filter)).await?;
         }
         let next = self.page.pop_front();
         match &next {
@@ -75,8 +78,8 @@ impl Missed {
 
 impl Client {
     /// Fetches one page of events.
-    async fn page(&self, path: &str) -> Result<VecDeque<Received>, ClientError> {
-        let head = self.request(Method::GET, path).header(ACCEPT, BATCH);
+    async fn page(&self, followed: Option<HistoryId>, path: &str) -> Result<VecDeque<Received>, ClientError> {
+        let head = self.request_in(followed, path).header(ACCEPT, BATCH);
         let response = self.send(head, Bytes::new()).await?;
         let status = response.status();
         let body = read(response.into_body()).await?;

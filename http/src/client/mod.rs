@@ -22,6 +22,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
+use strandline_core::HistoryId;
 use tokio::time::timeout;
 
 use backoff::Backoff;
@@ -218,6 +219,15 @@ impl Client {
     /// Starts a request for a path of the bus.
     fn request(&self, method: Method, path: &str) -> axum::http::request::Builder {
         Request::builder().method(method).uri(format!("{}{path}", self.base))
+    }
+
+    /// Starts a request for the events after a position in the history `followed`.
+    fn request_in(&self, followed: Option<HistoryId>, path: &str) -> axum::http::request::Builder {
+        let mut head = self.request(Method::GET, path);
+        if let Some(headers) = head.headers_mut() {
+            crate::history::write(headers, followed);
+        }
+        head
     }
 
     /// Sends a request and returns the whole body of the answer.

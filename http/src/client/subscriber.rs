@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, StatusCode};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use strandline::bus::SubscribeRequest;
-use strandline_core::Seq;
+use strandline_core::{HistoryId, Seq};
 use tokio::time::{Instant, timeout_at};
 
 use super::backoff::Backoff;
@@ -55,6 +55,10 @@ pub struct Subscriber {
     /// The event after which the next connection continues: the last received one, or the end of a gap. At
     /// first, this is the position that the caller requested.
     last: Option<u64>,
+    /// The history to which `last` and `processed` belong. `None` if the server has reported none.
+    history: Option<HistoryId>,
+    /// Whether the caller may still have events whose numbers the server has reused.
+    has_old_numbers: bool,
     /// The last event, or end of a gap, that [`recv`](Self::recv) returned.
     returned: Option<u64>,
     /// The last event that the caller acknowledged.
@@ -84,6 +88,8 @@ struct Connection {
     last_data_at: Instant,
     /// The number of this connection, which acknowledgements need. `None` until the server has sent it.
     number: Option<u64>,
+    /// The history of the events on this connection.
+    history: Option<HistoryId>,
 }
 
 #[derive(Deserialize)]
@@ -113,6 +119,8 @@ impl Subscriber {
             client,
             request,
             last,
+            history: None,
+            has_old_numbers: false,
             returned: None,
             processed: None,
             retry_ack_at: None,
@@ -178,6 +186,10 @@ impl Subscriber {
     /// Returns a [`ClientError`] for any other failure.
     pub async fn acknowledge(&mut self, sequence: u64) -> Result<(), ClientError> {
         let Some(name) = &self.request.name else { return Ok(()) };
+        if self.has_old_numbers && Some(sequence) > self.last {
+            // Repeating this acknowledgement would skip the new events with these numbers.
+            return Ok(());
+        }
         let gap = self.missed.as_ref().filter(|missed| missed.covers(sequence));
         let is_end = |missed: &Missed| missed.is_complete() && self.returned <= Some(sequence);
         let sequence = match gap.map(|missed| (is_end(missed), missed.resume_after())) {
@@ -189,7 +201,8 @@ impl Subscriber {
             }
         };
         self.processed = Some(sequence);
-        let Some(connection) = self.connection() else {
+        let in_history = self.connection.as_ref().filter(|connection| connection.history == self.history);
+        let Some(connection) = in_history.and_then(|connection| connection.number) else {
             self.retry_ack_at = Some(Instant::now() + self.ack_backoff.next());
             return Ok(());
         };
@@ -243,6 +256,11 @@ impl Subscriber {
             connection.messages.extend(messages);
             return Ok(None);
         };
+        // The gap for a position of another history precedes all other messages with a number. Until one of
+        // them arrives, the next connection has to name the old history again.
+        if message.id.is_some() || message.event == "strandline.awaiting_ack" {
+            self.history = connection.history;
+        }
         let delivered = self.parse_message(message)?;
         let Some(sequence) = delivered.as_ref().and_then(|delivered| self.already_received(delivered)) else {
             if let Some(Received::Event { sequence, .. }) = delivered {
@@ -261,7 +279,7 @@ impl Subscriber {
     /// Returns the next event of a gap. `None` if the caller has to call again.
     async fn next_missed(&mut self) -> Result<Option<Received>, ClientError> {
         let Some(missed) = &mut self.missed else { return Ok(None) };
-        let next = missed.next(&self.client).await?;
+        let next = missed.next(&self.client, self.history).await?;
         self.is_disconnected = false;
         self.backoff.reset();
         match &next {
@@ -321,6 +339,9 @@ impl Subscriber {
                     self.retry_ack_at = None;
                     return Ok(None);
                 }
+                if gap.reason == "past_end" {
+                    (self.processed, self.has_old_numbers) = (None, true);
+                }
                 // Continue after the gap, even if its end is lower than the last position. This happens if
                 // the journal was deleted, because its numbers then start again.
                 (self.last, self.retry_ack_at, self.missed) = (Some(gap.resume_after), None, None);
@@ -373,7 +394,7 @@ impl Subscriber {
         if let Some(processed) = processed.filter(|_| is_durable) {
             path += &format!("&last_sequence={processed}");
         }
-        let mut head = self.client.request(Method::GET, &path);
+        let mut head = self.client.request_in(self.history, &path);
         if let Some(last) = self.last.filter(|_| !is_durable) {
             head = head.header("last-event-id", last);
         }
@@ -382,18 +403,21 @@ impl Subscriber {
             response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
         let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
         let is_stream = media_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream");
+        let history = crate::history::read(response.headers());
         let (status, body) = (response.status(), response.into_body());
         if status == StatusCode::OK {
             if !is_stream {
                 return Err(ClientError::Answer("it is not a stream of events".into()));
             }
             self.has_connected = true;
+            self.history = self.history.or(history);
             return Ok(Connection {
                 body,
                 parser: Parser::default(),
                 messages: VecDeque::new(),
                 last_data_at: Instant::now(),
                 number: None,
+                history,
             });
         }
         let body = in_time(Limited::new(body, ANSWER_BYTES_MAX).collect()).await?;

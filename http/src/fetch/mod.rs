@@ -11,7 +11,7 @@ use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LINK};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use strandline_core::Timestamp;
+use strandline_core::{Seq, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -21,6 +21,7 @@ use request::PageRequest;
 pub(crate) use request::{PARAMETERS, page_url};
 
 use crate::backend::Backend;
+use crate::history;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
 
@@ -79,30 +80,43 @@ pub(crate) fn explain(refused: Problem, query: Option<&str>) -> Problem {
 }
 
 /// Answers `HEAD` like `GET`, but without reading events.
-pub(crate) fn check(query: Option<&str>) -> Result<Response, Problem> {
+pub(crate) fn check(headers: &HeaderMap, query: Option<&str>) -> Result<Response, Problem> {
     PageRequest::parse(query, now())?;
+    history::followed(headers, query, PARAMETERS)?;
     Ok(([(CONTENT_TYPE, HeaderValue::from_static(BATCH))], Body::empty()).into_response())
 }
 
 /// Reads one page.
-pub(crate) async fn answer<S: Backend>(backend: &S, query: Option<&str>) -> Result<Response, Problem> {
+pub(crate) async fn answer<S: Backend>(
+    backend: &S,
+    headers: &HeaderMap,
+    query: Option<&str>,
+) -> Result<Response, Problem> {
     let request = PageRequest::parse(query, now())?.before(backend.last().next());
+    let followed = history::followed(headers, query, PARAMETERS)?;
+    let mut query = request.to_query();
+    if followed.zip(query.after).is_some_and(|(followed, after)| !backend.shares_history(followed, after)) {
+        // The position gets the same gap as one after the last event.
+        query.after = Some(Seq::LAST);
+    }
     let Ok(permit) = timeout(PATIENCE, MEMORY.acquire_many(UNITS_MAX)).await else {
         let detail = "the server is sending too many pages of events; try again in a moment";
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let batch = Batch::new(request.limit, BYTES_MAX);
-    let batch = backend.query(request.to_query(), batch, Batch::add).await.map_err(|error| {
+    let batch = backend.query(query, batch, Batch::add).await.map_err(|error| {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("the events cannot be read now: {error}"))
     })?;
+    let parameter = followed.and(backend.history()).map(|id| format!("&history={id}")).unwrap_or_default();
     let next = batch.next_after().and_then(|after| {
-        HeaderValue::try_from(format!("<{}>; rel=\"next\"", request.next_page(after))).ok()
+        HeaderValue::try_from(format!("<{}{parameter}>; rel=\"next\"", request.next_page(after))).ok()
     });
     let page = Page::new(batch.finish(), permit.ok());
     let mut response = Response::new(Body::from(Bytes::from_owner(page)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(BATCH));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    history::write(headers, backend.history());
     if let Some(next) = next {
         headers.insert(LINK, next);
     }

@@ -10,7 +10,7 @@ use crate::problem::Problem;
 
 /// The query parameters of a request for a page.
 pub(crate) const PARAMETERS: &[&str] =
-    &["after", "before", "limit", "since", "until", "source", "type", "domain"];
+    &["after", "before", "limit", "since", "until", "source", "type", "domain", "history"];
 
 /// The default number of events in a page.
 const LIMIT_DEFAULT: usize = 1_000;

@@ -19,17 +19,17 @@ use futures_util::stream;
 use message::{Dialect, Notice};
 use message_cache::{NoRoom, Queue};
 use strandline::bus::{AckMode, Filter, GapReason, Received, SubscribeRequest, SubscriptionGap};
-use strandline_core::ReadError;
+use strandline_core::{HistoryId, ReadError};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use crate::backend::{Backend, Subscriber};
 use crate::connections::Shutdown;
-use crate::fetch;
 use crate::observe::Metrics;
 use crate::parameters::{Parameters, header, sequence};
 use crate::problem::Problem;
 use crate::server::SharedState;
+use crate::{fetch, history};
 
 pub use message::Gap;
 pub(crate) use message::{message_type, to_json};
@@ -37,7 +37,7 @@ pub(crate) use message_cache::MessageCache;
 pub use subscriptions::{FilterDescription, SubscriptionDescription, SubscriptionDocument};
 
 const PARAMETERS: &[&str] =
-    &["last_sequence", "source", "type", "domain", "subscription", "ack", "delivered", "seen"];
+    &["last_sequence", "source", "type", "domain", "subscription", "ack", "delivered", "seen", "history"];
 
 pub(crate) async fn subscribe<S: Backend>(
     State(shared): SharedState<S>,
@@ -45,22 +45,24 @@ pub(crate) async fn subscribe<S: Backend>(
     uri: Uri,
 ) -> Result<Response, Problem> {
     if fetch::is_requested(&headers) {
-        return fetch::answer(&shared.backend, uri.query()).await;
+        return fetch::answer(&shared.backend, &headers, uri.query()).await;
     }
     let (mut request, dialect) = parse_request(&headers, uri.query())?;
+    let followed = history::followed(&headers, uri.query(), PARAMETERS)?;
     if let Some(known) = request.last_sequence.max(request.received) {
         shared.backend.catch_up(known).await;
     }
     correct_position(&mut request, &shared.backend);
-    answer(&shared.backend, shared.streams.clone(), request, dialect).await
+    answer(&shared.backend, shared.streams.clone(), request, followed, dialect).await
 }
 
 /// Answers `HEAD` like `GET`, but does not subscribe.
 pub(crate) async fn check_subscription(headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     if fetch::is_requested(&headers) {
-        return fetch::check(uri.query());
+        return fetch::check(&headers, uri.query());
     }
     parse_request(&headers, uri.query())?;
+    history::followed(&headers, uri.query(), PARAMETERS)?;
     let stream = HeaderValue::from_static("text/event-stream");
     Ok(([(CONTENT_TYPE, stream)], Body::empty()).into_response())
 }
@@ -177,6 +179,7 @@ async fn answer<S: Backend>(
     backend: &S,
     streams: Streams,
     mut request: SubscribeRequest,
+    mut followed: Option<HistoryId>,
     dialect: Dialect,
 ) -> Result<Response, Problem> {
     let (name, filter) = (request.name.clone(), request.filter.clone());
@@ -188,10 +191,13 @@ async fn answer<S: Backend>(
     if request.name.is_none() && request.last_sequence.is_none() {
         // Fix the start position now, so that events published before the subscription starts are not missed.
         let last = backend.last();
-        request.last_sequence = Some(last);
+        (request.last_sequence, followed) = (Some(last), None);
         greeting.extend(Notice::Live(last).encode());
     }
-    let subscriber = backend.subscribe(request).await?;
+    let subscriber = match followed {
+        Some(followed) => backend.subscribe_in(followed, request).await?,
+        None => backend.subscribe(request).await?,
+    };
     if let Some(name) = name {
         greeting.extend(Notice::Subscribed { name, connection: subscriber.connection() }.encode());
     }
@@ -220,6 +226,7 @@ async fn answer<S: Backend>(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    history::write(headers, backend.history());
     // Proxies that buffer answers would delay events.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     Ok(response)

@@ -16,6 +16,7 @@ export class EventStream {
   #filter = new URLSearchParams();
   #begin = null;
   #after = null; // the id of the last event; null before the first connection
+  #history = null; // the history to which that id belongs; null if the server has reported none
   #retryMs = 1_000;
   #run = null;
 
@@ -38,6 +39,7 @@ export class EventStream {
     this.#filter = filter;
     this.#begin = begin;
     this.#after = null;
+    this.#history = null;
     this.resume();
   }
 
@@ -89,7 +91,10 @@ export class EventStream {
     const connection = new AbortController();
     const signal = AbortSignal.any([outer, connection.signal]);
     const headers = { Accept: 'text/event-stream', 'Last-Event-ID': last };
+    if (this.#history !== null) headers['Strandline-History'] = this.#history;
     const response = await request(`v1/events?${this.#filter}`, { headers, signal });
+    const reported = response.headers.get('Strandline-History');
+    this.#history ??= reported;
     this.#onState('listening', '');
     const parser = new SseParser();
     const reader = response.body.getReader();
@@ -100,6 +105,8 @@ export class EventStream {
       onBytes();
       for (const message of parser.push(value)) {
         if (outer.aborted) return;
+        // The history changes only with the id, because the connection can end before the gap arrives.
+        if (message.id !== null) this.#history = reported;
         this.#handle(message);
       }
       this.#retryMs = Math.min(parser.retry ?? this.#retryMs, WAIT_MS_MAX);

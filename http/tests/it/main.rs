@@ -8,4 +8,5 @@ mod guarding; // Access control and connection limits.
 mod observing; // Readiness, failures of the journal, and metrics.
 mod operating; // Requests of operators.
 mod publishing; // Publishing events.
+mod restoring; // Subscribers of a bus that was restored from a backup.
 mod server; // Helpers: a server for each test, and a plain client.

@@ -22,6 +22,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("HEAD /v1/events?last_sequence=1&source=s&type=t&domain=1&subscription=s&ack=auto", "", ""),
     ("HEAD /v1/events?subscription=s&seen=1", "", ""),
     ("HEAD /v1/events?subscription=s&delivered=1", "", ""),
+    ("HEAD /v1/events?last_sequence=1&history=00000000000000ff", "", ""),
     ("POST /v1/events?domain=2", "Content-Type: application/cloudevents+json", EVENT),
     ("POST /v1/events", "Content-Type: application/cloudevents+json", EVENT),
     (
