@@ -13,7 +13,7 @@ fn verdict<F: Sample>(file: &[u8], block_bytes: u64) -> Verdict {
     loop {
         match step {
             ScanStep::Read(read, scan) => {
-                step = scan.resume(Ok(&file[usize::try_from(read.offset).unwrap()..]))
+                step = scan.resume(Ok(&file[usize::try_from(read.offset).unwrap()..]));
             }
             ScanStep::Done(_, report) => return report.verdict,
         }

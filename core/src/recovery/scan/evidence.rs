@@ -1,5 +1,7 @@
 //! Collects the evidence for the verdict. One pass searches the file from the first invalid byte to its end.
 
+use alloc::boxed::Box;
+
 use crate::framing::{Front, front, possible_marks};
 use crate::{Framing, Layout, Mark, SegmentId, Seq};
 
@@ -54,7 +56,7 @@ pub(super) struct Search {
     block_is_zero: bool,
     proof: Option<Mark>,
     /// The searched bytes, if the segment has no marks and the frame may be torn.
-    unmarked: Option<UnmarkedTail>,
+    unmarked: Option<Box<UnmarkedTail>>,
 }
 
 impl Search {
@@ -71,7 +73,7 @@ impl Search {
             block_is_zero: true,
             proof: None,
             unmarked: (!criteria.layout.has_marks() && !bad.checksum_right)
-                .then(|| UnmarkedTail::new(criteria, bad.offset, block_bytes.max(1))),
+                .then(|| Box::new(UnmarkedTail::new(criteria, bad.offset, block_bytes.max(1)))),
         }
     }
 
@@ -99,7 +101,7 @@ impl Search {
 
     /// Whether later records prove that the invalid frame of a version 1 file is corrupt.
     pub(super) fn is_proven_by_records<F: Framing>(&self) -> bool {
-        self.unmarked.as_ref().is_some_and(UnmarkedTail::is_corrupt::<F>)
+        self.unmarked.as_deref().is_some_and(UnmarkedTail::is_corrupt::<F>)
     }
 
     /// The number of bytes from the first invalid byte to the last byte that is not zero.
