@@ -198,7 +198,7 @@ impl SessionScenario {
         let omits_fee = !limits.forgets && choice.random_bool(0.15);
         if omits_fee {
             limits.snapshot_every = choice.random_range(2..4);
-            steps.splice(..len - 3, steps_until_fee_shows(choice.random()));
+            steps.splice(..len - 3, steps_until_fee_shows(choice.random_bool(0.3)));
         }
         Self { seed, limits, steps, omits_fee }
     }
@@ -206,7 +206,7 @@ impl SessionScenario {
 
 /// Returns steps after which a session has found that its snapshot omits the fee, and is then trimmed. They
 /// neither trim nor restart while the fee is due, because nothing can show the mistake then.
-fn steps_until_fee_shows(restarts: bool) -> [Step; 10] {
+fn steps_until_fee_shows(restarts: bool) -> [Step; 11] {
     [
         // The engine panics at the last of these commands, so the session settles twice.
         Step::Submit(FEE_DUE.start - 1),
@@ -220,6 +220,7 @@ fn steps_until_fee_shows(restarts: bool) -> [Step; 10] {
         if restarts { Step::Restart } else { Step::Submit(6) },
         Step::Settle,
         Step::Trim,
+        Step::Settle,
     ]
 }
 
