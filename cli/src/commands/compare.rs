@@ -98,7 +98,7 @@ fn compare(flags: &Flags) -> Result<Outcome, Failure> {
     match found {
         Some(command) => print_difference(&search, command, &mut out)?,
         None if first == 0 && every == 1 && has_bytes => {
-            writeln!(out, "same state and events after all {last} commands")?
+            writeln!(out, "same state and events after all {last} commands")?;
         }
         None => writeln!(out, "no difference found in commands {} to {last}", first.max(1))?,
     }

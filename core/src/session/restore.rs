@@ -1,6 +1,7 @@
 //! Where the execution of a session starts: with the setup, or with an engine that is restored from a
 //! snapshot.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -37,7 +38,7 @@ pub struct Restorer<E> {
     engine: E,
     snapshot: Snapshot,
     /// The digest of the restored pieces. `None` if they are not compared.
-    pieces: Option<StateDigest>,
+    pieces: Option<Box<StateDigest>>,
 }
 
 impl<E> Default for Origin<E> {
@@ -92,7 +93,7 @@ impl<E: Engine> Restorer<E> {
     #[doc(hidden)]
     #[must_use]
     pub fn with_same_pieces(self, is_required: bool) -> Self {
-        Self { pieces: is_required.then(StateDigest::default), ..self }
+        Self { pieces: is_required.then(Box::default), ..self }
     }
 
     /// Returns the records of the journal `state` that have to be passed to [`add`](Self::add), in order.

@@ -477,9 +477,7 @@ fn rewrite_events(path: &std::path::Path, first: u64, keep: impl Fn(u64) -> bool
     {
         let (events, _) = RecordJournal::open_with(&directory, EVENTS, Config::default()).unwrap();
         let mut reader = events.reader(FIRST_EVENT, ReadUpTo::Durable);
-        while let crate::ReadStep::Records(batch) =
-            reader.next_batch(Some(std::time::Duration::ZERO)).unwrap()
-        {
+        while let crate::ReadStep::Records(batch) = reader.next_batch(Some(Duration::ZERO)).unwrap() {
             kept.extend(
                 batch.records().filter(|event| keep(event.seq.get())).map(|event| event.payload.to_vec()),
             );

@@ -141,7 +141,9 @@ fn opening_withdraws_a_snapshot_from_which_the_events_do_not_follow() {
         if evidence == b"charge" {
             assert_wrong(check::<SAVES_NO_FEE>(&disk, None), "emits other events");
         }
-        for _ in 0..3 {
+        drop(open::<SAVES_NO_FEE>(&disk, None));
+        assert_eq!(check::<SAVES_NO_FEE>(&disk, None).unwrap().snapshot, None);
+        for _ in 0..2 {
             let (session, resumed) = open::<SAVES_NO_FEE>(&disk, Some(5));
             assert_eq!((resumed.snapshot, session.read(|bank| bank.0).unwrap()), (None, 5));
             wait_for(&session, |snapshots| snapshots.failed.is_some());

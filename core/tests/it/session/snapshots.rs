@@ -196,6 +196,24 @@ fn snapshots_do_not_fall_behind_the_answers() {
 }
 
 #[test]
+fn the_first_test_after_a_withdrawal_reaches_the_command_that_caused_it() {
+    let recorded = record(&[]);
+    let (every, [input, log]) = (NonZeroU64::new(10).unwrap(), recorded.views());
+    let maker = SnapshotMaker::<Sum<NONE>>::new(every, recorded.setup.clone(), Origin::default());
+    let mut maker = maker.with_test_until(Seq::new(35));
+    loop {
+        match maker.poll(&input, &log, Seq::new(10)).unwrap() {
+            SnapshotStep::Read(side, read) => {
+                maker.handle_read(side, Ok(recorded.disks.slice(side, read))).unwrap()
+            }
+            SnapshotStep::Save => maker.save(|_| Ok::<_, ()>(Seq::ZERO)).unwrap(),
+            step => break assert_eq!(step, SnapshotStep::Wait(Seq::new(35))),
+        }
+    }
+    assert_eq!(maker.snapshot().unwrap().position.command, Seq::new(10));
+}
+
+#[test]
 fn commands_that_are_not_answered_are_not_executed() {
     let recorded = record(&[]);
     let (state, _) = recorded.make::<Sum<NONE>>(10, 19, &[]).unwrap();
