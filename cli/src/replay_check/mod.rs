@@ -86,8 +86,8 @@ pub struct Flags {
     /// Accept that the engine saves other pieces than it has restored from the snapshot of a trimmed session
     #[arg(long)]
     new_state_format: bool,
-    /// Check nothing, and withdraw the newest snapshot of a stopped session, so that it allows no trim and the
-    /// next start applies all commands
+    /// Check nothing, and withdraw the newest snapshot of a stopped session, so that it allows no trim and
+    /// the next start applies all commands
     #[arg(long, conflicts_with_all = ["states", "state", "restore_every", "json", "archive"])]
     withdraw_snapshot: bool,
 }

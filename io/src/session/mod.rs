@@ -239,7 +239,7 @@ impl<E: Engine> Session<E> {
     /// `events_before`. Whole segments are removed, so some of these records can remain.
     ///
     /// A session never removes records by itself. Pass `Seq::new(u64::MAX)` if no program needs the old
-    /// events. Nothing is removed if the snapshot has proved wrong; [`Snapshots::failed`] then has the reason.
+    /// events. Nothing is removed if the snapshot has proved wrong; [`Snapshots::failed`] has the reason.
     ///
     /// # Errors
     /// Returns [`Poisoned`] if a journal is poisoned.

@@ -100,7 +100,7 @@ impl<E: Engine + Send + 'static> Session<E> {
     /// Events that are missing at the end are appended.
     ///
     /// If nothing was trimmed, the engine also starts with the setup if it cannot restore the snapshot
-    /// exactly, or if the recorded events do not follow from it. In the second case, the snapshot is withdrawn.
+    /// exactly, or if the recorded events do not follow from it. The second case withdraws the snapshot.
     ///
     /// # Errors
     /// Returns a [`SessionOpenError`] if there is no session, a journal cannot be opened or read, or the

@@ -117,7 +117,7 @@ impl State {
         records.iter().try_for_each(|record| self.append(record).map(drop)).map_err(SessionOpenError::State)
     }
 
-    /// Waits for a running append. If the last append found no space, returns a guard that delays the next one.
+    /// Waits for a running append. If the last one found no space, returns a guard that delays the next one.
     pub(super) fn pause_if_full(&self) -> Option<MutexGuard<'_, bool>> {
         Some(self.is_full.lock().unwrap_or_else(PoisonError::into_inner)).filter(|is_full| **is_full)
     }

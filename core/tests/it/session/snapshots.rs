@@ -204,7 +204,7 @@ fn the_first_test_after_a_withdrawal_reaches_the_command_that_caused_it() {
     loop {
         match maker.poll(&input, &log, Seq::new(10)).unwrap() {
             SnapshotStep::Read(side, read) => {
-                maker.handle_read(side, Ok(recorded.disks.slice(side, read))).unwrap()
+                maker.handle_read(side, Ok(recorded.disks.slice(side, read))).unwrap();
             }
             SnapshotStep::Save => maker.save(|_| Ok::<_, ()>(Seq::ZERO)).unwrap(),
             step => break assert_eq!(step, SnapshotStep::Wait(Seq::new(35))),

@@ -33,8 +33,8 @@ pub struct Applied<'a, E> {
 /// are not compared with the recorded ones, so you can also use an engine with changed rules.
 ///
 /// # Errors
-/// Returns a [`ReplayCheckError`] if the session cannot be read, or belongs to another engine. Also returns one
-/// at a lost command, and if the recorded events do not have the digest that the newest snapshot states.
+/// Returns a [`ReplayCheckError`] if the session cannot be read, or belongs to another engine. Also returns
+/// one at a lost command, and if the recorded events do not have the digest that the newest snapshot states.
 ///
 /// # Panics
 /// Panics if the engine panics.
