@@ -108,9 +108,9 @@ pub struct Config {
     /// The delay before a failed removal of a segment is retried, in milliseconds. Default 1,000.
     pub removal_retry_ms: u64,
     /// Whether trimmed segments stay in the directory. Their files are renamed to `{segment}.old`, and never
-    /// change again, so you can move or compress them. Default `false`: trimmed segments are deleted. Set
-    /// this each time you open the journal: opening completes an interrupted trim, which would otherwise
-    /// delete the segments.
+    /// change again, so you can move or compress them. Default `false`: trimmed segments are deleted. The
+    /// directory remembers the setting for its backups, for the command line, and for `open`. Set it each time
+    /// you pass settings: opening completes an interrupted trim, which would otherwise delete the segments.
     pub keeps_old: bool,
     /// Whether to index events in memory by source, type and domain. The index takes 20 bytes per event, and
     /// about 30 bytes plus the text for each distinct text. A bus needs it. Default `false`.
@@ -169,6 +169,11 @@ impl Config {
         }
     }
 
+    pub(crate) fn assert_valid(&self) {
+        assert!(matches!(self.version, 1 | 2), "format versions are 1 and 2");
+        assert!(self.first_seq.is_none_or(|first| first <= Seq::LAST), "no record has this number");
+    }
+
     /// The seed of the event index. `None` if events are not indexed.
     pub(crate) fn index_seed(&self) -> Option<u64> {
         self.index_events.then_some(self.salt_seed)
@@ -180,11 +185,24 @@ impl Config {
 pub(crate) struct Salts {
     seed: u64,
     used: u64,
+    tag: Option<u32>,
+}
+
+/// The bits that all salts of a journal share. They tell its segments from those of another journal.
+const TAG_MASK: u64 = 0xff_ffff;
+
+/// Returns the tag of the journal that has made this salt.
+pub(crate) fn tag_of(salt: u64) -> u32 {
+    u32::try_from(salt & TAG_MASK).unwrap_or_default()
 }
 
 impl Salts {
     pub(crate) const fn new(seed: u64) -> Self {
-        Self { seed, used: 0 }
+        Self { seed, used: 0, tag: None }
+    }
+
+    pub(crate) const fn with_tag(self, tag: u32) -> Self {
+        Self { tag: Some(tag), ..self }
     }
 
     /// Returns a new salt.
@@ -194,7 +212,8 @@ impl Salts {
         // salt.
         let mut hasher = SipHasher13::new_with_keys(self.seed, 1);
         hasher.write_u64(self.used);
-        hasher.finish()
+        let salt = hasher.finish();
+        self.tag.map_or(salt, |tag| salt & !TAG_MASK | u64::from(tag))
     }
 }
 

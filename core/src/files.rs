@@ -11,6 +11,17 @@ use crate::{SegmentId, Seq};
 const SEQ_DIGITS: usize = 20;
 const SUFFIX: &str = ".seg";
 
+/// The name of the journal of a bus's events.
+pub const EVENT_JOURNAL: &str = "event-journal";
+/// The name of the journal of a bus's durable subscriptions.
+pub const SUBSCRIPTIONS: &str = "subscriptions";
+/// The name of the journal of a session's commands.
+pub const INPUT: &str = "input";
+/// The name of the journal of a session's events.
+pub const EVENTS: &str = "events";
+/// The name of the journal of a session's snapshots.
+pub const STATE: &str = "state";
+
 /// The name of a journal in its directory. It matches `[a-z0-9][a-z0-9._-]{0,63}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JournalName(String);

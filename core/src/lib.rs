@@ -23,6 +23,8 @@
 //! | `recovery/` | opens a journal after a crash; `scan/` reads its files and judges the first invalid byte, `salvage/` finds the valid records after it |
 //! | `journal/` | appends, commits, rotates, rolls back and closes |
 //! | `index/` | the [`View`] of a journal, which finds records and matching events |
+//! | `directory/` | keeps the manifest of each journal, judges a whole directory, and decides whether it may open |
+//! | `copy/` | plans backups, restores and salvages, and splits large segments |
 //! | `bus/` | subscriptions, delivery, gaps and acknowledgements; `retention/` trims old events |
 //! | `session/` | runs, resumes and checks deterministic engines |
 //! | `cluster/` | runs one session on several machines |
@@ -77,8 +79,12 @@ extern crate alloc;
 pub mod bus;
 pub mod cluster;
 mod config;
+#[doc(hidden)]
+pub mod copy;
 mod cursor;
 mod deprecated;
+#[doc(hidden)]
+pub mod directory;
 mod effect;
 mod failure;
 mod files;

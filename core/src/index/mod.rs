@@ -27,6 +27,8 @@ pub struct View<F: Framing> {
     durable_end: Seq,
     written_end: Seq,
     tail: Tail,
+    /// The start that marks state. It is before `first` if the oldest files are missing.
+    trimmed: Seq,
     framing: PhantomData<fn() -> F>,
 }
 
@@ -39,6 +41,7 @@ impl<F: Framing> View<F> {
             durable_end: first,
             written_end: first,
             tail: Tail::default(),
+            trimmed: first,
             framing: PhantomData,
         }
     }
@@ -136,7 +139,43 @@ impl<F: Framing> View<F> {
 
     pub(crate) fn set_first(&mut self, first: Seq) {
         debug_assert!(first >= self.first, "the start of the journal never moves back");
-        self.first = first;
+        (self.first, self.trimmed) = (first, first);
+    }
+
+    /// The number before which all records were trimmed. Those from it to [`first`](Self::first) are missing.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn trimmed(&self) -> Seq {
+        self.trimmed
+    }
+
+    /// Sets the number before which all records were trimmed. Only durable records can have been trimmed.
+    pub(crate) fn set_trimmed(&mut self, trimmed: Seq) {
+        assert!(trimmed <= self.written_end, "only existing records are trimmed");
+        (self.trimmed, self.first, self.durable_end) =
+            (trimmed, self.first.max(trimmed), self.durable_end.max(trimmed));
+    }
+
+    /// Returns the size in bytes of the records from `seq` on. Without an index, it counts whole segments.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes_since(&self, seq: Seq) -> u64 {
+        let later = self.segments.iter().filter(|segment| segment.end > seq);
+        later
+            .map(|segment| segment.bytes - segment.event_at(seq).filter(|_| seq > segment.first).unwrap_or(0))
+            .sum()
+    }
+
+    /// Returns the oldest retained record that fits into `bytes` together with all later ones.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_within(&self, bytes: u64) -> Seq {
+        let (mut low, mut high) = (self.first.get(), self.written_end.get());
+        while low < high {
+            let middle = low + (high - low) / 2;
+            if self.bytes_since(Seq::new(middle)) <= bytes { high = middle } else { low = middle + 1 }
+        }
+        Seq::new(low)
     }
 
     pub(crate) fn set_written_end(&mut self, end: Seq) {
@@ -165,6 +204,10 @@ pub struct SegmentView {
     index: SparseIndex,
     /// Clones of a view share the index, so that cloning stays cheap.
     events: Option<Arc<EventIndex>>,
+    /// The salt of the marks. `None` if there are none.
+    pub(crate) salt: Option<u64>,
+    /// The time that the first mark of a scanned segment states for all earlier events.
+    pub(crate) latest_before: Option<crate::Timestamp>,
 }
 
 impl SegmentView {
@@ -180,7 +223,14 @@ impl SegmentView {
             durable_bytes: bytes,
             index: SparseIndex::default(),
             events: None,
+            salt: None,
+            latest_before: None,
         }
+    }
+
+    /// Whether the segment is much larger than those of a bus whose segments have `segment_bytes`.
+    pub(crate) const fn is_larger_than(&self, segment_bytes: u64) -> bool {
+        self.bytes > segment_bytes.saturating_mul(2)
     }
 
     /// Adds an index of the events.

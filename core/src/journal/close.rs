@@ -14,7 +14,7 @@ impl<F: Framing> Journal<F> {
         if self.removals_remain() || self.is_preallocating() {
             return;
         }
-        let (end, first) = (self.view.written_end(), self.view.first());
+        let (end, first) = (self.view.written_end(), self.view.trimmed());
         if self.has_unsynced_records() {
             self.start_sync();
         } else if self.active.layout.has_marks()
@@ -61,7 +61,7 @@ impl<F: Framing> Journal<F> {
     }
 
     pub(super) fn start_idle_mark(&mut self) {
-        let mark = self.active.mark(self.view.durable_end(), self.view.first());
+        let mark = self.active.mark(self.view.durable_end(), self.view.trimmed());
         let id = self.write_mark(&mark);
         self.phase = Phase::Marking(id, mark);
     }

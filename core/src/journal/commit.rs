@@ -106,7 +106,7 @@ impl<F: Framing> Journal<F> {
             && !self.closing
             && self.active.layout.has_marks()
             && !self.has_unsynced_records()
-            && !self.active.states(self.view.durable_end(), self.view.first())
+            && !self.active.states(self.view.durable_end(), self.view.trimmed())
             && self.has_room_for_mark()
     }
 
@@ -160,7 +160,7 @@ impl<F: Framing> Journal<F> {
     fn start_commit(&mut self) {
         let Some(mut gathered) = self.queue.take() else { return };
         let record_bytes = gathered.record_bytes::<F>(self.layout);
-        let (durable_end, first) = (self.view.durable_end(), self.view.first());
+        let (durable_end, first) = (self.view.durable_end(), self.view.trimmed());
         let before = self.latest();
         self.latest = self.latest.max(gathered.latest);
         let times = [before, self.latest()];

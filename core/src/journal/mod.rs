@@ -9,14 +9,13 @@ mod segments;
 
 use alloc::collections::VecDeque;
 
-use bytes::BytesMut;
-
 use commit::{Phase, Queue};
 pub use output::{Accepted, AppendError, BackupPlan, Output, Poison};
 use segments::Removal;
 pub(crate) use segments::{Active, NewSegment, Preallocation, push_mark};
 
 use crate::config::Salts;
+use crate::copy::closing_mark;
 use crate::{
     CommitId, Completion, Config, Effect, EffectId, Framing, IoFailure, Layout, Monotonic, SegmentId, Seq,
     SyncPolicy, Timestamp, View,
@@ -261,14 +260,11 @@ impl<F: Framing> Journal<F> {
     #[must_use]
     pub fn backup_plan(&self) -> BackupPlan {
         let segments = self.view.segments().map(|s| (s.id(), s.durable_bytes())).collect();
-        let (end, first) = (self.view.durable_end(), self.view.first());
-        let offset = self.view.last().map_or(0, crate::SegmentView::durable_bytes);
-        let mark = self.active.layout.has_marks().then(|| {
-            let mut bytes = BytesMut::new();
-            let mark = crate::Mark { offset, ..self.active.mark(end, first) };
-            push_mark::<F>(&mark, self.latest(), &mut bytes);
-            (offset, bytes.freeze())
-        });
+        let (first, end) = (self.view.trimmed(), self.view.durable_end());
+        let mark = self
+            .view
+            .last()
+            .and_then(|last| closing_mark::<F>(last, last.durable_bytes(), (first, end), self.latest()));
         BackupPlan { segments, mark, end }
     }
 

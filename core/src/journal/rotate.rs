@@ -115,7 +115,7 @@ impl<F: Framing> Journal<F> {
 
     fn start_create(&mut self) {
         let salt = self.new_salt();
-        let (first, logical_first) = (self.view.written_end(), self.view.first());
+        let (first, logical_first) = (self.view.written_end(), self.view.trimmed());
         let (layout, room) = (self.next_layout(), self.room(self.view.bytes()));
         let segment =
             NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, self.latest(), room);

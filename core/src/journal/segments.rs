@@ -4,8 +4,8 @@
 //!
 //! Segments that contain only trimmed records are removed oldest first, one at a time. The files also contain
 //! marks, which state the start of the journal and the end of its durable records. A removal does not wait
-//! until a mark states the new start of the journal, because a trim must also work on a full disk. Recovery
-//! can therefore not tell whether the journal or another program removed the oldest segments.
+//! until a mark states the new start of the journal, because a trim must also work on a full disk. The
+//! manifest, which needs no new space, tells such a removal from a loss.
 
 use bytes::{Bytes, BytesMut};
 
@@ -102,7 +102,8 @@ impl NewSegment {
 
     /// Returns the view of the segment, which has no records yet.
     pub(crate) fn view(&self, config: &Config) -> SegmentView {
-        let view = SegmentView::new(self.id, self.layout, self.id.0, self.head.len() as u64);
+        let mut view = SegmentView::new(self.id, self.layout, self.id.0, self.head.len() as u64);
+        view.salt = self.mark.map(|mark| mark.salt);
         view.with_events(config.index_seed().map(EventIndex::new))
     }
 

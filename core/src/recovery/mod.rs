@@ -120,11 +120,17 @@ impl<F: Framing> Recovery<F> {
     /// Panics if the configured version is not 1 or 2, or if no record can have the configured first number.
     #[must_use]
     pub fn start(config: Config, listing: Listing) -> RecoveryStep<F> {
-        assert!(matches!(config.version, 1 | 2), "format versions are 1 and 2");
-        assert!(config.first_seq.is_none_or(|first| first <= Seq::LAST), "no record has this number");
+        config.assert_valid();
         let salts = Salts::new(config.salt_seed);
         let recovery = Self { config, salts, stage: Stage::Directory(listing) };
         RecoveryStep::Perform(Effect::SyncDirectory, Box::new(recovery))
+    }
+
+    /// Continues after the caller has synced the directory and scanned the files. New salts get this tag.
+    pub(crate) fn after_scan(config: Config, tag: u32, view: View<F>, report: Report) -> RecoveryStep<F> {
+        assert!(!matches!(report.verdict, Verdict::Refused(_)), "a refused journal is not repaired");
+        let salts = Salts::new(config.salt_seed).with_tag(tag);
+        Box::new(Self { config, salts, stage: Stage::Taken }).begin_repair(view, report)
     }
 
     /// Continues with the result of the last effect.
@@ -228,7 +234,7 @@ impl<F: Framing> Plan<F> {
 
 impl Report {
     /// Creates the report for a new journal.
-    pub(super) fn empty(first: Seq) -> Self {
+    pub(crate) fn empty(first: Seq) -> Self {
         Self {
             segments: alloc::vec::Vec::new(),
             first,
@@ -238,6 +244,8 @@ impl Report {
             verdict: Verdict::Sound,
             repair: Repair::default(),
             last: None,
+            stated_first: None,
+            understated: None,
         }
     }
 

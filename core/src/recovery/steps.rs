@@ -10,7 +10,7 @@ use crate::framing::{Frame, Front, front};
 use crate::index::SegmentView;
 use crate::journal::{Active, NewSegment, Preallocation, push_mark};
 use crate::{
-    Answer, Config, Effect, Framing, IoFailure, Journal, Layout, Listing, Mark, ReadRequest, Report, Scan,
+    Answer, Effect, Framing, IoFailure, Journal, Layout, Listing, Mark, ReadRequest, Report, Scan,
     ScanOptions, ScanStep, SegmentId, Seq, Timestamp, Verdict, View,
 };
 
@@ -43,14 +43,12 @@ impl<F: Framing> Recovery<F> {
         let first_seq = self.config.first_seq.unwrap_or(F::FIRST_SEQ);
         let first = first.unwrap_or(SegmentId(first_seq));
         check_done(answer, "sync the directory of", first)?;
-        let Config { recovery: policy, verify, block_bytes, .. } = self.config;
-        let index_events = self.config.index_seed();
-        let options = ScanOptions { policy, verify, block_bytes, index_events, has_writer: false };
+        let options = ScanOptions::for_recovery(&self.config);
         if matches!(&listing, Listing::Segments(files) if files.is_empty()) {
             // A new journal starts with the configured sequence number.
             let (view, report) = (View::empty(first_seq), Report::empty(first_seq));
             self.stage = Stage::Taken;
-            return self.begin_repair(view, report);
+            return Ok(self.begin_repair(view, report));
         }
         self.scan_step(Scan::start(listing, options))
     }
@@ -72,16 +70,16 @@ impl<F: Framing> Recovery<F> {
             }
             ScanStep::Done(view, report) => match report.verdict {
                 Verdict::Refused(refusal) => Err(RecoveryError::Refused { refusal, report }),
-                Verdict::Sound | Verdict::TornTail(_) => self.begin_repair(*view, *report),
+                Verdict::Sound | Verdict::TornTail(_) => Ok(self.begin_repair(*view, *report)),
             },
         }
     }
 
-    fn begin_repair(mut self: Box<Self>, view: View<F>, report: Report) -> StepResult<F> {
+    pub(super) fn begin_repair(mut self: Box<Self>, view: View<F>, report: Report) -> RecoveryStep<F> {
         let plan = Box::new(Plan { view, report });
         let (step, effect) = plan.first_repair();
         self.stage = Stage::Repairing(plan, step);
-        Ok(RecoveryStep::Perform(effect, self))
+        RecoveryStep::Perform(effect, self)
     }
 
     pub(super) fn repaired(
@@ -179,7 +177,7 @@ impl<F: Framing> Recovery<F> {
         else {
             return self.create(plan);
         };
-        let (durable_end, first) = (plan.report.end, plan.report.first);
+        let (durable_end, first) = (plan.report.end, plan.view.trimmed());
         let Some(salt) = salt else { return self.finish(plan, last_mark) };
         let mark = Mark { durable_end, salt, offset, first };
         let has_room = plan.view.bytes().saturating_add(F::MARK_LEN as u64) <= self.config.segments_bytes_max;
@@ -237,7 +235,7 @@ impl<F: Framing> Recovery<F> {
 
     /// Creates the first segment, or replaces an empty segment of the same name.
     fn create(mut self: Box<Self>, plan: Box<Plan<F>>) -> StepResult<F> {
-        let (first, logical_first) = (plan.report.end, plan.report.first);
+        let (first, logical_first) = (plan.report.end, plan.view.trimmed());
         let layout = F::layout(self.config.version);
         let room = self.config.segments_bytes_max.saturating_sub(plan.view.bytes());
         let (salt, latest) = (self.salts.next(), self.latest(&plan));

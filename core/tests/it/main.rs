@@ -12,6 +12,7 @@ mod evidence;
 mod failure;
 mod framing;
 mod golden;
+mod manifest;
 mod marks;
 mod opening;
 mod preallocation;

@@ -123,7 +123,7 @@ impl DiskUsage {
 }
 
 /// Returns the newest segment that has events. After a rotation or a crash, an empty one can follow it.
-fn newest_with_events<F: Framing>(view: &View<F>) -> Option<&SegmentView> {
+pub(super) fn newest_with_events<F: Framing>(view: &View<F>) -> Option<&SegmentView> {
     view.segments().rfind(|segment| !segment.is_empty())
 }
 

@@ -273,7 +273,7 @@ impl<F: Framing> SegmentSalvage<F> {
                 // then has a higher number.
                 self.expected = self.expected.max(mark.durable_end);
                 self.found.marks += 1;
-                self.found.journal_first = self.found.journal_first.max(mark.first);
+                self.found.journal_first = mark.first;
                 Ok(Progress::Continue)
             }
             Found::Invalid { .. } => Ok(Progress::End),

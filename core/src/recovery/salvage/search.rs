@@ -182,7 +182,7 @@ impl<F: Framing> SegmentSalvage<F> {
         {
             self.shift = mark.offset.wrapping_sub(at);
             self.found.end = self.found.end.max(mark.durable_end);
-            self.found.journal_first = self.found.journal_first.max(mark.first);
+            self.found.journal_first = mark.first;
         }
     }
 }

@@ -18,14 +18,14 @@ use evidence::{BadFrame, Search};
 pub(crate) use report::LastSegment;
 pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdict};
 use sealed::END_LEN;
-use segment::{Head, SegmentWalk, Walked, head_len, read_head};
+use segment::{Head, MarkTimes, SegmentWalk, Walked, head_len, read_head};
 pub use start::StartPoint;
 use verdict::{Action, Diagnosis, Evidence, judge};
 
 use crate::config::BLOCK_BYTES;
 use crate::files::Naming;
 use crate::{
-    Batch, Framing, IoFailure, Listing, ReadRequest, RecoveryPolicy, SegmentFile, SegmentView, Seq,
+    Batch, Config, Framing, IoFailure, Listing, ReadRequest, RecoveryPolicy, SegmentFile, SegmentView, Seq,
     Timestamp, Verify, View,
 };
 
@@ -54,6 +54,23 @@ impl Default for ScanOptions {
             verify: Verify::All,
             block_bytes: BLOCK_BYTES,
             index_events: None,
+            has_writer: false,
+        }
+    }
+}
+
+impl ScanOptions {
+    /// Returns the settings of the scan before a journal opens for writing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_recovery(config: &Config) -> Self {
+        let index_events = config.index_seed();
+        let verify = if index_events.is_some() { Verify::All } else { config.verify };
+        Self {
+            policy: config.recovery,
+            verify,
+            block_bytes: config.block_bytes,
+            index_events,
             has_writer: false,
         }
     }
@@ -124,6 +141,8 @@ pub struct Scan<F: Framing> {
     end: Seq,
     proven_end: Seq,
     latest: Option<Timestamp>,
+    stated_first: Option<Seq>,
+    times: MarkTimes,
     /// Where to continue after the header and first mark of the first file. `None` to read all records.
     start: Option<StartPoint>,
 }
@@ -163,6 +182,8 @@ impl<F: Framing> Scan<F> {
             end: start,
             proven_end: start,
             latest: None,
+            stated_first: None,
+            times: MarkTimes::default(),
             start: None,
         });
         scan.begin_file()
@@ -309,7 +330,7 @@ impl<F: Framing> Scan<F> {
                     self.view = View::empty(first);
                 }
                 let index_seed = self.options.index_events;
-                let mut walk = SegmentWalk::new(file, head, index_seed);
+                let mut walk = SegmentWalk::new(file, head, index_seed, self.times);
                 if let Some(start) = self.start.take().filter(|start| start.offset > 0) {
                     (self.first, self.end, self.proven_end) = (start.next, start.next, start.next);
                     walk.skip_to(start.next, start.offset);
@@ -492,6 +513,7 @@ impl<F: Framing> Scan<F> {
         self.proven_end = if has_successor { self.end } else { walk.proven_end() };
         self.first = self.first.max(walk.stated_first().unwrap_or(Seq::ZERO));
         self.latest = self.latest.max(walk.latest());
+        (self.stated_first, self.times) = (self.stated_first.max(walk.stated_first()), walk.times);
         self.last = Some(walk.last_segment());
         self.segments.push(walk.report(has_successor, diagnosis));
         self.view.push(walk.into_view(has_successor));
@@ -518,12 +540,24 @@ impl<F: Framing> Scan<F> {
     }
 
     fn finish(self: Box<Self>, verdict: Verdict) -> ScanStep<F> {
-        let Self { segments, last, mut view, first, end, proven_end, latest, .. } = *self;
+        let Self { segments, last, mut view, first, end, proven_end, latest, stated_first, times, .. } =
+            *self;
         view.set_first(first);
         view.set_written_end(end);
         view.set_durable_end(proven_end);
         let repair = Repair::default();
-        let report = Report { segments, first, end, proven_end, latest, verdict, repair, last };
+        let report = Report {
+            segments,
+            first,
+            end,
+            proven_end,
+            latest,
+            verdict,
+            repair,
+            last,
+            stated_first,
+            understated: times.understated,
+        };
         ScanStep::Done(Box::new(view), Box::new(report))
     }
 }

@@ -25,6 +25,10 @@ pub struct Report {
     pub repair: Repair,
     /// Details of the last segment, for recovery.
     pub(crate) last: Option<LastSegment>,
+    /// The start of the journal according to its marks. `None` if it has none.
+    pub(crate) stated_first: Option<Seq>,
+    /// The latest time of an event that a later mark understates.
+    pub(crate) understated: Option<Timestamp>,
 }
 
 impl Report {

@@ -46,16 +46,41 @@ pub(super) struct SegmentWalk {
     records_end: u64,
     /// End of the last record that a mark proves, or 0.
     proven_bytes: u64,
-    /// A time that no event before `position` exceeds. `None` if there is no event, or events have no times.
-    latest: Option<Timestamp>,
+    pub(super) times: MarkTimes,
+}
+
+/// Compares the times of marks with those of the events before them. Some releases wrote the clock's time.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct MarkTimes {
+    /// The latest time of all events so far.
+    events: Option<Timestamp>,
+    /// The latest time of an event that a later mark understates.
+    pub(super) understated: Option<Timestamp>,
+}
+
+impl MarkTimes {
+    fn note_mark(&mut self, stated: Option<Timestamp>) {
+        if stated.is_some() && stated < self.events {
+            self.understated = self.events;
+        }
+    }
 }
 
 impl SegmentWalk {
-    pub(super) fn new(file: SegmentFile, head: ValidHead, index_seed: Option<u64>) -> Self {
+    pub(super) fn new(
+        file: SegmentFile,
+        head: ValidHead,
+        index_seed: Option<u64>,
+        mut times: MarkTimes,
+    ) -> Self {
         let ValidHead { layout, first, mark, latest, records_at } = head;
+        let mut view = SegmentView::new(file.id, layout, first, records_at);
+        (view.salt, view.latest_before) = (mark.map(|mark| mark.salt), latest);
+        times.note_mark(latest);
         Self {
             file,
-            view: SegmentView::new(file.id, layout, first, records_at),
+            view,
+            times,
             events: index_seed.map(EventIndex::new),
             salt: mark.map(|mark| mark.salt),
             position: records_at,
@@ -65,7 +90,6 @@ impl SegmentWalk {
             newest_mark: mark,
             records_end: records_at,
             proven_bytes: 0,
-            latest,
         }
     }
 
@@ -83,6 +107,9 @@ impl SegmentWalk {
                 Front::Whole { len, frame } => {
                     if let Some(stop) = self.accept_frame::<F>(len, &frame) {
                         return stop;
+                    }
+                    if matches!(frame, Frame::Mark(_)) {
+                        self.times.note_mark(F::latest_before(rest));
                     }
                 }
             }
@@ -135,8 +162,8 @@ impl SegmentWalk {
         self.newest_mark.map_or(self.view.first(), |mark| mark.durable_end)
     }
 
-    pub(super) const fn latest(&self) -> Option<Timestamp> {
-        self.latest
+    pub(super) fn latest(&self) -> Option<Timestamp> {
+        self.view.latest_before.max(self.times.events)
     }
 
     pub(super) fn last_segment(&self) -> LastSegment {
@@ -187,7 +214,7 @@ impl SegmentWalk {
                 self.view.set_layout(*layout);
                 self.view.note_record(self.expected, self.position);
                 if let Some(event) = F::as_event(record) {
-                    self.latest = self.latest.max(Some(event.timestamp));
+                    self.times.events = self.times.events.max(Some(event.timestamp));
                     if let Some(events) = &mut self.events {
                         events.note(event, self.position);
                     }

@@ -28,7 +28,8 @@ pub struct StartPoint {
 impl StartPoint {
     /// Finds the last place in a journal that no needed record precedes. The needed records are those that
     /// are retained, not before `from`, and not before the time `since`. The times of events need not ascend,
-    /// because each mark states the latest time before it.
+    /// because each mark states the latest time before it. Pass a time only if the manifest of the journal
+    /// confirms this, because some releases wrote other times.
     ///
     /// `read` reads a part of a file. This calls it a few dozen times, even if the journal has many
     /// gigabytes. If a read fails or finds no mark, the place is earlier than necessary.

@@ -1,0 +1,157 @@
+//! Decides whether a copy may update an earlier backup, and what happens to each of its files. A record leaves a
+//! backup only if the same journal has provably trimmed it.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::CopyPlan;
+use crate::directory::{Manifest, Survey};
+use crate::framing::{Frame, Front, front};
+use crate::{Framing, SegmentId, Seq};
+
+/// The earlier backup of a journal.
+#[derive(Clone, Debug)]
+pub struct Earlier {
+    /// Its manifest. `None` if it has no valid one.
+    pub manifest: Option<Manifest>,
+    /// Its segments, oldest first.
+    pub files: Vec<EarlierFile>,
+    /// Whether it was made from the same path. This proves nothing.
+    pub has_same_path: bool,
+}
+
+/// A segment of an earlier backup, compared with the journal.
+#[derive(Clone, Copy, Debug)]
+pub struct EarlierFile {
+    /// The segment.
+    pub id: SegmentId,
+    /// Its salt. `None` if it has no valid first mark.
+    pub salt: Option<u64>,
+    /// The end of its records (exclusive).
+    pub end: Seq,
+    /// Whether it has exactly the bytes that the new copy would have.
+    pub is_current: bool,
+    /// Whether one of its valid records equals the journal's record with that number.
+    pub has_equal: bool,
+    /// Whether one of its valid records differs from the journal's record with that number.
+    pub has_different: bool,
+}
+
+/// The change of a segment of an earlier backup that the new copy does not replace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// Its records were trimmed, or are in other segments of the new copy.
+    Remove,
+    /// It was trimmed, and the journal keeps trimmed segments. It gets the suffix `.old`.
+    Archive,
+    /// It may have been trimmed, but nothing proves that. It gets the suffix `.unproven`.
+    SetAside,
+}
+
+/// The changes of an earlier backup.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Update {
+    /// The segments that leave the journal of the backup.
+    pub leaving: Vec<(SegmentId, Fate)>,
+    /// Records that the original lacks. Their segments stay in the backup.
+    pub rescued: Option<Range<Seq>>,
+}
+
+/// The reason why a copy must not update an earlier backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Conflict {
+    /// The backup has another journal, another history or a newer state.
+    OtherHistory,
+    /// The backup has the last copy of these records, and the new copy cannot continue them.
+    LastCopy(Range<Seq>),
+}
+
+impl CopyPlan {
+    /// Decides how this copy of `source` updates an earlier backup.
+    ///
+    /// # Errors
+    /// Returns a [`Conflict`] if the backup would lose a record that was not trimmed.
+    pub fn update(&mut self, source: &Survey, earlier: &Earlier) -> Result<Update, Conflict> {
+        let Some(end) = earlier.files.iter().map(|file| file.end).max() else { return Ok(Update::default()) };
+        let end = earlier.manifest.as_ref().map_or(end, |manifest| manifest.end.max(end));
+        if end > self.parts.end || earlier.files.iter().any(|file| file.has_different) {
+            return Err(Conflict::OtherHistory);
+        }
+        let oldest = self.parts.segments.first().map_or(self.parts.end, |(id, _)| id.0);
+        let (older, covered): (Vec<&EarlierFile>, Vec<_>) =
+            earlier.files.iter().partition(|file| file.id.0 < oldest.min(file.end));
+        let is_planned = |id: &SegmentId| self.parts.segments.binary_search_by_key(id, |(id, _)| *id).is_ok();
+        let replaced = covered.iter().map(|file| file.id).filter(|id| !is_planned(id));
+        let mut update = Update { leaving: replaced.map(|id| (id, Fate::Remove)).collect(), rescued: None };
+        let Some(start) = older.first().map(|file| file.id.0) else { return Ok(update) };
+
+        let trimmed = source.trimmed().filter(|_| self.continues(source, earlier, end.min(oldest)));
+        let retained = earlier.manifest.as_ref().map_or(start, |manifest| manifest.trimmed.max(start));
+        let is_trimmed = |file: &EarlierFile| Some(file.end.min(oldest)) <= trimmed;
+        let (gone, rescued): (Vec<&EarlierFile>, Vec<_>) = older.iter().partition(|file| is_trimmed(file));
+        if trimmed.is_none() {
+            // Releases without manifests leave no proof, and their backups must continue.
+            let is_unknown = earlier.manifest.as_ref().is_none_or(|old| old.history.current().is_none());
+            let is_likely = earlier.has_same_path || earlier.files.iter().any(|file| file.has_equal);
+            if !is_unknown || !is_likely || self.manifest.is_original {
+                return Err(Conflict::OtherHistory);
+            }
+            update.leaving.extend(older.iter().map(|file| (file.id, Fate::SetAside)));
+            return Ok(update);
+        }
+        if retained < self.manifest.origin.min(end) {
+            return Err(Conflict::LastCopy(retained..self.manifest.origin.min(end)));
+        }
+        if let (Some(first), Some(last)) = (rescued.first(), rescued.last()) {
+            let records = first.id.0.max(self.manifest.trimmed)..last.end.min(oldest);
+            if last.end != oldest {
+                return Err(Conflict::LastCopy(records));
+            }
+            let theirs = earlier.manifest.as_ref().map_or(Some(Manifest::UNCHECKED), |old| old.understated);
+            self.manifest.understated = self.manifest.understated.max(theirs);
+            (self.manifest.copied_from, update.rescued) = (Some(first.id.0), Some(records));
+        }
+        let fate = if self.manifest.keeps_old { Fate::Archive } else { Fate::Remove };
+        update.leaving.extend(gone.iter().map(|file| (file.id, fate)));
+        Ok(update)
+    }
+
+    /// Whether the records of the backup before `end` provably belong to the history of the source.
+    fn continues(&self, source: &Survey, earlier: &Earlier, end: Seq) -> bool {
+        let theirs = earlier.manifest.as_ref().filter(|old| old.history.current().is_some());
+        if let Some(shared) = theirs.and_then(|old| old.history.shared_with(&self.manifest.history)) {
+            return end <= shared;
+        }
+        let salts = source.extent.as_ref().map_or(&[][..], |extent| &extent.salts);
+        let is_same =
+            |file: &EarlierFile| file.salt.is_some_and(|salt| salts.binary_search(&(file.id, salt)).is_ok());
+        earlier.files.iter().any(is_same)
+    }
+}
+
+/// A trimmed segment that a journal has kept.
+#[derive(Clone, Copy, Debug)]
+pub struct KeptFile {
+    /// Whether all its frames are valid.
+    pub is_sound: bool,
+    /// The end of its valid records (exclusive).
+    pub end: Seq,
+}
+
+impl KeptFile {
+    /// Whether this file may take the place of a backup's copy of the segment, which was compared with it.
+    #[must_use]
+    pub fn replaces(self, copy: &EarlierFile) -> bool {
+        self.is_sound && !copy.has_different && copy.end <= self.end
+    }
+}
+
+/// Returns the salt of the segment that begins with these bytes. `None` if its first mark is missing or invalid.
+#[must_use]
+pub fn head_salt<F: Framing>(head: &[u8]) -> Option<u64> {
+    match front::<F>(F::layout(2), head.get(F::HEADER_LEN..)?) {
+        Front::Whole { frame: Frame::Mark(mark), .. } => Some(mark.salt),
+        _ => None,
+    }
+}

@@ -1,0 +1,18 @@
+//! Plans all copies: backups, restores, salvages, and the splitting of large segments.
+//!
+//! Each one writes its files under temporary names, and then performs a [`Switch`].
+
+mod earlier;
+mod plan;
+mod salvage;
+mod salvaged_record;
+mod split;
+mod switch;
+
+pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
+pub(crate) use plan::closing_mark;
+pub use plan::{CopyPlan, NotRetained, blocking_fault};
+pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};
+pub use salvaged_record::Copied;
+pub use split::{Split, SplitWriter};
+pub use switch::{Switch, names};

@@ -1,0 +1,100 @@
+//! Decides which bytes of a journal a backup or a restore copies, and what the copy states about itself.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::directory::{Fault, FaultKind, Manifest, Survey};
+use crate::journal::push_mark;
+use crate::{BackupPlan, Framing, Mark, Report, SegmentView, Seq, Timestamp, View};
+
+/// The copy of one journal.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CopyPlan {
+    /// The bytes to copy, and the closing mark.
+    pub parts: BackupPlan,
+    /// The manifest of the copy.
+    pub manifest: Manifest,
+}
+
+/// A restore would end before the oldest retained record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotRetained {
+    /// The requested end (exclusive).
+    pub end: Seq,
+    /// The oldest retained record.
+    pub first: Seq,
+}
+
+impl CopyPlan {
+    /// Plans a copy of the scanned records before `until`, for which the view needs an index. `earlier` are the
+    /// journals of the directory that were read before this one.
+    ///
+    /// # Errors
+    /// Returns [`NotRetained`] if no record before `until` is retained.
+    pub fn new<F: Framing>(
+        (survey, view, report): (&Survey, &View<F>, &Report),
+        earlier: &[&Survey],
+        until: Option<Seq>,
+    ) -> Result<Self, NotRetained> {
+        if let Some(end) = until.filter(|end| *end <= view.first()) {
+            return Err(NotRetained { end, first: view.first() });
+        }
+        let until = until.filter(|end| *end < view.written_end());
+        let end = until.unwrap_or(view.written_end());
+        let kept: Vec<_> =
+            view.segments().filter(|segment| until.is_none_or(|end| segment.first() < end)).collect();
+        let len =
+            |segment: &SegmentView| until.and_then(|end| segment.event_at(end)).unwrap_or(segment.bytes());
+        let oldest = kept.first().map_or(end, |segment| segment.first());
+
+        let mut manifest = survey.current_manifest();
+        // A session may have trimmed since its snapshot was read. The copy keeps what that snapshot needs.
+        if let Some(needed) = Survey::needed_from(earlier, survey.name.as_str()) {
+            manifest.trimmed = manifest.trimmed.min(needed.max(oldest));
+        }
+        (manifest.newest, manifest.end) = (kept.last().map(|segment| segment.id()), end);
+        manifest.copied_from = Some(oldest);
+        manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
+        let latest = report.latest.unwrap_or(Timestamp::from_millis(0));
+        let mark =
+            kept.last().and_then(|last| closing_mark::<F>(last, len(last), (manifest.trimmed, end), latest));
+        let segments = kept.iter().map(|segment| (segment.id(), len(segment))).collect();
+        Ok(Self { parts: BackupPlan { segments, mark, end }, manifest })
+    }
+
+    /// Whether the survey of the written copy shows all planned records.
+    #[must_use]
+    pub fn is_fulfilled_by(&self, copy: &Survey) -> bool {
+        self.parts.segments.is_empty() || copy.range().is_some_and(|(_, end)| end == self.parts.end)
+    }
+}
+
+/// Returns the offset and the bytes of the mark that ends a copy, and proves that its records are durable.
+/// `None` if the last segment has no marks. No copied event is later than `latest`.
+pub(crate) fn closing_mark<F: Framing>(
+    last: &SegmentView,
+    offset: u64,
+    (first, durable_end): (Seq, Seq),
+    latest: Timestamp,
+) -> Option<(u64, Bytes)> {
+    assert!(first <= durable_end, "a copy does not end before its start");
+    let mut bytes = BytesMut::new();
+    push_mark::<F>(&Mark { durable_end, salt: last.salt?, offset, first }, latest, &mut bytes);
+    Some((offset, bytes.freeze()))
+}
+
+/// Returns the first fault with which a copy of the directory would not open, or would hide a loss.
+#[must_use]
+pub fn blocking_fault<'a>(faults: &'a [Fault], surveys: &[&Survey]) -> Option<&'a Fault> {
+    faults.iter().find(|fault| match &fault.kind {
+        // The copy states this loss too. But a backup that has lost its own files is damaged.
+        FaultKind::OldestMissing(missing) => {
+            let manifest = Survey::find(surveys, fault.journal.as_str()).and_then(Survey::manifest);
+            manifest.and_then(|manifest| manifest.copied_from).is_some_and(|oldest| oldest < missing.end)
+        }
+        FaultKind::SubscribersAhead(_) => false,
+        _ => true,
+    })
+}

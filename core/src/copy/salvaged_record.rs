@@ -1,0 +1,84 @@
+//! Turns the records that a salvage finds into records that a new journal accepts.
+
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use core::hash::{Hash as _, Hasher as _};
+
+use siphasher::sip::SipHasher13;
+
+use crate::{
+    Event, EventDraft, EventFraming, Framing, LABEL_BYTES_MAX, OpaqueRecord, PAYLOAD_BYTES_MAX,
+    RecordFraming, Timestamp,
+};
+
+/// A framing whose records can be copied and compared.
+pub trait Copied: Framing {
+    /// Calls `append` with the copy of a record. If its fields are no longer allowed, changes them and describes
+    /// the change.
+    fn copy<R>(record: Self::Record<'_>, append: impl FnOnce(Self::Draft<'_>) -> R) -> (R, Option<String>);
+
+    /// Returns a placeholder for a lost record, so that later records keep their numbers. `time` is the time of
+    /// the last copied event.
+    fn lost(time: Option<Timestamp>) -> Self::Draft<'static>;
+
+    /// Returns a hash of all fields of a record. It is never stored.
+    fn fingerprint(record: Self::Record<'_>) -> u64;
+}
+
+impl Copied for RecordFraming {
+    fn copy<R>(record: OpaqueRecord<'_>, append: impl FnOnce(&[u8]) -> R) -> (R, Option<String>) {
+        (append(record.payload), None)
+    }
+
+    fn lost(_: Option<Timestamp>) -> &'static [u8] {
+        &[]
+    }
+
+    fn fingerprint(record: OpaqueRecord<'_>) -> u64 {
+        SipHasher13::new().hash(record.payload)
+    }
+}
+
+impl Copied for EventFraming {
+    fn copy<R>(event: Event<'_>, append: impl FnOnce(EventDraft<'_>) -> R) -> (R, Option<String>) {
+        let Event { seq, timestamp, domain, event_type, source, payload } = event;
+        let draft = EventDraft { domain, event_type, source, payload, timestamp: Some(timestamp) };
+        let is_allowed = |draft| Self::measure(draft, PAYLOAD_BYTES_MAX).is_ok();
+        if is_allowed(draft) {
+            return (append(draft), None);
+        }
+        // A type that begins with the reserved prefix `strandline.` becomes valid with another prefix.
+        let [source, plain, prefixed] =
+            [source, event_type, &format!("salvaged.{event_type}")].map(allowed_label);
+        let draft = EventDraft { domain: domain.max(1), event_type: &plain, source: &source, ..draft };
+        let draft = if is_allowed(draft) { draft } else { EventDraft { event_type: &prefixed, ..draft } };
+        let EventDraft { domain, event_type, .. } = draft;
+        let change = format!(
+            "event {seq} has a domain, type or source that is no longer allowed; its copy has domain {domain}, type {event_type:?} and source {source:?}"
+        );
+        (append(draft), Some(change))
+    }
+
+    fn lost(time: Option<Timestamp>) -> EventDraft<'static> {
+        EventDraft { timestamp: time, ..EventDraft::lost() }
+    }
+
+    fn fingerprint(event: Event<'_>) -> u64 {
+        let mut hasher = SipHasher13::new();
+        (event.timestamp.as_millis(), event.domain, event.event_type, event.source, event.payload)
+            .hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+/// Replaces control characters, and shortens the text to the allowed length.
+fn allowed_label(text: &str) -> String {
+    let mut label = String::new();
+    for character in text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }) {
+        if label.len() + character.len_utf8() > LABEL_BYTES_MAX {
+            break;
+        }
+        label.push(character);
+    }
+    if label.is_empty() { char::REPLACEMENT_CHARACTER.to_string() } else { label }
+}

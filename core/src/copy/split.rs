@@ -1,0 +1,108 @@
+//! Splits segments that are much larger than a bus would make them. Retention removes whole files, so it would
+//! otherwise drop far more than the excess.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::config::Salts;
+use crate::journal::push_mark;
+use crate::{Batch, EventFraming, Mark, SegmentView, Seq, Timestamp, View};
+
+/// The new segments that replace one large segment.
+#[derive(Clone, Debug)]
+pub struct Split {
+    /// The events of each new segment.
+    pub pieces: Vec<Range<Seq>>,
+    has_marks: bool,
+    latest: Option<Timestamp>,
+    trimmed: Seq,
+}
+
+impl Split {
+    /// Plans segments of about `segment_bytes` for the events from `from` on. The earlier events of a segment
+    /// stay together, because they are dropped together. The view needs an index.
+    #[must_use]
+    pub fn plan(view: &View<EventFraming>, segment_bytes: u64, from: Seq) -> Vec<Self> {
+        let large =
+            view.segments().filter(|segment| segment.is_larger_than(segment_bytes) && segment.end() > from);
+        let splits = large.map(|segment| Self {
+            pieces: pieces(segment, segment_bytes, from),
+            has_marks: segment.layout().has_marks(),
+            latest: segment.latest_before,
+            trimmed: view.trimmed(),
+        });
+        splits.filter(|split| split.pieces.len() > 1).collect()
+    }
+
+    /// Returns the encoder of the new segments. `tag` comes from the manifest.
+    #[must_use]
+    pub fn writer(&self, seed: u64, tag: u32) -> SplitWriter {
+        let first = self.pieces.first().map_or(0, |piece| piece.start.get());
+        let salts = Salts::new(seed.rotate_left(32) ^ first).with_tag(tag);
+        SplitWriter { split: self.clone(), salts, piece: 0, salt: 0, offset: 0 }
+    }
+}
+
+fn pieces(segment: &SegmentView, bytes: u64, from: Seq) -> Vec<Range<Seq>> {
+    let offset = |seq| segment.event_at(seq).unwrap_or(segment.bytes());
+    let (mut pieces, mut start) = (Vec::new(), segment.first());
+    for seq in (from.max(start.next()).get()..segment.end().get()).map(Seq::new) {
+        if seq == from || offset(seq.next()) - offset(start) > bytes {
+            pieces.push(start..seq);
+            start = seq;
+        }
+    }
+    pieces.push(start..segment.end());
+    pieces
+}
+
+/// Encodes the new segments of a [`Split`]. The frames of the events stay as they are.
+#[derive(Debug)]
+pub struct SplitWriter {
+    split: Split,
+    salts: Salts,
+    piece: usize,
+    salt: u64,
+    offset: u64,
+}
+
+impl SplitWriter {
+    /// Takes the next events, and returns the next bytes of the current segment with their offset. `None` if the
+    /// batch has no event of that segment. After the last event of a segment, the next one is current.
+    pub fn encode(&mut self, batch: &mut Batch<EventFraming>) -> Option<(u64, Bytes)> {
+        let piece = self.split.pieces.get(self.piece).filter(|_| !batch.is_empty())?.clone();
+        let (mut events, mut out) = (batch.clone().before(piece.end), BytesMut::new());
+        let times = || events.records().map(|event| event.timestamp);
+        let (earliest, latest) = (times().next(), times().max());
+        if events.first() == piece.start {
+            (self.salt, self.offset) = (self.salts.next(), 0);
+            self.split.latest = self.split.latest.or(earliest);
+            self.mark(piece.start, &mut out);
+        }
+        while let Some(frame) = events.pop_frame() {
+            out.extend_from_slice(&frame);
+        }
+        self.split.latest = self.split.latest.max(latest);
+        self.mark(events.end(), &mut out);
+        *batch = batch.clone().since(events.end());
+        self.piece += usize::from(events.end() == piece.end);
+        let offset = self.offset;
+        self.offset += out.len() as u64;
+        Some((offset, out.freeze()))
+    }
+
+    /// The index of the current segment in [`Split::pieces`].
+    #[must_use]
+    pub const fn piece(&self) -> usize {
+        self.piece
+    }
+
+    fn mark(&self, durable_end: Seq, out: &mut BytesMut) {
+        if let (true, Some(latest)) = (self.split.has_marks, self.split.latest) {
+            let (offset, first) = (self.offset + out.len() as u64, self.split.trimmed.min(durable_end));
+            push_mark::<EventFraming>(&Mark { durable_end, salt: self.salt, offset, first }, latest, out);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Replaces several files of a directory as if in one step. Once the new files are durable, the list of changes
+//! is stored. From then on, readers see the new state, and the next writer completes an interrupted switch.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+
+/// The names of the files of a copy.
+pub mod names {
+    use crate::FileKind;
+    use crate::directory::Manifest;
+
+    /// The marker of a directory that a copy has begun to fill.
+    pub const FILLING: &str = "copy-incomplete";
+    /// The stored [`Switch`](super::Switch).
+    pub const SWITCH: &str = "copy-switch";
+    /// The marker that a release without switches leaves if it is interrupted while it renames.
+    pub const INTERRUPTED: &str = "backup-incomplete";
+    /// The path from which a backup was made.
+    pub const SOURCE: &str = "backup-source";
+    /// The suffix of a file before the switch.
+    pub const STAGED: &str = ".copying";
+    /// The suffix of a trimmed segment that is kept.
+    pub const OLD: &str = ".old";
+    /// The suffix of a segment of an earlier backup whose trim nothing proves.
+    pub const UNPROVEN: &str = ".unproven";
+
+    /// Whether a copy can write a file with this name. No copy changes any other file.
+    #[must_use]
+    pub fn is_ours(name: &str) -> bool {
+        let name = name.strip_suffix(STAGED).unwrap_or(name);
+        let temporary = name.rsplit_once(".new-").filter(|(_, n)| n.parse::<u64>().is_ok());
+        let name = temporary.map_or(name, |(name, _)| name);
+        let segment = name.strip_suffix(OLD).or(name.strip_suffix(UNPROVEN)).unwrap_or(name);
+        matches!(FileKind::of(segment), FileKind::Segment { .. })
+            || Manifest::journal_of(name).is_some()
+            || [FILLING, SWITCH, INTERRUPTED, SOURCE].contains(&name)
+    }
+}
+
+const HEADER: &str = "strandline switch 1\n";
+
+/// Changes of names. They can be repeated in any order, because no change affects the result of another one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Switch {
+    /// Each file with its new name, or with `None` if it is removed.
+    changes: BTreeMap<String, Option<String>>,
+}
+
+impl Switch {
+    /// The largest stored switch, in bytes.
+    pub const FILE_BYTES_MAX: u64 = 1 << 30;
+
+    /// Adds a change: `file` gets the name `to`, or is removed.
+    pub fn add(&mut self, file: String, to: Option<String>) {
+        self.changes.insert(file, to);
+    }
+
+    /// Returns each file with its new name, or with `None` if it is removed. A missing file needs no change.
+    pub fn changes(&self) -> impl Iterator<Item = (&str, Option<&str>)> {
+        self.changes.iter().map(|(file, to)| (file.as_str(), to.as_deref()))
+    }
+
+    /// Returns the name that a file has after the switch. `None` if it is removed.
+    #[must_use]
+    pub fn name_after<'a>(&'a self, file: &'a str) -> Option<&'a str> {
+        self.changes.get(file).map_or(Some(file).filter(|file| *file != names::SWITCH), Option::as_deref)
+    }
+
+    fn is_valid(&self) -> bool {
+        let is_final = |to: &str| names::is_ours(to) && !self.changes.contains_key(to);
+        self.changes().all(|(file, to)| names::is_ours(file) && to.is_none_or(is_final))
+    }
+
+    /// Returns the bytes to store.
+    ///
+    /// # Panics
+    /// Panics if a change affects the result of another one, or a file that no copy writes.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        assert!(self.is_valid(), "a switch can be repeated, and changes only the files of journals");
+        let mut text = HEADER.to_string();
+        text.extend(self.changes().map(|(file, to)| format!("{file} {}\n", to.unwrap_or("-"))));
+        format!("{text}{:08x}\n", crc32c::crc32c(text.as_bytes())).into_bytes()
+    }
+
+    /// Decodes a stored switch. Returns `None` if it is corrupt or has another version.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let lines = core::str::from_utf8(bytes).ok()?.strip_prefix(HEADER)?.lines();
+        let mut switch = Self::default();
+        for (file, to) in lines.filter_map(|line| line.split_once(' ')) {
+            switch.add(file.to_string(), (to != "-").then(|| to.to_string()));
+        }
+        (switch.is_valid() && switch.encode() == bytes).then_some(switch)
+    }
+}

@@ -1,0 +1,108 @@
+//! Divides the size limit of a bus between its files.
+
+use crate::bus::BusConfig;
+use crate::{Config, DiskUsage, Seq};
+
+/// The fixed sizes of a bus, in bytes. Only simulations change them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SizeRules {
+    /// The smallest size limit.
+    pub bytes_min: u64,
+    /// The smallest and the largest segment of events.
+    pub event_segment: (u64, u64),
+    /// The smallest and the largest segment of subscription records.
+    pub record_segment: (u64, u64),
+    /// The room that subscriptions may have under any size limit.
+    pub subscriptions_min: u64,
+    /// The most that an event with its own segment needs in addition to its payload: the header, the marks, the
+    /// type and the source.
+    pub event_overhead: u64,
+}
+
+impl Default for SizeRules {
+    fn default() -> Self {
+        Self {
+            bytes_min: 1 << 20,
+            event_segment: (64 << 10, 64 << 20),
+            record_segment: (16 << 10, 256 << 10),
+            subscriptions_min: 0,
+            event_overhead: 4 << 10,
+        }
+    }
+}
+
+/// The size limits of the files of a bus, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    /// The settings of the bus, with the share of its subscriptions.
+    pub config: BusConfig,
+    /// A segment of events. The spare file, which is prepared for the next segment, has the same size.
+    pub event_segment: u64,
+    /// All segments of events.
+    pub events: u64,
+    record_segment: u64,
+    payload: u64,
+}
+
+impl Budget {
+    /// Divides the size limit of `config`. Returns `None` if it is too small.
+    #[must_use]
+    pub fn new(config: BusConfig, rules: SizeRules) -> Option<Self> {
+        let bytes_max = Some(config.retention.bytes_max).filter(|bytes| *bytes >= rules.bytes_min)?;
+        let within = |bytes: u64, (least, most)| bytes.max(least).min(most);
+        // A lookup searches all segments. So segments grow with the size limit, to keep lookups fast in a
+        // large bus.
+        let event_segment = within(bytes_max / 50, rules.event_segment);
+        let record_segment = within(bytes_max / 200, rules.record_segment);
+        let subscriptions =
+            within(bytes_max / 32, (rules.subscriptions_min, config.subscriptions_bytes_max as u64));
+        // The journal `subscriptions` has two segments and a spare file, and is trimmed only when half of it is
+        // outdated. The last term leaves room for a spare segment of events, and for one that is being created.
+        let events = bytes_max.checked_sub(3 * record_segment + 2 * subscriptions + 2 * event_segment)?;
+        // Two events of this size and a spare segment must fit into the limit. No trim could make room for a
+        // longer event.
+        let payload = (events.checked_sub(event_segment)? / 2).checked_sub(rules.event_overhead)?;
+        let subscriptions_bytes_max = usize::try_from(subscriptions).unwrap_or(usize::MAX);
+        let config = BusConfig { subscriptions_bytes_max, ..config };
+        Some(Self { config, event_segment, events, record_segment, payload })
+    }
+
+    /// Returns the settings of the journal of events, from those that the caller has given.
+    #[must_use]
+    pub fn events_config(&self, given: &Config) -> Config {
+        Config {
+            first_seq: given.first_seq.max(Some(Seq::new(1))),
+            segment_bytes: self.event_segment,
+            preallocate_bytes: given.preallocate_bytes.min(self.event_segment),
+            segments_bytes_max: self.events,
+            payload_bytes_max: usize::try_from(self.payload)
+                .unwrap_or(usize::MAX)
+                .min(given.payload_bytes_max),
+            waits_for_room: true,
+            index_events: true,
+            ..given.clone()
+        }
+    }
+
+    /// Returns the settings of the journal `subscriptions`, from those of the events.
+    #[must_use]
+    pub fn records_config(&self, given: &Config) -> Config {
+        Config {
+            segment_bytes: self.record_segment,
+            // Preallocated, so that acknowledgements can still be recorded on a full disk.
+            preallocate_bytes: self.record_segment,
+            block_bytes: given.block_bytes,
+            recovery: given.recovery,
+            first_seq: Some(Seq::ZERO),
+            // The records are only read when a bus is opened, so none are kept in memory.
+            tail_bytes_max: 0,
+            ..Config::new(!given.salt_seed, given.opened_at)
+        }
+    }
+
+    /// Returns the disk usage from which retention decides what to drop.
+    #[must_use]
+    pub const fn occupied(&self, others: u64, wanted: u64) -> DiskUsage {
+        DiskUsage { others, segment: self.event_segment, segments_max: self.events, wanted }
+    }
+}

@@ -1,0 +1,125 @@
+//! Decides which limits a bus has, and whether it may open with them.
+
+use super::{Budget, Survey};
+use crate::bus::BusConfig;
+use crate::{EventFraming, Seq, View};
+
+/// The limits that a bus was given. `None` stands for a limit that nobody has chosen.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BusLimits {
+    /// `compact_above` and `bytes_max` of the [`Retention`](crate::Retention).
+    pub size: Option<(u64, u64)>,
+    /// `age_ms_max` of the retention.
+    pub age_ms_max: Option<Option<u64>>,
+    /// [`BusConfig::replay_events_max`].
+    pub replay_events_max: Option<u64>,
+}
+
+impl BusLimits {
+    /// Returns all limits of `config`.
+    #[must_use]
+    pub const fn of(config: &BusConfig) -> Self {
+        Self {
+            size: Some((config.retention.compact_above, config.retention.bytes_max)),
+            age_ms_max: Some(config.retention.age_ms_max),
+            replay_events_max: Some(config.replay_events_max),
+        }
+    }
+
+    /// Returns the limits that the caller has chosen in `config`. A default value may be a choice or not. So it
+    /// replaces a stored limit only if it retains more.
+    #[must_use]
+    pub fn chosen(config: &BusConfig, stored: Self) -> Self {
+        fn pick<T: Copy + Eq>(
+            given: Option<T>,
+            default: Option<T>,
+            stored: Option<T>,
+            rank: fn(T) -> u64,
+        ) -> Option<T> {
+            given.filter(|value| given != default || stored.is_some_and(|stored| rank(stored) < rank(*value)))
+        }
+        let (given, default) = (Self::of(config), Self::of(&BusConfig::default()));
+        Self {
+            size: pick(given.size, default.size, stored.size, |(_, bytes_max)| bytes_max),
+            age_ms_max: pick(given.age_ms_max, default.age_ms_max, stored.age_ms_max, |age| {
+                age.unwrap_or(u64::MAX)
+            }),
+            replay_events_max: pick(
+                given.replay_events_max,
+                default.replay_events_max,
+                stored.replay_events_max,
+                |events| events,
+            ),
+        }
+    }
+
+    /// Returns these limits, with the missing ones from `stored`.
+    #[must_use]
+    pub fn or(self, stored: Self) -> Self {
+        Self {
+            size: self.size.or(stored.size),
+            age_ms_max: self.age_ms_max.or(stored.age_ms_max),
+            replay_events_max: self.replay_events_max.or(stored.replay_events_max),
+        }
+    }
+
+    /// Returns `config` with these limits.
+    #[must_use]
+    pub fn apply(self, mut config: BusConfig) -> BusConfig {
+        if let Some(size) = self.size {
+            (config.retention.compact_above, config.retention.bytes_max) = size;
+        }
+        config.retention.age_ms_max = self.age_ms_max.unwrap_or(config.retention.age_ms_max);
+        config.replay_events_max = self.replay_events_max.unwrap_or(config.replay_events_max);
+        config
+    }
+}
+
+/// The reason why a bus must not open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BusRefusal {
+    /// All files of the subscriptions are empty, although there are events.
+    Emptied,
+    /// The bus would drop the events before `to`.
+    WouldDrop {
+        /// The size of the retained events, in bytes.
+        bytes: u64,
+        /// The size above which the bus drops events, in bytes.
+        limit: u64,
+        /// The first event that would remain.
+        to: Seq,
+    },
+}
+
+/// Decides whether a bus may open. `limits` are the given and the stored ones.
+///
+/// # Errors
+/// Returns a [`BusRefusal`] if the bus would lose all subscriptions, or drop events that nobody agreed to drop.
+pub fn check_bus(
+    events: &View<EventFraming>,
+    subscriptions: &Survey,
+    (budget, limits): (&Budget, BusLimits),
+    may_drop: bool,
+) -> Result<(), BusRefusal> {
+    let is_plain = subscriptions.files.is_empty() && subscriptions.manifest.is_none();
+    let retention = budget.config.retention;
+    // Nobody has set a limit for a plain journal, so a default must not take effect with the next event.
+    let limit = match is_plain && limits.size.is_none() {
+        true => {
+            let soft = retention.compact_above.saturating_sub(retention.bytes_max - budget.events);
+            soft.min(budget.events.saturating_sub(3 * budget.event_segment))
+        }
+        false => retention.bytes_max,
+    };
+    let bytes = events.bytes_since(events.first());
+    if bytes > limit && !may_drop {
+        return Err(BusRefusal::WouldDrop {
+            bytes,
+            limit,
+            to: events.first_within(limit.min(budget.events)),
+        });
+    }
+    let is_emptied = !subscriptions.files.is_empty() && subscriptions.is_empty();
+    if is_emptied && events.bytes() > 0 { Err(BusRefusal::Emptied) } else { Ok(()) }
+}

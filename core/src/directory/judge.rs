@@ -1,0 +1,187 @@
+//! Judges a whole directory: whether absent records were trimmed or are missing, and whether its journals fit
+//! together. Invalid bytes are left to the [verdict](crate::verdict) of each journal.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::{EVENTS, INPUT, Manifest, ManifestError, Survey, partners};
+use crate::{JournalName, SegmentId, Seq};
+
+/// A problem of a directory whose files may all be valid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("journal `{journal}`: {kind}; {}", kind.remedy())]
+#[non_exhaustive]
+pub struct Fault {
+    /// The affected journal.
+    pub journal: JournalName,
+    /// The problem.
+    pub kind: FaultKind,
+}
+
+impl Fault {
+    /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them may
+    /// have no command.
+    #[must_use]
+    pub fn outdates_events(&self) -> bool {
+        self.journal.as_str() == INPUT
+            && matches!(self.kind, FaultKind::NewestMissing(_) | FaultKind::Shortened(_))
+    }
+}
+
+/// The kinds of [`Fault`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum FaultKind {
+    /// The manifest cannot be used.
+    #[error(transparent)]
+    Manifest(ManifestError),
+    /// These oldest records are absent, and nothing states that they were trimmed.
+    #[error("records {} to {} are missing, because the oldest files are gone without a trim", .0.start, .0.end.previous())]
+    OldestMissing(Range<Seq>),
+    /// The newest files are absent or empty. They had at least these records.
+    #[error("the newest files are missing or empty, so all records from {} on are gone", .0.start)]
+    NewestMissing(Range<Seq>),
+    /// These records were durable, but the newest file ends before them.
+    #[error("records {} to {} were durable, but the newest file ends before them", .0.start, .0.end.previous())]
+    Shortened(Range<Seq>),
+    /// Another journal has written this segment.
+    #[error("segment {0} belongs to another journal")]
+    ForeignSegment(SegmentId),
+    /// This other journal of the bus or session comes from another directory.
+    #[error("it comes from another directory than the journal `{0}`")]
+    OtherDirectory(JournalName),
+    /// Subscribers have received these events, which the journal does not have.
+    #[error("subscribers have received events {} to {}, which are gone", .0.start, .0.end.previous())]
+    SubscribersAhead(Range<Seq>),
+    /// A session cannot start without these records, which the journal does not have.
+    #[error("the session cannot start from its snapshot or setup without records {} to {}", .0.start, .0.end.previous())]
+    SessionNeeds(Range<Seq>),
+}
+
+impl FaultKind {
+    /// Returns the name of the kind in JSON.
+    #[must_use]
+    pub const fn label(&self) -> &'static str {
+        match self {
+            Self::Manifest(_) => "unusable_manifest",
+            Self::OldestMissing(_) => "oldest_missing",
+            Self::NewestMissing(_) => "newest_missing",
+            Self::Shortened(_) => "shortened",
+            Self::ForeignSegment(_) => "foreign_segment",
+            Self::OtherDirectory(_) => "other_directory",
+            Self::SubscribersAhead(_) => "subscribers_ahead",
+            Self::SessionNeeds(_) => "session_incomplete",
+        }
+    }
+
+    /// Returns the records that are certainly gone.
+    #[must_use]
+    pub fn lost(&self) -> Option<Range<Seq>> {
+        match self {
+            Self::OldestMissing(lost)
+            | Self::NewestMissing(lost)
+            | Self::Shortened(lost)
+            | Self::SubscribersAhead(lost)
+            | Self::SessionNeeds(lost) => Some(lost.clone()).filter(|lost| !lost.is_empty()),
+            Self::Manifest(_) | Self::ForeignSegment(_) | Self::OtherDirectory(_) => None,
+        }
+    }
+
+    /// Whether the directory is sound again once an operator has accepted the fault.
+    #[must_use]
+    pub const fn can_be_accepted(&self) -> bool {
+        !matches!(self, Self::Manifest(ManifestError::Version(_)) | Self::SessionNeeds(_))
+    }
+
+    const fn remedy(&self) -> &'static str {
+        match self {
+            Self::Manifest(ManifestError::Version(_)) => "use a newer program",
+            _ => "restore the files or a backup, or run `strandline doctor`, which lists every way out",
+        }
+    }
+}
+
+/// Returns the faults of a directory, as far as the surveys show them.
+#[must_use]
+pub fn judge(surveys: &[&Survey]) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for survey in surveys {
+        let kinds = [
+            survey.manifest.clone().and_then(Result::err).map(FaultKind::Manifest),
+            survey.foreign_segment().map(FaultKind::ForeignSegment),
+            other_directory(survey, surveys),
+            oldest_missing(survey),
+            lost_end(survey, surveys),
+            session_needs(survey, surveys),
+        ];
+        faults.extend(kinds.into_iter().flatten().map(|kind| Fault { journal: survey.name.clone(), kind }));
+    }
+    faults
+}
+
+fn other_directory(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
+    let directory = |survey: &Survey| survey.directory().filter(|_| !survey.is_empty());
+    let own = directory(survey)?;
+    let is_other = |name: &JournalName| {
+        Survey::find(surveys, name.as_str()).and_then(directory).is_some_and(|other| other != own)
+    };
+    partners(&survey.name).find(is_other).map(FaultKind::OtherDirectory)
+}
+
+fn oldest_missing(survey: &Survey) -> Option<FaultKind> {
+    let missing = survey.trimmed()?..survey.extent.as_ref()?.oldest;
+    (!missing.is_empty()).then_some(FaultKind::OldestMissing(missing))
+}
+
+fn lost_end(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
+    let none = Manifest::default();
+    let (manifest, subscriptions) = (survey.manifest().unwrap_or(&none), survey.subscriptions(surveys));
+    let end = match &survey.extent {
+        Some(extent) => extent.end,
+        None if survey.files.is_empty() => manifest.trimmed.max(Seq::new(subscriptions.is_some().into())),
+        None => return None,
+    };
+    let is_handled =
+        [manifest.copied_from, manifest.reused_from].into_iter().flatten().any(|from| from <= end);
+    let known_end = subscriptions.filter(|_| survey.is_empty()).map_or(Seq::ZERO, |known| known.events_end());
+    let last = survey.files.last();
+    let is_emptied =
+        last.is_some_and(|last| last.len == 0 && (manifest.is_tagged(last.id) || manifest.end > end));
+    if last.map(|last| last.id) < manifest.newest || is_emptied || known_end > end && !is_handled {
+        return Some(FaultKind::NewestMissing(end..manifest.end.max(known_end)));
+    }
+    if end < manifest.end && last.is_some() {
+        return Some(FaultKind::Shortened(end..manifest.end));
+    }
+    let received = subscriptions?.positions().map(|(_, needs)| needs).max()?;
+    (received > end && !is_handled).then_some(FaultKind::SubscribersAhead(end..received))
+}
+
+fn session_needs(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
+    let needed = Survey::needed_from(surveys, survey.name.as_str());
+    let has_events = Survey::find(surveys, EVENTS).is_some_and(|events| !events.is_empty());
+    if survey.name.as_str() == INPUT && has_events && needed.is_none_or(|needed| needed == Seq::ZERO) {
+        // Without a snapshot, a session starts with its first record.
+        let all = survey
+            .manifest()
+            .filter(|_| survey.is_empty())
+            .map(|manifest| Seq::ZERO..manifest.end.max(Seq::new(1)));
+        if let Some(lost) = all.or_else(|| oldest_missing(survey)?.lost()) {
+            return Some(FaultKind::SessionNeeds(lost));
+        }
+    }
+    let needed = needed?;
+    let is_events = survey.name.as_str() == EVENTS;
+    let start = Seq::new(is_events.into());
+    let (first, end) = if survey.files.is_empty() { (start, start) } else { survey.range()? };
+    if first > needed {
+        return Some(FaultKind::SessionNeeds(needed..first));
+    }
+    let has_setup =
+        Survey::find(surveys, INPUT).and_then(Survey::range).is_some_and(|(first, _)| first == Seq::ZERO);
+    let is_rebuilt = is_events
+        && has_setup
+        && first == start
+        && survey.manifest().is_some_and(|manifest| manifest.is_salvaged);
+    (end < needed && !is_rebuilt).then_some(FaultKind::SessionNeeds(end..needed))
+}

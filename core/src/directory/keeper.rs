@@ -1,0 +1,116 @@
+//! Keeps the manifest of an open journal current. A removal is stored before it happens, and a new segment
+//! after it exists. So after a crash, the manifest never demands a file that is absent.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::{Manifest, ManifestFile};
+use crate::{SegmentId, Seq};
+
+/// The manifest of an open journal, and the state of its file.
+#[derive(Debug)]
+pub struct Keeper {
+    manifest: Manifest,
+    file: Option<ManifestFile>,
+    /// Whether the newer slot is certainly durable. After a process kill, only the page cache may have it.
+    is_durable: bool,
+    segments: BTreeSet<SegmentId>,
+}
+
+/// A write to the file of a manifest, followed by a sync.
+#[derive(Debug)]
+pub struct ManifestWrite {
+    /// The offset in the existing file. `None` to replace the file with a new one.
+    pub offset: Option<u64>,
+    /// The bytes to write.
+    pub bytes: Vec<u8>,
+    result: ManifestFile,
+}
+
+impl Keeper {
+    /// Starts to keep `manifest`, for a journal with these segments. `file` is the stored manifest.
+    pub fn new(
+        manifest: Manifest,
+        file: Option<ManifestFile>,
+        segments: impl Iterator<Item = SegmentId>,
+    ) -> Self {
+        Self { manifest, file, is_durable: false, segments: segments.collect() }
+    }
+
+    /// The manifest as it is stored. `None` if there was no space for it yet.
+    #[must_use]
+    pub fn stored(&self) -> Option<&Manifest> {
+        self.file.as_ref().map(|file| &file.manifest)
+    }
+
+    /// Notes that the journal will remove a segment: a trimmed one, or the last one if it is unfinished.
+    pub fn note_removal(&mut self, segment: SegmentId) {
+        self.segments.remove(&segment);
+        match self.segments.range(segment..).next() {
+            Some(next) => self.note_trim(next.0),
+            None => self.manifest.newest = self.segments.last().copied(),
+        }
+    }
+
+    /// Notes that a new segment is durable. It has no acknowledged record yet.
+    pub fn note_creation(&mut self, segment: SegmentId) {
+        self.segments.insert(segment);
+        self.manifest.newest = Some(segment);
+        self.note_end(segment.0);
+    }
+
+    /// Notes that the records before `first` were trimmed.
+    pub fn note_trim(&mut self, first: Seq) {
+        self.manifest.trimmed = self.manifest.trimmed.max(first);
+        self.note_end(first);
+    }
+
+    /// Notes that the records before `end` are durable.
+    pub fn note_end(&mut self, end: Seq) {
+        self.manifest.end = self.manifest.end.max(end);
+    }
+
+    /// Notes that each subscription that knew reused numbers has a durable gap.
+    pub const fn note_gaps_recorded(&mut self) {
+        self.manifest.reused_from = None;
+    }
+
+    /// Whether the file has all changes.
+    #[must_use]
+    pub fn is_stored(&self) -> bool {
+        self.is_durable && self.stored() == Some(&self.manifest)
+    }
+
+    /// Returns the next write while the file lacks changes. `may_overwrite` is false if the file is missing, or
+    /// shared with another directory.
+    #[must_use]
+    pub fn next_write(&self, may_overwrite: bool) -> ManifestWrite {
+        let (manifest, slot_len) = (self.manifest.clone(), self.manifest.encode(0).len());
+        let fits = |file: &&ManifestFile| file.slot_len == slot_len && file.generation < u64::MAX;
+        let result = match self.file.as_ref().filter(fits).filter(|_| may_overwrite) {
+            // Otherwise, one power loss could tear both slots.
+            Some(file) if !self.is_durable => file.clone(),
+            Some(file) => ManifestFile {
+                manifest,
+                generation: file.generation + 1,
+                offset: slot_len - file.offset,
+                slot_len,
+            },
+            None => {
+                let bytes = manifest.encode_file();
+                let result = ManifestFile { manifest, generation: 0, offset: 0, slot_len };
+                return ManifestWrite { offset: None, bytes, result };
+            }
+        };
+        ManifestWrite {
+            offset: Some(result.offset as u64),
+            bytes: result.manifest.encode(result.generation),
+            result,
+        }
+    }
+
+    /// Notes that a write is durable.
+    pub fn handle_written(&mut self, write: ManifestWrite) {
+        (self.file, self.is_durable) = (Some(write.result), true);
+    }
+}

@@ -1,0 +1,239 @@
+//! The manifest of a journal: the facts that its segments cannot show. `core/FORMAT.md` describes the bytes.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::BufMut as _;
+
+use super::BusLimits;
+use crate::sbe::{Fields, SbeError};
+use crate::{History, HistoryId, JournalName, SegmentId, Seq, Timestamp};
+
+const MAGIC: [u8; 4] = *b"SLMF";
+const VERSION: u16 = 1;
+const SUFFIX: &str = ".manifest";
+/// The stored value of a number that is absent.
+const NULL: u64 = u64::MAX;
+
+/// The facts about a journal that its segments cannot show.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Manifest {
+    /// The random number that the journals of one bus or session share. 0 in the copy of a journal that had no
+    /// manifest.
+    pub directory: u64,
+    /// The bits that the salts of all segments from `tagged_from` on share.
+    pub tag: u32,
+    /// The first segment that has the tag. `None` if new segments have no marks.
+    pub tagged_from: Option<Seq>,
+    /// No trim explains the absence of the records before this number. They never existed here, or were lost.
+    pub origin: Seq,
+    /// The records from `origin` to this number (exclusive) were trimmed.
+    pub trimmed: Seq,
+    /// A segment that exists, unless it was trimmed. `None` before the first one is created.
+    pub newest: Option<SegmentId>,
+    /// All records before this number were durable.
+    pub end: Seq,
+    /// The latest time of an event that a later mark understates. `None` if the times of all marks are right.
+    pub understated: Option<Timestamp>,
+    /// The first number that was reused since the bus last adjusted its subscriptions.
+    pub reused_from: Option<Seq>,
+    /// For a copy that no writer has opened yet, the first number of its oldest segment.
+    pub copied_from: Option<Seq>,
+    /// Whether the journal had a manifest before its first record.
+    pub is_original: bool,
+    /// Whether a salvage has written the journal.
+    pub is_salvaged: bool,
+    /// Whether the journal has events instead of opaque records.
+    pub has_events: bool,
+    /// Whether the last program that opened the journal kept its trimmed segments.
+    pub keeps_old: bool,
+    /// The limits that the bus was given.
+    pub limits: BusLimits,
+    /// The current history, and where it branched.
+    pub history: History,
+    /// The opaque records that a salvage has replaced with empty ones.
+    pub lost: Vec<Range<Seq>>,
+}
+
+/// The reason why a manifest cannot be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ManifestError {
+    /// Neither of the two slots is valid.
+    #[error("its manifest is corrupt")]
+    Corrupt,
+    /// A newer program has written the manifest.
+    #[error("its manifest has version {0}, but this program reads version {VERSION}")]
+    Version(u16),
+}
+
+impl Manifest {
+    /// The largest file of a manifest, in bytes.
+    pub const FILE_BYTES_MAX: u64 = 4 << 20;
+    /// The largest number of ranges in `lost`.
+    pub(crate) const LOST_MAX: usize = 100_000;
+    /// The value of `understated` while nobody has compared the marks with the events.
+    pub(crate) const UNCHECKED: Timestamp = Timestamp::from_millis(i64::MAX);
+
+    /// Returns the name of a journal's manifest.
+    #[must_use]
+    pub fn file_name(journal: &JournalName) -> String {
+        format!("{journal}{SUFFIX}")
+    }
+
+    /// Returns the journal whose manifest has this name.
+    #[must_use]
+    pub fn journal_of(file: &str) -> Option<JournalName> {
+        JournalName::parse(file.strip_suffix(SUFFIX)?).ok()
+    }
+
+    /// Whether a search for the events since this time may rely on the times of marks.
+    #[must_use]
+    pub fn marks_find(&self, since: Timestamp) -> bool {
+        self.understated.is_none_or(|latest| latest < since)
+    }
+
+    /// Returns the bytes of a new file, which has the manifest in both slots.
+    #[must_use]
+    pub fn encode_file(&self) -> Vec<u8> {
+        self.encode(0).repeat(2)
+    }
+
+    pub(super) fn encode(&self, generation: u64) -> Vec<u8> {
+        let BusLimits { size, age_ms_max, replay_events_max } = self.limits;
+        let flags = [
+            self.is_original,
+            self.is_salvaged,
+            self.keeps_old,
+            size.is_some(),
+            age_ms_max.is_some(),
+            replay_events_max.is_some(),
+            self.has_events,
+        ];
+        let mut out = Vec::from(MAGIC);
+        out.put_u16_le(VERSION);
+        out.put_u16_le(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(*flag)));
+        out.put_u64_le(generation);
+        out.put_u64_le(self.directory);
+        [self.origin, self.trimmed, self.end].iter().for_each(|seq| out.put_u64_le(seq.get()));
+        for seq in [self.newest.map(|id| id.0), self.tagged_from, self.reused_from, self.copied_from] {
+            out.put_u64_le(seq.map_or(NULL, Seq::get));
+        }
+        out.put_i64_le(self.understated.map_or(i64::MIN, Timestamp::as_millis));
+        let (compact_above, bytes_max) = size.unwrap_or_default();
+        out.put_u64_le(compact_above);
+        out.put_u64_le(bytes_max);
+        out.put_u64_le(age_ms_max.map_or(0, |age| age.unwrap_or(NULL)));
+        out.put_u64_le(replay_events_max.unwrap_or_default());
+        out.put_u32_le(self.tag);
+        put_pairs(self.history.branches.iter().map(|(id, at)| (id.0, at.get())), &mut out);
+        put_pairs(self.lost.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
+        out.put_u32_le(crc32c::crc32c(&out));
+        out
+    }
+
+    fn decode(slot: &[u8]) -> Result<(u64, Self), ManifestError> {
+        let (covered, checksum) = slot.split_last_chunk().ok_or(ManifestError::Corrupt)?;
+        let is_valid = crc32c::crc32c(covered) == u32::from_le_bytes(*checksum);
+        let rest = covered.strip_prefix(&MAGIC).filter(|_| is_valid).ok_or(ManifestError::Corrupt)?;
+        let mut fields = Fields { rest, is_older: false };
+        match fields.u16("version") {
+            Ok(VERSION) => Self::decode_fields(&mut fields).map_err(|_| ManifestError::Corrupt),
+            Ok(version) => Err(ManifestError::Version(version)),
+            Err(_) => Err(ManifestError::Corrupt),
+        }
+    }
+
+    fn decode_fields(fields: &mut Fields<'_>) -> Result<(u64, Self), SbeError> {
+        let flags = fields.u16("flags")?;
+        let flag = |bit: u16| flags >> bit & 1 == 1;
+        let [generation, directory] = numbers(fields)?;
+        let [origin, trimmed, end] = numbers(fields)?.map(Seq::new);
+        let [newest, tagged_from, reused_from, copied_from] =
+            numbers(fields)?.map(|number| (number != NULL).then_some(Seq::new(number)));
+        let understated = Some(fields.i64("time")?).filter(|time| *time > i64::MIN);
+        let [compact_above, bytes_max, age, replay] = numbers(fields)?;
+        let manifest = Self {
+            directory,
+            tag: fields.u32("tag")?,
+            tagged_from,
+            origin,
+            trimmed,
+            newest: newest.map(SegmentId),
+            end,
+            understated: understated.map(Timestamp::from_millis),
+            reused_from,
+            copied_from,
+            is_original: flag(0),
+            is_salvaged: flag(1),
+            keeps_old: flag(2),
+            has_events: flag(6),
+            limits: BusLimits {
+                size: flag(3).then_some((compact_above, bytes_max)),
+                age_ms_max: flag(4).then_some((age != NULL).then_some(age)),
+                replay_events_max: flag(5).then_some(replay),
+            },
+            history: History { branches: pairs(fields, |[id, at]| (HistoryId(id), Seq::new(at)))? },
+            lost: pairs(fields, |[start, end]| Seq::new(start)..Seq::new(end))?,
+        };
+        Ok((generation, manifest))
+    }
+}
+
+fn put_pairs(pairs: impl ExactSizeIterator<Item = (u64, u64)>, out: &mut Vec<u8>) {
+    out.put_u32_le(u32::try_from(pairs.len()).unwrap_or(u32::MAX));
+    pairs.flat_map(<[u64; 2]>::from).for_each(|number| out.put_u64_le(number));
+}
+
+fn pairs<T>(fields: &mut Fields<'_>, make: impl Fn([u64; 2]) -> T) -> Result<Vec<T>, SbeError> {
+    (0..fields.u32("count")?).map(|_| numbers(fields).map(&make)).collect()
+}
+
+fn numbers<const N: usize>(fields: &mut Fields<'_>) -> Result<[u64; N], SbeError> {
+    let mut numbers = [0; N];
+    for number in &mut numbers {
+        *number = fields.u64("number")?;
+    }
+    Ok(numbers)
+}
+
+/// The file of a manifest. It has two slots, so that a change can overwrite the older one. That needs no free
+/// space, and a torn write leaves the newer one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ManifestFile {
+    /// The contents of the newer valid slot.
+    pub manifest: Manifest,
+    pub(super) generation: u64,
+    /// The offset of that slot.
+    pub(super) offset: usize,
+    pub(super) slot_len: usize,
+}
+
+impl ManifestFile {
+    /// Decodes a whole file.
+    ///
+    /// # Errors
+    /// Returns a [`ManifestError`] if no slot is valid, or a slot has an unknown version.
+    pub fn decode(bytes: &[u8]) -> Result<Self, ManifestError> {
+        let slot_len = bytes.len() / 2;
+        let (first, second) = bytes.split_at(slot_len);
+        let slot = |bytes, offset| {
+            Manifest::decode(bytes).map(|(generation, manifest)| Self {
+                manifest,
+                generation,
+                offset,
+                slot_len,
+            })
+        };
+        match (slot(first, 0), slot(second, slot_len)) {
+            (Err(newer @ ManifestError::Version(_)), _) | (_, Err(newer @ ManifestError::Version(_))) => {
+                Err(newer)
+            }
+            (Ok(first), Ok(second)) if second.generation > first.generation => Ok(second),
+            (first, second) => first.or(second),
+        }
+    }
+}

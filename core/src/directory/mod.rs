@@ -1,0 +1,20 @@
+//! The decisions about a whole directory: what it knows about itself, whether its journals are complete and
+//! fit together, and whether they may open. The crate `strandline` reads the files and performs the results.
+
+mod budget;
+mod bus;
+mod judge;
+mod keeper;
+mod manifest;
+mod opening;
+mod survey;
+
+pub use budget::{Budget, SizeRules};
+pub use bus::{BusLimits, BusRefusal, check_bus};
+pub use judge::{Fault, FaultKind, judge};
+pub use keeper::{Keeper, ManifestWrite};
+pub use manifest::{Manifest, ManifestError, ManifestFile};
+pub use opening::{Accepts, Intent, Opening};
+pub use survey::{Extent, References, Survey, adopted_segment, partners, reading_order};
+
+pub use crate::files::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};

@@ -1,0 +1,204 @@
+//! Decides whether a journal may open for writing, and how its manifest changes before any segment does.
+
+use alloc::vec::Vec;
+use core::hash::Hasher as _;
+
+use siphasher::sip::SipHasher13;
+
+use super::{
+    BusLimits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, Manifest, STATE, SUBSCRIPTIONS, Survey, judge,
+};
+use crate::config::tag_of;
+use crate::{Config, Framing, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
+
+/// The faults with which the caller wants to continue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Accepts {
+    /// Only those with which every journal opens.
+    #[default]
+    Nothing,
+    /// Also lost events, because the caller is a bus, which reports gaps to its subscribers.
+    LostEvents,
+    /// All faults, because an operator has accepted them.
+    Everything,
+}
+
+/// The wishes of the caller that opens a journal.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Intent {
+    /// The faults with which the journal opens.
+    pub accepts: Accepts,
+    /// Whether the stored `keeps_old` applies, because the caller has chosen no settings.
+    pub uses_stored: bool,
+    /// The new limits of the bus.
+    pub limits: BusLimits,
+}
+
+impl Intent {
+    /// Creates an intent without new limits.
+    #[must_use]
+    pub fn new(accepts: Accepts, uses_stored: bool) -> Self {
+        Self { accepts, uses_stored, limits: BusLimits::default() }
+    }
+}
+
+/// The decision to open a journal. The caller stores the manifest, removes the files, and then recovers.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Opening {
+    /// The new manifest.
+    pub manifest: Manifest,
+    /// Whether the journal must stay closed if there is no space for the manifest.
+    pub needs_manifest: bool,
+    /// Files without any bytes. Their names would make the journal reuse numbers.
+    pub emptied: Vec<SegmentId>,
+    /// The faults with which the journal opens. The caller reports them.
+    pub faults: Vec<Fault>,
+    /// The first number, if the journal starts without files.
+    fresh: Option<Seq>,
+}
+
+impl Opening {
+    /// Decides about the scanned journal `own`. `others` are its [partners](super::partners).
+    ///
+    /// # Errors
+    /// Returns the first [`Fault`] with which the journal must not open.
+    pub fn plan<F: Framing>(
+        own: &Survey,
+        others: &[&Survey],
+        config: &Config,
+        intent: Intent,
+    ) -> Result<Self, Fault> {
+        config.assert_valid();
+        let all = [&[own], others].concat();
+        let mut faults = judge(&all);
+        faults.retain(|fault| fault.journal == own.name);
+        // A session makes these records again, and the files of subscriptions may be moved away on purpose.
+        let is_expendable = match own.name.as_str() {
+            EVENTS | STATE => Survey::find(others, INPUT).is_some_and(|input| !input.is_empty()),
+            SUBSCRIPTIONS => own.is_empty() && intent.accepts != Accepts::Nothing,
+            _ => false,
+        };
+        if let Some(fault) = faults.iter().find(|fault| !may_open(fault, intent.accepts, is_expendable)) {
+            return Err(fault.clone());
+        }
+        let manifest = own.current_manifest();
+        let mut opening = Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, fresh: None };
+        let is_lost = opening.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NewestMissing(_)));
+        let is_unfinished = own.manifest().is_some_and(|old| old.newest.is_none() && old.end > old.trimmed);
+        if own.files.is_empty() || own.is_empty() && (is_lost || is_unfinished) {
+            let first = config.first_seq.unwrap_or(F::FIRST_SEQ);
+            opening.start_fresh(own, first, (is_lost || is_unfinished) && !is_expendable);
+        }
+        let (first, end) = opening.fresh.map(|first| (first, first)).or(own.range()).unwrap_or_default();
+        opening.identify(own, others, config, (first, end));
+
+        let manifest = &mut opening.manifest;
+        if intent.accepts == Accepts::Everything && manifest.trimmed < first {
+            (manifest.origin, manifest.trimmed, manifest.end) = (first, first, manifest.end.max(first));
+        }
+        manifest.lost.retain(|lost| lost.start < end);
+        manifest.lost.iter_mut().for_each(|lost| lost.end = lost.end.min(end));
+        manifest.keeps_old = config.keeps_old || intent.uses_stored && manifest.keeps_old;
+        manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
+        manifest.limits = intent.limits.or(manifest.limits);
+        let settings = |manifest: &Manifest| (manifest.limits, manifest.keeps_old, manifest.tagged_from);
+        opening.needs_manifest |= intent.accepts == Accepts::Everything
+            || own.manifest().is_some_and(|old| settings(old) != settings(manifest));
+        assert!(
+            manifest.trimmed <= first && manifest.end <= end,
+            "opening neither trims nor demands records"
+        );
+        Ok(opening)
+    }
+
+    /// Plans a journal without files. If it `continues` after lost records, it reuses no number that is known.
+    fn start_fresh(&mut self, own: &Survey, mut first: Seq, continues: bool) {
+        if continues {
+            let lost = self.faults.iter().filter_map(|fault| fault.kind.lost());
+            let known = lost.map(|lost| lost.end).chain(own.manifest().map(|old| old.end));
+            first = known.chain(own.files.last().map(|file| file.id.0)).fold(first, Seq::max).min(Seq::LAST);
+            let oldest_event = Seq::new((own.name.as_str() == EVENT_JOURNAL).into());
+            self.manifest.trimmed = self.manifest.trimmed.max(oldest_event).min(first);
+        } else {
+            (self.manifest.origin, self.manifest.trimmed) = (first, first);
+            self.manifest.is_original |= own.manifest.is_none();
+        }
+        (self.manifest.newest, self.manifest.end, self.manifest.understated) = (None, first, None);
+        self.emptied = own.files.iter().map(|file| file.id).collect();
+        self.fresh = Some(first);
+    }
+
+    /// Gives the journal an identity, and a new history if numbers can be used twice.
+    fn identify(&mut self, own: &Survey, others: &[&Survey], config: &Config, (first, end): (Seq, Seq)) {
+        let manifest = &mut self.manifest;
+        let mut hasher = SipHasher13::new_with_keys(config.salt_seed, 2);
+        hasher.write(own.name.as_str().as_bytes());
+        hasher.write(&manifest.encode(end.get()));
+        let mut random = || {
+            hasher.write(&[0]);
+            hasher.finish().max(1)
+        };
+        if manifest.history.current().is_none() {
+            (manifest.tag, manifest.tagged_from) = (tag_of(random()), None);
+            manifest.history.branch(random(), Seq::ZERO);
+        }
+        let with_files = others.iter().filter(|other| !other.is_empty()).find_map(|other| other.directory());
+        let any = || others.iter().find_map(|other| other.directory());
+        manifest.directory = with_files
+            .or_else(|| own.directory().filter(|_| !own.is_empty()))
+            .or_else(any)
+            .or(own.directory())
+            .unwrap_or_else(&mut random);
+        let next_segment = manifest.newest.map_or(first, |newest| newest.0.next());
+        manifest.tagged_from = Some(manifest.tagged_from.unwrap_or(next_segment).min(next_segment))
+            .filter(|from| config.version > 1 && *from <= Seq::LAST);
+
+        let reused = self.faults.iter().filter_map(|fault| match fault.kind {
+            FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => {
+                Some(end)
+            }
+            FaultKind::ForeignSegment(segment) => Some(segment.0),
+            FaultKind::OtherDirectory(_) => Some(first),
+            FaultKind::Manifest(_) | FaultKind::OldestMissing(_) | FaultKind::SessionNeeds(_) => None,
+        });
+        // The original may have continued after a copy was made.
+        let copied = manifest.copied_from.take().map(|_| end);
+        if let Some(at) = reused.chain(copied).min() {
+            manifest.history.branch(random(), at);
+            if own.name.as_str() == EVENT_JOURNAL {
+                manifest.reused_from = Some(manifest.reused_from.map_or(at, |earlier| earlier.min(at)));
+            }
+            self.needs_manifest = true;
+        }
+    }
+
+    /// Starts the recovery of the scanned files.
+    #[must_use]
+    pub fn recover<F: Framing>(&self, config: Config, view: View<F>, report: Report) -> RecoveryStep<F> {
+        let (mut view, report) =
+            self.fresh.map_or((view, report), |first| (View::empty(first), Report::empty(first)));
+        view.set_trimmed(self.manifest.trimmed);
+        Recovery::after_scan(
+            Config { keeps_old: self.manifest.keeps_old, ..config },
+            self.manifest.tag,
+            view,
+            report,
+        )
+    }
+}
+
+fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {
+    let reports_gaps = accepts == Accepts::LostEvents && fault.journal.as_str() == EVENT_JOURNAL;
+    match fault.kind {
+        FaultKind::OldestMissing(_) | FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => true,
+        // The session decides, because it may be able to rebuild the records.
+        FaultKind::SessionNeeds(_) => true,
+        _ if accepts == Accepts::Everything => fault.kind.can_be_accepted(),
+        FaultKind::NewestMissing(_) => reports_gaps || is_expendable,
+        FaultKind::OtherDirectory(_) => reports_gaps,
+        FaultKind::Manifest(_) | FaultKind::ForeignSegment(_) => false,
+    }
+}

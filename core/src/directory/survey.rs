@@ -1,0 +1,244 @@
+//! The observations about one journal, on which the decisions about its directory rest.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use super::{EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS};
+use crate::bus::Restore;
+use crate::config::tag_of;
+use crate::session::StoredState;
+use crate::{
+    EventFraming, Framing, JournalName, Listing, Report, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
+    Verify, View,
+};
+
+/// The observations about one journal.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The name of the journal.
+    pub name: JournalName,
+    /// The segment files, oldest first.
+    pub files: Vec<SegmentFile>,
+    /// The manifest. `None` if there is no such file.
+    pub manifest: Option<Result<Manifest, ManifestError>>,
+    /// The records in the files. `None` if there are no files, or they were not scanned or are refused.
+    pub extent: Option<Extent>,
+    /// The statements about other journals. `None` if there are none, or they were not read.
+    pub references: Option<References>,
+}
+
+/// The records that a scan has found.
+#[derive(Clone, Debug)]
+pub struct Extent {
+    /// The first number of the oldest file.
+    pub(crate) oldest: Seq,
+    /// The start of the journal according to its marks. `None` if it has none.
+    pub(crate) stated_first: Option<Seq>,
+    pub(crate) end: Seq,
+    pub(crate) salts: Vec<(SegmentId, u64)>,
+    understated: Option<Timestamp>,
+}
+
+/// The contents of a journal that refers to other journals.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum References {
+    /// The subscriptions of a bus.
+    Subscriptions(Restore),
+    /// The snapshot of a session.
+    State(Box<StoredState>),
+}
+
+impl References {
+    /// Returns empty references if a journal of opaque records with this name can have any.
+    #[must_use]
+    pub fn of(journal: &JournalName) -> Option<Self> {
+        match journal.as_str() {
+            SUBSCRIPTIONS => Some(Self::Subscriptions(Restore::new())),
+            STATE => Some(Self::State(Box::default())),
+            _ => None,
+        }
+    }
+
+    /// Adds the next record. Returns false if it is invalid, as in a program's own journal with such a name.
+    pub fn add(&mut self, seq: Seq, payload: &[u8]) -> bool {
+        match self {
+            Self::Subscriptions(restore) => restore.add_record(seq, payload).is_ok(),
+            Self::State(saved) => saved.add::<()>(seq, payload).is_ok(),
+        }
+    }
+}
+
+/// Returns the other journals of the bus or the session to which a journal with this name can belong.
+pub fn partners(journal: &JournalName) -> impl Iterator<Item = JournalName> {
+    let groups: [&[&str]; 2] = [&[EVENT_JOURNAL, SUBSCRIPTIONS], &[INPUT, EVENTS, STATE]];
+    let group = groups.into_iter().filter(|group| group.contains(&journal.as_str())).flatten();
+    group.filter(|name| **name != journal.as_str()).filter_map(|name| JournalName::parse(name).ok())
+}
+
+/// Puts each journal before those that it refers to. While a writer runs, the journals that are read later then
+/// have all records to which the earlier ones refer.
+pub fn reading_order(journals: &mut [JournalName]) {
+    journals.sort_by_key(|name| match name.as_str() {
+        SUBSCRIPTIONS | STATE => 0,
+        EVENTS => 1,
+        _ => 2,
+    });
+}
+
+/// Returns the segment that a file of events without a number in its name becomes. `head` has its first bytes.
+#[must_use]
+pub fn adopted_segment(head: &[u8]) -> SegmentId {
+    SegmentId(EventFraming::stated_first(head).unwrap_or_default().clamp(EventFraming::FIRST_SEQ, Seq::LAST))
+}
+
+impl Manifest {
+    /// Whether a segment with this salt belongs to another journal.
+    pub(crate) fn is_foreign(&self, segment: SegmentId, salt: u64) -> bool {
+        self.is_tagged(segment) && tag_of(salt) != self.tag
+    }
+
+    /// Whether the journal has created this segment with marks. A release without manifests may have created
+    /// those after `newest`.
+    pub(crate) fn is_tagged(&self, segment: SegmentId) -> bool {
+        self.tagged_from.is_some_and(|from| from <= segment.0) && Some(segment) <= self.newest
+    }
+
+    /// Returns the oldest record that a reader of these files returns, whatever their marks state.
+    #[must_use]
+    pub fn first_to_read(&self, listing: &Listing) -> Seq {
+        match listing {
+            Listing::Segments(files) if files.iter().any(|file| Some(file.id) == self.newest) => self.trimmed,
+            _ => Seq::ZERO,
+        }
+    }
+}
+
+impl Survey {
+    /// Creates the survey of a journal that was not scanned.
+    #[must_use]
+    pub fn new(
+        name: JournalName,
+        listing: Listing,
+        manifest: Option<Result<Manifest, ManifestError>>,
+    ) -> Self {
+        Self { name, files: listing.into_ordered().0, manifest, extent: None, references: None }
+    }
+
+    /// Takes the manifest as it is after the files were listed. A writer may have trimmed since the first one was
+    /// read. But only the first one tells which files the listing must have.
+    pub fn add_later(&mut self, later: &Manifest) {
+        let oldest = self.files.first().map_or(Seq::ZERO, |file| file.id.0);
+        if let Some(Ok(manifest)) = &mut self.manifest {
+            manifest.trimmed = manifest.trimmed.max(later.trimmed.min(oldest));
+        }
+    }
+
+    /// Takes the result of a scan, and applies the trim that the manifest states to it.
+    pub fn add_scan<F: Framing>(&mut self, view: &mut View<F>, report: &mut Report, verify: Verify) {
+        let Some(oldest) = self.files.first().filter(|_| !matches!(report.verdict, Verdict::Refused(_)))
+        else {
+            return;
+        };
+        let known = self.manifest().map_or(Some(Manifest::UNCHECKED), |manifest| manifest.understated);
+        let is_whole = verify == Verify::All || self.files.len() == 1;
+        self.extent = Some(Extent {
+            oldest: oldest.id.0,
+            stated_first: report.stated_first,
+            end: report.end,
+            salts: view.segments().filter_map(|segment| Some((segment.id(), segment.salt?))).collect(),
+            understated: report.understated.max(known.filter(|_| !is_whole)),
+        });
+        view.set_trimmed(self.trimmed().unwrap_or(view.first()));
+        (report.first, report.proven_end) = (view.first(), view.durable_end());
+    }
+
+    /// The manifest, if it is valid.
+    #[must_use]
+    pub fn manifest(&self) -> Option<&Manifest> {
+        self.manifest.as_ref()?.as_ref().ok()
+    }
+
+    /// Returns the number before which all records are provably trimmed. `None` if nothing states a start.
+    #[must_use]
+    pub fn trimmed(&self) -> Option<Seq> {
+        let extent = self.extent.as_ref()?;
+        let stored = self.manifest().map(|manifest| {
+            // The files may come from an older copy or another journal. Nobody has asked to trim those.
+            let describes_files =
+                manifest.end.max(manifest.trimmed) <= extent.end && self.foreign_segment().is_none();
+            if describes_files { manifest.trimmed } else { manifest.trimmed.min(extent.oldest) }
+        });
+        extent.stated_first.max(stored)
+    }
+
+    /// The oldest retained record, and the end of the records.
+    pub(crate) fn range(&self) -> Option<(Seq, Seq)> {
+        let extent = self.extent.as_ref()?;
+        Some((extent.oldest.max(self.trimmed().unwrap_or_default()), extent.end))
+    }
+
+    pub(crate) fn foreign_segment(&self) -> Option<SegmentId> {
+        let (manifest, extent) = (self.manifest()?, self.extent.as_ref()?);
+        extent.salts.iter().find(|(id, salt)| manifest.is_foreign(*id, *salt)).map(|(id, _)| *id)
+    }
+
+    /// Whether the names and lengths of the files suggest that some are missing.
+    #[must_use]
+    pub fn may_lack_files(&self) -> bool {
+        let newest = self.files.iter().rfind(|file| file.len > 0).map(|file| file.id);
+        self.manifest().is_some_and(|manifest| {
+            newest < manifest.newest
+                || self.files.first().is_some_and(|oldest| oldest.id.0 > manifest.trimmed)
+        })
+    }
+
+    /// Whether no file has any bytes.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.files.iter().all(|file| file.len == 0)
+    }
+
+    /// The identity of the directory to which the files belong.
+    pub(crate) fn directory(&self) -> Option<u64> {
+        self.manifest().map(|manifest| manifest.directory).filter(|directory| *directory != 0)
+    }
+
+    /// Returns the manifest that describes the scanned files.
+    pub(crate) fn current_manifest(&self) -> Manifest {
+        let mut manifest = self.manifest().cloned().unwrap_or_default();
+        let Some(extent) = &self.extent else { return manifest };
+        manifest.trimmed = self.trimmed().unwrap_or(extent.oldest);
+        manifest.newest = self.files.last().map(|file| file.id);
+        manifest.end = manifest.end.min(extent.end).max(manifest.trimmed);
+        manifest.understated = extent.understated;
+        if let Some((id, _)) = extent.salts.iter().rfind(|(id, salt)| manifest.is_foreign(*id, *salt)) {
+            manifest.tagged_from = Some(id.0.next());
+        }
+        manifest
+    }
+
+    pub(crate) fn find<'a>(surveys: &[&'a Self], name: &str) -> Option<&'a Self> {
+        surveys.iter().find(|survey| survey.name.as_str() == name).copied()
+    }
+
+    /// Returns the subscriptions that refer to this journal.
+    pub(crate) fn subscriptions<'a>(&self, surveys: &[&'a Self]) -> Option<&'a Restore> {
+        match &Self::find(surveys, SUBSCRIPTIONS)?.references {
+            Some(References::Subscriptions(restore)) if self.name.as_str() == EVENT_JOURNAL => Some(restore),
+            _ => None,
+        }
+    }
+
+    /// Returns the first record of a journal that the session reads when it starts. `None` if the journal is
+    /// not the commands or events of a session with a journal `state`.
+    pub(crate) fn needed_from(surveys: &[&Self], journal: &str) -> Option<Seq> {
+        let Some(References::State(saved)) = &Self::find(surveys, STATE)?.references else { return None };
+        let position = saved.newest().map(|snapshot| &snapshot.position);
+        match journal {
+            INPUT => Some(position.map_or(Seq::ZERO, |position| position.command.next())),
+            EVENTS => Some(position.map_or(Seq::new(1), |position| position.next_event)),
+            _ => None,
+        }
+    }
+}

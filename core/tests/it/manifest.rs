@@ -1,0 +1,86 @@
+//! The files with which a directory describes itself.
+
+use strandline_core::copy::Switch;
+use strandline_core::directory::{Keeper, Manifest, ManifestError, ManifestFile};
+use strandline_core::{SegmentId, Seq, Timestamp};
+
+fn sample() -> Manifest {
+    let mut manifest = Manifest::default();
+    manifest.directory = 1;
+    [manifest.origin, manifest.trimmed, manifest.end] = [2, 3, 4].map(Seq::new);
+    manifest.newest = Some(SegmentId(Seq::new(5)));
+    [manifest.tagged_from, manifest.reused_from] = [6, 7].map(|seq| Some(Seq::new(seq)));
+    manifest.understated = Some(Timestamp::from_millis(8));
+    (manifest.limits.size, manifest.limits.age_ms_max) = (Some((9, 10)), Some(None));
+    (manifest.tag, manifest.is_salvaged, manifest.has_events) = (11, true, true);
+    manifest.history.branch(12, Seq::new(13));
+    manifest.lost.push(Seq::new(14)..Seq::new(15));
+    manifest
+}
+
+fn slot(version: u8) -> Vec<u8> {
+    let numbers = |all: &[u64]| all.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<_>>();
+    let fixed = numbers(&[0, 1, 2, 3, 4, 5, 6, 7, u64::MAX, 8, 9, 10, u64::MAX, 0]);
+    let one = [1, 0, 0, 0];
+    let slot = [
+        b"SLMF",
+        &[version, 0, 0b101_1010, 0],
+        &fixed[..],
+        &[11, 0, 0, 0],
+        &one,
+        &numbers(&[12, 13]),
+        &one,
+        &numbers(&[14, 15]),
+    ]
+    .concat();
+    [&slot[..], &crc32c::crc32c(&slot).to_le_bytes()].concat()
+}
+
+fn decode(file: &[u8]) -> Result<Manifest, ManifestError> {
+    ManifestFile::decode(file).map(|file| file.manifest)
+}
+
+#[test]
+fn a_manifest_has_the_documented_bytes() {
+    assert_eq!(sample().encode_file(), slot(1).repeat(2));
+    assert_eq!(decode(&slot(1).repeat(2)), Ok(sample()));
+    assert_eq!(decode(&[slot(1), slot(2)].concat()), Err(ManifestError::Version(2)));
+    assert_eq!(decode(&[]), Err(ManifestError::Corrupt));
+}
+
+#[test]
+fn a_torn_change_leaves_the_earlier_manifest() {
+    let mut file = sample().encode_file();
+    let mut keeper = Keeper::new(sample(), ManifestFile::decode(&file).ok(), [].into_iter());
+    for trimmed in [20, 30, 40].map(Seq::new) {
+        let before = decode(&file).unwrap().trimmed;
+        keeper.note_trim(trimmed);
+        while !keeper.is_stored() {
+            let write = keeper.next_write(true);
+            for (at, byte) in (usize::try_from(write.offset.unwrap()).unwrap()..).zip(&write.bytes) {
+                file[at] = *byte;
+                assert!([before, trimmed].contains(&decode(&file).unwrap().trimmed));
+            }
+            keeper.handle_written(write);
+        }
+        assert_eq!(decode(&file).unwrap().trimmed, trimmed);
+    }
+}
+
+#[test]
+fn a_switch_changes_only_the_files_of_journals() {
+    let decode = |changes: &str| {
+        let text = format!("strandline switch 1\n{changes}\n");
+        Switch::decode(format!("{text}{:08x}\n", crc32c::crc32c(text.as_bytes())).as_bytes())
+    };
+    let switch = decode("a.manifest.copying a.manifest\ncopy-incomplete -").unwrap();
+    assert!(switch.changes().eq([("a.manifest.copying", Some("a.manifest")), ("copy-incomplete", None)]));
+    for changes in
+        ["notes.txt -", "../a.manifest -", "a.manifest /a.manifest", "a.manifest -\nb.manifest a.manifest"]
+    {
+        assert_eq!(decode(changes), None, "{changes}");
+    }
+    let mut flipped = switch.encode();
+    flipped[20] = b'b';
+    assert_eq!(Switch::decode(&flipped), None);
+}
