@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, SystemTime};
 
-use strandline_core::{Monotonic, Timestamp};
+use strandline_core::{Config, Monotonic, Timestamp};
 
 use crate::sync::Instant;
 
@@ -49,4 +49,13 @@ pub fn timestamp() -> Timestamp {
 #[must_use]
 pub fn random_seed() -> u64 {
     RandomState::new().hash_one(SystemTime::now())
+}
+
+/// Gives settings without a seed a random one, and the current time.
+pub(crate) fn seeded(config: Config) -> Config {
+    if config.salt_seed == 0 {
+        Config { salt_seed: random_seed(), opened_at: timestamp(), ..config }
+    } else {
+        config
+    }
 }

@@ -36,8 +36,7 @@
 //!
 //! The module [`core`](mod@core) decides what to write, sync and deliver, without access to files, threads or
 //! clocks. A [`Performer`] turns the effects that the core requests into calls to a [`Disk`]. The crash
-//! simulator runs both. It does not run this crate's threads, its backups, or its checks before a bus or a
-//! session opens.
+//! simulator runs both, and the code that opens and copies journals. It does not run this crate's threads.
 //!
 //! Threads that wait for their appends take turns as the leader. The leader writes and syncs one commit,
 //! which contains the waiting records of all threads.
@@ -58,6 +57,7 @@
 
 pub mod bus;
 mod clock;
+mod copy;
 mod deprecated;
 pub mod disk;
 mod journal;
@@ -66,23 +66,27 @@ pub mod session;
 mod sync;
 #[cfg(all(test, strandline_shuttle))]
 mod thread_tests;
+#[doc(hidden)]
+pub mod tools;
 
 pub use clock::{random_seed, timestamp};
+pub use copy::backup::{BackupReport, JournalBackup, backup_directory, restore_directory};
+pub use copy::error::BackupError;
 pub use disk::directory::{AlreadyOpen, Directory, DirectoryError};
 pub use disk::failure::io_failure;
 pub use disk::layer::DiskLayer;
 pub use disk::listing::{JournalFiles, ListingError, ListingWarning, files_of, files_to_write, journals};
+pub use disk::lock::DirectoryLock;
 pub use disk::perform::Performer;
-pub use disk::std_disk::{DirectoryLock, StdDisk};
+pub use disk::std_disk::StdDisk;
 pub use disk::{Access, Disk, DiskFile, Entry, Named};
-pub use journal::adopt::open_to_read;
 pub use journal::append_all::AppendAllError;
 pub use journal::commit::CommitCounts;
 pub use journal::error::{AppendError, FlushError, Poisoned};
 pub use journal::open::{OpenError, recover};
 pub use journal::ticket::Ticket;
 pub use journal::{EventJournal, Journal, RecordJournal};
-pub use read::backup::{BackupError, BackupReport, JournalBackup, backup_directory, restore_directory};
+pub use read::as_opened::open_to_read;
 pub use read::examine::{Evidence, Problem};
 pub use read::inspect::{
     InspectError, Inspection, detect, detect_file, inspect, inspect_at_rest, inspect_file, inspect_on,

@@ -3,7 +3,7 @@
 use strandline_core::bus::{AcknowledgeError, RestoreError, SubscribeError};
 use strandline_core::{ReadError, RecoveryError, Refusal, Seq};
 
-use crate::journal::error::{AppendError, Poisoned};
+use crate::journal::error::{AppendError, FlushError, Poisoned};
 use crate::journal::open::OpenError;
 
 /// The error of an operation on an open bus.
@@ -38,6 +38,14 @@ pub enum EventBusError {
 }
 
 impl EventBusError {
+    /// Converts the error of making a change durable.
+    pub(super) fn from_flush(error: FlushError) -> Self {
+        match error {
+            FlushError::Poisoned(poisoned) => Self::Poisoned(poisoned),
+            _ => Self::NoSpace,
+        }
+    }
+
     /// Converts the error of an append to the journal `subscriptions`.
     pub(super) fn from_append(error: AppendError) -> Self {
         match error {
@@ -81,7 +89,7 @@ pub enum BusOpenError {
     },
     /// Opening the bus would drop events, because they exceed the size limit.
     #[error(
-        "journal `event-journal`: it has {bytes} bytes, but the bus is limited to {bytes_max}, so events {first} to {last} would be dropped; raise the limit, or drop them with `compact` first"
+        "journal `event-journal`: it has {bytes} bytes, but the bus is limited to {bytes_max}, so events {first} to {last} would be dropped; raise the limit (`--max-size none`, `BusSettings::keep_all`), or drop them with `compact` first"
     )]
     WouldDrop {
         /// The size of all events, in bytes.
@@ -100,6 +108,9 @@ pub enum BusOpenError {
     /// The operating system could not start a thread.
     #[error("no thread could be started for the bus: {0}")]
     Thread(std::io::Error),
+    /// A segment is much larger than the size limit allows, and cannot be split. No event is lost.
+    #[error("journal `event-journal`: a large segment cannot be split: {0}; {next}, or raise the size limit", next = .0.remedy())]
+    Split(strandline_core::IoFailure),
 }
 
 impl BusOpenError {

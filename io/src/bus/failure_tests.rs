@@ -56,7 +56,7 @@ fn a_bus_without_its_event_files_reuses_no_number() {
         context.acknowledge(Seq::new(590)).unwrap();
         drop(context);
         bus.close().unwrap();
-        for name in disk.names().into_iter().filter(|name| name.starts_with("event-journal")) {
+        for name in disk.names().into_iter().filter(|name| name.starts_with("event-journal-")) {
             if emptied {
                 disk.put(&name, "");
             } else {
@@ -83,7 +83,11 @@ fn a_bus_with_emptied_subscription_files_does_not_open() {
     bus.publish(draft(b"x")).unwrap();
     bus.close().unwrap();
     drop(bus);
-    let names = disk.names().into_iter().filter(|name| name.starts_with(SUBSCRIPTIONS)).collect::<Vec<_>>();
+    let names = disk
+        .names()
+        .into_iter()
+        .filter(|name| name.starts_with(&format!("{SUBSCRIPTIONS}-")))
+        .collect::<Vec<_>>();
     let whole = disk.read(&names[0]);
     let refused = || EventBus::open_with(&Directory::on(disk.clone()), BusSettings::default()).unwrap_err();
 

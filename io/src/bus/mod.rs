@@ -46,9 +46,10 @@
 mod error;
 mod history;
 mod open;
+pub(crate) mod opening;
 mod query;
 mod recording;
-mod retention_thread;
+pub(crate) mod retention_thread;
 mod settings;
 mod subscriber;
 
@@ -64,23 +65,24 @@ pub use strandline_core::bus::{
     SubscriptionStatus, TrimLimits, lifecycle,
 };
 use strandline_core::bus::{Acknowledged, BusRequest, RecordId, Urgency};
+use strandline_core::directory::Budget;
 use strandline_core::{EventDraft, EventFraming, Seq};
 pub use strandline_core::{Filter, HistoryId, InvalidHistory, Retention, TrimReason};
 
 use crate::clock::timestamp;
+use crate::copy::backup::BackupReport;
+use crate::copy::error::BackupError;
 pub use crate::journal::EVENT_JOURNAL;
 use crate::journal::RecordJournal;
 use crate::journal::append_all::AppendAllError;
+use crate::journal::backup::backup_open;
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::ticket::Ticket;
-use crate::read::backup::{self, BackupError, BackupReport};
-use crate::read::copy::Destination;
 use crate::sync::thread::{JoinHandle, ThreadId};
 use crate::sync::{Mutex, MutexGuard};
 pub use error::{BusOpenError, EventBusError};
 pub use open::{BusReport, SUBSCRIPTIONS};
 use recording::Records;
-use settings::Budget;
 pub use settings::BusSettings;
 pub use subscriber::{Received, Subscriber};
 
@@ -103,7 +105,7 @@ pub struct EventBus {
 struct Inner {
     events: EventJournal,
     records: RecordJournal,
-    shares: Budget,
+    budget: Budget,
     state: Mutex<State>,
     retention_thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -307,7 +309,8 @@ impl EventBus {
     /// Returns an [`EventBusError`] if the losses cannot be recorded or a journal stopped.
     pub fn compact(&self) -> Result<(), EventBusError> {
         self.inner.lock().core.allow_retention();
-        self.inner.apply_retention()
+        self.inner.apply_retention()?;
+        self.inner.events.store_trim().map_err(EventBusError::from_flush)
     }
 
     /// Returns the events that exceed `limits`, and the subscriptions that would lose some of them. To drop
@@ -319,7 +322,7 @@ impl EventBus {
     }
 
     /// Drops the events before `first`. If a subscription still needs some of them, the bus first records a
-    /// gap for it.
+    /// gap for it. The drop is durable when this returns.
     ///
     /// # Errors
     /// Returns an [`EventBusError`] if the bus is closed or the losses cannot be recorded.
@@ -330,7 +333,8 @@ impl EventBus {
         }
         self.inner.events.with_view(|events| state.core.trim_to(first, timestamp(), events));
         drop(state);
-        self.inner.apply_retention()
+        self.inner.apply_retention()?;
+        self.inner.events.store_trim().map_err(EventBusError::from_flush)
     }
 
     /// Returns how many events were dropped for this reason since the bus was opened.
@@ -353,13 +357,13 @@ impl EventBus {
     /// # Errors
     /// Returns a [`BackupError`] if a segment cannot be read or copied, or the directory holds another bus.
     pub fn backup(&self, destination: impl AsRef<Path>) -> Result<BusBackup, BackupError> {
-        let (events, records) = (self.inner.events.shared(), self.inner.records.shared());
-        let to = Destination::open(destination.as_ref(), events.performer.disk().location())?;
+        let Inner { events, records, .. } = &*self.inner;
+        let disk = events.durable_on(&records.durable_on(events.shared().performer.disk())?)?;
         // Copy the subscriptions first. An old position only repeats some events, but a position after the
         // last copied event would cause a gap.
-        let subscriptions = backup::copy(records, &to)?;
-        let events = backup::copy(events, &to)?;
-        to.complete(|| Ok(BusBackup { subscriptions: subscriptions.name()?, events: events.name()? }))
+        let [subscriptions, events] =
+            backup_open(&disk, [records.name(), events.name()], destination.as_ref())?;
+        Ok(BusBackup { events, subscriptions })
     }
 
     /// Returns the journal of the events, for example to read it.

@@ -142,7 +142,7 @@ impl Inner {
                 let Some(end) = records.next else { return Ok(records.asked == RecordId::default()) };
                 (records.asked, records.lost, end)
             };
-            match self.records.flush() {
+            match self.records.flush_records() {
                 Ok(()) => {}
                 #[allow(deprecated)]
                 Err(FlushError::Closed) => return Err(EventBusError::Closed),

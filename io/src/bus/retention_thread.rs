@@ -8,9 +8,9 @@ use strandline_core::bus::RetentionPlan;
 use strandline_core::{DiskUsage, JournalName, Listing, Monotonic, Seq};
 
 use super::open::SUBSCRIPTIONS;
-use super::settings::BusSettings;
 use super::{EventBusError, Inner};
 use crate::clock::timestamp;
+use crate::disk::Disk;
 use crate::disk::listing::files_of;
 use crate::journal::EVENT_JOURNAL;
 use crate::journal::error::Poisoned;
@@ -168,18 +168,17 @@ impl Inner {
     /// Returns the disk usage from which retention decides what to drop. Copies that recovery made of
     /// truncated bytes do not count, so that they take no space from events.
     pub(super) fn occupied(&self) -> DiskUsage {
-        let others = self.other_bytes().unwrap_or(0);
-        BusSettings::occupied(self.shares, others, self.events.bytes_needed())
+        let others = other_bytes(&**self.events.shared().performer.disk()).unwrap_or(0);
+        self.budget.occupied(others, self.events.bytes_needed())
     }
+}
 
-    /// Returns the size of all files except event segments. Returns `None` if the directory cannot be listed.
-    /// The caller can then use 0, because the limit of the event segments leaves room for the other files.
-    fn other_bytes(&self) -> Option<u64> {
-        let disk = &**self.events.shared().performer.disk();
-        let files = |name: &str| files_of(disk, &JournalName::parse(name).ok()?).ok();
-        let (events, records) = (files(EVENT_JOURNAL)?, files(SUBSCRIPTIONS)?);
-        let Listing::Segments(segments) = records.listing else { return None };
-        let records_bytes: u64 = segments.iter().map(|segment| segment.len).sum();
-        Some(events.other_bytes + records.other_bytes + records_bytes)
-    }
+/// Returns the size of all files except event segments. Returns `None` if the directory cannot be listed.
+/// The caller can then use 0, because the limit of the event segments leaves room for the other files.
+pub fn other_bytes(disk: &dyn Disk) -> Option<u64> {
+    let files = |name: &str| files_of(disk, &JournalName::parse(name).ok()?).ok();
+    let (events, records) = (files(EVENT_JOURNAL)?, files(SUBSCRIPTIONS)?);
+    let Listing::Segments(segments) = records.listing else { return None };
+    let records_bytes: u64 = segments.iter().map(|segment| segment.len).sum();
+    Some(events.other_bytes + records.other_bytes + records_bytes)
 }

@@ -5,21 +5,15 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
 use strandline_core::JournalName;
 
 use crate::disk::Disk;
 use crate::disk::listing::{ListingError, journals};
-use crate::disk::std_disk::{DirectoryLock, StdDisk};
+use crate::disk::lock::DirectoryLock;
+use crate::disk::std_disk::StdDisk;
+use crate::disk::switch::finish_switch;
 use crate::sync::{Mutex, MutexGuard};
-
-/// The number of attempts to take the lock while another writer seems to hold it.
-const LOCK_TRIES: u32 = 10;
-const LOCK_PAUSE: Duration = Duration::from_millis(2);
-/// The number of attempts while other processes only check the lock. A check also holds the lock for a
-/// moment.
-const ASKED_TRIES: u32 = 500;
 
 /// A directory of journals. No other process can open it for writing while this value or an open journal of
 /// the directory exists. Reading needs no lock: see [`inspect`](crate::inspect).
@@ -93,7 +87,7 @@ pub struct AlreadyOpen(pub JournalName);
 impl Directory {
     /// Opens a directory for writing. A missing directory is created with mode 0700.
     ///
-    /// The operating system holds the lock on the directory itself. So there is no lock file, and the lock
+    /// The operating system holds the lock on the directory and on its empty file `.lock`. So the lock
     /// ends with the process, even after a crash.
     ///
     /// # Errors
@@ -114,7 +108,8 @@ impl Directory {
     ) -> Result<Self, DirectoryError> {
         let path = path.as_ref();
         let disk = StdDisk::create(path).map_err(|error| DirectoryError::new(path, error))?;
-        let lock = lock(&disk).map_err(|error| DirectoryError::new(path, error))?;
+        let lock = disk.lock().map_err(|error| DirectoryError::new(path, error))?;
+        finish_switch(&disk).map_err(|error| DirectoryError::new(path, io::Error::other(error)))?;
         Ok(Self::with_lock(layer(disk), Some(lock)))
     }
 
@@ -149,24 +144,6 @@ impl Directory {
             Ok(Lease { directory: Arc::clone(&self.shared), journal: journal.clone() })
         } else {
             Err(AlreadyOpen(journal.clone()))
-        }
-    }
-}
-
-/// Takes the lock, and retries for a short time. A new child process has copies of all its parent's handles
-/// until it executes its program. So a lock can still seem to be held after its release.
-pub(crate) fn lock(disk: &StdDisk) -> io::Result<DirectoryLock> {
-    let (mut tries, mut asked) = (LOCK_TRIES, ASKED_TRIES);
-    loop {
-        match disk.try_lock() {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                // If no writer holds the lock, another process was only checking it. A check holds a shared
-                // lock for a moment, so allow more attempts.
-                let left = if disk.is_locked()? { &mut tries } else { &mut asked };
-                *left = left.checked_sub(1).ok_or(error)?;
-                std::thread::sleep(LOCK_PAUSE);
-            }
-            result => return result,
         }
     }
 }
@@ -244,7 +221,7 @@ mod tests {
                 .args(["--exact", "disk::directory::tests::another_process_cannot_open_a_locked_directory"])
                 .env(CHILD, root.path()),
         );
-        assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0, "no lock file remains");
+        assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1, "only the lock file remains");
     }
 
     #[test]

@@ -22,6 +22,7 @@
 
 use std::io::ErrorKind;
 
+use strandline_core::directory::Manifest;
 use strandline_core::{FileKind, IoCause, IoFailure, IoOperation, JournalName, ReadRequest, SegmentId};
 
 use crate::disk::failure::failed;
@@ -98,6 +99,7 @@ impl TornCopy {
 pub(crate) fn is_temporary_of(file: &str, journal: &JournalName) -> bool {
     let Some((target, n)) = file.rsplit_once(TEMPORARY) else { return false };
     let is_target = target == spare_target(journal)
+        || target == Manifest::file_name(journal)
         || segment_of(target, journal).is_some()
         || TornCopy::parse(target, journal).is_some();
     is_target && number(n).is_some()

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use strandline_core::copy::names;
 use strandline_core::{
     EventFraming, FileKind, Framing, IoFailure, IoOperation, JournalName, Listing, SegmentFile,
 };
@@ -29,10 +30,6 @@ pub struct JournalFiles {
     /// Whether there is also a file of events without a number in its name, such as `event-journal.bin`.
     pub has_unnumbered: bool,
 }
-
-/// The name of a file that marks an incomplete backup. It exists while the copied segments get their final
-/// names.
-pub(crate) const INCOMPLETE_FILE: &str = "backup-incomplete";
 
 /// Returns the name of the single file that a journal consisted of before there were segments.
 pub(crate) fn unnumbered_file(journal: &JournalName) -> String {
@@ -75,7 +72,7 @@ pub enum ListingError {
     /// A backup into the directory was interrupted.
     #[error(
         "the backup in this directory is incomplete; run `strandline backup` again, or, if the original is lost, \
-         delete the file {INCOMPLETE_FILE} and run `strandline doctor`"
+         delete the file backup-incomplete and run `strandline doctor`"
     )]
     Incomplete,
     /// An entry has the name of a segment but is not a file. The journal would replace the entry, or fail,
@@ -101,6 +98,16 @@ pub enum ListingError {
         /// The name of the file.
         file: String,
     },
+    /// A backup, restore or salvage into the directory is running, was interrupted or has failed.
+    #[error(
+        "the copy in this directory is incomplete; repeat the `strandline` command that made it: `backup`, `restore` or `salvage`"
+    )]
+    Unfinished,
+    /// The list of changes that an interrupted copy has left is corrupt.
+    #[error(
+        "the file copy-switch of an interrupted copy is corrupt, or has a newer version; use a newer program, or delete the file and run `strandline doctor`"
+    )]
+    CorruptSwitch,
 }
 
 /// Returns the names of all journals that have a segment in the directory, in alphabetical order.
@@ -108,8 +115,20 @@ pub enum ListingError {
 /// # Errors
 /// Returns [`ListingError::Io`] if the directory cannot be listed.
 pub fn journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
-    let mut names: Vec<_> = entries(disk)?
-        .into_iter()
+    let entries = entries(disk)?;
+    check_finished(&entries)?;
+    Ok(journals_in(&entries))
+}
+
+fn check_finished(entries: &[Entry]) -> Result<(), ListingError> {
+    let is_unfinished =
+        entries.iter().any(|entry| [names::FILLING, names::SWITCH].contains(&entry.name.as_str()));
+    if is_unfinished { Err(ListingError::Unfinished) } else { Ok(()) }
+}
+
+pub(crate) fn journals_in(entries: &[Entry]) -> Vec<JournalName> {
+    let mut names: Vec<_> = entries
+        .iter()
         .filter(|entry| entry.is_file)
         .filter_map(|entry| match FileKind::of(&entry.name) {
             FileKind::Segment { journal, .. } => Some(journal),
@@ -118,7 +137,7 @@ pub fn journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
         .collect();
     names.sort();
     names.dedup();
-    Ok(names)
+    names
 }
 
 /// Finds the files of a journal that will be opened for writing.
@@ -155,7 +174,8 @@ pub fn files_to_write<F: Framing>(
 /// this journal.
 pub fn files_of(disk: &dyn Disk, journal: &JournalName) -> Result<JournalFiles, ListingError> {
     let entries = entries(disk)?;
-    if entries.iter().any(|entry| entry.name == INCOMPLETE_FILE) {
+    check_finished(&entries)?;
+    if entries.iter().any(|entry| entry.name == names::INTERRUPTED) {
         return Err(ListingError::Incomplete);
     }
     classify(entries, journal)
@@ -189,7 +209,8 @@ fn classify(entries: Vec<Entry>, journal: &JournalName) -> Result<JournalFiles, 
             (_, true) if name == unnumbered => has_unnumbered = true,
             (_, true) if TornCopy::parse(&name, journal).is_some() => torn_bytes += len,
             // Kept segments do not count, because the user moves or deletes them.
-            (_, true) if is_old(&name) => {}
+            (_, true)
+                if is_old(&name) || name.ends_with(names::STAGED) || name.ends_with(names::UNPROVEN) => {}
             (_, true) if is_temporary_of(&name, journal) => other_bytes += len,
             (_, true) if begins_like_a_segment(&name, journal) => {
                 warnings.push(ListingWarning::Unknown { name });
@@ -207,7 +228,7 @@ fn classify(entries: Vec<Entry>, journal: &JournalName) -> Result<JournalFiles, 
 }
 
 /// Lists the entries sorted by name, so that warnings and errors do not depend on the file system.
-fn entries(disk: &dyn Disk) -> Result<Vec<Entry>, IoFailure> {
+pub(crate) fn entries(disk: &dyn Disk) -> Result<Vec<Entry>, IoFailure> {
     let mut entries = disk.list().map_err(failed(IoOperation::List))?;
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(entries)

@@ -9,6 +9,8 @@ pub(crate) mod extra_files;
 pub(crate) mod failure;
 pub(crate) mod layer;
 pub(crate) mod listing;
+pub(crate) mod lock;
+pub(crate) mod manifest;
 pub(crate) mod perform;
 #[cfg(test)]
 mod perform_tests;
@@ -18,8 +20,10 @@ pub(crate) mod spare;
 pub(crate) mod std_disk;
 #[cfg(test)]
 mod std_disk_tests;
+pub(crate) mod switch;
 #[cfg(test)]
 pub(crate) mod test_disk;
+pub(crate) mod whole_file;
 
 use std::any::Any;
 use std::fmt;
@@ -32,8 +36,7 @@ use std::path::PathBuf;
 /// write. A create, rename or removal may be lost unless [`sync_directory`](Disk::sync_directory) returned
 /// after it.
 pub trait Disk: Send + Sync + 'static {
-    /// Returns the path of the directory, if it has one. A backup stores this path, to recognise later
-    /// backups of the same journal.
+    /// Returns the path of the directory, if it has one. A backup stores this path.
     fn location(&self) -> Option<PathBuf> {
         None
     }

@@ -10,13 +10,13 @@ use strandline_core::{Effect, IoCause, IoFailure, IoOperation, JournalName, Read
 
 use crate::disk::extra_files::{Temporaries, is_temporary_of};
 use crate::disk::failure::failed;
+use crate::disk::manifest::{OpenManifest, unless_short};
 use crate::disk::spare::Spare;
 use crate::disk::{Access, Disk, DiskFile, Named};
 use crate::sync::atomic::AtomicU32;
 use crate::sync::{Mutex, MutexGuard};
 
-/// The suffix of trimmed segments that are kept.
-pub(crate) const OLD: &str = ".old";
+pub(crate) use strandline_core::copy::names::OLD;
 
 /// Performs the effects of one journal on a disk.
 ///
@@ -29,6 +29,8 @@ pub struct Performer {
     /// A file of zeros that was prepared in advance and can become the next segment.
     pub(crate) spare: Mutex<Option<Spare>>,
     files: Mutex<OpenFiles>,
+    /// `None` if the journal was recovered without its manifest, or is closed.
+    pub(crate) manifest: Mutex<Option<OpenManifest>>,
     /// The number of old copies of torn tails that were removed.
     pub(crate) copies_removed: AtomicU32,
 }
@@ -42,6 +44,7 @@ impl Performer {
             journal,
             temporaries: Temporaries::default(),
             spare: Mutex::new(None),
+            manifest: Mutex::new(None),
             files: Mutex::new(OpenFiles::new()),
             copies_removed: AtomicU32::new(0),
         }
@@ -69,13 +72,19 @@ impl Performer {
     fn perform_once(&self, effect: &Effect) -> Result<(), IoFailure> {
         match effect {
             Effect::Open { segment } => self.open(*segment, Access::ReadWrite).map(drop),
-            Effect::Create { segment, head, file_len } => self.create(*segment, head, *file_len),
+            Effect::Create { segment, head, file_len } => {
+                self.create(*segment, head, *file_len)?;
+                unless_short(self.note(|keeper| keeper.note_creation(*segment)))
+            }
             Effect::Preallocate { segment, from, to } => self.preallocate(*segment, *from, *to),
             Effect::Write { segment, offset, data } => self.write(*segment, *offset, data),
             Effect::Sync { segment } => self.sync(*segment),
             Effect::Truncate { segment, len } => self.truncate(*segment, *len),
             Effect::SetAside { segment, offset, len } => self.set_aside(*segment, *offset, *len),
-            Effect::Remove { segment, keep } => self.remove(*segment, *keep),
+            Effect::Remove { segment, keep } => {
+                unless_short(self.note(|keeper| keeper.note_removal(*segment)))?;
+                self.remove(*segment, *keep)
+            }
             Effect::SyncDirectory => self.sync_directory(),
             Effect::RemoveTemporaries => {
                 self.remove_temporaries();

@@ -1,7 +1,7 @@
 //! The real disk: a directory of the operating system's file system.
 
 use std::ffi::CStr;
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
@@ -23,9 +23,8 @@ const DIRECTORY_MODE: u32 = 0o700;
 /// directory that is moved while it is open remains the same journal, and a new directory at the old path is
 /// ignored.
 ///
-/// The lock belongs to the open directory, so there is no lock file that could be deleted. New files get the
-/// mode 0600 and new directories 0700, whatever the umask is. Opening and listing files follows symbolic
-/// links.
+/// New files get the mode 0600 and new directories 0700, whatever the umask is. Opening and listing files
+/// follows symbolic links.
 #[derive(Debug)]
 pub struct StdDisk {
     /// The path at which the directory was opened, for messages.
@@ -59,33 +58,6 @@ impl StdDisk {
         Ok(Self { path, directory: directory.into() })
     }
 
-    /// Takes the exclusive lock on the directory. The lock ends when it is dropped, or with the process.
-    ///
-    /// # Errors
-    /// Returns `WouldBlock` if another handle holds the lock, in this process or another one.
-    pub fn try_lock(&self) -> io::Result<DirectoryLock> {
-        let directory = self.directory.try_clone()?;
-        match directory.try_lock() {
-            Ok(()) => Ok(DirectoryLock { directory, process: std::process::id() }),
-            Err(TryLockError::WouldBlock) => Err(ErrorKind::WouldBlock.into()),
-            Err(TryLockError::Error(error)) => Err(error),
-        }
-    }
-
-    /// Whether a writer holds the lock. Several processes can check this at the same time. A check can
-    /// briefly prevent a writer from taking the lock, so [`Directory::open`](crate::Directory::open) tries
-    /// again.
-    ///
-    /// # Errors
-    /// Returns the system's error if the lock cannot be checked.
-    pub fn is_locked(&self) -> io::Result<bool> {
-        match self.directory.try_clone()?.try_lock_shared() {
-            Ok(()) => Ok(false),
-            Err(TryLockError::WouldBlock) => Ok(true),
-            Err(TryLockError::Error(error)) => Err(error),
-        }
-    }
-
     /// Returns the absolute path at which the directory was opened. It may have been moved since.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -115,7 +87,7 @@ impl StdDisk {
         Ok(())
     }
 
-    fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
+    pub(super) fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
         let mode = Mode::RUSR | Mode::WUSR;
         let file = retry_on_intr(|| openat(&self.directory, name, flags | OFlags::CLOEXEC, mode));
         file.map(File::from).map_err(|error| self.explain(error))
@@ -159,25 +131,6 @@ impl StdDisk {
         let removed =
             error == Errno::NOENT && self.directory.metadata().is_ok_and(|found| found.nlink() == 0);
         if removed { DirectoryRemoved.into() } else { error.into() }
-    }
-}
-
-/// The exclusive lock on a directory. Dropping it releases the lock.
-#[derive(Debug)]
-pub struct DirectoryLock {
-    /// A copy of the disk's handle. The lock belongs to the handle and all its copies.
-    directory: File,
-    /// The process that took the lock. A forked process shares the handle, but must not release the lock.
-    process: u32,
-}
-
-impl Drop for DirectoryLock {
-    fn drop(&mut self) {
-        // Closing this copy of the handle would not release the lock, because other copies exist. If
-        // unlocking fails, the lock ends when the disk is dropped.
-        if std::process::id() == self.process {
-            let _ = self.directory.unlock();
-        }
     }
 }
 

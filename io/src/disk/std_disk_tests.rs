@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::Path;
 
-use crate::disk::std_disk::{DirectoryLock, StdDisk};
+use crate::disk::lock::DirectoryLock;
+use crate::disk::std_disk::StdDisk;
 use crate::disk::{Access, Disk, Entry};
 
 fn mode(path: &Path) -> u32 {

@@ -62,9 +62,15 @@ pub(crate) fn run<F: Framing>(shared: &Arc<Shared<F>>) {
             state = shared.wait_for_deadline(state, &mut led_at);
         }
     }
+    let closed = state.closed.then(|| state.view().clone());
     let closing = state.closing;
     drop(state);
     shared.performer.discard_spare();
+    if let Some(Err(failure)) = closed.map(|view| shared.performer.note_closed(&view)) {
+        // The closing mark states the same, so nothing is lost.
+        tracing::warn!("{}: the manifest was not updated: {failure}", shared.performer.journal());
+    }
+    shared.performer.release_manifest();
     shared.performer.close_files();
     if closing {
         // If this thread or the leader dropped the last handle, `close` could not wait. So this thread

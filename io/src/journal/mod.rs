@@ -2,11 +2,13 @@
 
 pub(crate) mod adopt;
 pub(crate) mod append_all;
+pub(crate) mod backup;
 pub(crate) mod changes;
 pub(crate) mod commit;
 pub(crate) mod error;
 pub(crate) mod housekeeping;
 pub(crate) mod open;
+pub(crate) mod opening;
 
 #[cfg(test)]
 mod open_directory_tests;
@@ -19,14 +21,17 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 
-use strandline_core::{EventFraming, Framing, JournalName, ReadUpTo, RecordFraming, Seq, Shortage, View};
+use strandline_core::{
+    EventFraming, Framing, JournalName, Poison, ReadUpTo, RecordFraming, SegmentId, Seq, Shortage, View,
+};
 
+use crate::copy::backup::BackupReport;
+use crate::copy::error::BackupError;
 use crate::journal::append_all::{AppendAllError, append_all};
 use crate::journal::commit::{CommitCounts, Outcome};
 use crate::journal::error::{AppendError, FlushError, Poisoned};
 use crate::journal::shared::{Parked, Shared, State, Watch};
 use crate::journal::ticket::Ticket;
-use crate::read::backup::{BackupError, BackupReport};
 use crate::read::reader::Reader;
 use crate::sync::thread::{self, JoinHandle, ThreadId};
 use crate::sync::{Mutex, MutexGuard};
@@ -56,7 +61,7 @@ pub type EventJournal = Journal<EventFraming>;
 pub type RecordJournal = Journal<RecordFraming>;
 
 /// The name of the journal that [`EventJournal::open`] opens, and that holds the events of a bus.
-pub const EVENT_JOURNAL: &str = "event-journal";
+pub const EVENT_JOURNAL: &str = strandline_core::directory::EVENT_JOURNAL;
 
 impl<F: Framing> Journal<F> {
     /// Appends a record and blocks until it is acknowledged. By default, a record is acknowledged when it is
@@ -203,13 +208,48 @@ impl<F: Framing> Journal<F> {
         Ok(state.core()?.check(draft)?)
     }
 
-    /// Blocks until all records appended so far are durable, whatever the sync policy. This includes the
+    /// Blocks until all appends and trims so far are durable, whatever the sync policy. This includes the
     /// records of other threads. On a closed journal, the call returns at once, because closing made every
     /// record durable.
     ///
     /// # Errors
     /// Returns a [`FlushError`] if pending records were rolled back or the journal is poisoned.
     pub fn flush(&self) -> Result<(), FlushError> {
+        self.flush_records()?;
+        self.store_trim()
+    }
+
+    /// Blocks until all trims so far are durable.
+    pub(crate) fn store_trim(&self) -> Result<(), FlushError> {
+        let shared = self.shared();
+        let state = shared.lock();
+        let first = state.view().trimmed();
+        if first <= state.stored_trim {
+            return Ok(());
+        }
+        if let Some(poisoned) = state.poisoned().or(shared.is_forked().then_some(Poisoned::Forked)) {
+            return Err(poisoned.into());
+        }
+        drop(state);
+        let Err(failure) = shared.performer.note(|keeper| keeper.note_trim(first)) else {
+            // The manifest is released without this trim if the journal has stopped meanwhile.
+            let mut state = shared.lock();
+            state.poisoned().map_or(Ok(()), Err)?;
+            state.stored_trim = state.stored_trim.max(first);
+            return Ok(());
+        };
+        Err(match failure.shortage() {
+            Some(Shortage::Space) => FlushError::NoSpace,
+            Some(Shortage::Files) => FlushError::TooManyFiles,
+            None => {
+                let poisoned = Poisoned::Disk(Poison { segment: SegmentId(first), failure });
+                shared.stop(poisoned);
+                poisoned.into()
+            }
+        })
+    }
+
+    pub(crate) fn flush_records(&self) -> Result<(), FlushError> {
         let shared = self.shared();
         let mut state = shared.lock();
         if let Some(newest) = state.commits.newest().cloned() {
@@ -240,14 +280,8 @@ impl<F: Framing> Journal<F> {
     /// journal then removes each segment that contains only trimmed records, oldest first. Trimming a closed
     /// journal has no effect.
     ///
-    /// Until the journal has recorded its new start, a crash can undo a trim. Trimmed records then reappear
-    /// at the next open if their segment still exists. The journal records the start with the next commit, or
-    /// after it was idle for [`idle_mark_ms`](strandline_core::Config::idle_mark_ms). From then on, the trim
-    /// survives a process kill. After the next sync or a clean [`close`](Self::close), it also survives a
-    /// power loss.
-    ///
-    /// Segments of format version 1 cannot store the start. After a reopen, such a journal always starts with
-    /// the oldest segment that still exists.
+    /// The trim is durable after [`flush`](Self::flush) or [`close`](Self::close). Until then, a crash can undo
+    /// it, and trimmed records reappear if their segment still exists.
     ///
     /// # Errors
     /// Returns [`Poisoned`] if the journal stopped after a failure.
@@ -304,7 +338,8 @@ impl<F: Framing> Journal<F> {
     /// Returns a [`BackupError`] if a segment cannot be read or copied, or if the directory holds
     /// another journal of this name.
     pub fn backup(&self, destination: impl AsRef<Path>) -> Result<BackupReport, BackupError> {
-        crate::read::backup::backup(self.shared(), destination.as_ref())
+        let disk = self.durable_on(self.shared().performer.disk())?;
+        backup::backup_open(&disk, [self.name()], destination.as_ref()).map(|[report]| report)
     }
 
     /// Returns a view of the current segments, and of the ends of the written and the durable records.

@@ -3,18 +3,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use strandline_core::directory::{Accepts, Fault, Intent};
 use strandline_core::{
-    Answer, Config, Effect, Framing, InvalidName, Journal as Core, JournalName, Listing, ReadRequest,
-    Recovery, RecoveryError, RecoveryStep, Report,
+    Answer, Config, Effect, Framing, InvalidName, Journal as Core, JournalName, Listing, Recovery,
+    RecoveryError, RecoveryStep, Report,
 };
 
-use crate::clock::{random_seed, timestamp};
-use crate::disk::directory::{AlreadyOpen, Directory, DirectoryError};
+use crate::clock::seeded;
+use crate::disk::directory::{AlreadyOpen, Directory, DirectoryError, Lease};
 use crate::disk::listing::ListingError;
 use crate::disk::perform::Performer;
-use crate::journal::adopt::files_to_open;
+use crate::journal::opening::{Opened, open_journal, read};
 use crate::journal::shared::Shared;
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal, housekeeping};
+use crate::read::inspect::InspectError;
 use crate::sync::{Mutex, thread};
 
 /// The error of opening a journal. The journal's records are unchanged.
@@ -44,6 +46,12 @@ pub enum OpenError {
     /// The system could not start a thread.
     #[error("the thread of the journal could not be started: {0}")]
     Thread(std::io::Error),
+    /// The directory has lost files, or has files of another one.
+    #[error(transparent)]
+    Incomplete(#[from] Fault),
+    /// Another journal of the same bus or session cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] InspectError),
 }
 
 impl EventJournal {
@@ -55,7 +63,7 @@ impl EventJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Ok(Self::open_with(&Directory::open(path)?, EVENT_JOURNAL, Config::default())?.0)
+        Ok(Self::open_as_stored(&Directory::open(path)?, EVENT_JOURNAL, Config::default())?.0)
     }
 }
 
@@ -67,7 +75,7 @@ impl RecordJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Ok(Self::open_with(&Directory::open(path)?, "records", Config::default())?.0)
+        Ok(Self::open_as_stored(&Directory::open(path)?, "records", Config::default())?.0)
     }
 }
 
@@ -85,24 +93,51 @@ impl<F: Framing> Journal<F> {
     /// # Panics
     /// Panics if `config` asks for a format version other than 1 or 2, or for a first sequence number that no
     /// record can have.
-    pub fn open_with(
+    pub fn open_with(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
+        Self::open_for(directory, name, config, false).map(|(journal, report, _)| (journal, report))
+    }
+
+    /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before. Also
+    /// returns the faults with which the journal was opened.
+    #[doc(hidden)]
+    pub fn open_as_stored(
         directory: &Directory,
         name: &str,
-        mut config: Config,
-    ) -> Result<(Self, Report), OpenError> {
-        if config.salt_seed == 0 {
-            (config.salt_seed, config.opened_at) = (random_seed(), timestamp());
-        }
-        let name = JournalName::parse(name)?;
+        config: Config,
+    ) -> Result<(Self, Report, Vec<Fault>), OpenError> {
+        Self::open_for(directory, name, config, true)
+    }
+
+    fn open_for(
+        directory: &Directory,
+        name: &str,
+        config: Config,
+        uses_stored: bool,
+    ) -> Result<(Self, Report, Vec<Fault>), OpenError> {
+        let (name, config) = (JournalName::parse(name)?, seeded(config));
         let lease = directory.lease(&name)?;
-        let performer = Performer::new(Arc::clone(directory.disk()), name.clone());
-        let listing = files_to_open::<F>(directory.disk(), &name)?.listing;
-        let (core, report) = recover::<F>(&performer, config.clone(), listing)
-            .map_err(|source| OpenError::Recovery { journal: name.clone(), source })?;
+        let opened = open_journal(
+            directory.disk(),
+            &name,
+            config.clone(),
+            Intent::new(Accepts::Nothing, uses_stored),
+        )?;
+        let faults = opened.faults.clone();
+        Self::start(opened, lease, &config).map(|(journal, report)| (journal, report, faults))
+    }
+
+    /// Starts the thread of an open journal.
+    pub(crate) fn start(
+        opened: Opened<F>,
+        lease: Lease,
+        config: &Config,
+    ) -> Result<(Self, Report), OpenError> {
+        let Opened { core, performer, report, .. } = opened;
+        let name = performer.journal().clone();
         if report.repair.copies_removed > 0 {
             tracing::info!("{name}: removed {} old copies of torn tails", report.repair.copies_removed);
         }
-        let shared = Arc::new(Shared::new(core, performer, lease, &config));
+        let shared = Arc::new(Shared::new(core, performer, lease, config));
         let for_thread = Arc::clone(&shared);
         let thread = thread::spawn(format!("strandline-{name}"), move || housekeeping::run(&for_thread))
             .map_err(OpenError::Thread)?;
@@ -113,7 +148,8 @@ impl<F: Framing> Journal<F> {
 
 /// Recovers a journal from its files, or creates it if there are none. Use the same performer for the effects
 /// of the returned journal, because it remembers the files that recovery has opened. Unlike
-/// [`Journal::open_with`], this uses the seed and the time in `config` unchanged, even a seed of 0.
+/// [`Journal::open_with`], this uses the seed and the time in `config` unchanged, even a seed of 0. It neither
+/// reads nor writes the manifest, so it does not notice missing files.
 ///
 /// # Errors
 /// Returns a [`RecoveryError`] if the journal is corrupt or the disk failed. A corrupt journal is not
@@ -123,21 +159,18 @@ pub fn recover<F: Framing>(
     config: Config,
     listing: Listing,
 ) -> Result<(Core<F>, Report), RecoveryError> {
-    let mut buffer = vec![0; ReadRequest::LEN_MAX];
-    let mut step = Recovery::<F>::start(config, listing);
+    run_recovery(performer, Recovery::start(config, listing))
+}
+
+pub(super) fn run_recovery<F: Framing>(
+    performer: &Performer,
+    mut step: RecoveryStep<F>,
+) -> Result<(Core<F>, Report), RecoveryError> {
+    let mut buffer = Vec::new();
     loop {
         step = match step {
-            RecoveryStep::Perform(Effect::Read(request), recovery) => {
-                // Only a request for a single long record exceeds the buffer. The limit for payloads also
-                // limits its length.
-                if request.len > buffer.len() {
-                    buffer.resize(request.len, 0);
-                }
-                match performer.read(request, &mut buffer) {
-                    Ok(n) => recovery.resume(Answer::Bytes(buffer.get(..n).unwrap_or_default()))?,
-                    Err(failure) => recovery.resume(Answer::Failed(failure))?,
-                }
-            }
+            RecoveryStep::Perform(Effect::Read(request), recovery) => recovery
+                .resume(read(performer, request, &mut buffer).map_or_else(Answer::Failed, Answer::Bytes))?,
             RecoveryStep::Perform(effect, recovery) => match performer.perform(&effect) {
                 Ok(()) => recovery.resume(Answer::Done)?,
                 Err(failure) => recovery.resume(Answer::Failed(failure))?,

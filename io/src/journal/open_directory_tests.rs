@@ -30,7 +30,8 @@ fn records(path: &Path) -> u64 {
 }
 
 fn files(path: &Path) -> BTreeMap<String, Vec<u8>> {
-    let entries = fs::read_dir(path).unwrap().map(Result::unwrap);
+    let entries =
+        fs::read_dir(path).unwrap().map(Result::unwrap).filter(|entry| entry.file_name() != ".lock");
     entries.map(|entry| (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap())).collect()
 }
 
@@ -138,7 +139,7 @@ fn a_deleted_or_replaced_segment_stops_the_writer() {
             fs::write(root.path().join(&name), &bytes).unwrap();
         }
         assert_eq!(stopped(&journal).0, IoCause::FileRemoved);
-        assert_eq!(files(root.path()).into_values().next(), replaces.then_some(bytes));
+        assert_eq!(files(root.path()).remove(&name), replaces.then_some(bytes));
     }
 }
 

@@ -67,6 +67,8 @@ pub(crate) struct State<F: Framing> {
     pub(crate) written: CommitId,
     /// The newest durable commit.
     pub(crate) durable: CommitId,
+    /// The records before this number are durably trimmed.
+    pub(crate) stored_trim: Seq,
     pub(crate) counted: CommitCounter,
     /// Why the core must not be used any longer, for example because a panic may have left it in an
     /// inconsistent state.
@@ -141,6 +143,7 @@ impl<F: Framing> Shared<F> {
     pub(crate) fn new(core: Core<F>, performer: Performer, lease: Lease, config: &Config) -> Self {
         let counted = CommitCounter::from(core.view().written_end());
         let state = State {
+            stored_trim: core.view().trimmed(),
             core,
             counted,
             commits: Commits::default(),

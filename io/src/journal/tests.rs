@@ -73,8 +73,12 @@ fn appended_records_survive_a_reopen() {
     assert_eq!(journal.durable_end(), Seq::new(100));
     let before = read_all(&journal);
     journal.close().unwrap();
-    assert!(disk.names().len() > 1, "the records fill several segments: {:?}", disk.names());
-    assert!(disk.names().iter().all(|name| name.ends_with(".seg")), "{:?}", disk.names());
+    assert!(disk.names().len() > 2, "the records fill several segments: {:?}", disk.names());
+    assert!(
+        disk.names().iter().all(|name| name.ends_with(".seg") || name == "a.manifest"),
+        "{:?}",
+        disk.names()
+    );
     let journal = open(&disk);
     assert_eq!(read_all(&journal), before);
     assert_eq!(before.len(), 100);
@@ -591,7 +595,11 @@ fn closing_removes_the_spare_file() {
         journal.append(&[7; 500]).unwrap();
     }
     journal.close().unwrap();
-    assert!(disk.names().iter().all(|name| name.ends_with(".seg")), "{:?}", disk.names());
+    assert!(
+        disk.names().iter().all(|name| name.ends_with(".seg") || name == "a.manifest"),
+        "{:?}",
+        disk.names()
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use strandline_core::directory::{ManifestError, Survey};
 use strandline_core::{
     FileKind, Framing, FramingKind, IoCause, IoFailure, IoOperation, JournalName, Listing, ReadRequest,
     Report, Scan, ScanOptions, ScanStep, SegmentFile, Verdict, View,
@@ -13,16 +14,17 @@ use strandline_core::{
 
 use crate::disk::failure::{failed, io_failure};
 use crate::disk::listing::{ListingError, ListingWarning, files_of};
+use crate::disk::manifest::{manifest_of, read_manifest};
 use crate::disk::std_disk::StdDisk;
 use crate::disk::{Disk, Entry};
-use crate::journal::adopt::open_to_read;
+use crate::read::as_opened::open_to_read;
 use crate::read::segment_reader::{SegmentReader, Target};
 
 /// The maximum number of scans. A torn tail consists of invalid bytes at the end of the journal. If it
 /// changes between two scans, it is the unfinished commit of an active writer.
 pub(crate) const TRIES: usize = 3;
 /// The pause between two scans, in which an active writer can finish a commit.
-const PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 
 /// The result of an inspection.
 pub struct Inspection<F: Framing> {
@@ -37,6 +39,8 @@ pub struct Inspection<F: Framing> {
     pub warnings: Vec<ListingWarning>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) target: Target,
+    /// `None` for a single file, or a part of a journal.
+    pub(crate) survey: Option<Survey>,
 }
 
 /// The error of an inspection that could not start. Corruption is not an error, but a verdict.
@@ -153,7 +157,7 @@ pub(crate) fn inspect_after<F: Framing>(
     options: ScanOptions,
     tries: usize,
 ) -> Result<Inspection<F>, InspectError> {
-    let first = ScanResult { view, report, warnings: Vec::new() };
+    let first = ScanResult { view, report, warnings: Vec::new(), survey: None };
     Scanner::new(disk, target, options, tries).settle(first)
 }
 
@@ -175,7 +179,7 @@ pub fn detect_file(path: impl AsRef<Path>) -> Result<Option<FramingKind>, Inspec
     detect_on(Arc::new(disk), target)
 }
 
-fn detect_on(disk: Arc<dyn Disk>, target: Target) -> Result<Option<FramingKind>, InspectError> {
+pub(crate) fn detect_on(disk: Arc<dyn Disk>, target: Target) -> Result<Option<FramingKind>, InspectError> {
     let mut tries = TRIES;
     loop {
         let (listing, _) = list(&*disk, &target)?;
@@ -211,6 +215,7 @@ struct ScanResult<F: Framing> {
     view: View<F>,
     report: Report,
     warnings: Vec<ListingWarning>,
+    survey: Option<Survey>,
 }
 
 /// Scans a journal repeatedly.
@@ -229,7 +234,7 @@ impl Scanner {
     fn new(disk: Arc<dyn Disk>, target: Target, options: ScanOptions, tries: usize) -> Self {
         let reader = SegmentReader::new(Arc::clone(&disk), target.clone());
         let options = ScanOptions { has_writer: tries > 1, ..options };
-        Self { disk, target, options, tries, reader, buffer: vec![0; ReadRequest::LEN_MAX] }
+        Self { disk, target, options, tries, reader, buffer: Vec::new() }
     }
 
     fn settle<F: Framing>(mut self, first: ScanResult<F>) -> Result<Inspection<F>, InspectError> {
@@ -240,21 +245,37 @@ impl Scanner {
             latest = self.scan()?;
             Ok(latest.report.verdict.clone())
         })?;
-        let ScanResult { view, report, warnings } = latest;
-        Ok(Inspection { view, report, in_flight, warnings, disk: self.disk, target: self.target })
+        let ScanResult { view, report, warnings, survey } = latest;
+        Ok(Inspection { view, report, in_flight, warnings, survey, disk: self.disk, target: self.target })
     }
 
     fn scan<F: Framing>(&mut self) -> Result<ScanResult<F>, InspectError> {
+        let journal = if let Target::Journal(name) = &self.target { Some(name) } else { None };
+        // The records of a journal can be read without its manifest.
+        let manifest = journal
+            .and_then(|name| read_manifest(&*self.disk, name).unwrap_or(Some(Err(ManifestError::Corrupt))));
         let (listing, warnings) = list(&*self.disk, &self.target)?;
+        let mut survey = journal.map(|name| Survey::new(name.clone(), listing.clone(), manifest));
+        if let Some(survey) = &mut survey
+            && let Some(later) = manifest_of(&*self.disk, &survey.name)
+        {
+            survey.add_later(&later);
+        }
         let mut step = Scan::<F>::start(listing, self.options);
         loop {
             step = match step {
-                ScanStep::Read(request, scan) => match self.reader.read(request, &mut self.buffer) {
-                    Ok(n) => scan.resume(Ok(self.buffer.get(..n).unwrap_or_default())),
-                    Err(failure) => scan.resume(Err(failure)),
-                },
-                ScanStep::Done(view, report) => {
-                    return Ok(ScanResult { view: *view, report: *report, warnings });
+                ScanStep::Read(request, scan) => {
+                    if self.buffer.len() < request.len {
+                        self.buffer = vec![0; request.len];
+                    }
+                    let read = self.reader.read(request, &mut self.buffer);
+                    scan.resume(read.map(|len| self.buffer.get(..len).unwrap_or_default()))
+                }
+                ScanStep::Done(mut view, mut report) => {
+                    if let Some(survey) = &mut survey {
+                        survey.add_scan(&mut view, &mut report, self.options.verify);
+                    }
+                    return Ok(ScanResult { view: *view, report: *report, warnings, survey });
                 }
             };
         }

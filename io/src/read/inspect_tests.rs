@@ -69,6 +69,7 @@ fn files(path: &Path) -> Vec<(String, Vec<u8>)> {
             (entry.file_name().into_string().unwrap(), fs::read(entry.path()).unwrap())
         })
         .collect();
+    files.retain(|(name, _)| name != ".lock");
     files.sort();
     files
 }
@@ -136,6 +137,7 @@ fn single_files_can_be_inspected() {
     let root = tempfile::tempdir().unwrap();
     closed_journal(root.path());
     let mut names: Vec<_> = files(root.path()).into_iter().map(|(name, _)| name).collect();
+    names.retain(|name| name.ends_with(".seg"));
     let last = root.path().join(names.pop().unwrap());
     let inspection = inspect_file::<RecordFraming>(&last, ScanOptions::default()).unwrap();
     assert!(inspection.is_sound());
@@ -340,7 +342,9 @@ impl DiskLayer for Busy {
         let n = self.listings.fetch_add(1, Ordering::Relaxed);
         let mut entries = self.inner.list()?;
         entries.sort_by(|a, b| a.name.cmp(&b.name));
-        if let Some(last) = entries.last_mut().filter(|_| n < self.busy_listings) {
+        if let Some(last) =
+            entries.iter_mut().rfind(|entry| entry.name.ends_with(".seg")).filter(|_| n < self.busy_listings)
+        {
             last.len -= u64::from(600 - n * 50);
         }
         Ok(entries)
@@ -378,7 +382,7 @@ fn a_torn_tail_that_changes_between_scans_is_an_unfinished_commit() {
 fn inspect_at_rest_gives_the_same_result_as_repeated_scans() {
     let root = tempfile::tempdir().unwrap();
     closed_journal(root.path());
-    let last = files(root.path()).pop().unwrap().0;
+    let last = files(root.path()).into_iter().rfind(|(name, _)| name.ends_with(".seg")).unwrap().0;
     let mut bytes = fs::read(root.path().join(&last)).unwrap();
     bytes.extend_from_slice(b"torn");
     fs::write(root.path().join(&last), bytes).unwrap();

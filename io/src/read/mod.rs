@@ -1,7 +1,6 @@
-//! Reads and copies journals, whether they are open, closed or written by another process.
+//! Reads journals, whether they are open, closed or written by another process.
 
-pub(crate) mod backup;
-pub(crate) mod copy;
+pub(crate) mod as_opened;
 pub(crate) mod examine;
 pub(crate) mod inspect;
 #[cfg(test)]
@@ -11,6 +10,7 @@ pub(crate) mod reader;
 pub(crate) mod record_iter;
 pub(crate) mod salvage;
 pub(crate) mod segment_reader;
+pub(crate) mod survey;
 pub(crate) mod verifying_reader;
 #[cfg(test)]
 mod verifying_reader_tests;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use strandline_core::{Cursor, CursorStep, Framing, ReadError, ReadUpTo, Seq, View};
+use strandline_core::{Cursor, CursorStep, Framing, JournalName, ReadError, ReadUpTo, Seq, View};
 
+use crate::disk::Disk;
 use crate::read::inspect::Inspection;
 use crate::read::reader::{ReadBuffer, ReadStep};
-use crate::read::segment_reader::SegmentReader;
+use crate::read::segment_reader::{SegmentReader, Target};
 
 /// Reads the records that an [`Inspection`] found, in order. It does not see records that were appended
 /// later.
@@ -52,6 +53,17 @@ impl<F: Framing> Inspection<F> {
 }
 
 impl<F: Framing> OfflineReader<F> {
+    /// Returns a reader for all records of a view, from the record `from` on.
+    pub(crate) fn of(disk: &Arc<dyn Disk>, journal: &JournalName, view: &View<F>, from: Seq) -> Self {
+        let files = SegmentReader::new(Arc::clone(disk), Target::Journal(journal.clone()));
+        Self {
+            view: view.clone(),
+            cursor: Cursor::new(from, ReadUpTo::Written),
+            files,
+            buffer: ReadBuffer::default(),
+        }
+    }
+
     /// Returns the next records, or [`ReadStep::Closed`] after the last one. Never returns
     /// [`ReadStep::PastEnd`] or [`ReadStep::TimedOut`].
     ///

@@ -31,9 +31,9 @@ const BLOCK_BYTES: usize = 4096;
 /// segments with a wrong name.
 #[derive(Debug)]
 pub struct JournalSalvage {
-    disk: Arc<dyn Disk>,
-    kind: FramingKind,
-    files: Vec<SalvageFile>,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) kind: FramingKind,
+    pub(crate) files: Vec<SalvageFile>,
 }
 
 /// One file of the journal.
@@ -140,32 +140,25 @@ impl JournalSalvage {
     pub fn read<F: Framing, E: From<InspectError>>(
         &self,
         file: &SalvageFile,
-        mut visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
+        visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
     ) -> Result<SalvagedSegment, E> {
-        let mut bytes =
-            FileBytes { disk: &*self.disk, file: open(&*self.disk, &file.name)?, failures: vec![] };
+        self.read_counting(file, visit).map(|(found, _)| found)
+    }
+
+    /// Works like [`read`](Self::read), and also returns the number of valid records that repeat a number.
+    pub(crate) fn read_counting<F: Framing, E: From<InspectError>>(
+        &self,
+        file: &SalvageFile,
+        visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
+    ) -> Result<(SalvagedSegment, u64), E> {
         let first = file.first();
         let next = self.files.iter().filter_map(|file| file.proven_first).filter(|next| *next > first).min();
-        let segment = SegmentFile { id: SegmentId(first), len: file.len };
-        let mut salvage = SegmentSalvage::<F>::new(segment, first, next);
-        let mut buffer = Vec::new();
-        loop {
-            match salvage.poll(&mut buffer) {
-                SalvageStep::Read(request) => {
-                    buffer.resize(request.len, 0);
-                    let known = bytes.failures.len();
-                    let n = bytes.read(request.offset, &mut buffer);
-                    buffer.truncate(n);
-                    for (offset, len, failure) in bytes.failures.iter().skip(known).copied() {
-                        visit(Salvaged::Unreadable { offset, len, failure })?;
-                    }
-                }
-                SalvageStep::Record { record, .. } => visit(Salvaged::Record(record))?,
-                SalvageStep::Corrected(corrected) => visit(Salvaged::Corrected(corrected))?,
-                SalvageStep::Invalid(range) => visit(Salvaged::Invalid(range))?,
-                SalvageStep::End(end) => return Ok(end),
-            }
-        }
+        read_segment(
+            (&*self.disk, &file.name),
+            SegmentFile { id: SegmentId(first), len: file.len },
+            next,
+            visit,
+        )
     }
 
     /// Returns at most `len` bytes of a file. Unreadable bytes are zeros.
@@ -179,6 +172,35 @@ impl JournalSalvage {
         let n = bytes.read(offset, &mut buffer);
         buffer.truncate(n);
         Ok(buffer)
+    }
+}
+
+/// Reads one segment like [`JournalSalvage::read_counting`]. `next` is the first number of the next segment.
+pub(crate) fn read_segment<F: Framing, E: From<InspectError>>(
+    (disk, name): (&dyn Disk, &str),
+    segment: SegmentFile,
+    next: Option<Seq>,
+    mut visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
+) -> Result<(SalvagedSegment, u64), E> {
+    let mut bytes = FileBytes { disk, file: open(disk, name)?, failures: vec![] };
+    let mut salvage = SegmentSalvage::<F>::new(segment, segment.id.0, next);
+    let mut buffer = Vec::new();
+    loop {
+        match salvage.poll(&mut buffer) {
+            SalvageStep::Read(request) => {
+                buffer.resize(request.len, 0);
+                let known = bytes.failures.len();
+                let n = bytes.read(request.offset, &mut buffer);
+                buffer.truncate(n);
+                for (offset, len, failure) in bytes.failures.iter().skip(known).copied() {
+                    visit(Salvaged::Unreadable { offset, len, failure })?;
+                }
+            }
+            SalvageStep::Record { record, .. } => visit(Salvaged::Record(record))?,
+            SalvageStep::Corrected(corrected) => visit(Salvaged::Corrected(corrected))?,
+            SalvageStep::Invalid(range) => visit(Salvaged::Invalid(range))?,
+            SalvageStep::End(end) => return Ok((end, salvage.left_out())),
+        }
     }
 }
 

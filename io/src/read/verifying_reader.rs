@@ -9,6 +9,7 @@ use strandline_core::{
 
 use crate::disk::Disk;
 use crate::disk::listing::ListingWarning;
+use crate::disk::manifest::manifest_of;
 use crate::read::inspect::{InspectError, Inspection, TRIES, list, settle};
 use crate::read::reader::{ReadBuffer, ReadStep};
 use crate::read::segment_reader::{SegmentReader, Target};
@@ -110,9 +111,13 @@ impl<F: Framing> VerifyingReader<F> {
     fn start_scan(&mut self, listing: Listing) {
         // An index has to cover everything from the first needed record on.
         let from = if self.options.index_events.is_some() { self.first } else { self.next };
+        let manifest =
+            if let Target::Journal(name) = &self.target { manifest_of(&*self.disk, name) } else { None };
+        let from = manifest.as_ref().map_or(from, |manifest| manifest.first_to_read(&listing).max(from));
+        let since = self.since.filter(|since| manifest.is_some_and(|manifest| manifest.marks_find(*since)));
         let Self { files, buffer, .. } = self;
         let mut read = |request: ReadRequest| buffer.fill(request.len, |buffer| files.read(request, buffer));
-        let start = StartPoint::find::<F>(&listing, from, self.since, &mut read);
+        let start = StartPoint::find::<F>(&listing, from, since, &mut read);
         // Events start with 1, so a reader at 0 has missed no record.
         self.trimmed = (start.from() > self.next.max(F::FIRST_SEQ)).then_some(start.from());
         self.next = start.from().max(self.next);
@@ -211,7 +216,7 @@ impl<F: Framing> VerifyingReader<F> {
         })?;
         let Self { disk, target, warnings, step, .. } = self;
         let Some(ScanStep::Done(view, report)) = step else { unreachable!("the scan is complete") };
-        Ok(Inspection { view: *view, report: *report, in_flight, warnings, disk, target })
+        Ok(Inspection { view: *view, report: *report, in_flight, warnings, disk, target, survey: None })
     }
 }
 

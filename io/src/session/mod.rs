@@ -12,7 +12,7 @@ mod engine_thread;
 mod error;
 mod files;
 mod open;
-mod provenance;
+pub(crate) mod provenance;
 mod settings;
 mod shared_engine;
 mod snapshots;
@@ -64,12 +64,12 @@ use ticket::{Slot, Unanswered};
 pub use crate::deprecated::{PlaybackError, Side};
 
 /// The name of the journal that holds the setup and the commands.
-pub const INPUT: &str = "input";
+pub const INPUT: &str = strandline_core::directory::INPUT;
 /// The name of the journal that holds the events.
-pub const EVENTS: &str = "events";
+pub const EVENTS: &str = strandline_core::directory::EVENTS;
 /// The name of the journal that holds snapshots of the engine and the numbers of skipped commands. It is
 /// missing if the session has neither.
-pub const STATE: &str = "state";
+pub const STATE: &str = strandline_core::directory::STATE;
 
 /// A handle on a running session. Clones are handles on the same session, and many threads can use them.
 /// Dropping the last handle closes the session.
@@ -248,7 +248,15 @@ impl<E: Engine> Session<E> {
             return Ok(());
         };
         self.inner.input.trim_to(command)?;
-        self.inner.events.trim_to(event)
+        self.inner.events.trim_to(event)?;
+        for journal in [&self.inner.input, &self.inner.events] {
+            match journal.store_trim() {
+                Err(crate::FlushError::Poisoned(poisoned)) => return Err(poisoned),
+                Err(error) => tracing::warn!("{}: a crash can still undo the trim: {error}", journal.name()),
+                Ok(()) => {}
+            }
+        }
+        Ok(())
     }
 
     /// Returns the reason if the session stopped.

@@ -265,7 +265,7 @@ fn request<X>(directory: &Directory, settings: &SessionSettings) -> Result<OpenR
         has_input: exists(directory, INPUT)?,
         has_events: exists(directory, EVENTS)?,
         has_state: exists(directory, STATE)?,
-        provenance: provenance(&**directory.disk()),
+        provenance: provenance(&**directory.disk())?,
         rebuild_events: settings.rebuild_events,
         skip: settings.skip,
     })

@@ -1,5 +1,5 @@
-//! Decodes the records of subscriptions, sessions and clusters. The input is a list of records, with
-//! [`SEPARATOR`] between them.
+//! Decodes the records of subscriptions, sessions and clusters, manifests and switches. The input is a list of
+//! records, with [`SEPARATOR`] between them.
 
 use std::fmt::Debug;
 
@@ -7,6 +7,8 @@ use bytes::Bytes;
 use strandline::core::cluster::{
     LogRecord, Numbered, NumberedCommand, Status, SubscriptionChange, decode_event, encode_event,
 };
+use strandline::core::copy::Switch;
+use strandline::core::directory::ManifestFile;
 use strandline::core::sbe::SbeError;
 use strandline::core::session::{Setup, StateRecord};
 use strandline::core::{Engine, Part, Seq, Timestamp};
@@ -44,6 +46,24 @@ pub(super) fn run(mut bytes: &[u8]) {
     assert!(accepted <= 1, "{accepted} record types accept the same bytes");
     subscription_records::check(&records);
     check_saved_engine(&records);
+    check_directory_files(records[0]);
+}
+
+/// Decodes a manifest and a switch. They also get the right checksum, which a fuzzer would rarely find.
+fn check_directory_files(bytes: &[u8]) {
+    let checksum = crc32c::crc32c(bytes);
+    for file in [bytes, &[bytes, &checksum.to_le_bytes()].concat().repeat(2)] {
+        let Ok(ManifestFile { manifest, .. }) = ManifestFile::decode(file) else { continue };
+        assert_eq!(ManifestFile::decode(&manifest.encode_file()).map(|file| file.manifest), Ok(manifest));
+    }
+    for file in [bytes, &[bytes, format!("{checksum:08x}\n").as_bytes()].concat()] {
+        let Some(switch) = Switch::decode(file) else { continue };
+        let mut names = switch.changes().flat_map(|(file, to)| [Some(file), to]).flatten();
+        assert!(
+            names.all(|name| !name.contains('/') && !name.starts_with('.')),
+            "a switch leaves its directory"
+        );
+    }
 }
 
 fn described(record: &dyn Debug, encoded: Bytes) -> (String, Bytes) {

@@ -29,7 +29,8 @@ pub(super) struct Start {
 
 impl Start {
     pub(super) fn find<X>(disk: &Arc<dyn Disk>) -> Result<Self, ReplayCheckError<X>> {
-        let (provenance, mut stored) = (provenance(&**disk), StoredState::default());
+        let (provenance, mut stored) =
+            (provenance(&**disk).map_err(InspectError::from)?, StoredState::default());
         read_state(disk, Seq::ZERO, |record, payload| stored.add(record, payload))?;
         let snapshot = stored.newest().filter(|_| stored.withdrawn.is_none() || is_trimmed(disk)).cloned();
         let skipped = stored.saved.skipped;

@@ -23,13 +23,13 @@ fn open(path: &std::path::Path) -> strandline::Journal<RecordFraming> {
     RecordJournal::open_with(&Directory::open(path).unwrap(), JOURNAL, Config::default()).unwrap().0
 }
 
-/// There is no lock file that a user could delete. The lock is on the directory itself.
+/// The lock is also on the directory itself, so it does not depend on its file.
 #[test]
 fn fault_126_deleting_files_does_not_release_the_lock() {
     let root = tempfile::tempdir().unwrap();
     let journal = open(root.path());
     let names: Vec<_> = fs::read_dir(root.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
-    assert!(names.iter().all(|name| name.to_string_lossy().contains(".seg")), "{names:?}");
+    assert!(names.iter().any(|name| name == ".lock"), "{names:?}");
     for name in names {
         if !name.to_string_lossy().ends_with(".seg") {
             fs::remove_file(root.path().join(name)).unwrap();

@@ -1,0 +1,131 @@
+//! The steps that open both journals of a bus, without threads. The simulator runs them too.
+
+use std::sync::Arc;
+
+use strandline_core::bus::Restore;
+use strandline_core::copy::Split;
+use strandline_core::directory::{
+    Accepts, Budget, BusLimits, BusRefusal, EVENT_JOURNAL, Intent, SUBSCRIPTIONS, SizeRules, check_bus,
+};
+use strandline_core::{EventFraming, JournalName, RecordFraming};
+
+use super::settings::budget;
+use super::{BusOpenError, BusSettings};
+use crate::copy::split::split_segments;
+use crate::disk::Disk;
+use crate::disk::listing::ListingError;
+use crate::disk::manifest::read_manifest;
+use crate::disk::switch::finish_switch;
+use crate::journal::open::OpenError;
+use crate::journal::opening::{Examined, Opened, open_journal};
+use crate::read::offline::OfflineReader;
+use crate::read::reader::ReadStep;
+
+/// The source of the limits of a bus.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum LimitsFrom {
+    /// The values of the settings that the caller has chosen, and otherwise the stored ones.
+    Settings,
+    /// These limits, and otherwise the stored ones.
+    Given(BusLimits),
+    /// The settings, for this opening only. The stored limits stay.
+    Maintenance,
+}
+
+/// The open journals of a bus. The caller starts the bus, records its gaps, and then calls
+/// [`note_gaps_recorded`](crate::Performer::note_gaps_recorded).
+#[non_exhaustive]
+pub struct OpenedBus {
+    /// The journal of the events.
+    pub events: Opened<EventFraming>,
+    /// The journal of the subscriptions.
+    pub records: Opened<RecordFraming>,
+    /// The subscriptions.
+    pub restore: Restore,
+    /// The limits in effect.
+    pub budget: Budget,
+}
+
+/// Opens or creates the journals of a bus. It uses the seed and the time in the settings unchanged.
+///
+/// # Errors
+/// Returns a [`BusOpenError`] if the bus is refused or the disk fails.
+pub fn open_bus(
+    disk: &Arc<dyn Disk>,
+    settings: &BusSettings,
+    from: LimitsFrom,
+    rules: SizeRules,
+) -> Result<OpenedBus, BusOpenError> {
+    let [name, records_name] =
+        [EVENT_JOURNAL, SUBSCRIPTIONS].map(|name| JournalName::parse(name).expect("the name is valid"));
+    finish_switch(&**disk).map_err(OpenError::from)?;
+    let manifest = read_manifest(&**disk, &name).map_err(ListingError::Io).map_err(OpenError::from)?;
+    let stored = manifest.and_then(Result::ok).map(|manifest| manifest.limits).unwrap_or_default();
+    let mut intent = Intent::new(Accepts::LostEvents, !matches!(from, LimitsFrom::Settings));
+    intent.limits = match from {
+        LimitsFrom::Settings if settings.may_drop_at_open => BusLimits::of(&settings.bus),
+        LimitsFrom::Settings => BusLimits::chosen(&settings.bus, stored),
+        LimitsFrom::Given(limits) => limits,
+        LimitsFrom::Maintenance => stored,
+    };
+    let is_maintenance = matches!(from, LimitsFrom::Maintenance);
+    let limits = if is_maintenance { BusLimits::of(&settings.bus) } else { intent.limits.or(stored) };
+    let budget = budget(limits.apply(settings.bus), rules)?;
+    let config = budget.events_config(&settings.events);
+
+    let records =
+        Examined::<RecordFraming>::new(disk, &records_name, budget.records_config(&settings.events))
+            .map_err(BusOpenError::from_subscriptions)?;
+    let mut restore =
+        read_subscriptions(OfflineReader::of(disk, &records_name, &records.view, records.view.first()))?;
+    let events = Examined::<EventFraming>::new(disk, &name, config.clone())?;
+    check_bus(&events.view, &records.survey, (&budget, limits), settings.may_drop_at_open).map_err(
+        |refusal| match refusal {
+            BusRefusal::Emptied => BusOpenError::Emptied,
+            BusRefusal::WouldDrop { bytes, limit, to } => BusOpenError::WouldDrop {
+                bytes,
+                bytes_max: limit,
+                first: events.view.first(),
+                last: to.previous(),
+            },
+        },
+    )?;
+    if records.survey.files.is_empty() && events.view.bytes() > 0 {
+        tracing::warn!(
+            "{SUBSCRIPTIONS}: the files are missing, although there are events; the bus opens without durable subscriptions. If it had any, restore the files from a copy"
+        );
+    }
+
+    // The limits are stored before the subscriptions turn a plain journal into a bus.
+    let opening = events.decide(intent)?;
+    let records_opening = records.decide(Intent::new(Accepts::LostEvents, false))?;
+    let records = records.recover(records_opening)?;
+    let mut events = events.recover(opening)?;
+
+    let view = events.core.view();
+    let splits =
+        Split::plan(view, budget.event_segment, view.first_within(budget.config.retention.bytes_max));
+    if budget.config.retention.compact_above.min(budget.config.retention.bytes_max) < u64::MAX {
+        split_segments(&events, &splits, config.salt_seed).map_err(BusOpenError::Split)?;
+        if !splits.is_empty() {
+            events = Opened {
+                report: events.report,
+                faults: events.faults,
+                ..open_journal(disk, &name, config, intent)?
+            };
+        }
+    }
+    if let Some(manifest) = events.performer.stored_manifest() {
+        restore.set_history(manifest.history, manifest.reused_from);
+    }
+    Ok(OpenedBus { events, records, restore, budget })
+}
+
+fn read_subscriptions(mut reader: OfflineReader<RecordFraming>) -> Result<Restore, BusOpenError> {
+    let mut restore = Restore::new();
+    while let ReadStep::Records(batch) = reader.next_batch()? {
+        batch.records().try_for_each(|record| restore.add_record(record.seq, record.payload))?;
+    }
+    Ok(restore)
+}

@@ -1,0 +1,287 @@
+//! Backups: consistent copies of journals, even while this or another process writes them.
+//!
+//! An open journal writes marks, which state the records that are durable. A manual copy of its files can
+//! contain a mark without these records. Opening such a copy fails, because it looks corrupt. A backup copies
+//! only bytes that no longer change, and verifies every frame. At the end of the copy, it writes a new mark.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, names};
+use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, Survey, judge};
+use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict};
+
+use crate::copy::destination::Destination;
+use crate::copy::error::BackupError;
+use crate::copy::stage::Stage;
+use crate::disk::Disk;
+use crate::disk::switch::Switched;
+use crate::read::as_opened::as_opened;
+use crate::read::inspect::{Inspection, PAUSE, TRIES, open_directory};
+use crate::read::survey::{Scanned, known_journals, manifests, survey_all};
+
+/// The maximum number of times that a copy starts again because a writer has added or removed segments.
+const CHANGES_MAX: usize = 100;
+
+/// The result of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupReport {
+    /// The number of segment files in the copy.
+    pub segments: usize,
+    /// The size of the copy in bytes.
+    pub bytes: u64,
+    /// The number of bytes that this backup wrote. Segments that the destination already has are not copied
+    /// again.
+    pub copied_bytes: u64,
+    /// The number of segments that this backup removed from the destination, because the journal no longer
+    /// has them.
+    pub removed: usize,
+    /// The end of the copied records (exclusive).
+    pub end: Seq,
+}
+
+/// The result of [`backup_directory`] for one journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalBackup {
+    /// The name of the journal.
+    pub journal: JournalName,
+    /// The result for this journal.
+    pub report: BackupReport,
+}
+
+/// Copies all journals of a directory to another one, even while another process writes them. The copy can be
+/// opened like the original: as a journal, a bus or a session. A second backup to the same directory copies
+/// only the segments that have changed. It removes only records that the journal has provably trimmed.
+///
+/// # Errors
+/// Returns a [`BackupError`] if a journal is corrupt, or a file cannot be read or copied. These errors do not
+/// change an earlier backup in the destination.
+pub fn backup_directory(
+    from: impl AsRef<Path>,
+    to: impl AsRef<Path>,
+) -> Result<Vec<JournalBackup>, BackupError> {
+    CopyRequest::new(CopyKind::Backup)
+        .run_between(from.as_ref(), to.as_ref(), &|disk| disk)
+        .map(CopyOutcome::logged)
+}
+
+/// Copies a backup to a new directory. With `until`, the copy contains only the events before event `until`.
+/// A bus that opens this copy reports a gap to each subscriber that has received later events. Journals of
+/// opaque records, such as `subscriptions`, are always copied completely.
+///
+/// # Errors
+/// Returns a [`BackupError`] if the new directory already has one of the journals, a journal is corrupt, or a
+/// file cannot be read or copied.
+pub fn restore_directory(
+    from: impl AsRef<Path>,
+    to: impl AsRef<Path>,
+    until: Option<Seq>,
+) -> Result<Vec<JournalBackup>, BackupError> {
+    CopyRequest::new(CopyKind::Restore(until))
+        .run_between(from.as_ref(), to.as_ref(), &|disk| disk)
+        .map(CopyOutcome::logged)
+}
+
+/// The purpose of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CopyKind {
+    /// It creates or updates a backup.
+    Backup,
+    /// It fills a new directory, with the events before this one or with all.
+    Restore(Option<Seq>),
+}
+
+/// A backup or a restore.
+#[derive(Clone, Debug)]
+pub struct CopyRequest {
+    kind: CopyKind,
+    /// Whether to pause and read again if a writer may have been in the middle of a commit.
+    pub waits_for_writer: bool,
+    /// The journals to copy, if this process has them open. All their listed bytes are then durable.
+    pub(crate) open_journals: Option<Vec<JournalName>>,
+}
+
+/// The result of a complete and durable copy.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CopyOutcome {
+    /// The copied journals.
+    pub journals: Vec<JournalBackup>,
+    /// The losses of the original.
+    pub faults: Vec<Fault>,
+    /// Changes of the earlier backup that the user should know.
+    pub notes: Vec<String>,
+}
+
+impl CopyOutcome {
+    pub(crate) fn logged(self) -> Vec<JournalBackup> {
+        self.faults.iter().for_each(|fault| tracing::error!("{fault}"));
+        self.notes.iter().for_each(|note| tracing::warn!("{note}"));
+        self.journals
+    }
+}
+
+impl CopyRequest {
+    /// Creates a request for all journals of a directory.
+    #[must_use]
+    pub const fn new(kind: CopyKind) -> Self {
+        Self { kind, waits_for_writer: true, open_journals: None }
+    }
+
+    /// Copies between two real directories, with a layer over each.
+    ///
+    /// # Errors
+    /// Returns a [`BackupError`] like [`run`](Self::run).
+    pub fn run_between(
+        &self,
+        from: &Path,
+        to: &Path,
+        layer: &dyn Fn(Arc<dyn Disk>) -> Arc<dyn Disk>,
+    ) -> Result<CopyOutcome, BackupError> {
+        let disk = layer(Arc::new(open_directory(from)?));
+        if known_journals(&*as_opened(Arc::clone(&disk))?)?.is_empty() {
+            return Err(BackupError::NoJournal { path: from.to_path_buf() });
+        }
+        let opened = Destination::open(to, Some(from.to_path_buf()));
+        let to =
+            if self.kind == CopyKind::Backup { opened } else { opened.map_err(|error| error.or_exists(to)) };
+        self.run(&disk, &to?.through(layer))
+    }
+
+    /// Copies the journals, verifies the result as a whole, and then switches to it.
+    ///
+    /// # Errors
+    /// Returns a [`BackupError`] if the copy would lose records or not open. An earlier backup is then unchanged.
+    pub fn run(&self, from: &Arc<dyn Disk>, to: &Destination) -> Result<CopyOutcome, BackupError> {
+        let (found, is_restore) = (to.begin()?, self.kind != CopyKind::Backup);
+        if let Some(journal) = found.journals.first().filter(|_| is_restore && !found.was_interrupted) {
+            return Err(BackupError::Exists { path: to.path.clone(), journal: journal.clone() });
+        }
+        let (mut tries, mut changes) = (1, 0);
+        let staged = loop {
+            let before = manifests(&**from);
+            let error = match self.stage(from, to, &found.journals) {
+                Err(error) if error.may_pass() => error,
+                staged => break staged,
+            };
+            if changes < CHANGES_MAX && manifests(&**from) != before {
+                changes += 1;
+            } else if self.waits_for_writer && tries < TRIES {
+                tries += 1;
+                std::thread::sleep(PAUSE);
+            } else {
+                break Err(error);
+            }
+        };
+        let commit =
+            |(switch, outcome)| to.staging().commit(&switch).map(|()| outcome).map_err(BackupError::Name);
+        staged.and_then(commit).inspect_err(|_| to.abandon(&found, is_restore))
+    }
+
+    fn stage(
+        &self,
+        from: &Arc<dyn Disk>,
+        to: &Destination,
+        earlier: &[JournalName],
+    ) -> Result<(Switch, CopyOutcome), BackupError> {
+        to.staging().clear().map_err(to.failed())?;
+        let from = as_opened(Arc::clone(from))?;
+        let names = self.open_journals.clone().map_or_else(|| known_journals(&*from), Ok)?;
+        if names.is_empty() {
+            return Err(BackupError::NoJournal { path: from.location().unwrap_or_default() });
+        }
+        if let Some(journal) =
+            earlier.iter().find(|name| self.open_journals.is_none() && !names.contains(name))
+        {
+            return Err(BackupError::OtherJournal { path: to.path.clone(), journal: journal.clone() });
+        }
+        let until = if let CopyKind::Restore(until) = self.kind { until } else { None };
+        // The seed only protects the speed of the index, and changes no result.
+        let options = ScanOptions {
+            index_events: until.map(|_| crate::clock::random_seed()),
+            ..ScanOptions::default()
+        };
+        let tries = if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 };
+        let (surveys, scans): (Vec<_>, Vec<_>) =
+            survey_all(&from, &names, options, tries)?.into_iter().unzip();
+        let surveys: Vec<_> = surveys.iter().collect();
+        let mut planned = Vec::new();
+        for (survey, scanned) in
+            surveys.iter().zip(scans).filter_map(|(survey, scanned)| Some((*survey, scanned?)))
+        {
+            let until = until.filter(|_| names.len() == 1 || survey.name.as_str() == EVENT_JOURNAL);
+            let plan = match &scanned {
+                Scanned::Records(source) => self.plan(survey, source, &surveys, None)?,
+                Scanned::Events(source) => self.plan(survey, source, &surveys, until)?,
+            };
+            planned.push((survey, scanned, plan));
+        }
+        let mut faults = judge(&surveys);
+        // A running session may have trimmed since its snapshot was read. The check of the copy decides.
+        faults.retain(|fault| !matches!(fault.kind, FaultKind::SessionNeeds(_)));
+        if let Some(fault) = blocking_fault(&faults, &surveys) {
+            return Err(fault.clone().into());
+        }
+
+        let (mut stage, mut journals) =
+            (Stage { to, switch: Switch::default(), notes: Vec::new() }, Vec::new());
+        for (survey, scanned, plan) in &mut planned {
+            let report = match scanned {
+                Scanned::Records(source) => stage.add((survey, source), plan)?,
+                Scanned::Events(source) => stage.add((survey, source), plan)?,
+            };
+            journals.insert(0, JournalBackup { journal: survey.name.clone(), report });
+        }
+        if let Some(source) = to.source.as_ref().filter(|_| !stage.has_same_path()) {
+            stage.write(names::SOURCE, source)?;
+        }
+        to.complete(&mut stage.switch, &names)?;
+        let (names, plans): (Vec<_>, Vec<_>) =
+            planned.into_iter().map(|(survey, _, plan)| (survey.name.clone(), plan)).unzip();
+        verify(to, &stage.switch, &names, &plans)?;
+        Ok((stage.switch, CopyOutcome { journals, faults, notes: stage.notes }))
+    }
+
+    fn plan<F: Framing>(
+        &self,
+        survey: &Survey,
+        source: &Inspection<F>,
+        all: &[&Survey],
+        until: Option<Seq>,
+    ) -> Result<CopyPlan, BackupError> {
+        let cut_short = source.report.segments.iter().find(|segment| segment.bytes < segment.file_bytes);
+        match (&source.report.verdict, cut_short.filter(|_| self.open_journals.is_some())) {
+            (&Verdict::Refused(Refusal::Unreadable { segment, failure, .. }), _) => {
+                Err(BackupError::Copy { segment, failure })
+            }
+            (&Verdict::Refused(Refusal::Corrupt { segment, offset, .. }), _) => {
+                Err(BackupError::Corrupt { segment, offset })
+            }
+            (_, Some(segment)) => Err(BackupError::Corrupt { segment: segment.id, offset: segment.bytes }),
+            (Verdict::Refused(refusal), _) => {
+                Err(BackupError::Corrupt { segment: refusal.segment(), offset: 0 })
+            }
+            _ => CopyPlan::new((survey, &source.view, &source.report), all, until)
+                .map_err(|NotRetained { end, first }| BackupError::NotRetained { end, first }),
+        }
+    }
+}
+
+/// Reads the destination as it will be after the switch, and checks that it opens as a whole.
+fn verify(
+    to: &Destination,
+    switch: &Switch,
+    names: &[JournalName],
+    plans: &[CopyPlan],
+) -> Result<(), BackupError> {
+    let copy: Arc<dyn Disk> = Arc::new(Switched::new(Arc::clone(&to.disk), switch.clone()));
+    let all = survey_all(&copy, names, ScanOptions::default(), 1)?;
+    let surveys: Vec<_> = all.iter().map(|(survey, _)| survey).collect();
+    if let Some((_, survey)) = plans.iter().zip(&surveys).find(|(plan, survey)| !plan.is_fulfilled_by(survey))
+    {
+        let why = format!("the journal {} cannot be read back", survey.name);
+        return Err(BackupError::Unsound { path: to.path.clone(), why });
+    }
+    blocking_fault(&judge(&surveys), &surveys).map_or(Ok(()), |fault| Err(fault.clone().into()))
+}

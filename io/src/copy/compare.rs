@@ -1,0 +1,104 @@
+//! Compares the files of an earlier backup with a journal. It compares valid records, so that a corrupt copy is
+//! not mistaken for another history.
+
+use std::collections::VecDeque;
+
+use strandline_core::copy::{Copied, EarlierFile, head_salt};
+use strandline_core::{
+    Framing, IoCause, IoFailure, IoOperation, ReadError, ReadRequest, ReadUpTo, SegmentFile, Seq,
+};
+
+use crate::copy::error::BackupError;
+use crate::disk::failure::failed;
+use crate::disk::perform::read_full;
+use crate::disk::whole_file::read_whole;
+use crate::disk::{Access, Disk};
+use crate::read::inspect::Inspection;
+use crate::read::offline::OfflineReader;
+use crate::read::reader::ReadStep;
+use crate::read::salvage::{Salvaged, read_segment};
+
+/// Calls `visit` with each chunk of the first `len` bytes of a file, and its offset. Returns false as soon as
+/// `visit` does.
+pub(super) fn each_chunk(
+    (disk, name, len): (&dyn Disk, &str, u64),
+    mut visit: impl FnMut(u64, &[u8]) -> Result<bool, IoFailure>,
+) -> Result<bool, IoFailure> {
+    let file = disk.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
+    let mut buffer = Vec::new();
+    for offset in (0..len).step_by(ReadRequest::LEN_MAX) {
+        buffer.resize(usize::try_from(len - offset).unwrap_or(usize::MAX).min(ReadRequest::LEN_MAX), 0);
+        if read_full(disk, &file, offset, &mut buffer).map_err(failed(IoOperation::Read))? < buffer.len() {
+            return Err(IoFailure::new(IoOperation::Read, IoCause::EndOfFile));
+        }
+        if !visit(offset, &buffer)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether `to` has a readable file with the same name, which consists of the first `len` bytes of this one.
+pub(super) fn is_equal((from, name, len): (&dyn Disk, &str, u64), to: &dyn Disk) -> Result<bool, IoFailure> {
+    let copy = to.open(name, Access::Read).ok().filter(|copy| to.len(copy).is_ok_and(|found| found == len));
+    let Some(copy) = copy else { return Ok(false) };
+    let mut theirs = Vec::new();
+    each_chunk((from, name, len), |offset, ours| {
+        theirs.resize(ours.len(), 0);
+        Ok(read_full(to, &copy, offset, &mut theirs).is_ok_and(|read| read == ours.len()) && theirs == ours)
+    })
+}
+
+/// Returns the salt of a segment, if its first mark is readable and valid.
+pub(super) fn salt_of<F: Framing>(disk: &dyn Disk, name: &str) -> Option<u64> {
+    head_salt::<F>(&read_whole(disk, name, (F::HEADER_LEN + F::MARK_LEN) as u64).ok()??)
+}
+
+/// Compares each valid record of a backup's file with the record of `source` that has its number. `next` is the
+/// first number of the backup's next file. The view of `source` must include the trimmed records.
+pub(super) fn compare_records<F: Copied>(
+    source: &Inspection<F>,
+    (to, name): (&dyn Disk, &str),
+    file: SegmentFile,
+    next: Option<Seq>,
+) -> Result<EarlierFile, BackupError> {
+    let reader = source.reader(file.id.0.max(source.view.first()), ReadUpTo::Written);
+    let mut ours = Fingerprints { reader, known: VecDeque::new() };
+    let (mut has_equal, mut has_different) = (false, false);
+    let (found, _) = read_segment::<F, BackupError>((to, name), file, next, |found| {
+        if let Salvaged::Record(record) = found {
+            let known = ours.of(F::seq(record)).map_err(|error| match error {
+                ReadError::Failed { failure, .. } => BackupError::Copy { segment: file.id, failure },
+                _ => BackupError::Corrupt { segment: file.id, offset: 0 },
+            })?;
+            let is_equal = known.map(|known| known == F::fingerprint(record));
+            has_equal |= is_equal == Some(true);
+            has_different |= is_equal == Some(false);
+        }
+        Ok(())
+    })?;
+    let salt = salt_of::<F>(to, name);
+    Ok(EarlierFile { id: file.id, salt, end: found.end, is_current: false, has_equal, has_different })
+}
+
+/// The fingerprints of a journal's records, in order.
+struct Fingerprints<F: Copied> {
+    reader: OfflineReader<F>,
+    known: VecDeque<(Seq, u64)>,
+}
+
+impl<F: Copied> Fingerprints<F> {
+    /// Returns the fingerprint of a record. `None` if the journal does not have the record.
+    fn of(&mut self, seq: Seq) -> Result<Option<u64>, ReadError> {
+        loop {
+            match self.known.front() {
+                Some((known, _)) if *known < seq => _ = self.known.pop_front(),
+                Some((known, fingerprint)) => return Ok((*known == seq).then_some(*fingerprint)),
+                None => {
+                    let ReadStep::Records(batch) = self.reader.next_batch()? else { return Ok(None) };
+                    self.known.extend(batch.records().map(|record| (F::seq(record), F::fingerprint(record))));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Copies every valid record of a corrupt directory into a new one.
+
+use std::sync::Arc;
+
+use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, names, salvage_order};
+use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Manifest, STATE, Survey};
+use strandline_core::session::Setup;
+use strandline_core::{
+    Config, CorrectedBit, EventFraming, FramingKind, InvalidRange, IoFailure, JournalName, ReadUpTo,
+    RecordFraming, ScanOptions, SegmentId, Seq, Timestamp,
+};
+
+use crate::copy::compare::salt_of;
+use crate::copy::destination::Destination;
+use crate::copy::error::BackupError;
+use crate::copy::stage::{copy_file, kept_files};
+use crate::disk::Disk;
+use crate::disk::manifest::manifest_of;
+use crate::disk::whole_file::replace_whole;
+use crate::journal::opening::{Opened, open_journal};
+use crate::read::inspect::InspectError;
+use crate::read::reader::ReadStep;
+use crate::read::salvage::{JournalSalvage, SalvageFile, Salvaged};
+use crate::read::survey::{Scanned, faults_of, kind_of, survey};
+
+/// A finding of a salvage in one journal.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum SalvageNote<'a> {
+    /// A flipped bit of this file was corrected.
+    Corrected(&'a str, CorrectedBit),
+    /// An event was changed, as described.
+    Changed(&'a str),
+    /// The disk cannot read bytes of this file: their offset, their number and the failure.
+    Unreadable(&'a str, u64, u64, IoFailure),
+    /// This file has no valid record.
+    Invalid(&'a str),
+    /// This file belongs to another journal.
+    Foreign(&'a str),
+    /// This number of bytes at the end of this file has no valid record, and may never have been durable.
+    Tail(&'a str, u64),
+    /// All files were read.
+    Done(&'a SalvageSummary),
+}
+
+/// Receives the findings of a salvage, each with its journal.
+type Notes<'a> = &'a mut dyn FnMut(&JournalName, SalvageNote<'_>);
+
+/// The journals to salvage.
+pub struct SalvageSource {
+    disk: Arc<dyn Disk>,
+    journals: Vec<(JournalName, JournalSalvage)>,
+}
+
+impl SalvageSource {
+    /// Identifies the files of these journals.
+    ///
+    /// # Errors
+    /// Returns an [`InspectError`] if a journal does not exist, or a file cannot be opened.
+    pub fn new(disk: Arc<dyn Disk>, mut names: Vec<JournalName>) -> Result<Self, InspectError> {
+        names.sort();
+        salvage_order(&mut names);
+        let mut journals = Vec::new();
+        for name in names {
+            let mut files = match JournalSalvage::new(Arc::clone(&disk), &name) {
+                Err(InspectError::NoJournal(_)) if manifest_of(&*disk, &name).is_some() => {
+                    JournalSalvage { disk: Arc::clone(&disk), kind: FramingKind::Event, files: Vec::new() }
+                }
+                files => files?,
+            };
+            if files.files.iter().all(|file| file.len == 0) {
+                files.kind = kind_of(&disk, &name)?;
+            }
+            journals.push((name, files));
+        }
+        Ok(Self { disk, journals })
+    }
+
+    /// Copies every valid record. It uses the seed and the time in `config` unchanged. Returns the faults of the
+    /// new directory, with which a session may not start.
+    ///
+    /// # Errors
+    /// Returns a [`BackupError`] if the destination has a journal, or cannot be written. It is then refused.
+    pub fn copy(
+        &self,
+        to: &Destination,
+        config: &Config,
+        notes: Notes<'_>,
+    ) -> Result<Vec<Fault>, BackupError> {
+        let found = to.begin()?;
+        if let Some(journal) = found.journals.first().cloned() {
+            return Err(BackupError::Exists { path: to.path.clone(), journal });
+        }
+        self.fill(to, config, notes).inspect_err(|_| to.abandon(&found, true))
+    }
+
+    fn fill(&self, to: &Destination, config: &Config, notes: Notes<'_>) -> Result<Vec<Fault>, BackupError> {
+        to.staging().clear().map_err(to.failed())?;
+        let staging: Arc<dyn Disk> = Arc::new(to.staging());
+        for (name, files) in &self.journals {
+            match files.kind() {
+                FramingKind::Record => {
+                    Writer::<RecordFraming>::new((name, files), to, config, notes)?.run()?;
+                }
+                FramingKind::Event => Writer::<EventFraming>::new((name, files), to, config, notes)?.run()?,
+            }
+            for (segment, len) in kept_files(&*self.disk, name)? {
+                let kept = format!("{}{}", name.segment_file(segment), names::OLD);
+                copy_file((&*self.disk, &kept, len), &[], &*staging)
+                    .map_err(|failure| BackupError::Copy { segment, failure })?;
+            }
+        }
+        let (mut faults, mut switch) = (faults_of(&staging)?, Switch::default());
+        faults.retain(|fault| self.journals.iter().any(|(name, _)| *name == fault.journal));
+        to.complete(&mut switch, &[])?;
+        to.staging().commit(&switch).map_err(BackupError::Name)?;
+        Ok(faults)
+    }
+}
+
+/// Returns the surveys of the journals `input` and `state`, if they belong to a session.
+fn session_in(disk: &Arc<dyn Disk>) -> Result<Vec<Survey>, InspectError> {
+    let read =
+        |name| survey(disk, &JournalName::parse(name).expect("the name is valid"), ScanOptions::default(), 1);
+    let ((input, Some(Scanned::Records(commands))), (state, _)) = (read(INPUT)?, read(STATE)?) else {
+        return Ok(Vec::new());
+    };
+    if state.references.is_some() {
+        return Ok(vec![input, state]);
+    }
+    let Ok(ReadStep::Records(batch)) = commands.reader(Seq::ZERO, ReadUpTo::Written).next_batch() else {
+        return Ok(Vec::new());
+    };
+    let has_setup = batch.records().next().is_some_and(|record| Setup::decode(record.payload).is_ok());
+    Ok(has_setup.then_some(input).into_iter().collect())
+}
+
+/// The salvage of one journal.
+struct Writer<'a, F: Copied> {
+    name: &'a JournalName,
+    source: &'a JournalSalvage,
+    to: &'a Destination,
+    config: &'a Config,
+    notes: Notes<'a>,
+    accounts: Salvage,
+    /// The new journal. `None` until its first number is known.
+    journal: Option<Opened<F>>,
+    /// The time of the last copied event.
+    time: Option<Timestamp>,
+    /// The last invalid bytes and their file, if no record follows them.
+    tail: Option<(&'a str, InvalidRange)>,
+    corrected: u64,
+    changed: u64,
+}
+
+impl<'a, F: Copied> Writer<'a, F> {
+    fn new(
+        (name, source): (&'a JournalName, &'a JournalSalvage),
+        to: &'a Destination,
+        config: &'a Config,
+        notes: Notes<'a>,
+    ) -> Result<Self, BackupError> {
+        let salt =
+            |file: &SalvageFile| Some((SegmentId(file.first()), salt_of::<F>(&*source.disk, &file.name)?));
+        let salts: Vec<_> = source.files().iter().filter_map(salt).collect();
+        let staging: Arc<dyn Disk> = Arc::new(to.staging());
+        let session = if name.as_str() == EVENTS { session_in(&staging)? } else { Vec::new() };
+        let accounts =
+            Salvage::new(manifest_of(&*source.disk, name), &salts, &session.iter().collect::<Vec<_>>());
+        Ok(Self {
+            name,
+            source,
+            to,
+            config,
+            notes,
+            accounts,
+            journal: None,
+            time: None,
+            tail: None,
+            corrected: 0,
+            changed: 0,
+        })
+    }
+
+    fn run(mut self) -> Result<(), BackupError> {
+        let (source, to) = (self.source, self.to);
+        for (index, file) in source.files().iter().enumerate() {
+            let next = source.files().get(index + 1).map(SalvageFile::first);
+            if !self.accounts.begin_file(file.first(), salt_of::<F>(&*source.disk, &file.name), next) {
+                (self.notes)(self.name, SalvageNote::Foreign(&file.name));
+                continue;
+            }
+            let (found, left_out) =
+                source.read_counting::<F, _>(file, |found| self.take(&file.name, found))?;
+            self.accounts.end_file::<F>(file.len, found, left_out);
+            if found.records + found.marks == 0 && file.len > 0 {
+                (self.notes)(self.name, SalvageNote::Invalid(&file.name));
+            }
+        }
+        let placeholders = self.accounts.end_files().map_err(|error| self.impossible(error))?;
+        (0..placeholders).try_for_each(|_| self.append(F::lost(self.time)))?;
+
+        let mut summary = self.accounts.summary();
+        (summary.corrected, summary.changed) = (self.corrected, self.changed);
+        let journal = self.journal()?;
+        journal.core.request_sync();
+        journal.drain().map_err(|poison| to.failed()(poison.failure))?;
+        journal.core.trim_to(summary.range.start);
+        journal.close().map_err(|poison| to.failed()(poison.failure))?;
+        assert_eq!(journal.core.view().durable_end(), summary.range.end, "each record keeps its number");
+        journal.performer.note(|_| {}).map_err(to.failed())?;
+        let written = journal.performer.stored_manifest().unwrap_or_default();
+        let manifest = self.accounts.manifest::<F>(&written).encode_file();
+        replace_whole(&to.staging(), &Manifest::file_name(self.name), &manifest).map_err(to.failed())?;
+
+        if let Some((file, range)) = self.tail.filter(|(_, range)| range.expected == summary.range.end) {
+            (self.notes)(self.name, SalvageNote::Tail(file, range.to - range.from));
+        }
+        (self.notes)(self.name, SalvageNote::Done(&summary));
+        Ok(())
+    }
+
+    fn take(&mut self, file: &'a str, found: Salvaged<'_, F>) -> Result<(), BackupError> {
+        match found {
+            Salvaged::Record(record) => {
+                self.tail = None;
+                let take = self.accounts.take::<F>(record).map_err(|error| self.impossible(error))?;
+                let time = F::as_event(&record).map(|event| event.timestamp);
+                (0..take.placeholders).try_for_each(|_| self.append(F::lost(self.time.or(time))))?;
+                if take.is_copied {
+                    self.time = time;
+                    let (appended, change) = F::copy(record, |draft| self.append(draft));
+                    self.changed += u64::from(change.is_some());
+                    change.inspect(|change| (self.notes)(self.name, SalvageNote::Changed(change)));
+                    return appended;
+                }
+            }
+            Salvaged::Corrected(bit) => {
+                self.corrected += 1;
+                (self.notes)(self.name, SalvageNote::Corrected(file, bit));
+            }
+            Salvaged::Invalid(range) => self.tail = (!range.is_zero).then_some((file, range)),
+            Salvaged::Unreadable { offset, len, failure } => {
+                (self.notes)(self.name, SalvageNote::Unreadable(file, offset, len, failure));
+            }
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, draft: F::Draft<'_>) -> Result<(), BackupError> {
+        let (config, to) = (self.config, self.to);
+        let journal = self.journal()?;
+        let appended = journal.core.append(config.opened_at, draft);
+        if journal.core.pending_bytes() >= config.commit_bytes_max {
+            journal.drain().map_err(|poison| to.failed()(poison.failure))?;
+        }
+        appended.map(drop).map_err(|error| self.impossible(error))
+    }
+
+    /// Returns the new journal. The first call creates it.
+    fn journal(&mut self) -> Result<&mut Opened<F>, BackupError> {
+        if self.journal.is_none() {
+            let largest = self.source.files().iter().map(|file| file.len).max().unwrap_or_default();
+            let (staging, config): (Arc<dyn Disk>, _) =
+                (Arc::new(self.to.staging()), self.accounts.config(self.config, largest));
+            let opened = open_journal(&staging, self.name, config, Intent::default());
+            self.journal = Some(opened.map_err(|error| self.impossible(error))?);
+        }
+        Ok(self.journal.as_mut().expect("the journal was just created"))
+    }
+
+    fn impossible(&self, why: impl ToString) -> BackupError {
+        BackupError::Salvage { journal: self.name.clone(), why: why.to_string() }
+    }
+}

@@ -1,0 +1,127 @@
+//! The lock of a writer. It covers the directory, which nobody can delete without its journals. It also covers a
+//! file, because a network file system shares only the locks of files between machines.
+
+use std::fs::{File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use rustix::fs::OFlags;
+
+use crate::disk::Disk as _;
+use crate::disk::std_disk::StdDisk;
+
+/// The name of the locked file. It stays empty, and is never removed.
+const LOCK_FILE: &str = ".lock";
+/// The number of attempts to take the lock while another writer seems to hold it.
+const LOCK_TRIES: u32 = 10;
+/// The number of attempts while other processes only check the lock.
+const ASKED_TRIES: u32 = 500;
+const LOCK_PAUSE: Duration = Duration::from_millis(2);
+
+/// The exclusive lock on a directory. Dropping it releases the lock.
+#[derive(Debug)]
+pub struct DirectoryLock {
+    directory: File,
+    /// `None` if the file cannot be created or locked, for example on a full disk.
+    file: Option<File>,
+    /// The process that took the lock. A forked process shares the handles, but must not release the lock.
+    process: u32,
+}
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        // Closing a handle would not release the lock while a child process has a copy. If unlocking fails, the
+        // lock ends with the last copy.
+        if std::process::id() == self.process {
+            self.file.iter().chain([&self.directory]).for_each(|handle| _ = handle.unlock());
+        }
+    }
+}
+
+impl StdDisk {
+    /// Takes the exclusive lock on the directory. The lock ends when it is dropped, or with the process.
+    ///
+    /// # Errors
+    /// Returns `WouldBlock` if another handle holds the lock, in this process or another one.
+    pub fn try_lock(&self) -> io::Result<DirectoryLock> {
+        self.lock_with(File::try_lock)
+    }
+
+    /// Whether a writer on this machine holds the lock. Several processes can check this at the same time. A
+    /// check can briefly delay [`Directory::open`](crate::Directory::open), but never makes it fail.
+    ///
+    /// # Errors
+    /// Returns the system's error if the lock cannot be checked.
+    pub fn is_locked(&self) -> io::Result<bool> {
+        let directory = self.new_handle()?;
+        match directory.try_lock_shared() {
+            Ok(()) => directory.unlock().map(|()| false),
+            Err(TryLockError::WouldBlock) => Ok(true),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    /// Takes the lock, and retries for a short time. A new child process has copies of all its parent's handles
+    /// until it executes its program. So a lock can still seem to be held after its release.
+    pub(crate) fn lock(&self) -> io::Result<DirectoryLock> {
+        let (mut tries, mut asked) = (LOCK_TRIES, ASKED_TRIES);
+        while asked > 0 {
+            match self.try_lock() {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    let left = if self.is_locked()? { &mut tries } else { &mut asked };
+                    *left = left.checked_sub(1).ok_or(error)?;
+                    std::thread::sleep(LOCK_PAUSE);
+                }
+                result => return result,
+            }
+        }
+        // A reader may have been stopped during its check. A shared lock excludes the writers that lock only the
+        // directory, and the file excludes all others.
+        Some(self.lock_with(File::try_lock_shared)?)
+            .filter(|lock| lock.file.is_some())
+            .ok_or(ErrorKind::WouldBlock.into())
+    }
+
+    fn lock_with(&self, lock_directory: fn(&File) -> Result<(), TryLockError>) -> io::Result<DirectoryLock> {
+        let directory = self.new_handle()?;
+        lock_directory(&directory)?;
+        let mut lock = DirectoryLock { directory, file: None, process: std::process::id() };
+        // It usually exists already. After any other failure, there is no file that another writer has locked.
+        let _ = self.create(LOCK_FILE);
+        let file = match self.open_file(LOCK_FILE, OFlags::RDWR) {
+            Ok(file) => file,
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
+                ) =>
+            {
+                tracing::warn!(
+                    "{LOCK_FILE} cannot be opened: {error}; the lock excludes only writers on this machine"
+                );
+                return Ok(lock);
+            }
+            Err(error) => return Err(error),
+        };
+        let file = crate::disk::DiskFile::new(file);
+        // A copy that was made with hard links must not share the lock of its original.
+        let file = match self.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
+            true => self.remove(LOCK_FILE).and_then(|()| self.create(LOCK_FILE))?,
+            false => file,
+        };
+        let file = file.get::<File>().try_clone()?;
+        match file.try_lock() {
+            Ok(()) => lock.file = Some(file),
+            Err(TryLockError::WouldBlock) => return Err(ErrorKind::WouldBlock.into()),
+            Err(error) => tracing::warn!(
+                "{LOCK_FILE} cannot be locked: {error}; the lock excludes only writers on this machine"
+            ),
+        }
+        Ok(lock)
+    }
+
+    /// Opens the directory again. A lock belongs to a handle and all its copies.
+    fn new_handle(&self) -> io::Result<File> {
+        self.open_file(".", OFlags::RDONLY | OFlags::DIRECTORY)
+    }
+}

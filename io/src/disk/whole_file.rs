@@ -1,0 +1,70 @@
+//! Small files that are read and replaced as a whole.
+
+use std::io::{self, ErrorKind};
+
+use strandline_core::{IoFailure, IoOperation};
+
+use crate::disk::failure::failed;
+use crate::disk::perform::{read_full, write_all};
+use crate::disk::{Access, Disk, DiskFile};
+
+/// Treats a missing file as no error.
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Reads at most `bytes_max` of a file. Returns `None` if it does not exist.
+pub(crate) fn read_whole(disk: &dyn Disk, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, IoFailure> {
+    let Some(file) = if_found(disk.open(name, Access::Read)).map_err(failed(IoOperation::Open))? else {
+        return Ok(None);
+    };
+    let len = disk.len(&file).map_err(failed(IoOperation::Read))?.min(bytes_max);
+    let mut bytes = vec![0; usize::try_from(len).unwrap_or_default()];
+    let read = read_full(disk, &file, 0, &mut bytes).map_err(failed(IoOperation::Read))?;
+    bytes.truncate(read);
+    Ok(Some(bytes))
+}
+
+/// Creates an empty file, in place of any file with this name.
+pub(crate) fn create_anew(disk: &dyn Disk, name: &str) -> Result<DiskFile, IoFailure> {
+    let created = match disk.create(name) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+            disk.remove(name).and_then(|()| disk.create(name))
+        }
+        created => created,
+    };
+    created.map_err(failed(IoOperation::Open))
+}
+
+/// Writes bytes and makes them durable.
+pub(crate) fn write_synced(
+    disk: &dyn Disk,
+    file: &DiskFile,
+    offset: u64,
+    bytes: &[u8],
+) -> Result<(), IoFailure> {
+    write_all(disk, file, offset, bytes).map_err(failed(IoOperation::Write))?;
+    disk.sync(file).map_err(failed(IoOperation::Sync))
+}
+
+/// Gives a file new contents in one durable step, and returns the open file.
+pub(crate) fn replace_whole(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<DiskFile, IoFailure> {
+    let temporary = format!("{name}.new-0");
+    let file = create_anew(disk, &temporary)?;
+    let written = write_synced(disk, &file, 0, bytes);
+    if let Err(failure) =
+        written.and_then(|()| disk.rename(&temporary, name).map_err(failed(IoOperation::Rename)))
+    {
+        // A remaining file only costs space until the next attempt.
+        let _ = disk.remove(&temporary);
+        return Err(failure);
+    }
+    sync_directory(disk).map(|()| file)
+}
+
+pub(crate) fn sync_directory(disk: &dyn Disk) -> Result<(), IoFailure> {
+    disk.sync_directory().map_err(failed(IoOperation::SyncDirectory))
+}

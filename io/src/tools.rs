@@ -1,0 +1,14 @@
+//! The parts that the command line and the simulator share with this crate. They work on any disk, without
+//! threads, and their results depend only on their arguments. Programs do not need them.
+
+pub use crate::bus::opening::{LimitsFrom, OpenedBus, open_bus};
+pub use crate::bus::retention_thread::other_bytes;
+pub use crate::copy::backup::{CopyKind, CopyOutcome, CopyRequest};
+pub use crate::copy::destination::Destination;
+pub use crate::copy::salvage::{SalvageNote, SalvageSource};
+pub use crate::copy::split::free_trimmed;
+pub use crate::disk::manifest::manifest_of;
+pub use crate::journal::opening::{Opened, accept_faults, open_journal};
+pub use crate::read::as_opened::as_opened;
+pub use crate::read::survey::{faults_of, kind_of, known_journals, missing_files};
+pub use crate::session::provenance::provenance;

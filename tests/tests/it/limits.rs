@@ -1,0 +1,92 @@
+//! Stored limits, durable trims and locks, through the public interface.
+
+use std::fs::File;
+use std::path::Path;
+
+use strandline::bus::{BusOpenError, BusSettings, EventBus, Retention};
+use strandline::{Config, Directory, DirectoryError, EventDraft, EventJournal, Seq, StdDisk};
+use strandline_sim::disk::{SimDisk, Survivors};
+
+/// An event of about 100 kB.
+fn event() -> EventDraft<'static> {
+    static PAYLOAD: [u8; 100_000] = [b'7'; 100_000];
+    EventDraft::new("t", "s", &PAYLOAD)
+}
+
+fn open(path: &Path, settings: BusSettings) -> EventBus {
+    EventBus::open_with(&Directory::open(path).unwrap(), settings).unwrap().0
+}
+
+/// Publishes one event, and returns the oldest one that is then retained.
+fn first_after_publish(bus: &EventBus) -> u64 {
+    bus.publish(event()).unwrap();
+    bus.compact().unwrap();
+    bus.events().first().get()
+}
+
+#[test]
+fn a_large_plain_journal_loses_events_only_to_a_limit_that_it_was_given() {
+    let root = tempfile::tempdir().unwrap();
+    let path = &root.path().join("bus");
+    EventJournal::open(path).unwrap().append_all([event(); 440]).unwrap();
+    let refused = EventBus::open(path).unwrap_err();
+    assert!(matches!(refused, BusOpenError::WouldDrop { .. }) && refused.to_string().contains("--max-size"));
+
+    assert_eq!(first_after_publish(&open(path, BusSettings::keep_all())), 1);
+    assert_eq!(first_after_publish(&open(path, BusSettings::default())), 1);
+    strandline::restore_directory(path, root.path().join("copy"), None).unwrap();
+    assert_eq!(first_after_publish(&EventBus::open(root.path().join("copy")).unwrap()), 1);
+
+    let retention = Retention { compact_above: 40_000_000, ..Retention::default() };
+    drop(open(path, BusSettings::with_retention(retention)));
+    let bus = EventBus::open(path).unwrap();
+    let first = first_after_publish(&bus);
+    assert!((43..80).contains(&first), "43 events are too many, but the bus starts with {first}");
+    assert!(bus.events().events(Seq::new(first)..).map(|event| event.unwrap().seq().get()).eq(first..=443));
+}
+
+#[test]
+fn a_flushed_or_reported_trim_survives_a_power_loss_on_a_full_disk() {
+    for (version, is_bus) in [(1, false), (2, false), (2, true)] {
+        let config = Config { version, preallocate_bytes: 0, idle_mark_ms: u64::MAX, ..Config::default() };
+        let open =
+            |disk| EventJournal::open_with(&Directory::on(disk), "event-journal", config.clone()).unwrap().0;
+        let disk = SimDisk::new(512);
+        let settings = BusSettings { events: config.clone(), ..BusSettings::default() };
+        let bus = is_bus.then(|| EventBus::open_with(&Directory::on(disk.clone()), settings).unwrap().0);
+        let journal = bus.as_ref().map_or_else(|| open(disk.clone()), |bus| bus.events().clone());
+        journal.append_all([EventDraft::new("t", "s", b"1"); 9]).unwrap();
+        disk.set_capacity(Some(0));
+        match &bus {
+            Some(bus) => bus.trim_to(Seq::new(5)).unwrap(),
+            None => journal.trim_to(Seq::new(5)).map(|()| journal.flush().unwrap()).unwrap(),
+        }
+        assert_eq!(open(SimDisk::from_state(disk.state().power_loss(Survivors::None))).first(), Seq::new(5));
+    }
+}
+
+#[test]
+fn a_check_of_the_lock_neither_keeps_nor_weakens_it() {
+    let root = tempfile::tempdir().unwrap();
+    let [reader, writer] = [(); 2].map(|()| StdDisk::open(root.path()).unwrap());
+    assert!(!reader.is_locked().unwrap());
+    let _lock = writer.try_lock().unwrap();
+    assert!(writer.is_locked().unwrap() && reader.is_locked().unwrap());
+}
+
+#[test]
+fn a_reader_that_was_stopped_during_its_check_admits_one_writer() {
+    let root = tempfile::tempdir().unwrap();
+    let reader = File::open(root.path()).unwrap();
+    reader.lock_shared().unwrap();
+    let _writer = Directory::open(root.path()).unwrap();
+    assert!(matches!(Directory::open(root.path()), Err(DirectoryError::Locked { .. })));
+}
+
+#[test]
+fn a_writer_that_shares_only_the_lock_of_the_file_is_noticed() {
+    let root = tempfile::tempdir().unwrap();
+    let other_machine = File::create(root.path().join(".lock")).unwrap();
+    other_machine.lock().unwrap();
+    assert!(matches!(Directory::open(root.path()), Err(DirectoryError::Locked { .. })));
+}
