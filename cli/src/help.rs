@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory as _};
 use crate::Cli;
 
 /// An example of each command.
-const EXAMPLES: [(&str, &str); 28] = [
+const EXAMPLES: [(&str, &str); 29] = [
     ("demo", "strandline demo"),
     ("record", "strandline record ./orders --type order < orders.jsonl"),
     ("cat", "strandline cat ./orders --since 1h --type order"),
@@ -13,6 +13,7 @@ const EXAMPLES: [(&str, &str); 28] = [
     ("stat", "strandline stat ./orders"),
     ("verify", "strandline verify ./orders"),
     ("doctor", "strandline doctor ./orders"),
+    ("accept-loss", "strandline accept-loss ./orders"),
     ("salvage", "strandline salvage ./orders --to ./orders.new"),
     ("backup", "strandline backup ./orders --to /mnt/backup/orders"),
     ("restore", "strandline restore /mnt/backup/orders --to ./orders --until 2026-12-31T12:00:00Z"),

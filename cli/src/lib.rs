@@ -25,8 +25,8 @@ use std::sync::Arc;
 use clap::{FromArgMatches as _, Parser, Subcommand};
 
 use commands::{
-    ack, backup, cat, cluster, compact, companion, compare, demo, doctor, documentation, export, import,
-    publish, record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail, verify,
+    accept_loss, ack, backup, cat, cluster, compact, companion, compare, demo, doctor, documentation, export,
+    import, publish, record, relay, replay, salvage, serve, stat, subscribe, subscriptions, tail, verify,
 };
 
 #[doc(hidden)]
@@ -59,6 +59,7 @@ enum Command {
     Import(import::Flags),
     Doctor(doctor::Flags),
     Salvage(salvage::Flags),
+    AcceptLoss(accept_loss::Flags),
     Serve(serve::Flags),
     Pub(publish::Flags),
     Sub(subscribe::Flags),
@@ -105,6 +106,7 @@ pub fn run() -> ExitCode {
         Command::Man(flags) => documentation::man(&flags),
         Command::Doctor(flags) => doctor::run(&flags),
         Command::Salvage(flags) => salvage::run(&flags),
+        Command::AcceptLoss(flags) => accept_loss::run(&flags),
         Command::Replay(flags) => replay::Settings::check(flags).and_then(|settings| replay::run(&settings)),
         Command::Subscriptions(flags) => subscriptions::run(&flags),
         Command::Ack(flags) => ack::run(&flags),

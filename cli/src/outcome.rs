@@ -97,6 +97,7 @@ impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
         let is_problem = match &error {
             OpenError::Listing(ListingError::Doubtful { .. } | ListingError::InTheWay { .. }) => true,
+            OpenError::Incomplete(_) => true,
             OpenError::Recovery { source, .. } => match source {
                 RecoveryError::Refused { refusal, .. } => !is_denied(refusal),
                 RecoveryError::Failed { failure, .. } => failure.cause != IoCause::Denied,

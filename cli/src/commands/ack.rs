@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
-use strandline::bus::{BusConfig, EventBus, SubscriptionStatus};
+use strandline::bus::{BusConfig, SubscriptionStatus};
 use strandline_core::{Filter, Seq};
 use strandline_http::Gap;
 
-use crate::input::offline_bus::{OfflineBus, StartedBus, keep_everything};
+use crate::input::offline_bus::{OfflineBus, StartedBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome};
 
@@ -69,7 +69,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
-            let (bus, _) = EventBus::open_with(&locked, keep_everything())?;
+            let bus = open_to_maintain(&locked)?;
             let acknowledged = bus.force_acknowledge(name, sequence);
             bus.close().map_err(Failure::problem)?;
             acknowledged.map_err(Failure::problem)?;

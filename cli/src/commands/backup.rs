@@ -1,24 +1,26 @@
 //! `backup` and `restore`: copy all journals of a directory.
 
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::{BackupError, JournalBackup, backup_directory, restore_directory};
+use strandline::tools::{CopyKind, CopyRequest};
+use strandline::{BackupError, JournalBackup};
 use strandline_core::{EventFraming, FramingKind, IoCause, Seq};
 
 use crate::input::source::Source;
 use crate::input::units::parse_time;
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, warn};
+use crate::output::progress::CopyProgress;
 use crate::output::records::rfc3339;
 
 /// Back up all journals of a directory, also while a program writes to them.
 ///
 /// The copy is an ordinary directory with the same journals, bus or session. Every record is verified. If you
-/// repeat the command, it copies only the segment files that have changed, and removes those that retention
-/// has removed from the original.
+/// repeat the command, it copies only the segment files that have changed, and removes those that the
+/// original has provably trimmed. If the original has lost files, the backup keeps them, and the exit code is 1.
 ///
 /// Prints one line for each journal: {"journal","last","segments","bytes","copied_bytes","removed"}.
 #[derive(Args)]
@@ -65,12 +67,24 @@ struct Line<'a> {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    print(&backup_directory(&flags.directory, &flags.to).map_err(failure)?)
+    copy(CopyKind::Backup, &flags.directory, &flags.to)
 }
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
     let end = flags.until.as_deref().map(|until| end(flags, until)).transpose()?;
-    print(&restore_directory(&flags.backup, &flags.to, end).map_err(failure)?)
+    copy(CopyKind::Restore(end), &flags.backup, &flags.to)
+}
+
+fn copy(kind: CopyKind, from: &Path, to: &Path) -> Result<Outcome, Failure> {
+    // The original is verified and copied, and the copy is read back.
+    let progress = CopyProgress::new(from, 3);
+    let copied =
+        CopyRequest::new(kind).run_between(from, to, &|disk| progress.watch(disk)).map_err(failure)?;
+    drop(progress);
+    copied.faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", from.display())));
+    copied.notes.iter().for_each(|note| warn(format_args!("{}: {note}", to.display())));
+    if copied.faults.is_empty() { Outcome::Sound } else { Outcome::Problem }
+        .once_printed(print(&copied.journals))
 }
 
 /// Returns the number after the last event to restore.
@@ -110,12 +124,16 @@ fn end(flags: &RestoreFlags, until: &str) -> Result<Seq, Failure> {
 fn failure(error: BackupError) -> Failure {
     match error {
         BackupError::Copy { failure, .. } if failure.cause == IoCause::Denied => Failure::cannot_run(error),
-        BackupError::Corrupt { .. } | BackupError::Copy { .. } => Failure::problem(error),
+        BackupError::Corrupt { .. }
+        | BackupError::Incomplete(_)
+        | BackupError::LastCopy { .. }
+        | BackupError::Unsound { .. }
+        | BackupError::Copy { .. } => Failure::problem(error),
         _ => Failure::cannot_run(error),
     }
 }
 
-fn print(copies: &[JournalBackup]) -> Result<Outcome, Failure> {
+fn print(copies: &[JournalBackup]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     for JournalBackup { journal, report } in copies {
         let line = Line {
@@ -129,5 +147,5 @@ fn print(copies: &[JournalBackup]) -> Result<Outcome, Failure> {
         serde_json::to_writer(&mut out, &line)?;
         writeln!(out)?;
     }
-    Ok(out.flush()?).map(|()| Outcome::Sound)
+    Ok(out.flush()?)
 }

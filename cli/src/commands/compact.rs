@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
-use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBus, Retention, SubscriptionStatus, TrimLimits};
-use strandline::{Config, Directory, EventJournal};
-use strandline_core::{DiskUsage, EventFraming, SegmentView, Seq, Timestamp, View};
+use strandline::bus::{BusSettings, EVENT_JOURNAL, Retention, SubscriptionStatus, TrimLimits};
+use strandline::tools::free_trimmed;
+use strandline::{Config, Directory, EventJournal, random_seed, timestamp};
+use strandline_core::{DiskUsage, EventFraming, Seq, Timestamp, View};
 use strandline_http::{CompactDocument, CompactRequest, LossDescription};
 
-use crate::input::offline_bus::{OfflineBus, keep_everything};
+use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::{print_table, shell_word};
 
 /// Drop old events of a bus or a journal, and report which subscriptions lose events.
@@ -82,8 +83,7 @@ impl Settings {
     /// Returns the size of the remaining events if it exceeds the limit. This is possible because the newest
     /// segment always remains.
     fn excess(&self, events: &View<EventFraming>, first: Seq) -> Option<u64> {
-        let retained = events.segments().filter(|segment| segment.end() > first);
-        let bytes = retained.map(SegmentView::bytes).sum();
+        let bytes = events.bytes_since(first);
         self.limits.bytes_max.filter(|bytes_max| bytes > *bytes_max).map(|_| bytes)
     }
 }
@@ -155,6 +155,15 @@ fn compact(settings: &Settings) -> Result<(Outcome, Document), Failure> {
     let (outcome, has_subscriptions) = (before.outcome, before.has_subscriptions);
     let mut document = Document::new(settings, before)?;
     drop_events(&directory, has_subscriptions, Seq::new(document.first))?;
+    if settings.limits.bytes_max.is_some() {
+        let config = Config {
+            segment_bytes: settings.occupied(0)?.segment,
+            ..Config::new(random_seed(), timestamp())
+        };
+        if let Err(error) = free_trimmed(directory.disk(), &config) {
+            warn(format_args!("the events are dropped, but some of their space is not free yet: {error}"));
+        }
+    }
     document.bytes.after = Some(OfflineBus::read(&settings.directory)?.bytes);
     Ok((outcome, document))
 }
@@ -162,14 +171,14 @@ fn compact(settings: &Settings) -> Result<(Outcome, Document), Failure> {
 /// Drops the events before `first`.
 fn drop_events(directory: &Directory, has_subscriptions: bool, first: Seq) -> Result<(), Failure> {
     if has_subscriptions {
-        let (bus, _) = EventBus::open_with(directory, keep_everything())?;
+        let bus = open_to_maintain(directory)?;
         let dropped = bus.trim_to(first);
         bus.close().map_err(Failure::problem)?;
         return dropped.map_err(Failure::problem);
     }
     // Opens only the journal of events, because opening a bus would create the journal of subscriptions.
     let config = Config { preallocate_bytes: 0, ..Config::default() };
-    let (journal, _) = EventJournal::open_with(directory, EVENT_JOURNAL, config)?;
+    let (journal, ..) = EventJournal::open_as_stored(directory, EVENT_JOURNAL, config)?;
     let dropped = journal.trim_to(first);
     journal.close().map_err(Failure::problem)?;
     dropped.map_err(Failure::problem)
@@ -180,7 +189,7 @@ impl Document {
     fn new(settings: &Settings, before: OfflineBus) -> Result<Self, Failure> {
         let bytes = Change { before: before.bytes, after: None };
         let occupied = settings.occupied(before.other_bytes)?;
-        let before = before.start(keep_everything().bus);
+        let before = before.start(BusSettings::keep_all().bus);
         let now = Timestamp::from_millis(jiff::Timestamp::now().as_millisecond());
         let plan = before.bus.plan_trim(settings.limits, now, &before.events, occupied);
         let (first, dropped, retained) = (plan.to, plan.events, plan.to.until(before.events.written_end()));

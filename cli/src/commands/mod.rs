@@ -1,5 +1,6 @@
 //! The commands. Each one has its own file or folder with its flags.
 
+pub(crate) mod accept_loss;
 pub(crate) mod ack;
 pub(crate) mod backup;
 pub(crate) mod cat;

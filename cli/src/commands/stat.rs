@@ -71,10 +71,10 @@ struct Description {
 
 /// Prints the descriptions.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let sources = Source::all(&flags.path, flags.journal.as_deref())?;
+    let (sources, outcome) = Source::judged(&flags.path, flags.journal.as_deref())?;
     let journals: Vec<_> = sources.iter().map(describe_any).collect::<Result<_, _>>()?;
     let is_sound = journals.iter().all(|journal| journal.verdict.outcome() == Outcome::Sound);
-    let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
+    let outcome = if is_sound { outcome } else { Outcome::Problem };
     outcome.once_printed(print(journals, flags.json))
 }
 

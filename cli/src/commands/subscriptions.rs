@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
-use strandline::bus::{BusConfig, EventBus};
+use strandline::bus::BusConfig;
 use strandline_http::{FilterDescription, Gap, SubscriptionDescription, SubscriptionDocument};
 
-use crate::input::offline_bus::{OfflineBus, keep_everything};
+use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::print_table;
@@ -76,7 +76,7 @@ fn remove(directory: &Path, name: &str) -> Result<Outcome, Failure> {
     let status = OfflineBus::read(directory)?.start(BusConfig::default()).status_of(directory, name)?;
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
-            let (bus, _) = EventBus::open_with(&locked, keep_everything())?;
+            let bus = open_to_maintain(&locked)?;
             let removed = bus.remove(name);
             bus.close().map_err(Failure::problem)?;
             removed.map_err(Failure::problem)?;

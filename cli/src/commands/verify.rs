@@ -94,8 +94,8 @@ enum ProofField {
 
 /// Verifies the journals and prints the results.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let mut outcome = Outcome::Sound;
-    for source in Source::all(&flags.path, flags.journal.as_deref())? {
+    let (sources, mut outcome) = Source::judged(&flags.path, flags.journal.as_deref())?;
+    for source in sources {
         let verified = match source.kind() {
             FramingKind::Record => verify::<RecordFraming>(flags, &source),
             FramingKind::Event => verify::<EventFraming>(flags, &source),

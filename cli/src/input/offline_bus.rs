@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use strandline::bus::{BusConfig, BusSettings, Retention, SubscriptionStatus};
+use strandline::Directory;
+use strandline::bus::{BusConfig, BusSettings, SubscriptionStatus};
+use strandline::tools::LimitsFrom;
 use strandline::{Inspection, ReadStep};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::{
@@ -20,14 +22,12 @@ use crate::output::verdict::Finding;
 /// slightly different times.
 const TRIES: usize = 5;
 
-/// Settings that open a bus for one change and drop none of its events.
-pub(crate) fn keep_everything() -> BusSettings {
-    let retention = Retention { age_ms_max: None, compact_above: u64::MAX, bytes_max: u64::MAX };
-    let mut settings = BusSettings::with_retention(retention);
-    // A journal writes zeros in advance to make syncs of new events faster. No event is published here, and
-    // the zeros would count towards the size limit when the bus is opened next.
+/// Opens a bus to change its subscriptions or to trim it. Retention drops nothing, and the stored limits stay.
+pub(crate) fn open_to_maintain(directory: &Directory) -> Result<strandline::bus::EventBus, Failure> {
+    let mut settings = BusSettings::keep_all();
+    // A journal writes zeros in advance to make syncs of new events faster. No event is published here.
     settings.events.preallocate_bytes = 0;
-    settings
+    Ok(strandline::bus::EventBus::open_limited(directory, settings, LimitsFrom::Maintenance)?.0)
 }
 
 /// The contents of both journals.
@@ -85,7 +85,7 @@ impl OfflineBus {
 
     fn new(
         Events { view, torn_tail }: Events,
-        subscriptions: Records,
+        mut subscriptions: Records,
         events: &Source,
         records: Option<&Source>,
     ) -> Result<Self, Failure> {
@@ -96,11 +96,17 @@ impl OfflineBus {
                 Listing::Segments(segments) => segments.iter().map(|segment| segment.len).sum(),
                 Listing::Bare { len } => len,
             };
-            bytes += segments + files.other_bytes + files.torn_bytes;
+            bytes += segments
+                + files.other_bytes
+                + files.torn_bytes
+                + source.manifest().map_or(0, |manifest| manifest.encode_file().len() as u64);
             other_bytes += files.other_bytes;
             if records.is_some_and(|records| std::ptr::eq(records, source)) {
                 other_bytes += segments;
             }
+        }
+        if let Some(manifest) = events.manifest() {
+            subscriptions.restore.set_history(manifest.history, manifest.reused_from);
         }
         let mut outcome = Outcome::Sound;
         for torn_tail in [torn_tail, subscriptions.torn_tail].into_iter().flatten() {

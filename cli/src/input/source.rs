@@ -5,16 +5,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
+use strandline::tools::{faults_of, manifest_of, missing_files};
 use strandline::{
     Access, Disk, InspectError, Inspection, JournalFiles, StdDisk, Target, VerifyingReader, detect,
     detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
 };
+use strandline_core::directory::{Fault, Manifest};
 use strandline_core::{
     FileKind, Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, RecoveryPolicy,
     ScanOptions, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
 };
 
-use crate::outcome::{Failure, is_denied, warn};
+use crate::outcome::{Failure, Outcome, is_denied, warn};
 use crate::output::progress::WatchedDisk;
 
 /// A journal or a single file, opened for reading only.
@@ -25,6 +27,8 @@ pub(crate) struct Source {
     kind: FramingKind,
     /// Ensures that only the first inspection prints its warnings.
     warned: Once,
+    /// The faults of the directory that affect this journal. `None` if the directory was not judged.
+    pub(crate) faults: Option<Vec<Fault>>,
 }
 
 /// The kind of file at a path. A directory comes with the names of its journals.
@@ -57,7 +61,7 @@ impl Source {
     /// Returns the file at `path`. For a directory, returns the journal that `journal` names, or else all
     /// journals.
     pub(crate) fn all(path: &Path, journal: Option<&str>) -> Result<Vec<Self>, Failure> {
-        let mut names = match (classify_path(path)?, journal) {
+        let names = match (classify_path(path)?, journal) {
             (Place::File, None) => return Ok(vec![Self::file(path)?]),
             (Place::File, Some(_)) => {
                 return Err(Failure::cannot_run(anyhow::anyhow!(
@@ -68,9 +72,6 @@ impl Source {
             (Place::Directory(_), Some(name)) => vec![JournalName::parse(name).map_err(Failure::cannot_run)?],
             (Place::Directory(names), None) => names,
         };
-        if names.is_empty() && path.join(format!("{EVENT_JOURNAL}.bin")).is_file() {
-            names.push(JournalName::parse(EVENT_JOURNAL).map_err(Failure::cannot_run)?);
-        }
         if names.is_empty() {
             return Err(Failure::cannot_run(anyhow::anyhow!(
                 "there is no journal in {}: the directory has no segment files",
@@ -78,6 +79,27 @@ impl Source {
             )));
         }
         names.into_iter().map(|name| Self::journal(path, name)).collect()
+    }
+
+    /// Works like [`all`](Self::all), and judges the directory as a whole. A journal that has lost all its files
+    /// has no source. This reports it, and the outcome is then a problem.
+    pub(crate) fn judged(path: &Path, journal: Option<&str>) -> Result<(Vec<Self>, Outcome), Failure> {
+        let sources = Self::all(path, journal);
+        if !path.is_dir() {
+            return Ok((sources?, Outcome::Sound));
+        }
+        let mut faults = match faults_of(&open_to_read(path)?) {
+            Ok(faults) => faults,
+            Err(error) => return sources.and(Err(at(path, error))),
+        };
+        faults.retain(|fault| journal.is_none_or(|name| name == fault.journal.as_str()));
+        let mut sources = if faults.is_empty() { sources? } else { sources.unwrap_or_default() };
+        for source in &mut sources {
+            source.faults =
+                Some(faults.extract_if(.., |fault| fault.journal.as_str() == source.name()).collect());
+        }
+        faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", path.display())));
+        Ok((sources, if faults.is_empty() { Outcome::Sound } else { Outcome::Problem }))
     }
 
     /// Returns the journal of events of a bus.
@@ -146,12 +168,25 @@ impl Source {
             Target::File(_) => Arc::new(StdDisk::open(directory).map_err(unreadable)?),
         };
         let (path, disk) = (path.to_path_buf(), Arc::new(WatchedDisk::new(disk)));
-        Ok(Self { path, disk, target, kind: kind.unwrap_or(FramingKind::Event), warned: Once::new() })
+        Ok(Self {
+            path,
+            disk,
+            target,
+            kind: kind.unwrap_or(FramingKind::Event),
+            warned: Once::new(),
+            faults: None,
+        })
     }
 
     /// The format of the records.
     pub(crate) const fn kind(&self) -> FramingKind {
         self.kind
+    }
+
+    /// Returns the manifest of the journal, if it has a valid one.
+    pub(crate) fn manifest(&self) -> Option<Manifest> {
+        let Target::Journal(name) = &self.target else { return None };
+        manifest_of(&*self.disk, name)
     }
 
     /// The name of the journal or of the file.
@@ -278,6 +313,11 @@ impl Source {
     ) -> Result<Inspection<F>, Failure> {
         let inspection = inspected.map_err(|error| at(&self.path, error))?;
         self.warned.call_once(|| {
+            if let (Target::Journal(name), None) = (&self.target, &self.faults) {
+                for fault in missing_files(&(Arc::clone(&self.disk) as _), name) {
+                    warn(format_args!("{}: {fault}", self.path.display()));
+                }
+            }
             for warning in &inspection.warnings {
                 warn(format_args!("{}: {warning}", self.path.display()));
             }
@@ -356,8 +396,7 @@ fn classify_path(path: &Path) -> Result<Place, Failure> {
     if !metadata.is_dir() {
         return Ok(Place::File);
     }
-    let disk = StdDisk::open(path).map_err(unreadable(IoOperation::Open))?;
-    let names = journals(&disk).map_err(|error| at(path, error.into()))?;
+    let names = journals(&*open_to_read(path)?).map_err(|error| at(path, error.into()))?;
     Ok(Place::Directory(names))
 }
 

@@ -1,12 +1,13 @@
 //! Progress bars on standard error. They appear only on a terminal, and only if the work takes long.
 
 use std::io::{self, IsTerminal};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use strandline::{Disk, DiskFile, DiskLayer};
+use strandline::{Disk, DiskFile, DiskLayer, StdDisk};
 
 /// The time after which a progress bar appears.
 const LONG: Duration = Duration::from_millis(700);
@@ -64,14 +65,14 @@ impl Progress {
 #[derive(Debug)]
 pub(crate) struct WatchedDisk {
     disk: Arc<dyn Disk>,
-    progress: Progress,
+    progress: Arc<Progress>,
     scanning: AtomicBool,
 }
 
 impl WatchedDisk {
     pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
         let template = "{msg} {bar:30} {bytes} of {total_bytes} ({bytes_per_sec}, {eta} left)";
-        let progress = Progress::new(template, "verifying");
+        let progress = Arc::new(Progress::new(template, "verifying"));
         Self { disk, progress, scanning: AtomicBool::new(false) }
     }
 
@@ -100,5 +101,29 @@ impl DiskLayer for WatchedDisk {
             self.progress.add(read as u64);
         }
         Ok(read)
+    }
+}
+
+/// The progress of a copy, measured by the bytes that it reads. Dropping it removes the bar.
+pub(crate) struct CopyProgress(Arc<Progress>);
+
+impl CopyProgress {
+    /// Starts the progress of a copy that reads about `passes` times the bytes of a directory.
+    pub(crate) fn new(directory: &Path, passes: u64) -> Self {
+        let progress = Progress::new("{msg} {bar:30} {percent}% ({elapsed})", "copying");
+        let entries = StdDisk::open(directory).and_then(|disk| disk.list()).unwrap_or_default();
+        progress.set(0, entries.iter().map(|entry| entry.len).sum::<u64>().saturating_mul(passes));
+        Self(Arc::new(progress))
+    }
+
+    /// Returns a disk whose reads advance the bar.
+    pub(crate) fn watch(&self, disk: Arc<dyn Disk>) -> Arc<dyn Disk> {
+        Arc::new(WatchedDisk { disk, progress: Arc::clone(&self.0), scanning: AtomicBool::new(true) })
+    }
+}
+
+impl Drop for CopyProgress {
+    fn drop(&mut self) {
+        self.0.finish();
     }
 }

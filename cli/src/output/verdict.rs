@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use strandline::Inspection;
+use strandline_core::directory::Fault;
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{Framing, Refusal, Report, Verdict};
 
@@ -33,7 +34,19 @@ pub(crate) struct Finding {
 }
 
 impl Finding {
+    /// Adds a fault of the directory. Without invalid bytes, the state becomes `incomplete`.
+    fn with(self, fault: &Fault) -> Self {
+        match self.message {
+            Some(message) => Self { message: Some(format!("{message}; {fault}")), ..self },
+            None => Self { state: "incomplete", message: Some(fault.to_string()), ..self },
+        }
+    }
+
     pub(crate) fn new<F: Framing>(source: &Source, inspection: &Inspection<F>) -> Self {
+        source.faults.iter().flatten().fold(Self::of_bytes(source, inspection), Self::with)
+    }
+
+    fn of_bytes<F: Framing>(source: &Source, inspection: &Inspection<F>) -> Self {
         let plain =
             |state| Self { state, diagnosis: None, row: None, file: None, offset: None, message: None };
         match &inspection.report.verdict {

@@ -57,7 +57,7 @@ pub(crate) fn sample(kind: FramingKind, seed: u64) -> Files {
             journal.close().unwrap();
         }
     }
-    let files = crate::program::files_of(root.path());
+    let files = crate::program::segments_of(root.path());
     assert!(files.len() >= 5, "{}", files.len());
     files
 }

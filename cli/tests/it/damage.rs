@@ -86,6 +86,8 @@ fn a_truncated_segment_is_read_up_to_its_end() {
 #[test]
 fn a_torn_tail_is_reported_and_record_truncates_it() {
     let (place, bytes) = three_events();
+    // The manifest of a closed journal would show that this is a loss, and no torn write.
+    fs::remove_file(place.path("event-journal.manifest")).unwrap();
     fs::write(place.segment(), &bytes[..bytes.len() - MARK - 1]).unwrap();
     let before = place.files();
     let cat = place.run("cat", &["-o", "payload"]);
@@ -185,7 +187,7 @@ fn a_missing_segment_is_reported() {
     let place = Place::new();
     let lines: String = (0..200).map(|n| format!("\"{n:0100}\"\n")).collect();
     place.feed("record", &["--segment-size", "8KiB"], lines.as_bytes()).succeeds();
-    let names: Vec<_> = place.files().into_keys().collect();
+    let names: Vec<_> = place.segments().into_keys().collect();
     fs::remove_file(place.path(&names[1])).unwrap();
     let cat = place.run("cat", &["-o", "payload"]);
     let verdict = place.verdict();
@@ -205,7 +207,7 @@ fn corrupt_beginning() -> Place {
     let at = bytes.windows(200).position(|window| window == third.as_bytes()).unwrap();
     bytes[at] ^= 1;
     fs::write(place.segment(), bytes).unwrap();
-    assert!(place.files().len() >= 5);
+    assert!(place.segments().len() >= 5);
     place
 }
 

@@ -11,6 +11,7 @@ mod doctor; // The command `doctor`: the cause of every kind of fault.
 mod hostile; // A server under attack: its memory stays small, and other clients are served.
 mod http; // A bus over HTTP: `serve`, `pub` and `sub`.
 mod input; // Bad input: each kind gets one clear error message.
+mod losses;
 mod moving; // The commands `export` and `import`, and the selection by time.
 mod old_files; // Files of format version 1, built byte by byte.
 mod places; // Paths: how commands find a journal, and errors of paths and output.

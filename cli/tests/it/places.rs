@@ -45,7 +45,7 @@ fn a_single_segment_can_be_read_on_its_own() {
     let place = Place::new();
     let lines: String = (0..200).map(|n| format!("\"{n:0100}\"\n")).collect();
     place.feed("record", &["--segment-size", "8KiB"], lines.as_bytes()).succeeds();
-    let names: Vec<_> = place.files().into_keys().collect();
+    let names: Vec<_> = place.segments().into_keys().collect();
     assert!(names.len() >= 3, "{names:?}");
     let mut payloads = String::new();
     for name in &names {
@@ -152,6 +152,7 @@ fn a_file_of_events_without_a_number_in_its_name_can_be_read() {
     let place = Place::new();
     place.record("1\n2\n3\n");
     let events = place.run("cat", &[]).succeeds().text().to_string();
+    fs::remove_file(place.path("event-journal.manifest")).unwrap();
     fs::rename(place.segment(), place.path("event-journal.bin")).unwrap();
     assert_eq!(place.run("cat", &[]).succeeds().text(), events);
     assert_eq!(place.run("replay", &["--after", "0"]).succeeds().text(), events);

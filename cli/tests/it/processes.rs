@@ -121,7 +121,9 @@ fn readers_report_records_that_retention_removes_before_they_are_read() {
         let mut segments: Vec<_> = place.files().into_keys().filter(|name| name.ends_with(".seg")).collect();
         segments.pop();
         assert!(segments.len() > 5, "{segments:?}");
-        segments.iter().for_each(|name| std::fs::remove_file(place.path(name)).unwrap());
+        let journal = strandline::EventJournal::open(&place.journal).unwrap();
+        journal.trim_to(journal.view().segments().last().unwrap().first()).unwrap();
+        journal.close().unwrap();
         let rest = out.lines().map(|line| sequence(&line.unwrap()));
         let printed: Vec<_> = std::iter::once(sequence(&line)).chain(rest).collect();
         let mut err = String::new();

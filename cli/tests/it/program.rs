@@ -82,11 +82,21 @@ impl Place {
     pub(crate) fn files(&self) -> BTreeMap<String, Vec<u8>> {
         files_of(&self.journal)
     }
+
+    /// Returns the segment files of the directory.
+    pub(crate) fn segments(&self) -> BTreeMap<String, Vec<u8>> {
+        segments_of(&self.journal)
+    }
 }
 
 pub(crate) fn files_of(directory: &Path) -> BTreeMap<String, Vec<u8>> {
-    let entries = fs::read_dir(directory).unwrap().map(Result::unwrap);
+    let entries =
+        fs::read_dir(directory).unwrap().map(Result::unwrap).filter(|entry| entry.file_name() != ".lock");
     entries.map(|entry| (name(&entry.file_name()), fs::read(entry.path()).unwrap())).collect()
+}
+
+pub(crate) fn segments_of(directory: &Path) -> BTreeMap<String, Vec<u8>> {
+    files_of(directory).into_iter().filter(|(name, _)| name.ends_with(".seg")).collect()
 }
 
 fn name(name: &OsStr) -> String {

@@ -72,7 +72,7 @@ fn a_flipped_bit_loses_no_event() {
 fn no_other_event_gets_the_number_of_a_lost_event() {
     let place = several_segments();
     let sound = cat(&place.journal);
-    let names: Vec<_> = place.files().into_keys().collect();
+    let names: Vec<_> = place.segments().into_keys().collect();
     change(&place.path(&names[0]), |bytes| bytes[512..1024].fill(0));
     fs::remove_file(place.path(&names[2])).unwrap();
     let ran = salvage(&place, "new");
@@ -111,9 +111,9 @@ fn salvage_names_its_incomplete_copy_if_the_disk_is_full() {
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -f 100; exec \"$0\" salvage \"$1\" --to \"$2\""]);
     let ran = feed(limited.arg(env!("CARGO_BIN_EXE_strandline")).arg(&place.journal).arg(&new), b"");
-    ran.fails(1, &["no space left", "new.incomplete is incomplete; delete it", "run `salvage` again"]);
-    assert!(!ran.err.contains("append") && !new.exists(), "{ran:?}");
-    fs::remove_dir_all(place.sibling("new.incomplete")).unwrap();
+    ran.fails(1, &["no space left", "new is incomplete", "run `salvage` again"]);
+    assert!(!ran.err.contains("append"), "{ran:?}");
+    assert!(EventJournal::open(&new).unwrap_err().to_string().contains("incomplete"));
     salvage(&place, "new").succeeds();
 }
 

@@ -87,7 +87,12 @@ fn a_bus_without_its_old_events_reports_a_gap() {
     bus(&place, 10).close().unwrap();
     std::fs::remove_file(place.segment()).unwrap();
     place.run("subscriptions", &[]).fails(2, &["holds subscriptions but no events"]);
-    place.record("1\n2\n");
+    place.feed("record", &[], b"1\n").fails(1, &["the newest files are missing"]);
+    // An older copy of the events takes their place.
+    let older = Place::new();
+    older.record("1\n2\n");
+    std::fs::copy(older.segment(), place.segment()).unwrap();
+    std::fs::remove_file(place.path("event-journal.manifest")).unwrap();
     let beyond = json!({"from": 1, "to": 2, "count": null, "reason": "past_end", "resume_after": 2});
     assert_eq!(subscriptions(&place)[0]["gap"], beyond);
     let table = place.run("subscriptions", &[]);

@@ -68,6 +68,29 @@ fn messages(servers: &Servers, stream: &str) -> Vec<(u64, String, Option<String>
 }
 
 #[test]
+fn a_relay_notices_reused_numbers_although_the_last_event_is_equal() {
+    let servers = Servers::start(need!(Nats), "always");
+    let root = TempDir::new().unwrap();
+    let publish = |name: &str, payloads: &[&str]| {
+        let bus = EventBus::open(root.path().join(name)).unwrap();
+        bus.publish_all(payloads.iter().map(|payload| EventDraft::new("order", "/shop", payload.as_bytes())))
+            .unwrap();
+        bus.close().unwrap();
+        relay(&root.path().join(name), &servers, "orders").status.code()
+    };
+    assert_eq!(publish("bus", &["1", "2", "3"]), Some(0));
+    for (name, second, code) in [("other", "7", 1), ("same", "2", 0)] {
+        strandline::restore_directory(
+            root.path().join("bus"),
+            root.path().join(name),
+            Some(strandline::Seq::new(2)),
+        )
+        .unwrap();
+        assert_eq!(publish(name, &[second, "3", "4"]), Some(code));
+    }
+}
+
+#[test]
 fn a_relay_copies_each_event_once_and_continues_where_it_ended() {
     let servers = Servers::start(need!(Nats), "always");
     let root = TempDir::new().unwrap();

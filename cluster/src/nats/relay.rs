@@ -79,14 +79,27 @@ impl Relay {
     /// # Errors
     /// Returns a [`NatsError`] if the event cannot be read.
     pub async fn last(&self) -> Result<Option<Bytes>, NatsError> {
-        if self.stream.cached_info().state.messages == 0 {
+        Ok(self.event(self.next.previous()).await?.map(|event| event.payload))
+    }
+
+    /// Returns an event that the stream had when it was opened. `None` if it did not have this one.
+    ///
+    /// # Errors
+    /// Returns a [`NatsError`] if the event cannot be read.
+    pub async fn event(&self, number: Seq) -> Result<Option<RelayedEvent>, NatsError> {
+        let info = self.stream.cached_info();
+        if info.state.messages == 0 || number.get() < info.state.first_sequence {
             return Ok(None);
         }
-        let message = self.stream.get_raw_message(self.next.previous().get()).await;
-        message.map(|message| Some(message.payload)).map_err(|error| NatsError::Stream {
-            name: self.stream.cached_info().config.name.as_str().into(),
-            why: error.to_string().into(),
-        })
+        match self.stream.get_raw_message(number.get()).await {
+            Ok(message) => {
+                Ok(Some(RelayedEvent { number, headers: message.headers, payload: message.payload }))
+            }
+            Err(error) => Err(NatsError::Stream {
+                name: info.config.name.as_str().into(),
+                why: error.to_string().into(),
+            }),
+        }
     }
 
     /// Copies events. Waits until the stream has all of them, also while it accepts none.

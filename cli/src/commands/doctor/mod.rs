@@ -1,5 +1,6 @@
 //! `doctor`: explains every problem of a directory, and every way out.
 
+mod faults;
 mod ways_out;
 
 use std::io::{self, Write};
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
+use strandline::tools::{faults_of, kind_of};
 use strandline::{
     Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, Salvaged, ScanOptions, Target,
     files_to_write, inspect_on, journals,
@@ -19,7 +21,7 @@ use strandline_core::{Cause, EventFraming, Framing, FramingKind, JournalName, Re
 
 use ways_out::{WayOut, ways_out};
 
-use crate::commands::salvage::{describe_records, open_disk};
+use crate::commands::salvage::{describe_records, journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};
 use crate::output::terminal::print_table;
 
@@ -83,10 +85,8 @@ type Positions = Vec<(String, Seq)>;
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let place = flags.directory.display().to_string();
     let disk = open_disk(&flags.directory)?;
+    journals_of(&*disk, &flags.directory)?;
     let names = journals(&*disk).map_err(Failure::cannot_run)?;
-    if names.is_empty() {
-        return Err(Failure::cannot_run(anyhow::anyhow!("there is no journal in {place}")));
-    }
     let positions = read_positions(&disk)?;
     let mut document = Document { journals: Vec::new() };
     for name in names {
@@ -100,6 +100,23 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             }
         };
         document.journals.push(diagnosis.map_err(|failure| failure.context(place.clone()))?);
+    }
+    let has_problem = document.journals.iter().any(|diagnosis| !diagnosis.problems.is_empty());
+    // A file that cannot be read is already among the problems.
+    let faults = faults_of(&disk).or_else(|error| if has_problem { Ok(Vec::new()) } else { Err(error) })?;
+    for fault in &faults {
+        let name = fault.journal.to_string();
+        if document.journals.iter().all(|diagnosis| diagnosis.name != name) {
+            let framing = kind_of(&disk, &fault.journal)?.label();
+            document.journals.push(Diagnosis {
+                name: name.clone(),
+                framing,
+                problems: Vec::new(),
+                ways_out: Vec::new(),
+            });
+        }
+        let own = document.journals.iter_mut().filter(|diagnosis| diagnosis.name == name);
+        own.for_each(|diagnosis| diagnosis.add_fault(&flags.directory, (fault, &faults), &positions));
     }
     let is_sound = document.journals.iter().all(|diagnosis| diagnosis.problems.is_empty());
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
@@ -279,7 +296,9 @@ impl Explanation {
 
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
         let affected = match &self.affected {
-            None if self.cause == "unknown" => "an unknown number of records".to_string(),
+            None if ["unknown", "newest_missing", "foreign_segment"].contains(&self.cause) => {
+                "an unknown number of records".to_string()
+            }
             None => "no record".to_string(),
             Some(Records { first, last }) => {
                 let records = describe_records(&(Seq::new(*first)..Seq::new(*last).next()));

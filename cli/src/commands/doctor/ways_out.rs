@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use strandline::bus::SUBSCRIPTIONS;
 use strandline::{Evidence, JournalSalvage, Problem};
+use strandline_core::directory::{EVENTS, INPUT, STATE};
 use strandline_core::{Cause, JournalName, SegmentId, TornTail, Verdict};
 
 use crate::commands::salvage::describe_records;
@@ -42,6 +43,8 @@ pub(super) fn ways_out(
     if name.as_str() == SUBSCRIPTIONS {
         let action = format!("move the files {name}-* out of the directory");
         add(action, "all durable subscriptions, but no event".to_string());
+    } else if [INPUT, EVENTS, STATE].contains(&name.as_str()) {
+        // A session does not start without its old segments.
     } else if let (Some(Verdict::Refused(_)), true) = (verdict, problems.len() == 1 && are_ordered(problems))
     {
         ways.extend(without_old_segments(salvage, problems));
@@ -77,7 +80,10 @@ fn without_old_segments(salvage: &JournalSalvage, problems: &[Problem]) -> Optio
         Some(next) => describe_records(&(first.first()..next.first())),
         None => "all records, and new records may reuse their numbers".to_string(),
     };
-    let action = format!("move {} and all older segments out of the directory", last.name);
+    let action = format!(
+        "move {} and all older segments out of the directory, and run `strandline accept-loss`",
+        last.name
+    );
     Some(WayOut { action, loses })
 }
 

@@ -9,7 +9,7 @@ use strandline::{Directory, EventJournal, RecordIter};
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, Seq};
 
 use super::line::Imported;
-use crate::outcome::{Failure, first_missing};
+use crate::outcome::{Failure, first_missing, warn};
 
 /// The approximate size of the events that are appended together, in bytes.
 const BATCH_BYTES: usize = 4 << 20;
@@ -105,8 +105,9 @@ impl Writer {
     fn open(&mut self, first_seq: Option<Seq>) -> Result<(), Failure> {
         let directory = Directory::open(&self.directory)?;
         let config = Config { first_seq, preallocate_bytes: 0, ..Config::default() };
-        let (journal, _) = EventJournal::open_with(&directory, self.name.as_str(), config)
+        let (journal, _, faults) = EventJournal::open_as_stored(&directory, self.name.as_str(), config)
             .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
+        faults.iter().for_each(warn);
         self.next = journal.durable_end();
         self.journal = Some(journal);
         Ok(())

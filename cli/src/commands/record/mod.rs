@@ -164,9 +164,10 @@ fn open(path: &PathBuf, name: &JournalName, config: Config) -> Result<Journal<Ev
         Ok(_) | Err(InspectError::NoJournal(_)) => {}
         Err(error) => return Err(Failure::from(error).context(path.display().to_string())),
     }
-    let (journal, report) = EventJournal::open_with(&directory, name.as_str(), config)
+    let (journal, report, faults) = EventJournal::open_as_stored(&directory, name.as_str(), config)
         .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
     report_recovery(name, &report);
+    faults.iter().for_each(warn);
     Ok(journal)
 }
 

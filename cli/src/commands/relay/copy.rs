@@ -5,7 +5,7 @@ use bytes::Bytes;
 use strandline::session::{EVENTS, INPUT};
 use strandline::{OfflineReader, ReadStep};
 use strandline_cluster::nats::{Relay, RelayedEvent};
-use strandline_core::{Event, EventFraming, FramingKind, Listing, ReadError, RecordFraming, Seq};
+use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, ReadError, RecordFraming, Seq};
 use strandline_http::cloud_event::CloudEvent;
 use tokio::runtime::Runtime;
 
@@ -20,6 +20,8 @@ use crate::output::records::{Printable, rfc3339};
 const BATCH: usize = 1_000;
 /// The number of payload bytes after which a batch is copied.
 const BATCH_BYTES: usize = 8 << 20;
+/// The header with the history of the journal from which a message was copied.
+const HISTORY: &str = "Strandline-History";
 
 /// Copies events until the command is interrupted, or up to the last one with `--once`.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
@@ -40,6 +42,8 @@ struct Copier<'a, F: Printable> {
     source: &'a Source,
     runtime: Runtime,
     relay: Relay,
+    /// The history of the journal when it was compared with the stream.
+    history: Option<HistoryId>,
     headers: fn(F::Record<'_>) -> HeaderMap,
 }
 
@@ -54,6 +58,7 @@ impl<'a, F: Printable> Copier<'a, F> {
             Listing::Segments(segments) => segments.first().map_or(F::FIRST_SEQ, |segment| segment.id.0),
             Listing::Bare { .. } => F::FIRST_SEQ,
         };
+        let history = source.manifest().unwrap_or_default().history.current();
         let end = source.inspect_end::<F>()?.report.end;
         let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
         let relay = runtime.block_on(Relay::open(&flags.to, flags.nats.options()?, target, first))?;
@@ -65,9 +70,12 @@ impl<'a, F: Printable> Copier<'a, F> {
             last if next > first && last.is_some() && read_payload::<F>(source, next.previous())? != last => {
                 "its last event differs from the one in the journal; choose the stream of this journal"
             }
+            _ if differs_since_branch::<F>(source, &runtime, &relay)? => {
+                "the journal has reused some of its numbers, as after a restore; copy to a new stream"
+            }
             _ => {
                 warn(format_args!("{}: copying to {} from event {next} on", source.name(), flags.stream));
-                return Ok(Self { source, runtime, relay, headers });
+                return Ok(Self { source, runtime, relay, history, headers });
             }
         };
         let (name, stream) = (source.name(), &flags.stream);
@@ -113,6 +121,7 @@ impl<'a, F: Printable> Copier<'a, F> {
     /// Copies all records of a reader. Returns the error that ended it early.
     fn copy(&mut self, reader: &mut OfflineReader<F>) -> Result<Option<ReadError>, Failure> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
+        let history = self.history.map(|history| history.to_string());
         let error = loop {
             let records = match reader.next_batch() {
                 Ok(ReadStep::Records(records)) => records,
@@ -122,7 +131,9 @@ impl<'a, F: Printable> Copier<'a, F> {
             for record in records.records() {
                 let payload = Bytes::copy_from_slice(F::payload(record));
                 bytes += payload.len();
-                batch.push(RelayedEvent { number: F::seq(record), headers: (self.headers)(record), payload });
+                let mut headers = (self.headers)(record);
+                history.iter().for_each(|history| headers.insert(HISTORY, history.as_str()));
+                batch.push(RelayedEvent { number: F::seq(record), headers, payload });
                 if batch.len() == BATCH || bytes >= BATCH_BYTES {
                     self.runtime.block_on(self.relay.copy(&batch))?;
                     batch.clear();
@@ -133,6 +144,37 @@ impl<'a, F: Printable> Copier<'a, F> {
         self.runtime.block_on(self.relay.copy(&batch))?;
         Ok(error)
     }
+}
+
+/// Returns whether the stream has other events than the journal, among those that it got from an earlier history.
+fn differs_since_branch<F: Printable>(
+    source: &Source,
+    runtime: &Runtime,
+    relay: &Relay,
+) -> Result<bool, Failure> {
+    let (last, history) = (
+        runtime.block_on(relay.event(relay.next().previous()))?,
+        source.manifest().unwrap_or_default().history,
+    );
+    let followed = last.and_then(|last| last.headers.get(HISTORY)?.as_str().parse().ok());
+    let branch =
+        followed.map_or_else(|| history.branch_points().min(), |followed| history.shared_end(followed));
+    let Some(branch) = branch.filter(|branch| *branch < relay.next()) else { return Ok(false) };
+    let mut reader = source.read::<F>(Some(branch), None)?;
+    while reader.next_seq() < relay.next() {
+        let batch = match reader.next_batch() {
+            ReadStep::Records(batch) => batch,
+            ReadStep::Trimmed { .. } => continue,
+            _ => break,
+        };
+        for record in batch.records().filter(|record| F::seq(*record) < relay.next()) {
+            let copy = runtime.block_on(relay.event(F::seq(record)))?;
+            if copy.is_some_and(|copy| copy.payload != F::payload(record)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Returns the payload of one event, or `None` if it was removed.

@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, Retention, SUBSCRIPTIONS};
+use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
+use strandline::tools::LimitsFrom;
 use strandline::{Directory, Disk, StdDisk};
+use strandline_core::directory::BusLimits;
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, OwnSocket, ServerSettings};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -45,17 +47,18 @@ pub(crate) struct Flags {
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = ConnectionLimits::default().connections_max, value_parser = at_least_one)]
     max_connections: usize,
-    /// Maximum size of the directory, such as 50MiB; at least 1MiB
-    #[arg(long, value_name = "SIZE", default_value = "50MiB", value_parser = parse_size)]
-    max_size: u64,
-    /// Drop events older than this, such as 1h, 30d or `forever`; only while the directory exceeds four
-    /// fifths of --max-size
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = MaxAge::parse)]
-    retain: MaxAge,
-    /// Maximum number of missed events that a subscriber gets when it reconnects, or `none` for no maximum;
-    /// if it missed more, it gets a gap instead
-    #[arg(long, value_name = "N", default_value = "1000", value_parser = parse_replay_limit)]
-    replay_limit: u64,
+    /// Size limit of the directory, or `none`. Above 80% of it, the oldest events that no durable subscriber
+    /// needs are dropped, at any age; at the limit, needed ones too. The directory stores this limit and
+    /// the next two; a default applies only if none is stored [default: 50MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
+    max_size: Option<u64>,
+    /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above 80% of
+    /// --max-size [default: 1h]
+    #[arg(long, value_name = "DURATION", value_parser = MaxAge::parse)]
+    retain: Option<MaxAge>,
+    /// Largest number of missed events that a subscriber gets instead of a gap, or `none` [default: 1000]
+    #[arg(long, value_name = "N", value_parser = parse_replay_limit)]
+    replay_limit: Option<u64>,
     #[command(flatten)]
     nodes: nodes::NodeFlags,
 }
@@ -106,14 +109,15 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         )));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_thread)?;
-    let settings = settings(flags)?;
+    let limits = LimitsFrom::Given(limits(flags)?);
     // Listens before it creates the directory, so that a bad address leaves no directory behind. A socket
     // inside a missing directory is the exception: the directory must exist first.
     let listens_later = flags.unix.as_deref().and_then(Path::parent).is_some_and(|parent| !exists(parent));
     let listening = if listens_later { None } else { Some(runtime.block_on(listen(flags))?) };
     let measures = DiskMeasures::default();
     let directory = Directory::open_through(&flags.directory, |disk| measures.of(layer(disk)))?;
-    let (bus, report) = EventBus::open_with(&directory, settings).map_err(not_opened)?;
+    let (bus, report) =
+        EventBus::open_limited(&directory, BusSettings::default(), limits).map_err(not_opened)?;
     for (journal, report) in [(EVENT_JOURNAL, &report.events), (SUBSCRIPTIONS, &report.subscriptions)] {
         if let strandline_core::Verdict::TornTail(cut) = &report.verdict {
             warn(format_args!("{}: {journal}: {cut}", flags.directory.display()));
@@ -156,15 +160,20 @@ fn no_thread(error: io::Error) -> Failure {
     Failure::cannot_run(anyhow::Error::new(error).context("cannot start a thread"))
 }
 
-fn settings(flags: &Flags) -> Result<BusSettings, Failure> {
-    let bytes_max = flags.max_size;
-    let retention = Retention { bytes_max, compact_above: bytes_max / 5 * 4, age_ms_max: flags.retain.0 };
-    let mut settings = BusSettings::with_retention(retention);
-    settings.bus.replay_events_max = flags.replay_limit;
-    match settings.occupied_beside(0) {
-        Ok(_) => Ok(settings),
-        Err(too_small) => Err(not_opened(too_small)),
+/// Returns the limits that the flags give. The directory stores them.
+fn limits(flags: &Flags) -> Result<BusLimits, Failure> {
+    let mut limits = BusLimits::default();
+    limits.size = flags.max_size.map(|bytes| (if bytes == u64::MAX { bytes } else { bytes / 5 * 4 }, bytes));
+    (limits.age_ms_max, limits.replay_events_max) = (flags.retain.map(|age| age.0), flags.replay_limit);
+    let retention = limits.apply(BusSettings::default().bus).retention;
+    BusSettings::with_retention(retention).occupied_beside(0).map(|_| limits).map_err(not_opened)
+}
+
+fn parse_size_limit(text: &str) -> Result<u64, String> {
+    if text.eq_ignore_ascii_case("none") {
+        return Ok(u64::MAX);
     }
+    parse_size(text).map_err(|error| format!("{error}; or `none`"))
 }
 
 /// Adds the name of the flag `--max-size` to errors about the size.
@@ -293,7 +302,7 @@ fn is_loopback(address: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use strandline::bus::BusConfig;
+    use strandline::bus::{BusConfig, Retention};
 
     use super::*;
 
@@ -305,7 +314,7 @@ mod tests {
 
     fn bus(flags: &[&str]) -> Option<BusConfig> {
         let command = Command::try_parse_from(["serve", "bus"].iter().chain(flags)).ok()?;
-        settings(&command.flags).ok().map(|settings| settings.bus)
+        limits(&command.flags).ok().map(|limits| limits.apply(BusConfig::default()))
     }
 
     fn retention(flags: &[&str]) -> Option<Retention> {
@@ -327,6 +336,10 @@ mod tests {
         assert_eq!(retention(&["--retain", "1d"]), Some(day));
         let large = Retention { age_ms_max: None, compact_above: 4 << 40, bytes_max: 5 << 40 };
         assert_eq!(retention(&["--retain", "forever", "--max-size", "5TiB"]), Some(large));
+        assert_eq!(
+            bus(&["--max-size", "none", "--retain", "forever", "--replay-limit", "none"]),
+            Some(BusSettings::keep_all().bus)
+        );
         assert!(["", "1x", "for ever"].iter().all(|age| retention(&["--retain", age]).is_none()));
     }
 }

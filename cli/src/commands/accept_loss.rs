@@ -1,0 +1,42 @@
+//! `accept-loss`: lets a directory continue without the files that it has lost.
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+use clap::Args;
+use strandline::tools::accept_faults;
+use strandline::{Config, Directory, random_seed, timestamp};
+
+use super::salvage::{journals_of, open_disk};
+use crate::outcome::{Failure, Outcome};
+
+/// Continue a directory without the files that it has lost.
+///
+/// Run `doctor` first, which shows what is lost, and stop the writer. The command deletes no record. Afterwards,
+/// the directory is sound and opens. If its newest records are lost, new records may get their numbers, and
+/// durable subscribers that knew these numbers get a gap. A backup that still has lost records is never
+/// overwritten.
+///
+/// Prints one line for each loss that it has accepted.
+#[derive(Args)]
+pub(crate) struct Flags {
+    /// Directory of a journal, an event bus or a session
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+}
+
+pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
+    // Checks first whether there is a journal, because taking the lock would create a missing directory.
+    journals_of(&*open_disk(&flags.directory)?, &flags.directory)?;
+    let directory = Directory::open(&flags.directory)?;
+    let faults = accept_faults(directory.disk(), &Config::new(random_seed(), timestamp()))
+        .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?;
+    let mut out = io::stdout().lock();
+    for fault in &faults {
+        writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
+    }
+    if faults.is_empty() {
+        writeln!(out, "no loss to accept; `strandline doctor` also looks for corrupt records")?;
+    }
+    Ok(Outcome::Sound)
+}

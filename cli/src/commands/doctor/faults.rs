@@ -1,0 +1,87 @@
+//! Explains the faults of a directory as a whole, such as missing files.
+
+use std::path::Path;
+
+use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, Manifest};
+
+use super::ways_out::WayOut;
+use super::{Diagnosis, Explanation, Positions, Records};
+use crate::commands::salvage::describe_records;
+use crate::output::terminal::shell_word;
+
+impl Diagnosis {
+    pub(super) fn add_fault(
+        &mut self,
+        directory: &Path,
+        (fault, all): (&Fault, &[Fault]),
+        positions: &Positions,
+    ) {
+        let (journal, lost) = (&fault.journal, fault.kind.lost());
+        let needs =
+            |needed| journal.as_str() == EVENT_JOURNAL && lost.as_ref().is_some_and(|lost| needed < lost.end);
+        let (file, evidence) = match &fault.kind {
+            FaultKind::ForeignSegment(segment) => {
+                (journal.segment_file(*segment), "its marks lack the tag that the manifest states")
+            }
+            FaultKind::Manifest(_) => {
+                (Manifest::file_name(journal), "this program can use neither of its two slots")
+            }
+            FaultKind::OtherDirectory(_) => {
+                (Manifest::file_name(journal), "the two manifests state different identities")
+            }
+            _ => (
+                format!("{journal}-*.seg"),
+                "the manifest, the marks or another journal state that these records existed",
+            ),
+        };
+        self.problems.push(Explanation {
+            cause: fault.kind.label(),
+            message: fault.kind.to_string(),
+            file,
+            offset: 0,
+            affected: lost
+                .as_ref()
+                .map(|lost| Records { first: lost.start.get(), last: lost.end.previous().get() }),
+            is_correctable: false,
+            evidence: evidence.to_string(),
+            unacknowledged_by: positions
+                .iter()
+                .filter(|(_, needed)| needs(*needed))
+                .map(|(name, _)| name.clone())
+                .collect(),
+        });
+        let loses = match &fault.kind {
+            FaultKind::NewestMissing(lost) => {
+                format!("all records from {} on; new records may reuse their numbers", lost.start)
+            }
+            FaultKind::Manifest(_) => "the identity and the stored limits, but no record".to_string(),
+            _ => lost
+                .as_ref()
+                .map_or("the replaced records; the foreign ones stay".to_string(), describe_records),
+        };
+        // The verdict alone takes records that the file has lost for an unacknowledged write.
+        if matches!(fault.kind, FaultKind::NewestMissing(_) | FaultKind::Shortened(_)) {
+            self.ways_out.clear();
+        }
+        self.add_way("put the original files back", "nothing");
+        self.add_way("restore a backup", "the records that are newer than the backup");
+        let rebuild = "move the files events-* away and open the session with `rebuild_events`";
+        if all.iter().all(|fault| fault.kind.can_be_accepted()) {
+            let accept = format!("strandline accept-loss {}", shell_word(&directory.display().to_string()));
+            self.add_way(
+                &if fault.outdates_events() { format!("{accept}, then {rebuild}") } else { accept },
+                &loses,
+            );
+        } else if all.iter().all(|fault| fault.journal.as_str() == EVENTS) && lost.is_some() {
+            self.add_way(rebuild, "the events of trimmed commands");
+        }
+    }
+
+    fn add_way(&mut self, action: &str, loses: &str) {
+        match self.ways_out.iter_mut().find(|way| way.action == action) {
+            Some(way) if way.loses != loses => way.loses = format!("{}; {loses}", way.loses),
+            Some(_) => {}
+            None => self.ways_out.push(WayOut { action: action.to_string(), loses: loses.to_string() }),
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! `salvage`: copies every valid record of a corrupt directory into a new one.
+
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use serde::Serialize;
+use strandline::tools::{Destination, SalvageNote, SalvageSource, known_journals};
+use strandline::{BackupError, Config, Disk, open_to_read, random_seed, timestamp};
+use strandline_core::copy::SalvageSummary;
+use strandline_core::{CorrectedBit, JournalName, Seq};
+
+use crate::outcome::{Failure, Outcome, warn};
+use crate::output::progress::CopyProgress;
+
+/// Copy every valid record of a corrupt directory into a new one, which opens like any other.
+///
+/// Finds the records before and after the corruption, and corrects single flipped bits. Each record keeps its
+/// number, time, type, source, domain and payload. The command changes nothing in DIR. Stop its writer first.
+///
+/// Lost records keep their numbers. Subscribers get a gap for a lost event. In a journal of opaque records,
+/// which are only bytes, an empty record takes the place of a lost one. Only the output of this command shows
+/// which records were lost, so keep it. A session makes lost events again, and stops at a lost command.
+///
+/// The last line for each journal is {"journal","first","last","records","lost","corrected","changed"}. Exit
+/// code 0 if all records were copied, 1 if some were lost or changed, 2 if the command could not run.
+#[derive(Args)]
+pub(crate) struct Flags {
+    /// Directory to read
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Directory to create; it may exist, but must not contain a journal
+    #[arg(long, value_name = "NEW")]
+    to: PathBuf,
+    /// Journal to copy; the default is all journals of the directory
+    #[arg(long, value_name = "NAME")]
+    journal: Option<String>,
+}
+
+/// The last line for each journal.
+#[derive(Serialize)]
+struct Summary<'a> {
+    journal: &'a str,
+    first: Option<u64>,
+    last: Option<u64>,
+    /// The number of copied records.
+    records: u64,
+    /// The number of records that were lost.
+    lost: u64,
+    /// The number of flipped bits that were corrected.
+    corrected: u64,
+    /// The number of events whose copy has another domain, type or source, because the old one is no longer
+    /// allowed.
+    changed: u64,
+}
+
+impl<'a> Summary<'a> {
+    fn new(name: &'a JournalName, summary: &SalvageSummary) -> Self {
+        let range = Some(&summary.range).filter(|range| !range.is_empty());
+        Self {
+            journal: name.as_str(),
+            first: range.map(|range| range.start.get()),
+            last: range.map(|range| range.end.previous().get()),
+            records: summary.records(),
+            lost: summary.lost.iter().map(|lost| lost.start.until(lost.end)).sum(),
+            corrected: summary.corrected,
+            changed: summary.changed,
+        }
+    }
+
+    fn print(&self) -> Result<(), Failure> {
+        let mut out = io::stdout().lock();
+        serde_json::to_writer(&mut out, self)?;
+        writeln!(out)?;
+        Ok(out.flush()?)
+    }
+}
+
+/// Copies the journals and prints what was lost.
+pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
+    let progress = CopyProgress::new(&flags.directory, 1);
+    let disk = progress.watch(open_disk(&flags.directory)?);
+    let names = match &flags.journal {
+        Some(name) => vec![JournalName::parse(name).map_err(Failure::cannot_run)?],
+        None => journals_of(&*disk, &flags.directory)?,
+    };
+    // Opens all journals first, so that a wrong name creates no directory.
+    let source = SalvageSource::new(disk, names)
+        .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?;
+    let to = Destination::open(&flags.to, None)
+        .map_err(|error| not_copied(error.or_exists(&flags.to), &flags.to))?;
+    let mut summaries = Vec::new();
+    let copied = source.copy(&to, &Config::new(random_seed(), timestamp()), &mut |name, note| {
+        describe(&note).iter().for_each(|line| warn(format_args!("{name}: {line}")));
+        if let SalvageNote::Done(summary) = note {
+            summaries.push((name.clone(), summary.clone()));
+        }
+    });
+    drop(progress);
+    let faults = copied.map_err(|error| not_copied(error, &flags.to))?;
+    faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", flags.to.display())));
+    let is_complete = faults.is_empty() && summaries.iter().all(|(_, summary)| summary.is_complete());
+    summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let printed = summaries.iter().try_for_each(|(name, summary)| Summary::new(name, summary).print());
+    if is_complete { Outcome::Sound } else { Outcome::Problem }.once_printed(printed)
+}
+
+fn not_copied(error: BackupError, to: &Path) -> Failure {
+    let to = to.display();
+    match error {
+        BackupError::Exists { .. } => {
+            Failure::cannot_run(anyhow::anyhow!("{to} already contains a journal; choose a new directory"))
+        }
+        BackupError::Destination { .. } | BackupError::Locked { .. } | BackupError::Source(_) => {
+            Failure::cannot_run(error)
+        }
+        _ => Failure::problem(error)
+            .context(format!("the copy in {to} is incomplete; fix the cause and run `salvage` again")),
+    }
+}
+
+fn describe(note: &SalvageNote<'_>) -> Vec<String> {
+    vec![match note {
+        SalvageNote::Corrected(file, bit) => format!("corrected {}", describe_bit(file, *bit)),
+        SalvageNote::Changed(change) => (*change).to_string(),
+        SalvageNote::Unreadable(file, offset, len, failure) => {
+            format!("{file}, offset {offset}: {len} bytes are unreadable: {failure}")
+        }
+        SalvageNote::Invalid(file) => format!("{file} contains no valid record"),
+        SalvageNote::Foreign(file) => format!("{file} belongs to another journal, and was not copied"),
+        SalvageNote::Tail(file, bytes) => format!(
+            "the last {bytes} bytes of {file} contain no valid record, and nothing proves that they were durable"
+        ),
+        SalvageNote::Done(summary) => return describe_losses(summary),
+        _ => return Vec::new(),
+    }]
+}
+
+fn describe_losses(summary: &SalvageSummary) -> Vec<String> {
+    let mut lines: Vec<_> =
+        summary.lost.iter().map(|lost| format!("lost {}", describe_records(lost))).collect();
+    if summary.has_unknown_loss {
+        lines.push("a file is missing or unusable, so further records may be lost".to_string());
+    }
+    if summary.left_out > 0 {
+        lines.push(format!("{} valid records were not copied, because other records have their numbers; keep the old directory", summary.left_out));
+    }
+    lines.extend(summary.rebuilt_from.map(|from| {
+        format!("the copy ends before event {from}; the session makes the later events again when it opens")
+    }));
+    lines
+}
+
+/// Returns the journals of a directory, including those that have lost all segments.
+pub(super) fn journals_of(disk: &dyn Disk, path: &Path) -> Result<Vec<JournalName>, Failure> {
+    let names = known_journals(disk)
+        .map_err(|error| Failure::cannot_run(error).context(path.display().to_string()))?;
+    if names.is_empty() {
+        return Err(Failure::cannot_run(anyhow::anyhow!("there is no journal in {}", path.display())));
+    }
+    Ok(names)
+}
+
+/// Opens a directory for reading.
+pub(super) fn open_disk(path: &Path) -> Result<Arc<dyn Disk>, Failure> {
+    open_to_read(path).map_err(|error| Failure::from(error).context(path.display().to_string()))
+}
+
+/// Describes the position of a flipped bit, and the record or mark that contains it.
+pub(super) fn describe_bit(file: &str, CorrectedBit { offset, bit, seq }: CorrectedBit) -> String {
+    let owner = seq.map_or_else(|| "a mark".to_string(), |seq| format!("record {seq}"));
+    format!("bit {bit} of the byte at offset {offset} of {file}, in {owner}")
+}
+
+/// Describes a range of records that is not empty.
+pub(super) fn describe_records(range: &Range<Seq>) -> String {
+    let (first, last) = (range.start, range.end.previous());
+    if first == last { format!("record {first}") } else { format!("records {first} to {last}") }
+}

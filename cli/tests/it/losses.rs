@@ -1,0 +1,124 @@
+//! Directories that have lost files, and their backups.
+
+use std::fs;
+
+use crate::program::{Place, Ran, feed, files_of, program, segments_of};
+
+fn record(place: &Place, key: &str, count: usize) {
+    let lines: String = (0..count).map(|n| format!("{{\"{key}\":{n}}}\n")).collect();
+    place.feed("record", &["--segment-size", "4KiB"], lines.as_bytes()).succeeds();
+}
+
+fn back_up(place: &Place) -> Ran {
+    place.run("backup", &["--to", place.sibling("copy").to_str().unwrap()])
+}
+
+fn in_backup(place: &Place) -> usize {
+    feed(program("cat").arg(place.sibling("copy")), b"").succeeds().lines().len()
+}
+
+/// Returns a journal of 400 events with a backup, and the names of its segments.
+fn backed_up() -> (Place, Vec<String>) {
+    let place = Place::new();
+    record(&place, "old", 400);
+    back_up(&place).succeeds();
+    let names = place.segments().into_keys().collect();
+    (place, names)
+}
+
+fn cause(place: &Place) -> String {
+    assert_eq!(["stat", "verify", "doctor"].map(|command| place.run(command, &[]).code), [1; 3]);
+    place.run("doctor", &["--json"]).json()[0]["journals"][0]["problems"][0]["cause"].as_str().unwrap().into()
+}
+
+#[test]
+fn a_lost_oldest_segment_stays_in_the_backup_and_can_be_put_back() {
+    let (place, names) = backed_up();
+    fs::remove_file(place.path(&names[0])).unwrap();
+    place.feed("record", &[], b"1\n").fails(0, &["gone without a trim"]);
+    assert_eq!(cause(&place), "oldest_missing");
+    assert_eq!((back_up(&place).code, in_backup(&place)), (1, 401));
+
+    fs::copy(place.sibling("copy").join(&names[0]), place.path(&names[0])).unwrap();
+    place.record("2\n");
+    assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 402);
+}
+
+#[test]
+fn an_accepted_loss_does_not_remove_the_last_copy() {
+    let (place, names) = backed_up();
+    fs::remove_file(place.path(&names[0])).unwrap();
+    assert!(place.run("accept-loss", &[]).succeeds().text().contains("records 1 to"));
+    place.run("verify", &[]).succeeds();
+    back_up(&place).fails(1, &["has the last copy of records 1 to"]);
+    assert_eq!(in_backup(&place), 400);
+}
+
+#[test]
+fn a_journal_without_its_newest_segments_opens_only_after_the_loss_is_accepted() {
+    for keeps in [2, 0] {
+        let (place, names) = backed_up();
+        names[keeps..].iter().for_each(|name| fs::remove_file(place.path(name)).unwrap());
+        let before = place.files();
+        assert_eq!(cause(&place), "newest_missing");
+        place.feed("record", &[], b"1\n").fails(1, &["newest files are missing"]);
+        back_up(&place).fails(1, &["nothing was copied"]);
+        assert_eq!(place.files(), before);
+
+        place.run("accept-loss", &[]).succeeds();
+        record(&place, "new", 500);
+        assert_ne!(back_up(&place).code, 0);
+        assert_eq!(in_backup(&place), 400);
+    }
+}
+
+#[test]
+fn a_segment_of_another_journal_is_refused_although_its_numbers_fit() {
+    let (place, other) = (Place::new(), Place::new());
+    place.record("1\n");
+    other.record("2\n");
+    fs::copy(other.segment(), place.segment()).unwrap();
+    assert_eq!(cause(&place), "foreign_segment");
+    place.feed("record", &[], b"1\n").fails(1, &["belongs to another journal"]);
+}
+
+#[test]
+fn a_shortened_segment_of_a_closed_journal_is_reported_as_a_loss() {
+    let place = Place::new();
+    place.record("1\n");
+    let shorter = fs::read(place.segment()).unwrap();
+    place.record("2\n3\n");
+    fs::write(place.segment(), shorter).unwrap();
+    assert_eq!(cause(&place), "shortened");
+    place.feed("record", &[], b"4\n").fails(0, &["records 2 to 3 were durable"]);
+}
+
+#[test]
+fn an_emptied_directory_never_replaces_its_backup() {
+    for has_manifest in [true, false] {
+        let (place, _) = backed_up();
+        if !has_manifest {
+            fs::remove_file(place.sibling("copy").join("event-journal.manifest")).unwrap();
+        }
+        let before = files_of(&place.sibling("copy"));
+        fs::remove_dir_all(&place.journal).unwrap();
+        record(&place, "new", 900);
+        strandline::EventJournal::open(&place.journal).unwrap().trim_to(strandline::Seq::new(800)).unwrap();
+        back_up(&place).fails(2, &["different history"]);
+        assert_eq!(files_of(&place.sibling("copy")), before);
+    }
+}
+
+#[test]
+fn the_next_backup_repairs_a_corrupt_copy() {
+    let (place, names) = backed_up();
+    let (copy, sound) = (place.sibling("copy"), segments_of(&place.sibling("copy")));
+    for name in &names {
+        let mut bytes = sound[name].clone();
+        bytes[40..100].fill(7);
+        fs::write(copy.join(name), bytes).unwrap();
+    }
+    fs::write(copy.join("event-journal.manifest"), "corrupt").unwrap();
+    back_up(&place).succeeds();
+    assert_eq!(segments_of(&copy), sound);
+}
