@@ -81,7 +81,7 @@ while IFS=$'\t' read -r name catcher checks _; do
     started=$SECONDS
     caught_by='' after='-'
     (cd "$copy" && git apply "$here/$name.patch")
-    if [[ $catcher =~ ^(sim|bus|session|cluster|network)$ ]]; then
+    if [[ $catcher =~ ^(sim|bus|session|operator|cluster|network)$ ]]; then
         if cargo build --quiet --release --manifest-path "$copy/Cargo.toml" -p strandline-sim 2>"$work/build"; then
             if [ "$catcher" = sim ]; then explore; else explore "--$catcher"; fi
         else

@@ -13,6 +13,7 @@ use crate::bus::{BusScenario, explore_bus};
 use crate::cluster::{ClusterScenario, ClusterStatistics, run_cluster};
 #[cfg(feature = "network")]
 use crate::network::{BrokenNetwork, NetworkScenario, NetworkStatistics, run_network};
+use crate::operator::{OperatorScenario, explore_operator};
 use crate::session::{SessionScenario, explore_session};
 use crate::{
     BrokenPromise, Options, Script, Settings, Statistics, Trace, Violation, exhaust, explore, shrink,
@@ -73,13 +74,42 @@ pub struct Flags {
 /// holds.
 #[must_use]
 pub fn run(flags: &Flags) -> ExitCode {
+    run_reported(flags, run_workload)
+}
+
+/// The flags of further workloads.
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(about = None, long_about = None)]
+pub struct Workloads {
+    /// Play the operator of a journal, a bus or a session: backups, restores, salvages, limits and accidents
+    #[arg(long, alias = "copy", conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster"])]
+    #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
+    operator: bool,
+}
+
+impl Workloads {
+    /// Runs the chosen workload like [`run`], or else the one that `flags` choose.
+    #[must_use]
+    pub fn run(&self, flags: &Flags) -> ExitCode {
+        if !self.operator {
+            return run(flags);
+        }
+        run_reported(flags, |flags, trace| {
+            run_all(flags, ("--operator", BrokenPromise::check), Statistics::add, |seed| {
+                explore_operator(&OperatorScenario::from_seed(seed, flags.smoke), flags.options(), trace)
+            })
+        })
+    }
+}
+
+fn run_reported(flags: &Flags, workload: fn(&Flags, &mut Trace) -> (String, bool)) -> ExitCode {
     // The explorer catches panics of the code under test and reports them as violations. The default panic
     // hook would also print each panic.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let started = Instant::now();
     let mut trace = if flags.shows_trace() { Trace::shown(io::stdout()) } else { Trace::silent() };
-    let (total, holds) = run_workload(flags, &mut trace);
+    let (total, holds) = workload(flags, &mut trace);
     eprintln!("{}", table_row(&total, holds, started.elapsed()));
     say(&format!("trace {}", trace.hash()));
     std::panic::set_hook(hook);

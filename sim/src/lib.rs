@@ -35,6 +35,7 @@ pub mod disk;
 mod journal;
 #[cfg(feature = "network")]
 pub mod network;
+pub mod operator;
 pub mod session;
 mod trace;
 mod violation;

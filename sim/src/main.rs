@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use strandline_sim::command::{Flags, run};
+use strandline_sim::command::{Flags, Workloads};
 
 /// Crash a journal at every call to the disk and at every written byte, and check what it recovers
 #[derive(Parser)]
@@ -11,8 +11,11 @@ use strandline_sim::command::{Flags, run};
 struct Arguments {
     #[command(flatten)]
     flags: Flags,
+    #[command(flatten)]
+    workloads: Workloads,
 }
 
 fn main() -> ExitCode {
-    run(&Arguments::parse().flags)
+    let Arguments { flags, workloads } = Arguments::parse();
+    workloads.run(&flags)
 }

@@ -3,15 +3,18 @@
 //! the order.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use rand::SeedableRng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use strandline::Disk;
+use strandline::tools::{LimitsFrom, OpenedBus, open_bus, other_bytes};
 use strandline_core::bus::{
-    AckRequest, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, RecordId, Restore, RetentionPlan,
+    AckRequest, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, RecordId, RetentionPlan,
     SubscribeRequest, SubscriptionGap, TrimLimits, Urgency,
 };
+use strandline_core::directory::Budget;
 use strandline_core::{EventDraft, EventFraming, Monotonic, Output, RecordFraming, Seq, Timestamp};
 
 use super::scenario::Limits;
@@ -21,7 +24,7 @@ use crate::journal::driven::{Driven, Stopped, stopped};
 /// The process that runs the bus, and its clocks.
 pub(crate) struct Machine {
     disk: SimDisk,
-    limits: Limits,
+    budget: Budget,
     pub(crate) events: Driven<EventFraming>,
     records: Driven<RecordFraming>,
     pub(crate) bus: EventBus,
@@ -68,7 +71,7 @@ pub(crate) enum TurnResult {
 
 /// The result of polling a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Given {
+pub(crate) enum Given {
     Event(u64, Vec<u8>),
     Gap(SubscriptionGap),
     /// The bus sends no more events until this one is acknowledged.
@@ -79,19 +82,26 @@ pub(super) enum Given {
 impl Machine {
     /// Opens the bus on the disk, or creates it.
     pub(crate) fn open(disk: SimDisk, limits: Limits, now: u64, wall_offset: i64) -> Result<Self, Stopped> {
-        let records = Driven::<RecordFraming>::open(&disk, "subscriptions", limits.records_config())?;
-        let mut restore = Restore::new();
-        records.each(records.journal.view().first(), |record| {
-            restore.add_record(record.seq, record.payload).map_err(stopped)
-        })?;
-        let events = Driven::<EventFraming>::open(&disk, "event-journal", limits.events_config())?;
+        Self::open_with(disk, (limits, LimitsFrom::Settings), now, wall_offset)
+    }
+
+    pub(crate) fn open_with(
+        disk: SimDisk,
+        (limits, from): (Limits, LimitsFrom),
+        now: u64,
+        wall_offset: i64,
+    ) -> Result<Self, Stopped> {
+        let OpenedBus { events, records, restore, budget, .. } =
+            open_bus(&(Arc::new(disk.clone()) as _), &limits.settings(), from, limits.rules())
+                .map_err(stopped)?;
+        let (events, records) = (Driven::new(events), Driven::new(records));
         let wall = wall(now, wall_offset);
-        let bus = restore.start(limits.bus, Monotonic::from_millis(now), wall, events.journal.view());
+        let bus = restore.start(budget.config, Monotonic::from_millis(now), wall, events.journal.view());
         let turns = ChaCha8Rng::seed_from_u64(limits.turns);
         let (recording, next_record, holds_records) = (VecDeque::new(), None, false);
         let mut machine = Self {
             disk,
-            limits,
+            budget,
             events,
             records,
             bus,
@@ -105,6 +115,9 @@ impl Machine {
             holds_records,
         };
         machine.run()?;
+        if machine.refusals == 0 {
+            machine.events.performer.note_gaps_recorded().map_err(stopped)?;
+        }
         Ok(machine)
     }
 
@@ -117,7 +130,7 @@ impl Machine {
     }
 
     /// Publishes one event. Returns whether it is durable.
-    pub(super) fn publish(&mut self, draft: EventDraft<'_>) -> Result<bool, Stopped> {
+    pub(crate) fn publish(&mut self, draft: EventDraft<'_>) -> Result<bool, Stopped> {
         let before = self.end();
         self.events.journal.append(self.wall(), draft).map_err(stopped)?;
         self.run()?;
@@ -177,13 +190,13 @@ impl Machine {
 
     /// Returns which events must be trimmed to meet `limits`.
     pub(crate) fn plan_trim(&self, limits: TrimLimits) -> RetentionPlan {
-        let occupied = self.limits.occupied(self.other_bytes(), self.events.journal.bytes_needed());
+        let occupied = self.budget.occupied(self.other_bytes(), self.events.journal.bytes_needed());
         self.bus.plan_trim(limits, self.wall(), self.events.journal.view(), occupied)
     }
 
     /// Lets the bus process the current state, and carries out its requests.
     fn decide(&mut self) -> Result<bool, Stopped> {
-        let occupied = self.limits.occupied(self.other_bytes(), self.events.journal.bytes_needed());
+        let occupied = self.budget.occupied(self.other_bytes(), self.events.journal.bytes_needed());
         let (now, wall) = (self.monotonic(), self.wall());
         self.events.journal.tick(now);
         self.records.journal.tick(now);
@@ -252,7 +265,7 @@ impl Machine {
     }
 
     /// Returns the next events for a connection, or the next other message, such as a gap.
-    pub(super) fn next(&mut self, connection: ConnectionId) -> Result<Vec<Given>, Stopped> {
+    pub(crate) fn next(&mut self, connection: ConnectionId) -> Result<Vec<Given>, Stopped> {
         loop {
             match self.bus.poll_delivery(connection, self.events.journal.view()) {
                 Delivery::Events(batch) => {
@@ -274,7 +287,7 @@ impl Machine {
     }
 
     /// Acknowledges an event. Returns whether the acknowledgement was accepted and is durable.
-    pub(super) fn acknowledge(&mut self, connection: ConnectionId, sequence: u64) -> Result<bool, Stopped> {
+    pub(crate) fn acknowledge(&mut self, connection: ConnectionId, sequence: u64) -> Result<bool, Stopped> {
         let ack = AckRequest { connection, sequence: Seq::new(sequence) };
         let taken = self.bus.acknowledge(self.monotonic(), self.wall(), ack, Urgency::Now).is_ok();
         self.run()?;
@@ -287,7 +300,7 @@ impl Machine {
     }
 
     /// Returns whether the whole state of the subscription is durable.
-    pub(super) fn is_recorded(&self, connection: ConnectionId) -> bool {
+    pub(crate) fn is_recorded(&self, connection: ConnectionId) -> bool {
         self.bus.is_recorded(connection.subscription)
     }
 
@@ -331,7 +344,7 @@ impl Machine {
     }
 
     fn other_bytes(&self) -> u64 {
-        bytes(&self.disk) - segment_bytes(&self.disk)
+        other_bytes(&self.disk).unwrap_or(0)
     }
 }
 

@@ -4,8 +4,10 @@ use std::fmt;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use strandline::bus::BusSettings;
 use strandline_core::bus::BusConfig;
-use strandline_core::{Config, DiskUsage, Filter, Retention, Seq, Timestamp};
+use strandline_core::directory::{Budget, SizeRules};
+use strandline_core::{Config, Filter, Retention, Seq, Timestamp};
 
 use super::machine::small_bus;
 
@@ -54,40 +56,30 @@ impl Limits {
         self.bus.retention.bytes_max
     }
 
-    /// Returns the maximum size of the segments of events, in bytes. The rest of the directory's limit is for
-    /// segments of subscriptions, and for a copy of a torn tail of each journal. There are two segments of
-    /// subscriptions, and a third one while it is created.
-    pub(crate) const fn segments_max(&self) -> u64 {
-        self.bytes_max() - 4 * self.record_segment - self.event_segment
+    /// The limit of all segments of events, in bytes.
+    pub(crate) fn segments_max(&self) -> u64 {
+        Budget::new(self.bus, self.rules()).map_or(0, |budget| budget.events)
     }
 
-    fn config(&self, segment_bytes: u64) -> Config {
-        Config {
-            segment_bytes,
-            preallocate_bytes: if self.preallocates { segment_bytes } else { 0 },
+    pub(crate) const fn rules(&self) -> SizeRules {
+        SizeRules {
+            bytes_min: 0,
+            event_segment: (self.event_segment, self.event_segment),
+            record_segment: (self.record_segment, self.record_segment),
+            subscriptions_min: u64::MAX,
+            event_overhead: 300,
+        }
+    }
+
+    pub(crate) fn settings(&self) -> BusSettings {
+        let events = Config {
+            preallocate_bytes: if self.preallocates { self.event_segment } else { 0 },
             tail_bytes_max: self.commit_bytes / 2,
             commit_bytes_max: self.commit_bytes,
             block_bytes: self.sector_bytes,
             ..Config::new(self.salt, Timestamp::from_millis(0))
-        }
-    }
-
-    pub(crate) fn events_config(&self) -> Config {
-        let segments_bytes_max = self.segments_max();
-        Config {
-            index_events: true,
-            segments_bytes_max,
-            waits_for_room: true,
-            ..self.config(self.event_segment)
-        }
-    }
-
-    pub(crate) fn records_config(&self) -> Config {
-        Config { preallocate_bytes: self.record_segment, ..self.config(self.record_segment) }
-    }
-
-    pub(crate) const fn occupied(&self, others: u64, wanted: u64) -> DiskUsage {
-        DiskUsage { others, segment: self.event_segment, segments_max: self.segments_max(), wanted }
+        };
+        BusSettings { bus: self.bus, events, may_drop_at_open: false }
     }
 }
 
@@ -145,7 +137,7 @@ impl BusScenario {
         let mut choice = ChaCha8Rng::seed_from_u64(seed);
         let event_segment = choice.random_range(250..450);
         let record_segment = choice.random_range(700..1_100);
-        let least = 4 * record_segment + 9 * event_segment;
+        let least = 5 * record_segment + 9 * event_segment;
         let retention = Retention {
             age_ms_max: choice.random_bool(0.5).then_some(50_000),
             compact_above: least - choice.random_range(0..event_segment),

@@ -4,8 +4,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline::{Performer, files_of, recover};
+use strandline::Performer;
+use strandline::tools::{Opened, open_journal};
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
+use strandline_core::directory::Intent;
 use strandline_core::{
     Completion, Config, Cursor, CursorStep, EventFraming, Framing, Journal, JournalName, Output, ReadUpTo,
     Seq,
@@ -16,7 +18,7 @@ use crate::disk::SimDisk;
 /// A journal and the performer of its effects.
 pub(crate) struct Driven<F: Framing> {
     pub(crate) journal: Journal<F>,
-    performer: Performer,
+    pub(crate) performer: Performer,
 }
 
 /// The error of a journal that cannot continue, because the disk failed or recovery refused its files.
@@ -30,10 +32,13 @@ pub(crate) fn stopped(error: impl ToString) -> Stopped {
 impl<F: Framing> Driven<F> {
     pub(crate) fn open(disk: &SimDisk, name: &str, config: Config) -> Result<Self, Stopped> {
         let name = JournalName::parse(name).map_err(stopped)?;
-        let performer = Performer::new(Arc::new(disk.clone()), name.clone());
-        let listing = files_of(disk, &name).map_err(stopped)?.listing;
-        let (journal, _) = recover::<F>(&performer, config, listing).map_err(stopped)?;
-        Ok(Self { journal, performer })
+        open_journal(&(Arc::new(disk.clone()) as _), &name, config, Intent::default())
+            .map(Self::new)
+            .map_err(stopped)
+    }
+
+    pub(crate) fn new(opened: Opened<F>) -> Self {
+        Self { journal: opened.core, performer: opened.performer }
     }
 
     /// Handles the next output of the journal. If it is an effect, performs the effect and returns
@@ -55,7 +60,7 @@ impl<F: Framing> Driven<F> {
     pub(crate) fn close(&mut self) -> Result<(), Stopped> {
         self.journal.close();
         while self.step()?.is_some() {}
-        Ok(())
+        self.performer.note_closed(self.journal.view()).map_err(stopped)
     }
 
     pub(crate) fn read(&self, request: strandline_core::ReadRequest) -> Result<Bytes, Stopped> {

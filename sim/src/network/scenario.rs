@@ -153,7 +153,7 @@ impl NetworkScenario {
 fn limits(choice: &mut ChaCha8Rng) -> Limits {
     let event_segment = choice.random_range(3_000..6_000);
     let record_segment = choice.random_range(3_000..5_000);
-    let least = 4 * record_segment + 9 * event_segment;
+    let least = 3 * record_segment + 2 * 1_500 + 10 * event_segment;
     let retention = Retention {
         age_ms_max: choice.random_bool(0.3).then_some(30_000),
         compact_above: least - choice.random_range(0..event_segment),

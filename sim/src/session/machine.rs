@@ -12,8 +12,8 @@ use rand_chacha::ChaCha8Rng;
 use strandline::files_of;
 use strandline_core::session::{
     Answered, CheckStep, Checked, EventDigest, ExecutionError, OpenRefusal, OpenRequest, Opening, Origin,
-    Provenance, ReplayCheck, Restorer, SavedState, Session, SessionJournal, SessionStep, Setup, Snapshot,
-    SnapshotMaker, SnapshotStep, StateRecord, StoredState, TrimLimit,
+    ReplayCheck, Restorer, SavedState, Session, SessionJournal, SessionStep, Setup, Snapshot, SnapshotMaker,
+    SnapshotStep, StateRecord, StoredState, TrimLimit,
 };
 use strandline_core::{Config, Engine, JournalName, Listing, Output, RecordFraming, Seq, Timestamp, View};
 
@@ -97,7 +97,7 @@ pub(crate) fn request(disk: &SimDisk, skip: Option<Seq>) -> Result<OpenRequest, 
         has_input: exists("input")?,
         has_events: exists("events")?,
         has_state: exists("state")?,
-        provenance: Provenance::default(),
+        provenance: strandline::tools::provenance(disk).map_err(stopped)?,
         rebuild_events: false,
         skip,
     })

@@ -114,7 +114,7 @@ pub(crate) struct Limits {
     pub(crate) forgets: bool,
     /// The seed that decides whose turn is next.
     pub(crate) turns: u64,
-    salt: u64,
+    pub(crate) salt: u64,
 }
 
 impl Limits {

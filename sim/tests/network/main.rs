@@ -16,7 +16,7 @@ fn run(seed: u64, smoke: bool) -> (NetworkStatistics, String) {
 #[test]
 fn subscribers_get_every_event_or_a_gap_despite_faults() {
     let mut total = NetworkStatistics::default();
-    for seed in 0..12 {
+    for seed in 0..16 {
         [true, false].into_iter().for_each(|smoke| total.add(&run(seed, smoke).0));
     }
     // The run proves little without redeliveries, gaps, restarts and faults.

@@ -1,0 +1,215 @@
+//! Backups, restores and salvages.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use rand::Rng as _;
+use rand::seq::IteratorRandom as _;
+use strandline::tools::{
+    CopyKind, CopyOutcome, CopyRequest, Destination, SalvageNote, SalvageSource, known_journals,
+};
+use strandline::{Access, Disk, DiskFile, DiskLayer};
+use strandline_core::Seq;
+use strandline_core::copy::names;
+use strandline_core::directory::{EVENT_JOURNAL, INPUT};
+
+use super::files::{self, Records, shared, text};
+use super::work::{Run, SEGMENT_BYTES};
+use super::{Checked, SECTOR_BYTES, World, first_lost};
+use crate::disk::{DiskState, SimDisk};
+
+fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: &SimDisk) -> Checked<CopyOutcome> {
+    let mut request = CopyRequest::new(kind);
+    request.waits_for_writer = false;
+    request.run(from, &Destination::on(shared(to), "live")).map_err(text)
+}
+
+/// The live directory, whose program writes and trims after a number of files were opened.
+struct Busy {
+    disk: SimDisk,
+    program: Mutex<(Option<u32>, Run)>,
+}
+
+impl DiskLayer for Busy {
+    fn below(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
+        let (left, run) = &mut *self.program.lock().expect("a panic ends the run");
+        if *left == Some(0) {
+            run.write(6, false, true).expect("the program runs on a directory that opened");
+        }
+        *left = left.and_then(|left| left.checked_sub(1));
+        self.disk.open(name, access)
+    }
+}
+
+impl World<'_> {
+    /// Restores a backup, starts the program on the result, and returns its records.
+    fn try_backup(&self, backup: &DiskState) -> Checked<Records> {
+        let to = SimDisk::new(SECTOR_BYTES);
+        copy(CopyKind::Restore(None), &shared(&SimDisk::from_state(backup.clone())), &to)?;
+        self.start(&to.state())
+    }
+
+    pub(super) fn back_up(&mut self, during: Option<u32>) -> Checked {
+        let (before, live) =
+            (self.records(&self.live).unwrap_or_default(), SimDisk::from_state(self.live.clone()));
+        let busy = Arc::new(Busy { program: Mutex::new((during, self.new_run(&live))), disk: live.clone() });
+        let (disk, is_full) = self.recording(self.backup.clone());
+        let copied = copy(CopyKind::Backup, &(Arc::clone(&busy) as _), &disk);
+        self.allow_drops(&before, &busy.program.lock().map_err(text)?.1);
+        self.live = live.state();
+        if let Err(why) = &copied
+            && self.backup_fits
+            && !is_full
+            && !before.is_empty()
+        {
+            return Err(format!("D2: an ordinary backup is refused: {why}"));
+        }
+        let (backup, is_done) = self.crash(&disk, |world, state, step| {
+            world.check_backup(state, (copied.is_ok() && step == u64::MAX).then_some(&before))
+        })?;
+        if copied.is_err() && !is_full && self.choice.random_bool(0.3) {
+            // The operator keeps this backup elsewhere, and begins a new one.
+            (self.backup, self.saved, self.is_backup_sound) = (DiskState::new(SECTOR_BYTES), None, true);
+            return Ok(());
+        }
+        // After a process kill, a power loss can still undo a switch.
+        self.backup = backup;
+        if let Ok(saved) = self.try_backup(&self.backup.power_loss(crate::disk::Survivors::None)) {
+            self.is_same_history |= copied.is_ok() && (is_done || Some(&saved) != self.saved.as_ref());
+            (self.saved, self.is_backup_sound) = (Some(saved), true);
+        }
+        // A power loss can take records from the original that the backup has already.
+        self.backup_fits |= is_done && copied.is_ok_and(|copied| copied.faults.is_empty());
+        self.backup_fits &=
+            self.live.is_durable() && self.live.files().any(|(name, _)| name.ends_with(".manifest"));
+        Ok(())
+    }
+
+    /// Checks a state of the backup. If its success was reported, it must have the records `copied`.
+    fn check_backup(&self, state: &DiskState, copied: Option<&Records>) -> Checked {
+        let saved = self.saved.as_ref().filter(|_| self.is_backup_sound);
+        let found = match self.try_backup(state) {
+            Err(_) if saved.or(copied).is_none() => return Ok(()),
+            found => found.map_err(|why| format!("D2: the backup cannot be restored: {why}"))?,
+        };
+        let is_trimmed = |seq, payload: &[u8]| self.trimmed.contains(&(seq, payload.to_vec()));
+        let keeps_old = |journal| {
+            strandline::tools::manifest_of(&SimDisk::from_state(self.live.clone()), &files::name(journal))
+        };
+        let keeps_old =
+            keeps_old(EVENT_JOURNAL).or(keeps_old(INPUT)).is_some_and(|manifest| manifest.keeps_old);
+        let may_leave = |seq, payload: &[u8]| {
+            let is_set_aside = files::is_in_file(state, names::UNPROVEN, payload)
+                || files::is_in_file(state, names::SWITCH, names::UNPROVEN.as_bytes());
+            is_set_aside
+                || is_trimmed(seq, payload) && (!keeps_old || files::is_in_file(state, ".seg", payload))
+        };
+        if let Some(seq) = saved.and_then(|saved| first_lost(saved, &found, may_leave)) {
+            return Err(format!("D2: the backup has lost record {seq}"));
+        }
+        let missing = copied.and_then(|copied| first_lost(copied, &found, is_trimmed));
+        missing.map_or(Ok(()), |seq| Err(format!("D3: the backup has succeeded without record {seq}")))
+    }
+
+    /// Replaces the live directory with a restored one. Returns whether there was a backup for that.
+    pub(super) fn restore(&mut self, is_partial: bool) -> Checked<bool> {
+        let Some(saved) = self.saved.clone() else { return Ok(false) };
+        let mut expected = if self.is_backup_sound { self.try_backup(&self.backup)? } else { saved };
+        let until = expected.keys().choose(&mut self.choice).filter(|_| is_partial).map(|last| last + 1);
+        expected.retain(|seq, _| until.is_none_or(|end| *seq < end));
+        let from = shared(&SimDisk::from_state(self.backup.clone()));
+        let restored =
+            match self.fill(|to| copy(CopyKind::Restore(until.map(Seq::new)), &from, to).map(drop))? {
+                Err(_) if !self.is_backup_sound => return Ok(false),
+                restored => restored.map_err(|why| format!("D2: the backup cannot be restored: {why}"))?,
+            };
+        let found = self
+            .start(&restored)
+            .map_err(|why| format!("D3: the restored directory does not open: {why}"))?;
+        if found != expected {
+            return Err(format!("D3: the restore has {} records instead of {}", found.len(), expected.len()));
+        }
+        self.replace_live(restored);
+        self.is_same_history = true;
+        Ok(true)
+    }
+
+    /// Replaces the live directory, which had the records `before`, with a salvaged one. Returns whether it opens.
+    pub(super) fn salvage(&mut self, before: &Records) -> Checked<bool> {
+        let from = files::to_read(&self.live)?;
+        let source =
+            SalvageSource::new(Arc::clone(&from), known_journals(&*from).map_err(text)?).map_err(text)?;
+        let config = self.new_run(&SimDisk::new(SECTOR_BYTES)).config(SEGMENT_BYTES);
+        let (config, mut own, mut faults) =
+            (strandline::Config { keeps_old: false, ..config }, None, Vec::new());
+        let salvaged = self.fill(|to| {
+            let copied =
+                source.copy(&Destination::on(shared(to), "live"), &config, &mut |journal, note| match note {
+                    SalvageNote::Done(summary) if [EVENT_JOURNAL, INPUT].contains(&journal.as_str()) => {
+                        own = Some(summary.clone());
+                    }
+                    _ => {}
+                });
+            copied.map(|found| faults = found).map_err(text)
+        })?;
+        let (salvaged, own) =
+            (salvaged.map_err(|why| format!("D6: the salvage fails: {why}"))?, own.unwrap_or_default());
+        let is_stated = |seq, _: &[u8]| {
+            own.lost.iter().any(|lost| lost.contains(&Seq::new(seq)))
+                || own.has_unknown_loss && Seq::new(seq) >= own.range.end
+        };
+        if let Some(seq) = first_lost(before, &self.records(&salvaged)?, is_stated) {
+            return Err(format!("D6: the salvage does not state that record {seq} is lost: {own:?}"));
+        }
+        let has_said_so = self.scenario.session.is_some() && !(faults.is_empty() && own.is_complete());
+        if let Err(why) = self.start(&salvaged) {
+            return if has_said_so {
+                Ok(false)
+            } else {
+                Err(format!("D6: the salvaged directory does not open: {why}"))
+            };
+        }
+        // The script does not skip lost commands, so it gives up a session that has some.
+        self.replace_live(salvaged);
+        Ok(!has_said_so)
+    }
+
+    pub(super) fn replace_live(&mut self, state: DiskState) {
+        (self.live, self.limit, self.backup_fits) = (state, None, false);
+    }
+
+    /// Lets `copy` fill an empty directory, and repeats it after a crash or a full disk.
+    fn fill(&mut self, mut copy: impl FnMut(&SimDisk) -> Checked) -> Checked<Checked<DiskState>> {
+        let reference = SimDisk::new(SECTOR_BYTES);
+        if let Err(why) = copy(&reference) {
+            return Ok(Err(why));
+        }
+        let whole = self.records(&reference.state())?;
+        let (disk, _) = self.recording(DiskState::new(SECTOR_BYTES));
+        let has_succeeded = copy(&disk).is_ok();
+        let (state, _) = self.crash(&disk, |world, state, step| {
+            let is_untouched = state.files().next().is_none();
+            let is_refused = || world.records(state).is_err() && world.start(state).is_err();
+            match world.records(state).is_ok_and(|found| found == whole) {
+                false if has_succeeded && step == u64::MAX => {
+                    Err("D3: a copy that has succeeded is not durable".into())
+                }
+                false if !is_untouched && !is_refused() => {
+                    Err("D3: an interrupted copy opens without all records".into())
+                }
+                _ => Ok(()),
+            }
+        })?;
+        let disk = SimDisk::from_state(state);
+        match copy(&disk) {
+            Err(why) if !why.contains("already contains") => {
+                Err(format!("D3: the copy cannot be repeated: {why}"))
+            }
+            _ => Ok(Ok(disk.state())),
+        }
+    }
+}
