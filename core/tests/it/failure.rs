@@ -241,3 +241,34 @@ fn a_requested_sync_completes_after_a_rollback() {
         assert!(journal.is_idle(), "no commit is pending");
     }
 }
+
+#[test]
+fn a_removal_in_a_deleted_directory_stops_the_journal_and_names_the_loss() {
+    let mut disk = Disk::default();
+    let (mut journal, _) = open::<RecordFraming>(&mut disk, small(2)).unwrap();
+    journal.append(at(1), b"trimmed").unwrap();
+    drain(&mut journal, &mut disk);
+    disk.fault = failing(IoOperation::Remove, IoCause::DirectoryRemoved, |effect| {
+        matches!(effect, Effect::Remove { .. })
+    });
+    journal.trim_to(Seq::new(1));
+    drain(&mut journal, &mut disk);
+    assert!(journal.poison().unwrap().to_string().contains("Acknowledged records may be missing"));
+}
+
+#[test]
+fn a_commit_without_space_gets_that_of_the_zeros_and_no_new_zeros_follow_a_shortage() {
+    for failure in [NO_SPACE, NO_FILE] {
+        let mut disk = Disk::default();
+        let config = Config { segment_bytes: 100_000, preallocate_bytes: 1_000, ..small(2) };
+        let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
+        let mut once = Some(failure);
+        disk.fault = Some(Box::new(move |effect| once.take_if(|_| matches!(effect, Effect::Write { .. }))));
+        for _ in 0..20 {
+            journal.append(at(1), &[7; 50]).unwrap();
+            drain(&mut journal, &mut disk);
+        }
+        assert_eq!(payloads(&disk).len(), if failure == NO_SPACE { 20 } else { 19 });
+        assert!(!disk.log.iter().any(|effect| matches!(effect, Effect::Preallocate { .. })));
+    }
+}

@@ -1,0 +1,124 @@
+//! Reading from a number or a time, and the batches that readers get.
+
+use bytes::Bytes;
+use strandline_core::{
+    Batch, Config, EventDraft, EventFraming, Framing, RecordFraming, Scan, ScanOptions, ScanStep, Seq,
+    StartPoint, Verdict,
+};
+
+use crate::disk::{Disk, at, drain, open};
+
+const EVENTS: i64 = 400;
+
+/// Writes events of 3 kB in three segments, each with a mark before it. Event `n` has the time `10 * n`.
+fn written() -> Disk {
+    let mut disk = Disk::default();
+    let config = Config { segment_bytes: 500_000, preallocate_bytes: 0, ..Config::new(1, at(0)) };
+    for hundred in 0..EVENTS / 100 {
+        // The earlier journal was not closed, so recovery writes a mark too.
+        let (mut journal, _) = open::<EventFraming>(&mut disk, config.clone()).unwrap();
+        for n in 1..=100 {
+            journal.append(at(10 * (100 * hundred + n)), EventDraft::new("t", "s", &[7; 3_000])).unwrap();
+            drain(&mut journal, &mut disk);
+        }
+    }
+    disk
+}
+
+/// Returns the batches of a scan from the place that a search finds, and the number of reads of the search.
+fn search(disk: &Disk, from: u64, since: Option<i64>) -> (Vec<Batch<EventFraming>>, usize) {
+    let read = |request: strandline_core::ReadRequest| {
+        Ok(Bytes::copy_from_slice(disk.slice(request.segment, request.offset, request.len)))
+    };
+    let (mut batches, mut reads) = (Vec::new(), 0);
+    let start = StartPoint::find::<EventFraming>(&disk.listing(), Seq::new(from), since.map(at), |request| {
+        reads += 1;
+        read(request)
+    });
+    assert_eq!(start.from().get(), from.max(1));
+    let mut step = Scan::start_at(disk.listing(), ScanOptions::default(), start);
+    loop {
+        let batch;
+        (step, batch) = match step {
+            ScanStep::Read(request, scan) => scan.resume_with_records(read(request)),
+            ScanStep::Done(_, report) => {
+                assert_eq!(report.verdict, Verdict::Sound);
+                return (batches, reads);
+            }
+        };
+        batches.extend(batch);
+    }
+}
+
+#[test]
+fn a_search_starts_exactly_at_the_first_needed_event_after_few_reads() {
+    let disk = written();
+    let borders = disk.files.keys().flat_map(|id| [id.0.get(), id.0.get() + 1]);
+    for first in borders.chain([50, 99, 100, 101, 199, 299, 400]) {
+        for (from, since) in [(first, None), (0, Some(10 * i64::try_from(first).unwrap()))] {
+            let (batches, reads) = search(&disk, from, since);
+            let numbers = batches.iter().flat_map(|batch| batch.records().map(|event| event.seq.get()));
+            assert!(numbers.eq(first..=400), "{from} {since:?}: {:?}", batches[0].first());
+            assert!(batches.iter().all(|batch| !batch.is_empty()) && reads < 120, "{reads} reads");
+        }
+    }
+}
+
+#[test]
+fn a_search_skips_events_that_are_longer_than_its_reads() {
+    let mut disk = Disk::default();
+    let (mut journal, _) =
+        open::<EventFraming>(&mut disk, Config { preallocate_bytes: 0, ..Config::new(1, at(0)) }).unwrap();
+    for len in (16_225..16_355).chain([300_000, 40_000]) {
+        journal.append(at(1), EventDraft::new("t", "s", &vec![7; len])).unwrap();
+        drain(&mut journal, &mut disk);
+    }
+    for first in 1..=132 {
+        let batches = search(&disk, first, None).0;
+        assert!(
+            batches[0].first().get() == first && batches.iter().all(|batch| !batch.is_empty()),
+            "{first}"
+        );
+    }
+}
+
+#[test]
+fn a_batch_gives_its_frames_one_by_one() {
+    let whole = search(&written(), 397, None).0.remove(0);
+    assert!(whole.clone().into_bytes().len() > 4 * 3_000);
+    let mut batch = whole.since(Seq::new(398));
+    assert_eq!(batch.records().size_hint(), (3, Some(3)));
+    for seq in 398..=400 {
+        assert!(!batch.is_empty());
+        assert_eq!(EventFraming::decode(&batch.pop_frame().unwrap()).unwrap().seq.get(), seq);
+    }
+    assert!(batch.is_empty() && batch.pop_frame().is_none());
+}
+
+#[test]
+fn opaque_records_and_their_marks_have_no_time() {
+    assert_eq!(RecordFraming::time(b"", at(7)), at(7));
+    assert_eq!(RecordFraming::latest_before(&[1; RecordFraming::MARK_LEN]), None);
+}
+
+#[test]
+fn a_scan_of_the_tail_notices_a_misplaced_last_mark() {
+    let verdict = |disk: &Disk| {
+        let mut step = Scan::<EventFraming>::start(
+            disk.listing(),
+            ScanOptions { verify: strandline_core::Verify::Tail, ..ScanOptions::default() },
+        );
+        loop {
+            step = match step {
+                ScanStep::Read(request, scan) => {
+                    scan.resume(Ok(disk.slice(request.segment, request.offset, request.len)))
+                }
+                ScanStep::Done(_, report) => return report.verdict,
+            }
+        }
+    };
+    let mut disk = written();
+    assert_eq!(verdict(&disk), Verdict::Sound);
+    disk.files.first_entry().unwrap().get_mut().extend_from_within(..EventFraming::MARK_LEN);
+    assert!(matches!(verdict(&disk), Verdict::Refused(_)));
+}
