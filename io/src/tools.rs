@@ -1,7 +1,9 @@
 //! The parts that the command line and the simulator share with this crate. They work on any disk, without
 //! threads, and their results depend only on their arguments. Programs do not need them.
 
-pub use crate::bus::opening::{LimitsFrom, OpenedBus, open_bus};
+pub use strandline_core::directory::LimitsFrom;
+
+pub use crate::bus::opening::{OpenedBus, open_bus};
 pub use crate::bus::retention_thread::other_bytes;
 pub use crate::copy::backup::{CopyKind, CopyOutcome, CopyRequest};
 pub use crate::copy::destination::Destination;

@@ -183,6 +183,12 @@ impl Source {
         self.kind
     }
 
+    /// Returns the faults of the journal if it lacks files.
+    pub(crate) fn missing_files(&self) -> Vec<Fault> {
+        let Target::Journal(name) = &self.target else { return Vec::new() };
+        missing_files(&(Arc::clone(&self.disk) as _), name)
+    }
+
     /// Returns the manifest of the journal, if it has a valid one.
     pub(crate) fn manifest(&self) -> Option<Manifest> {
         let Target::Journal(name) = &self.target else { return None };
@@ -313,11 +319,6 @@ impl Source {
     ) -> Result<Inspection<F>, Failure> {
         let inspection = inspected.map_err(|error| at(&self.path, error))?;
         self.warned.call_once(|| {
-            if let (Target::Journal(name), None) = (&self.target, &self.faults) {
-                for fault in missing_files(&(Arc::clone(&self.disk) as _), name) {
-                    warn(format_args!("{}: {fault}", self.path.display()));
-                }
-            }
             for warning in &inspection.warnings {
                 warn(format_args!("{}: {warning}", self.path.display()));
             }

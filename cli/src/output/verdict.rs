@@ -111,7 +111,9 @@ pub(crate) fn report_verdict<F: Framing>(source: &Source, inspection: &Inspectio
     if let Some(message) = &finding.message {
         warn(format_args!("{}: stopped before record {}: {message}", source.name(), report.end));
     }
-    finding.outcome()
+    let missing = source.missing_files();
+    missing.iter().for_each(warn);
+    if missing.is_empty() { finding.outcome() } else { Outcome::Problem }
 }
 
 /// Describes the last records if no mark covers them yet. The writer adds marks to the file, which state

@@ -37,6 +37,7 @@ fn a_lost_oldest_segment_stays_in_the_backup_and_can_be_put_back() {
     fs::remove_file(place.path(&names[0])).unwrap();
     place.feed("record", &[], b"1\n").fails(0, &["gone without a trim"]);
     assert_eq!(cause(&place), "oldest_missing");
+    place.run("export", &[]).fails(1, &["gone without a trim"]);
     assert_eq!((back_up(&place).code, in_backup(&place)), (1, 401));
 
     fs::copy(place.sibling("copy").join(&names[0]), place.path(&names[0])).unwrap();
@@ -103,7 +104,7 @@ fn an_emptied_directory_never_replaces_its_backup() {
         let before = files_of(&place.sibling("copy"));
         fs::remove_dir_all(&place.journal).unwrap();
         record(&place, "new", 900);
-        strandline::EventJournal::open(&place.journal).unwrap().trim_to(strandline::Seq::new(800)).unwrap();
+        trim(&place.journal, 800);
         back_up(&place).fails(2, &["different history"]);
         assert_eq!(files_of(&place.sibling("copy")), before);
     }
@@ -121,4 +122,83 @@ fn the_next_backup_repairs_a_corrupt_copy() {
     fs::write(copy.join("event-journal.manifest"), "corrupt").unwrap();
     back_up(&place).succeeds();
     assert_eq!(segments_of(&copy), sound);
+}
+
+fn trim(directory: &std::path::Path, first: u64) {
+    strandline::EventJournal::open(directory).unwrap().trim_to(strandline::Seq::new(first)).unwrap();
+}
+
+#[test]
+fn segments_that_are_put_back_after_a_trim_or_an_accepted_loss_are_retained() {
+    for is_trimmed in [true, false] {
+        let (place, names) = backed_up();
+        if is_trimmed {
+            trim(&place.journal, 300);
+        } else {
+            fs::remove_file(place.path(&names[0])).unwrap();
+            place.run("accept-loss", &[]).succeeds();
+        }
+        record(&place, "new", 200);
+        for name in names.iter().filter(|name| !place.path(name).exists()) {
+            fs::copy(place.sibling("copy").join(name), place.path(name)).unwrap();
+        }
+        for count in [601, 602] {
+            place.record("1\n");
+            assert_eq!(place.run("cat", &[]).succeeds().lines().len(), count);
+        }
+        back_up(&place).succeeds();
+        assert_eq!(in_backup(&place), 602);
+        let salvaged = place.run("salvage", &["--to", place.sibling("new").to_str().unwrap()]);
+        assert_eq!(salvaged.succeeds().json()[0]["records"], 602);
+    }
+}
+
+#[test]
+fn a_manifest_does_not_trim_the_files_of_another_journal() {
+    let (place, (other, names)) = (Place::new(), backed_up());
+    place.record(&"1\n".repeat(300));
+    fs::remove_file(place.path("event-journal.manifest")).unwrap();
+    trim(&place.journal, 200);
+    names.iter().for_each(|name| _ = fs::copy(other.path(name), place.path(name)).unwrap());
+    assert_eq!(cause(&place), "foreign_segment");
+    place.run("accept-loss", &[]).succeeds();
+    assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 400);
+}
+
+#[test]
+fn valid_records_that_only_the_manifest_proves_are_not_truncated() {
+    let place = Place::new();
+    let journal = strandline::EventJournal::open(&place.journal).unwrap();
+    journal.append_all([strandline::EventDraft::new("t", "s", &[b'1'; 50]); 30]).unwrap();
+    drop(journal);
+    let mut bytes = fs::read(place.segment()).unwrap();
+    bytes[512..1024].fill(0);
+    fs::write(place.segment(), &bytes[..bytes.len() - 70]).unwrap();
+    let before = place.files();
+    place.feed("record", &[], b"1\n").fails(1, &["were durable"]);
+    place.run("accept-loss", &[]).fails(1, &["were durable"]);
+    assert!(place.run("doctor", &[]).text().contains("strandline salvage"));
+    assert_eq!(place.files(), before);
+}
+
+#[test]
+fn a_backup_with_swapped_arguments_does_not_change_the_original() {
+    let (place, _) = backed_up();
+    let before = place.files();
+    trim(&place.sibling("copy"), 401);
+    feed(program("backup").arg(place.sibling("copy")).arg("--to").arg(&place.journal), b"")
+        .fails(2, &["order of the arguments"]);
+    assert_eq!(place.files(), before);
+}
+
+#[test]
+fn the_intact_beginning_of_a_damaged_backup_can_be_restored() {
+    let (place, names) = backed_up();
+    fs::remove_file(place.path(names.last().unwrap())).unwrap();
+    let new = place.sibling("new");
+    place.run("restore", &["--to", new.to_str().unwrap()]).fails(1, &["nothing was copied"]);
+    assert_eq!(
+        place.run("restore", &["--to", new.to_str().unwrap(), "--until", "100"]).succeeds().json()[0]["last"],
+        100
+    );
 }

@@ -290,7 +290,7 @@ fn a_size_limit_keeps_the_newest_segment_and_creates_no_subscriptions() {
     let place = Place::new();
     let lines = format!("\"{}\"\n", "x".repeat(1_000)).repeat(3_000);
     place.record(&lines);
-    let names = || place.files().into_keys().collect::<Vec<_>>();
+    let names = || place.segments().into_keys().collect::<Vec<_>>();
     let before = names();
     for flags in [&["--max-size", "1MiB", "--dry-run"][..], &["--max-size", "1MiB"]] {
         let kept = place.run("compact", flags);

@@ -63,6 +63,8 @@ pub struct Update {
 pub enum Conflict {
     /// The backup has another journal, another history or a newer state.
     OtherHistory,
+    /// The directory is an original: a writer has opened it, and no backup of this path has made it.
+    InUse,
     /// The backup has the last copy of these records, and the new copy cannot continue them.
     LastCopy(Range<Seq>),
 }
@@ -77,6 +79,9 @@ impl CopyPlan {
         let end = earlier.manifest.as_ref().map_or(end, |manifest| manifest.end.max(end));
         if end > self.parts.end || earlier.files.iter().any(|file| file.has_different) {
             return Err(Conflict::OtherHistory);
+        }
+        if !earlier.has_same_path && earlier.manifest.as_ref().is_some_and(|old| old.copied_from.is_none()) {
+            return Err(Conflict::InUse);
         }
         let oldest = self.parts.segments.first().map_or(self.parts.end, |(id, _)| id.0);
         let (older, covered): (Vec<&EarlierFile>, Vec<_>) =
@@ -110,6 +115,7 @@ impl CopyPlan {
             }
             let theirs = earlier.manifest.as_ref().map_or(Some(Manifest::UNCHECKED), |old| old.understated);
             self.manifest.understated = self.manifest.understated.max(theirs);
+            self.manifest.oldest = self.manifest.oldest.min(first.id.0);
             (self.manifest.copied_from, update.rescued) = (Some(first.id.0), Some(records));
         }
         let fate = if self.manifest.keeps_old { Fate::Archive } else { Fate::Remove };
@@ -140,10 +146,12 @@ pub struct KeptFile {
 }
 
 impl KeptFile {
-    /// Whether this file may take the place of a backup's copy of the segment, which was compared with it.
+    /// Decides about the backup's copies of this segment, which were compared with it. [`Fate::Remove`] means that
+    /// this file takes their place.
     #[must_use]
-    pub fn replaces(self, copy: &EarlierFile) -> bool {
-        self.is_sound && !copy.has_different && copy.end <= self.end
+    pub fn fate_of(self, copies: &[EarlierFile]) -> Fate {
+        let replaces = |copy: &EarlierFile| self.is_sound && !copy.has_different && copy.end <= self.end;
+        if copies.iter().all(replaces) { Fate::Remove } else { Fate::Archive }
     }
 }
 

@@ -11,7 +11,7 @@ mod switch;
 
 pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
 pub(crate) use plan::closing_mark;
-pub use plan::{CopyPlan, NotRetained, blocking_fault};
+pub use plan::{CopyPlan, NotRetained, blocking_fault, end_of, source_faults};
 pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};
 pub use salvaged_record::Copied;
 pub use split::{Split, SplitWriter};

@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::directory::{Fault, FaultKind, Manifest, Survey};
+use crate::directory::{EVENT_JOURNAL, Fault, FaultKind, Manifest, Survey, judge};
 use crate::journal::push_mark;
-use crate::{BackupPlan, Framing, Mark, Report, SegmentView, Seq, Timestamp, View};
+use crate::{BackupPlan, Framing, JournalName, Mark, Report, SegmentView, Seq, Timestamp, View};
 
 /// The copy of one journal.
 #[derive(Clone, Debug)]
@@ -51,8 +51,10 @@ impl CopyPlan {
 
         let mut manifest = survey.current_manifest();
         // A session may have trimmed since its snapshot was read. The copy keeps what that snapshot needs.
-        if let Some(needed) = Survey::needed_from(earlier, survey.name.as_str()) {
-            manifest.trimmed = manifest.trimmed.min(needed.max(oldest));
+        if let Some(needed) = Survey::needed_from(earlier, survey.name.as_str())
+            && needed.max(oldest) < manifest.trimmed
+        {
+            (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), needed.max(oldest));
         }
         (manifest.newest, manifest.end) = (kept.last().map(|segment| segment.id()), end);
         manifest.copied_from = Some(oldest);
@@ -83,6 +85,31 @@ pub(crate) fn closing_mark<F: Framing>(
     let mut bytes = BytesMut::new();
     push_mark::<F>(&Mark { durable_end, salt: last.salt?, offset, first }, latest, &mut bytes);
     Some((offset, bytes.freeze()))
+}
+
+/// Returns the faults of a directory that concern a copy of its events before `until`.
+#[must_use]
+pub fn source_faults(surveys: &[&Survey], until: Option<Seq>) -> Vec<Fault> {
+    let mut faults = judge(surveys);
+    faults.retain(|fault| match &fault.kind {
+        // A running session may have trimmed since its snapshot was read. The check of the copy decides.
+        FaultKind::SessionNeeds(_) => false,
+        FaultKind::NewestMissing(lost) | FaultKind::Shortened(lost) => {
+            let has_files =
+                Survey::find(surveys, fault.journal.as_str()).is_some_and(|survey| !survey.is_empty());
+            !has_files || end_of(&fault.journal, surveys, until).is_none_or(|end| end > lost.start)
+        }
+        _ => true,
+    });
+    faults
+}
+
+/// Returns where the copy of a journal ends if `until` was requested. That applies only to the events of a bus,
+/// or to a single journal of events.
+#[must_use]
+pub fn end_of(journal: &JournalName, surveys: &[&Survey], until: Option<Seq>) -> Option<Seq> {
+    let is_single = matches!(surveys, [only] if only.manifest().is_none_or(|manifest| manifest.has_events));
+    until.filter(|_| is_single || journal.as_str() == EVENT_JOURNAL)
 }
 
 /// Returns the first fault with which a copy of the directory would not open, or would hide a loss.

@@ -30,6 +30,8 @@ pub struct Salvage {
     stated_first: Option<Seq>,
     /// The first numbers of the current file and of the next one.
     file: (Seq, Option<Seq>),
+    /// The first number of the first file with a valid frame.
+    oldest: Option<Seq>,
     newest: Option<SegmentId>,
     /// The copied records that a later file may have too.
     fingerprints: BTreeMap<Seq, u64>,
@@ -123,6 +125,7 @@ impl Salvage {
             end: Seq::ZERO,
             stated_first: None,
             file: (manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end), None),
+            oldest: None,
             newest: None,
             fingerprints: BTreeMap::new(),
             summary: SalvageSummary::default(),
@@ -172,6 +175,7 @@ impl Salvage {
             self.summary.has_unknown_loss |= len > 0;
             return;
         }
+        self.oldest.get_or_insert(self.file.0);
         self.start();
         if found.marks > 0 {
             self.stated_first = self.stated_first.max(Some(found.journal_first.max(F::FIRST_SEQ)));
@@ -187,8 +191,9 @@ impl Salvage {
         let first = self.start();
         let mut end = self.end.max(self.next);
         if let Some(manifest) = &self.manifest {
-            let trimmed = if manifest.end <= end { manifest.trimmed } else { manifest.trimmed.min(first) };
-            self.stated_first = self.stated_first.max(Some(trimmed));
+            let is_own = self.newest >= manifest.newest;
+            self.stated_first =
+                Some(manifest.trimmed_in(self.oldest.unwrap_or(first)..end, self.stated_first, is_own));
             let is_near = self.next.until(manifest.end) <= LOST_MAX;
             self.summary.has_unknown_loss |= self.newest < manifest.newest || !is_near;
             if is_near {
@@ -234,11 +239,12 @@ impl Salvage {
         }
         let history = if old.history.current().is_some() { old.history } else { written.history.clone() };
         Manifest {
-            origin: if self.stated_first < Some(first) { first } else { old.origin },
+            origin: if self.stated_first < Some(first) { first } else { old.origin.min(first) },
             reused_from: old.reused_from,
             copied_from: Some(first),
             is_salvaged: true,
             keeps_old: old.keeps_old,
+            is_session: old.is_session,
             limits: old.limits,
             history,
             lost,

@@ -7,6 +7,7 @@ use core::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use crate::config::Salts;
+use crate::directory::Budget;
 use crate::journal::push_mark;
 use crate::{Batch, EventFraming, Mark, SegmentView, Seq, Timestamp, View};
 
@@ -34,6 +35,16 @@ impl Split {
             trimmed: view.trimmed(),
         });
         splits.filter(|split| split.pieces.len() > 1).collect()
+    }
+
+    /// Plans the splits with which a bus opens. A bus without a size limit needs none.
+    #[must_use]
+    pub fn for_bus(view: &View<EventFraming>, budget: &Budget) -> Vec<Self> {
+        let retention = budget.config.retention;
+        if retention.compact_above.min(retention.bytes_max) == u64::MAX {
+            return Vec::new();
+        }
+        Self::plan(view, budget.event_segment, view.first_within(retention.bytes_max))
     }
 
     /// Returns the encoder of the new segments. `tag` comes from the manifest.

@@ -1,6 +1,6 @@
 //! Decides which limits a bus has, and whether it may open with them.
 
-use super::{Budget, Survey};
+use super::{Accepts, Budget, Intent, Manifest, Survey};
 use crate::bus::BusConfig;
 use crate::{EventFraming, Seq, View};
 
@@ -73,6 +73,39 @@ impl BusLimits {
         config.retention.age_ms_max = self.age_ms_max.unwrap_or(config.retention.age_ms_max);
         config.replay_events_max = self.replay_events_max.unwrap_or(config.replay_events_max);
         config
+    }
+}
+
+/// The source of the limits of a bus.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum LimitsFrom {
+    /// The values of the settings that the caller has chosen, and otherwise the stored ones.
+    Settings,
+    /// These limits, and otherwise the stored ones.
+    Given(BusLimits),
+    /// The settings, for this opening only. The stored limits stay.
+    Maintenance,
+}
+
+impl LimitsFrom {
+    /// Returns the limits in effect, and the intent with which the journals open. `manifests` are those of the
+    /// events and of the subscriptions. Both have the limits, so that the loss of one does not lower them.
+    #[must_use]
+    pub fn resolve(self, config: &BusConfig, may_drop: bool, manifests: &[Manifest]) -> (BusLimits, Intent) {
+        let stored =
+            manifests.iter().fold(BusLimits::default(), |limits, manifest| limits.or(manifest.limits));
+        let given = match self {
+            Self::Settings if may_drop => BusLimits::of(config),
+            Self::Settings => BusLimits::chosen(config, stored),
+            Self::Given(limits) => limits,
+            Self::Maintenance => stored,
+        };
+        let intent = Intent {
+            limits: given.or(stored),
+            ..Intent::new(Accepts::LostEvents, !matches!(self, Self::Settings))
+        };
+        (if matches!(self, Self::Maintenance) { BusLimits::of(config) } else { intent.limits }, intent)
     }
 }
 

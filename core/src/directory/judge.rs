@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{EVENTS, INPUT, Manifest, ManifestError, Survey, partners};
+use super::{EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, SUBSCRIPTIONS, Survey, partners};
 use crate::{JournalName, SegmentId, Seq};
 
 /// A problem of a directory whose files may all be valid.
@@ -44,6 +44,9 @@ pub enum FaultKind {
     /// These records were durable, but the newest file ends before them.
     #[error("records {} to {} were durable, but the newest file ends before them", .0.start, .0.end.previous())]
     Shortened(Range<Seq>),
+    /// These records were durable. They look like a torn write, but some of them may be valid.
+    #[error("records {} to {} were durable, so the invalid bytes before them are corruption", .0.start, .0.end.previous())]
+    CorruptEnd(Range<Seq>),
     /// Another journal has written this segment.
     #[error("segment {0} belongs to another journal")]
     ForeignSegment(SegmentId),
@@ -67,6 +70,7 @@ impl FaultKind {
             Self::OldestMissing(_) => "oldest_missing",
             Self::NewestMissing(_) => "newest_missing",
             Self::Shortened(_) => "shortened",
+            Self::CorruptEnd(_) => "corrupt_end",
             Self::ForeignSegment(_) => "foreign_segment",
             Self::OtherDirectory(_) => "other_directory",
             Self::SubscribersAhead(_) => "subscribers_ahead",
@@ -81,6 +85,7 @@ impl FaultKind {
             Self::OldestMissing(lost)
             | Self::NewestMissing(lost)
             | Self::Shortened(lost)
+            | Self::CorruptEnd(lost)
             | Self::SubscribersAhead(lost)
             | Self::SessionNeeds(lost) => Some(lost.clone()).filter(|lost| !lost.is_empty()),
             Self::Manifest(_) | Self::ForeignSegment(_) | Self::OtherDirectory(_) => None,
@@ -90,7 +95,10 @@ impl FaultKind {
     /// Whether the directory is sound again once an operator has accepted the fault.
     #[must_use]
     pub const fn can_be_accepted(&self) -> bool {
-        !matches!(self, Self::Manifest(ManifestError::Version(_)) | Self::SessionNeeds(_))
+        !matches!(
+            self,
+            Self::Manifest(ManifestError::Version(_)) | Self::SessionNeeds(_) | Self::CorruptEnd(_)
+        )
     }
 
     const fn remedy(&self) -> &'static str {
@@ -120,7 +128,10 @@ pub fn judge(surveys: &[&Survey]) -> Vec<Fault> {
 }
 
 fn other_directory(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
-    let directory = |survey: &Survey| survey.directory().filter(|_| !survey.is_empty());
+    let is_part = |survey: &Survey| {
+        survey.is_session() || [EVENT_JOURNAL, SUBSCRIPTIONS].contains(&survey.name.as_str())
+    };
+    let directory = |survey: &Survey| survey.directory().filter(|_| !survey.is_empty() && is_part(survey));
     let own = directory(survey)?;
     let is_other = |name: &JournalName| {
         Survey::find(surveys, name.as_str()).and_then(directory).is_some_and(|other| other != own)
@@ -151,37 +162,33 @@ fn lost_end(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
         return Some(FaultKind::NewestMissing(end..manifest.end.max(known_end)));
     }
     if end < manifest.end && last.is_some() {
-        return Some(FaultKind::Shortened(end..manifest.end));
+        let has_more =
+            end.next() < manifest.end && survey.extent.as_ref().is_some_and(|extent| extent.has_long_tail);
+        return Some(if has_more { FaultKind::CorruptEnd } else { FaultKind::Shortened }(end..manifest.end));
     }
     let received = subscriptions?.positions().map(|(_, needs)| needs).max()?;
     (received > end && !is_handled).then_some(FaultKind::SubscribersAhead(end..received))
 }
 
 fn session_needs(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
-    let needed = Survey::needed_from(surveys, survey.name.as_str());
-    let has_events = Survey::find(surveys, EVENTS).is_some_and(|events| !events.is_empty());
-    if survey.name.as_str() == INPUT && has_events && needed.is_none_or(|needed| needed == Seq::ZERO) {
-        // Without a snapshot, a session starts with its first record.
-        let all = survey
-            .manifest()
-            .filter(|_| survey.is_empty())
-            .map(|manifest| Seq::ZERO..manifest.end.max(Seq::new(1)));
-        if let Some(lost) = all.or_else(|| oldest_missing(survey)?.lost()) {
-            return Some(FaultKind::SessionNeeds(lost));
-        }
-    }
-    let needed = needed?;
-    let is_events = survey.name.as_str() == EVENTS;
+    let mut needed = Survey::needed_from(surveys, survey.name.as_str())?;
+    let (is_events, commands) =
+        (survey.name.as_str() == EVENTS, Survey::find(surveys, INPUT).and_then(Survey::range));
     let start = Seq::new(is_events.into());
-    let (first, end) = if survey.files.is_empty() { (start, start) } else { survey.range()? };
+    let (first, end) = if survey.is_empty() { (start, start) } else { survey.range()? };
     if first > needed {
         return Some(FaultKind::SessionNeeds(needed..first));
     }
-    let has_setup =
-        Survey::find(surveys, INPUT).and_then(Survey::range).is_some_and(|(first, _)| first == Seq::ZERO);
-    let is_rebuilt = is_events
-        && has_setup
-        && first == start
-        && survey.manifest().is_some_and(|manifest| manifest.is_salvaged);
+    // Once a session has recorded anything, it needs both journals.
+    let has_begun = match is_events {
+        true => commands.is_some_and(|(_, end)| end > Seq::new(1)),
+        false => Survey::find(surveys, EVENTS).is_some_and(|events| !events.is_empty()),
+    };
+    if survey.is_empty() && has_begun {
+        needed = needed.max(start.next());
+    }
+    let is_salvaged = !survey.is_empty() && survey.manifest().is_some_and(|manifest| manifest.is_salvaged);
+    let is_rebuilt =
+        is_events && is_salvaged && first == start && commands.is_some_and(|(first, _)| first == Seq::ZERO);
     (end < needed && !is_rebuilt).then_some(FaultKind::SessionNeeds(end..needed))
 }

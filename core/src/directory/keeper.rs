@@ -14,6 +14,8 @@ pub struct Keeper {
     file: Option<ManifestFile>,
     /// Whether the newer slot is certainly durable. After a process kill, only the page cache may have it.
     is_durable: bool,
+    /// Whether the older slot has choices that must not return if the newer one becomes corrupt.
+    has_old_choices: bool,
     segments: BTreeSet<SegmentId>,
 }
 
@@ -34,7 +36,7 @@ impl Keeper {
         file: Option<ManifestFile>,
         segments: impl Iterator<Item = SegmentId>,
     ) -> Self {
-        Self { manifest, file, is_durable: false, segments: segments.collect() }
+        Self { manifest, file, is_durable: false, has_old_choices: false, segments: segments.collect() }
     }
 
     /// The manifest as it is stored. `None` if there was no space for it yet.
@@ -49,6 +51,14 @@ impl Keeper {
         match self.segments.range(segment..).next() {
             Some(next) => self.note_trim(next.0),
             None => self.manifest.newest = self.segments.last().copied(),
+        }
+    }
+
+    /// Notes that the removal is durable. This need not be stored at once.
+    pub fn note_removed(&mut self) {
+        let oldest = self.segments.first().map_or(Seq::ZERO, |oldest| oldest.0);
+        if oldest <= self.manifest.trimmed {
+            self.manifest.oldest = oldest;
         }
     }
 
@@ -78,7 +88,7 @@ impl Keeper {
     /// Whether the file has all changes.
     #[must_use]
     pub fn is_stored(&self) -> bool {
-        self.is_durable && self.stored() == Some(&self.manifest)
+        !self.has_old_choices && self.is_durable && self.stored() == Some(&self.manifest)
     }
 
     /// Returns the next write while the file lacks changes. `may_overwrite` is false if the file is missing, or
@@ -111,6 +121,8 @@ impl Keeper {
 
     /// Notes that a write is durable.
     pub fn handle_written(&mut self, write: ManifestWrite) {
+        self.has_old_choices = write.offset.is_some()
+            && self.stored().is_some_and(|old| old.choices() != write.result.manifest.choices());
         (self.file, self.is_durable) = (Some(write.result), true);
     }
 }

@@ -32,6 +32,10 @@ pub struct Manifest {
     pub origin: Seq,
     /// The records from `origin` to this number (exclusive) were trimmed.
     pub trimmed: Seq,
+    /// The journal had no segment before this number. So somebody has put such a file back.
+    pub oldest: Seq,
+    /// Marks that state this start or an earlier one do not count, because their trim was undone.
+    pub undone: Seq,
     /// A segment that exists, unless it was trimmed. `None` before the first one is created.
     pub newest: Option<SegmentId>,
     /// All records before this number were durable.
@@ -48,6 +52,8 @@ pub struct Manifest {
     pub is_salvaged: bool,
     /// Whether the journal has events instead of opaque records.
     pub has_events: bool,
+    /// Whether a session has opened the journal.
+    pub is_session: bool,
     /// Whether the last program that opened the journal kept its trimmed segments.
     pub keeps_old: bool,
     /// The limits that the bus was given.
@@ -96,6 +102,11 @@ impl Manifest {
         self.understated.is_none_or(|latest| latest < since)
     }
 
+    /// Returns the facts whose older values could make the journal drop records, or refuse its own files.
+    pub(super) fn choices(&self) -> impl Eq + use<> {
+        (self.limits, self.keeps_old, self.tagged_from, self.origin, self.undone)
+    }
+
     /// Returns the bytes of a new file, which has the manifest in both slots.
     #[must_use]
     pub fn encode_file(&self) -> Vec<u8> {
@@ -112,6 +123,7 @@ impl Manifest {
             age_ms_max.is_some(),
             replay_events_max.is_some(),
             self.has_events,
+            self.is_session,
         ];
         let mut out = Vec::from(MAGIC);
         out.put_u16_le(VERSION);
@@ -128,6 +140,7 @@ impl Manifest {
         out.put_u64_le(bytes_max);
         out.put_u64_le(age_ms_max.map_or(0, |age| age.unwrap_or(NULL)));
         out.put_u64_le(replay_events_max.unwrap_or_default());
+        [self.oldest, self.undone].iter().for_each(|seq| out.put_u64_le(seq.get()));
         out.put_u32_le(self.tag);
         put_pairs(self.history.branches.iter().map(|(id, at)| (id.0, at.get())), &mut out);
         put_pairs(self.lost.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
@@ -156,8 +169,11 @@ impl Manifest {
             numbers(fields)?.map(|number| (number != NULL).then_some(Seq::new(number)));
         let understated = Some(fields.i64("time")?).filter(|time| *time > i64::MIN);
         let [compact_above, bytes_max, age, replay] = numbers(fields)?;
+        let [oldest, undone] = numbers(fields)?.map(Seq::new);
         let manifest = Self {
             directory,
+            oldest,
+            undone,
             tag: fields.u32("tag")?,
             tagged_from,
             origin,
@@ -171,6 +187,7 @@ impl Manifest {
             is_salvaged: flag(1),
             keeps_old: flag(2),
             has_events: flag(6),
+            is_session: flag(7),
             limits: BusLimits {
                 size: flag(3).then_some((compact_above, bytes_max)),
                 age_ms_max: flag(4).then_some((age != NULL).then_some(age)),

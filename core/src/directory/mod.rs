@@ -10,7 +10,7 @@ mod opening;
 mod survey;
 
 pub use budget::{Budget, SizeRules};
-pub use bus::{BusLimits, BusRefusal, check_bus};
+pub use bus::{BusLimits, BusRefusal, LimitsFrom, check_bus};
 pub use judge::{Fault, FaultKind, judge};
 pub use keeper::{Keeper, ManifestWrite};
 pub use manifest::{Manifest, ManifestError, ManifestFile};

@@ -6,7 +6,7 @@ use core::hash::Hasher as _;
 use siphasher::sip::SipHasher13;
 
 use super::{
-    BusLimits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, Manifest, STATE, SUBSCRIPTIONS, Survey, judge,
+    BusLimits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, Manifest, STATE, SUBSCRIPTIONS, Survey, judge,
 };
 use crate::config::tag_of;
 use crate::{Config, Framing, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
@@ -32,6 +32,8 @@ pub struct Intent {
     pub accepts: Accepts,
     /// Whether the stored `keeps_old` applies, because the caller has chosen no settings.
     pub uses_stored: bool,
+    /// Whether the caller is a session.
+    pub is_session: bool,
     /// The new limits of the bus.
     pub limits: BusLimits,
 }
@@ -40,7 +42,13 @@ impl Intent {
     /// Creates an intent without new limits.
     #[must_use]
     pub fn new(accepts: Accepts, uses_stored: bool) -> Self {
-        Self { accepts, uses_stored, limits: BusLimits::default() }
+        Self { accepts, uses_stored, limits: BusLimits::default(), is_session: false }
+    }
+
+    /// Returns the intent of a session.
+    #[must_use]
+    pub fn of_session() -> Self {
+        Self { is_session: true, ..Self::default() }
     }
 }
 
@@ -74,14 +82,21 @@ impl Opening {
         config.assert_valid();
         let all = [&[own], others].concat();
         let mut faults = judge(&all);
-        faults.retain(|fault| fault.journal == own.name);
+        // A session decides itself whether it has the records that it needs, because it can rebuild some.
+        faults.retain(|fault| fault.journal == own.name && !matches!(fault.kind, FaultKind::SessionNeeds(_)));
+        let is_session = intent.is_session || own.is_session();
         // A session makes these records again, and the files of subscriptions may be moved away on purpose.
         let is_expendable = match own.name.as_str() {
-            EVENTS | STATE => Survey::find(others, INPUT).is_some_and(|input| !input.is_empty()),
+            EVENTS | STATE => is_session,
             SUBSCRIPTIONS => own.is_empty() && intent.accepts != Accepts::Nothing,
             _ => false,
         };
-        if let Some(fault) = faults.iter().find(|fault| !may_open(fault, intent.accepts, is_expendable)) {
+        let loses_commands =
+            |fault: &Fault| is_session && fault.outdates_events() && intent.accepts != Accepts::Everything;
+        if let Some(fault) = faults
+            .iter()
+            .find(|fault| loses_commands(fault) || !may_open(fault, intent.accepts, is_expendable))
+        {
             return Err(fault.clone());
         }
         let manifest = own.current_manifest();
@@ -98,15 +113,16 @@ impl Opening {
         let manifest = &mut opening.manifest;
         if intent.accepts == Accepts::Everything && manifest.trimmed < first {
             (manifest.origin, manifest.trimmed, manifest.end) = (first, first, manifest.end.max(first));
+            manifest.oldest = first;
         }
         manifest.lost.retain(|lost| lost.start < end);
         manifest.lost.iter_mut().for_each(|lost| lost.end = lost.end.min(end));
         manifest.keeps_old = config.keeps_old || intent.uses_stored && manifest.keeps_old;
         manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
+        manifest.is_session = is_session;
         manifest.limits = intent.limits.or(manifest.limits);
-        let settings = |manifest: &Manifest| (manifest.limits, manifest.keeps_old, manifest.tagged_from);
         opening.needs_manifest |= intent.accepts == Accepts::Everything
-            || own.manifest().is_some_and(|old| settings(old) != settings(manifest));
+            || own.manifest().is_some_and(|old| old.choices() != manifest.choices());
         assert!(
             manifest.trimmed <= first && manifest.end <= end,
             "opening neither trims nor demands records"
@@ -123,7 +139,7 @@ impl Opening {
             let oldest_event = Seq::new((own.name.as_str() == EVENT_JOURNAL).into());
             self.manifest.trimmed = self.manifest.trimmed.max(oldest_event).min(first);
         } else {
-            (self.manifest.origin, self.manifest.trimmed) = (first, first);
+            (self.manifest.origin, self.manifest.trimmed, self.manifest.oldest) = (first, first, first);
             self.manifest.is_original |= own.manifest.is_none();
         }
         (self.manifest.newest, self.manifest.end, self.manifest.understated) = (None, first, None);
@@ -142,7 +158,14 @@ impl Opening {
             hasher.finish().max(1)
         };
         if manifest.history.current().is_none() {
-            (manifest.tag, manifest.tagged_from) = (tag_of(random()), None);
+            // The tag of the newest segment ties the manifest to the existing files.
+            let newest = own
+                .extent
+                .as_ref()
+                .and_then(|extent| extent.salts.last())
+                .filter(|(id, _)| Some(*id) == manifest.newest);
+            (manifest.tag, manifest.tagged_from) =
+                (tag_of(newest.map_or_else(&mut random, |(_, salt)| *salt)), newest.map(|(id, _)| id.0));
             manifest.history.branch(random(), Seq::ZERO);
         }
         let with_files = others.iter().filter(|other| !other.is_empty()).find_map(|other| other.directory());
@@ -162,7 +185,10 @@ impl Opening {
             }
             FaultKind::ForeignSegment(segment) => Some(segment.0),
             FaultKind::OtherDirectory(_) => Some(first),
-            FaultKind::Manifest(_) | FaultKind::OldestMissing(_) | FaultKind::SessionNeeds(_) => None,
+            FaultKind::Manifest(_)
+            | FaultKind::OldestMissing(_)
+            | FaultKind::CorruptEnd(_)
+            | FaultKind::SessionNeeds(_) => None,
         });
         // The original may have continued after a copy was made.
         let copied = manifest.copied_from.take().map(|_| end);
@@ -194,11 +220,12 @@ fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {
     let reports_gaps = accepts == Accepts::LostEvents && fault.journal.as_str() == EVENT_JOURNAL;
     match fault.kind {
         FaultKind::OldestMissing(_) | FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => true,
-        // The session decides, because it may be able to rebuild the records.
-        FaultKind::SessionNeeds(_) => true,
         _ if accepts == Accepts::Everything => fault.kind.can_be_accepted(),
         FaultKind::NewestMissing(_) => reports_gaps || is_expendable,
         FaultKind::OtherDirectory(_) => reports_gaps,
-        FaultKind::Manifest(_) | FaultKind::ForeignSegment(_) => false,
+        FaultKind::SessionNeeds(_)
+        | FaultKind::CorruptEnd(_)
+        | FaultKind::Manifest(_)
+        | FaultKind::ForeignSegment(_) => false,
     }
 }

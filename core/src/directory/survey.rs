@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::{EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS};
 use crate::bus::Restore;
@@ -38,6 +39,8 @@ pub struct Extent {
     pub(crate) end: Seq,
     pub(crate) salts: Vec<(SegmentId, u64)>,
     understated: Option<Timestamp>,
+    /// Whether the invalid bytes at the end are more than one frame and a mark.
+    pub(crate) has_long_tail: bool,
 }
 
 /// The contents of a journal that refers to other journals.
@@ -105,11 +108,28 @@ impl Manifest {
         self.tagged_from.is_some_and(|from| from <= segment.0) && Some(segment) <= self.newest
     }
 
+    /// Returns the number before which all records are provably trimmed. The files have these records, and their
+    /// marks state the start `stated`. `is_own` is false if the files may be others than the manifest describes.
+    pub(crate) fn trimmed_in(&self, records: Range<Seq>, stated: Option<Seq>, is_own: bool) -> Seq {
+        // Nobody has asked to trim files that were put back, or that come from an older copy or another journal.
+        if records.start < self.oldest {
+            return records.start;
+        }
+        let applies = is_own && self.end.max(self.trimmed) <= records.end;
+        let stored = if applies { self.trimmed } else { self.trimmed.min(records.start) };
+        stated.filter(|stated| *stated > self.undone).map_or(stored, |stated| stated.max(stored))
+    }
+
     /// Returns the oldest record that a reader of these files returns, whatever their marks state.
     #[must_use]
     pub fn first_to_read(&self, listing: &Listing) -> Seq {
         match listing {
-            Listing::Segments(files) if files.iter().any(|file| Some(file.id) == self.newest) => self.trimmed,
+            Listing::Segments(files)
+                if files.iter().any(|file| Some(file.id) == self.newest)
+                    && files.iter().all(|file| file.id.0 >= self.oldest) =>
+            {
+                self.trimmed
+            }
             _ => Seq::ZERO,
         }
     }
@@ -147,6 +167,7 @@ impl Survey {
             oldest: oldest.id.0,
             stated_first: report.stated_first,
             end: report.end,
+            has_long_tail: report.has_long_tail,
             salts: view.segments().filter_map(|segment| Some((segment.id(), segment.salt?))).collect(),
             understated: report.understated.max(known.filter(|_| !is_whole)),
         });
@@ -164,13 +185,10 @@ impl Survey {
     #[must_use]
     pub fn trimmed(&self) -> Option<Seq> {
         let extent = self.extent.as_ref()?;
-        let stored = self.manifest().map(|manifest| {
-            // The files may come from an older copy or another journal. Nobody has asked to trim those.
-            let describes_files =
-                manifest.end.max(manifest.trimmed) <= extent.end && self.foreign_segment().is_none();
-            if describes_files { manifest.trimmed } else { manifest.trimmed.min(extent.oldest) }
-        });
-        extent.stated_first.max(stored)
+        let Some(manifest) = self.manifest() else { return extent.stated_first };
+        let has_newest = self.files.iter().any(|file| Some(file.id) == manifest.newest);
+        let is_own = has_newest && self.foreign_segment().is_none();
+        Some(manifest.trimmed_in(extent.oldest..extent.end, extent.stated_first, is_own))
     }
 
     /// The oldest retained record, and the end of the records.
@@ -194,6 +212,12 @@ impl Survey {
         })
     }
 
+    /// Whether a session has opened the journal.
+    #[must_use]
+    pub fn is_session(&self) -> bool {
+        self.manifest().is_some_and(|manifest| manifest.is_session)
+    }
+
     /// Whether no file has any bytes.
     pub(crate) fn is_empty(&self) -> bool {
         self.files.iter().all(|file| file.len == 0)
@@ -209,6 +233,13 @@ impl Survey {
         let mut manifest = self.manifest().cloned().unwrap_or_default();
         let Some(extent) = &self.extent else { return manifest };
         manifest.trimmed = self.trimmed().unwrap_or(extent.oldest);
+        if extent.oldest < manifest.oldest {
+            manifest.undone = manifest.undone.max(extent.stated_first.unwrap_or_default());
+            manifest.origin = manifest.origin.min(extent.oldest);
+        }
+        if extent.oldest <= manifest.trimmed {
+            manifest.oldest = extent.oldest;
+        }
         manifest.newest = self.files.last().map(|file| file.id);
         manifest.end = manifest.end.min(extent.end).max(manifest.trimmed);
         manifest.understated = extent.understated;
@@ -231,10 +262,14 @@ impl Survey {
     }
 
     /// Returns the first record of a journal that the session reads when it starts. `None` if the journal is
-    /// not the commands or events of a session with a journal `state`.
+    /// not the commands or events of a session, or the snapshots are unknown.
     pub(crate) fn needed_from(surveys: &[&Self], journal: &str) -> Option<Seq> {
-        let Some(References::State(saved)) = &Self::find(surveys, STATE)?.references else { return None };
-        let position = saved.newest().map(|snapshot| &snapshot.position);
+        let state = Self::find(surveys, STATE);
+        let position = match state.and_then(|state| state.references.as_ref()) {
+            Some(References::State(saved)) => saved.newest().map(|snapshot| &snapshot.position),
+            _ if state.is_none_or(Self::is_empty) && surveys.iter().any(|survey| survey.is_session()) => None,
+            _ => return None,
+        };
         match journal {
             INPUT => Some(position.map_or(Seq::ZERO, |position| position.command.next())),
             EVENTS => Some(position.map_or(Seq::new(1), |position| position.next_event)),

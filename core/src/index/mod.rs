@@ -152,8 +152,11 @@ impl<F: Framing> View<F> {
     /// Sets the number before which all records were trimmed. Only durable records can have been trimmed.
     pub(crate) fn set_trimmed(&mut self, trimmed: Seq) {
         assert!(trimmed <= self.written_end, "only existing records are trimmed");
-        (self.trimmed, self.first, self.durable_end) =
-            (trimmed, self.first.max(trimmed), self.durable_end.max(trimmed));
+        (self.trimmed, self.first, self.durable_end) = (
+            trimmed,
+            self.segments.front().map_or(self.first, SegmentView::first).max(trimmed),
+            self.durable_end.max(trimmed),
+        );
     }
 
     /// Returns the size in bytes of the records from `seq` on. Without an index, it counts whole segments.

@@ -246,6 +246,7 @@ impl Report {
             last: None,
             stated_first: None,
             understated: None,
+            has_long_tail: false,
         }
     }
 

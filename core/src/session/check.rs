@@ -245,7 +245,7 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     fn accept_missing_event(&mut self) -> Result<(), ExecutionError<E::Error>> {
         let Provenance { is_copy, is_salvaged, .. } = self.scope.provenance;
         let is_in_snapshot = self.scope.audit.is_some() && !self.coverage.is_digest_compared;
-        if !is_salvaged && (!is_copy || is_in_snapshot) {
+        if !is_copy || is_in_snapshot && !is_salvaged {
             return Err(self.execution.difference(None));
         }
         if self.until_missing.is_none() {

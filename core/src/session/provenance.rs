@@ -12,7 +12,7 @@ use crate::Seq;
 pub struct Provenance {
     /// The records of the journal `input` that a salvage replaced by empty ones.
     pub lost_commands: Vec<Range<Seq>>,
-    /// Whether a backup or a restore made the directory.
+    /// Whether the directory is a copy that no writer has opened yet.
     pub is_copy: bool,
     /// Whether a salvage made the directory.
     pub is_salvaged: bool,

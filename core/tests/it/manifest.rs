@@ -7,6 +7,7 @@ use strandline_core::{SegmentId, Seq, Timestamp};
 fn sample() -> Manifest {
     let mut manifest = Manifest::default();
     manifest.directory = 1;
+    [manifest.oldest, manifest.undone] = [16, 17].map(Seq::new);
     [manifest.origin, manifest.trimmed, manifest.end] = [2, 3, 4].map(Seq::new);
     manifest.newest = Some(SegmentId(Seq::new(5)));
     [manifest.tagged_from, manifest.reused_from] = [6, 7].map(|seq| Some(Seq::new(seq)));
@@ -20,7 +21,7 @@ fn sample() -> Manifest {
 
 fn slot(version: u8) -> Vec<u8> {
     let numbers = |all: &[u64]| all.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<_>>();
-    let fixed = numbers(&[0, 1, 2, 3, 4, 5, 6, 7, u64::MAX, 8, 9, 10, u64::MAX, 0]);
+    let fixed = numbers(&[0, 1, 2, 3, 4, 5, 6, 7, u64::MAX, 8, 9, 10, u64::MAX, 0, 16, 17]);
     let one = [1, 0, 0, 0];
     let slot = [
         b"SLMF",
@@ -83,4 +84,22 @@ fn a_switch_changes_only_the_files_of_journals() {
     let mut flipped = switch.encode();
     flipped[20] = b'b';
     assert_eq!(Switch::decode(&flipped), None);
+}
+
+#[test]
+fn a_corrupt_slot_does_not_bring_back_an_earlier_limit() {
+    let (mut file, mut raised) = (sample().encode_file(), sample());
+    raised.limits.size = Some((90, 100));
+    let mut keeper = Keeper::new(raised.clone(), ManifestFile::decode(&file).ok(), [].into_iter());
+    while !keeper.is_stored() {
+        let write = keeper.next_write(true);
+        file[usize::try_from(write.offset.unwrap()).unwrap()..][..write.bytes.len()]
+            .copy_from_slice(&write.bytes);
+        keeper.handle_written(write);
+    }
+    for at in 0..file.len() {
+        let mut corrupt = file.clone();
+        corrupt[at] ^= 1;
+        assert_eq!(decode(&corrupt).as_ref(), Ok(&raised));
+    }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::directory::{BusLimits, SizeRules};
+use strandline_core::directory::{BusLimits, LimitsFrom, SizeRules};
 use strandline_core::{JournalName, Report};
 
-use super::opening::{LimitsFrom, OpenedBus, open_bus};
+use super::opening::{OpenedBus, open_bus};
 use super::recording::Records;
 use super::{BusOpenError, BusSettings, Closer, EventBus, Inner, State};
 use crate::clock::{seeded, timestamp};

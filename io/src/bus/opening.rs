@@ -5,7 +5,7 @@ use std::sync::Arc;
 use strandline_core::bus::Restore;
 use strandline_core::copy::Split;
 use strandline_core::directory::{
-    Accepts, Budget, BusLimits, BusRefusal, EVENT_JOURNAL, Intent, SUBSCRIPTIONS, SizeRules, check_bus,
+    Budget, BusRefusal, EVENT_JOURNAL, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus,
 };
 use strandline_core::{EventFraming, JournalName, RecordFraming};
 
@@ -20,18 +20,6 @@ use crate::journal::open::OpenError;
 use crate::journal::opening::{Examined, Opened, open_journal};
 use crate::read::offline::OfflineReader;
 use crate::read::reader::ReadStep;
-
-/// The source of the limits of a bus.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub enum LimitsFrom {
-    /// The values of the settings that the caller has chosen, and otherwise the stored ones.
-    Settings,
-    /// These limits, and otherwise the stored ones.
-    Given(BusLimits),
-    /// The settings, for this opening only. The stored limits stay.
-    Maintenance,
-}
 
 /// The open journals of a bus. The caller starts the bus, records its gaps, and then calls
 /// [`note_gaps_recorded`](crate::Performer::note_gaps_recorded).
@@ -60,17 +48,12 @@ pub fn open_bus(
     let [name, records_name] =
         [EVENT_JOURNAL, SUBSCRIPTIONS].map(|name| JournalName::parse(name).expect("the name is valid"));
     finish_switch(&**disk).map_err(OpenError::from)?;
-    let manifest = read_manifest(&**disk, &name).map_err(ListingError::Io).map_err(OpenError::from)?;
-    let stored = manifest.and_then(Result::ok).map(|manifest| manifest.limits).unwrap_or_default();
-    let mut intent = Intent::new(Accepts::LostEvents, !matches!(from, LimitsFrom::Settings));
-    intent.limits = match from {
-        LimitsFrom::Settings if settings.may_drop_at_open => BusLimits::of(&settings.bus),
-        LimitsFrom::Settings => BusLimits::chosen(&settings.bus, stored),
-        LimitsFrom::Given(limits) => limits,
-        LimitsFrom::Maintenance => stored,
-    };
-    let is_maintenance = matches!(from, LimitsFrom::Maintenance);
-    let limits = if is_maintenance { BusLimits::of(&settings.bus) } else { intent.limits.or(stored) };
+    let mut manifests = Vec::new();
+    for journal in [&name, &records_name] {
+        let manifest = read_manifest(&**disk, journal).map_err(ListingError::Io).map_err(OpenError::from)?;
+        manifests.extend(manifest.and_then(Result::ok));
+    }
+    let (limits, intent) = from.resolve(&settings.bus, settings.may_drop_at_open, &manifests);
     let budget = budget(limits.apply(settings.bus), rules)?;
     let config = budget.events_config(&settings.events);
 
@@ -99,22 +82,18 @@ pub fn open_bus(
 
     // The limits are stored before the subscriptions turn a plain journal into a bus.
     let opening = events.decide(intent)?;
-    let records_opening = records.decide(Intent::new(Accepts::LostEvents, false))?;
+    let records_opening = records.decide(intent)?;
     let records = records.recover(records_opening)?;
     let mut events = events.recover(opening)?;
 
-    let view = events.core.view();
-    let splits =
-        Split::plan(view, budget.event_segment, view.first_within(budget.config.retention.bytes_max));
-    if budget.config.retention.compact_above.min(budget.config.retention.bytes_max) < u64::MAX {
-        split_segments(&events, &splits, config.salt_seed).map_err(BusOpenError::Split)?;
-        if !splits.is_empty() {
-            events = Opened {
-                report: events.report,
-                faults: events.faults,
-                ..open_journal(disk, &name, config, intent)?
-            };
-        }
+    let splits = Split::for_bus(events.core.view(), &budget);
+    split_segments(&events, &splits, config.salt_seed).map_err(BusOpenError::Split)?;
+    if !splits.is_empty() {
+        events = Opened {
+            report: events.report,
+            faults: events.faults,
+            ..open_journal(disk, &name, config, intent)?
+        };
     }
     if let Some(manifest) = events.performer.stored_manifest() {
         restore.set_history(manifest.history, manifest.reused_from);

@@ -7,8 +7,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, names};
-use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, Survey, judge};
+use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, end_of, names, source_faults};
+use strandline_core::directory::{Fault, Survey, judge};
 use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict};
 
 use crate::copy::destination::Destination;
@@ -210,16 +210,14 @@ impl CopyRequest {
         for (survey, scanned) in
             surveys.iter().zip(scans).filter_map(|(survey, scanned)| Some((*survey, scanned?)))
         {
-            let until = until.filter(|_| names.len() == 1 || survey.name.as_str() == EVENT_JOURNAL);
+            let until = end_of(&survey.name, &surveys, until);
             let plan = match &scanned {
                 Scanned::Records(source) => self.plan(survey, source, &surveys, None)?,
                 Scanned::Events(source) => self.plan(survey, source, &surveys, until)?,
             };
             planned.push((survey, scanned, plan));
         }
-        let mut faults = judge(&surveys);
-        // A running session may have trimmed since its snapshot was read. The check of the copy decides.
-        faults.retain(|fault| !matches!(fault.kind, FaultKind::SessionNeeds(_)));
+        let faults = source_faults(&surveys, until);
         if let Some(fault) = blocking_fault(&faults, &surveys) {
             return Err(fault.clone().into());
         }
@@ -233,7 +231,9 @@ impl CopyRequest {
             };
             journals.insert(0, JournalBackup { journal: survey.name.clone(), report });
         }
-        if let Some(source) = to.source.as_ref().filter(|_| !stage.has_same_path()) {
+        if let Some(source) =
+            to.source.as_ref().filter(|_| self.kind == CopyKind::Backup && !stage.has_same_path())
+        {
             stage.write(names::SOURCE, source)?;
         }
         to.complete(&mut stage.switch, &names)?;

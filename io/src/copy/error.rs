@@ -140,6 +140,15 @@ pub enum BackupError {
         /// The problem of the copy.
         why: String,
     },
+    /// The destination is not a backup of this directory, and a program has written it.
+    #[error(
+        "{path} is not a backup of this directory, and a program has written it; check the order of the arguments, or choose a new directory"
+    )]
+    #[non_exhaustive]
+    Original {
+        /// The directory.
+        path: PathBuf,
+    },
     /// The destination cannot be written.
     #[error("{path}: {failure}; {}", failure.remedy())]
     #[non_exhaustive]

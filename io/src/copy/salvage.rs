@@ -68,7 +68,8 @@ impl SalvageSource {
                 }
                 files => files?,
             };
-            if files.files.iter().all(|file| file.len == 0) {
+            let has_manifest = manifest_of(&*disk, &name).is_some();
+            if files.files.iter().all(|file| file.len == 0 || has_manifest && !file.has_magic) {
                 files.kind = kind_of(&disk, &name)?;
             }
             journals.push((name, files));

@@ -68,6 +68,7 @@ impl Stage<'_> {
         let (path, journal) = (self.to.path.clone(), name.clone());
         let update = plan.update(survey, &earlier).map_err(|conflict| match conflict {
             Conflict::OtherHistory => BackupError::Occupied { path, journal },
+            Conflict::InUse => BackupError::Original { path },
             Conflict::LastCopy(records) => BackupError::LastCopy { path, journal, records },
         })?;
         let parts = &plan.parts;
@@ -160,25 +161,25 @@ impl Stage<'_> {
             let (segment, not_copied) =
                 (name.segment_file(id), |failure| BackupError::Copy { segment: id, failure });
             let kept = format!("{segment}{}", names::OLD);
-            if is_equal((&**from, &kept, len), to).map_err(not_copied)? {
+            if !leaving.contains_key(&id) && is_equal((&**from, &kept, len), to).map_err(not_copied)? {
                 continue;
             }
             let mut source =
                 inspect_at_rest::<F>(Arc::clone(from), Target::File(kept.clone()), ScanOptions::default())?;
             source.view = source.view.with_trimmed();
             let ours = KeptFile { is_sound: source.is_sound(), end: source.report.end };
-            let mut replaces = true;
+            let mut copies = Vec::new();
             for copy in [&kept].into_iter().chain(leaving.contains_key(&id).then_some(&segment)) {
                 if let Ok(len) = to.open(copy, crate::disk::Access::Read).and_then(|file| to.len(&file)) {
-                    replaces &=
-                        ours.replaces(&compare_records(&source, (to, copy), SegmentFile { id, len }, None)?);
+                    copies.push(compare_records(&source, (to, copy), SegmentFile { id, len }, None)?);
                 }
             }
-            if replaces {
+            let fate = ours.fate_of(&copies);
+            if fate == Fate::Remove {
                 bytes += copy_file((&**from, &kept, len), &[], &self.to.staging()).map_err(not_copied)?;
             }
-            leaving.entry(id).and_modify(|fate| *fate = if replaces { Fate::Remove } else { Fate::Archive });
-            if !replaces {
+            leaving.entry(id).and_modify(|planned| *planned = fate);
+            if fate != Fate::Remove {
                 self.notes.push(format!(
                     "{kept} is corrupt or differs from its earlier copy, which stays in the backup"
                 ));

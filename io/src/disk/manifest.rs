@@ -79,6 +79,10 @@ impl Performer {
         Ok(())
     }
 
+    pub(crate) fn note_removed(&self) {
+        self.open_manifest().iter_mut().for_each(|open| open.keeper.note_removed());
+    }
+
     /// Stores the start and the end of a journal that was closed.
     pub fn note_closed<F: Framing>(&self, view: &View<F>) -> Result<(), IoFailure> {
         unless_short(self.note(|keeper| {

@@ -83,7 +83,7 @@ impl Performer {
             Effect::SetAside { segment, offset, len } => self.set_aside(*segment, *offset, *len),
             Effect::Remove { segment, keep } => {
                 unless_short(self.note(|keeper| keeper.note_removal(*segment)))?;
-                self.remove(*segment, *keep)
+                self.remove(*segment, *keep).map(|()| self.note_removed())
             }
             Effect::SyncDirectory => self.sync_directory(),
             Effect::RemoveTemporaries => {

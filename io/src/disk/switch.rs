@@ -19,13 +19,14 @@ pub(crate) fn pending_switch(disk: &dyn Disk) -> Result<Option<Switch>, ListingE
     bytes.map(|bytes| Switch::decode(&bytes).ok_or(ListingError::CorruptSwitch)).transpose()
 }
 
-/// Completes an interrupted switch, and returns whether there was one. The caller must be the only writer.
+/// Completes an interrupted switch, and returns whether it was to fill an empty directory. The caller must be
+/// the only writer.
 pub(crate) fn finish_switch(disk: &dyn Disk) -> Result<bool, ListingError> {
     let Some(switch) = pending_switch(disk)? else { return Ok(false) };
     // After a process kill, the stored switch may not be durable yet.
     sync_directory(disk)?;
     apply(disk, &switch)?;
-    Ok(true)
+    Ok(switch.name_after(names::FILLING).is_none())
 }
 
 fn apply(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {

@@ -94,7 +94,8 @@ impl<F: Framing> Journal<F> {
     /// Panics if `config` asks for a format version other than 1 or 2, or for a first sequence number that no
     /// record can have.
     pub fn open_with(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, false).map(|(journal, report, _)| (journal, report))
+        Self::open_for(directory, name, config, Intent::default())
+            .map(|(journal, report, _)| (journal, report))
     }
 
     /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before. Also
@@ -105,23 +106,28 @@ impl<F: Framing> Journal<F> {
         name: &str,
         config: Config,
     ) -> Result<(Self, Report, Vec<Fault>), OpenError> {
-        Self::open_for(directory, name, config, true)
+        Self::open_for(directory, name, config, Intent::new(Accepts::Nothing, true))
+    }
+
+    /// Opens a journal of a session.
+    pub(crate) fn open_in_session(
+        directory: &Directory,
+        name: &str,
+        config: Config,
+    ) -> Result<(Self, Report), OpenError> {
+        Self::open_for(directory, name, config, Intent::of_session())
+            .map(|(journal, report, _)| (journal, report))
     }
 
     fn open_for(
         directory: &Directory,
         name: &str,
         config: Config,
-        uses_stored: bool,
+        intent: Intent,
     ) -> Result<(Self, Report, Vec<Fault>), OpenError> {
         let (name, config) = (JournalName::parse(name)?, seeded(config));
         let lease = directory.lease(&name)?;
-        let opened = open_journal(
-            directory.disk(),
-            &name,
-            config.clone(),
-            Intent::new(Accepts::Nothing, uses_stored),
-        )?;
+        let opened = open_journal(directory.disk(), &name, config.clone(), intent)?;
         let faults = opened.faults.clone();
         Self::start(opened, lease, &config).map(|(journal, report)| (journal, report, faults))
     }

@@ -371,7 +371,7 @@ fn a_torn_tail_that_changes_between_scans_is_an_unfinished_commit() {
     assert_eq!(inspect_busy(u32::MAX), (false, true, 3), "three scans find three different ends");
 
     let names = files(root.path());
-    let (last, bytes) = names.last().unwrap();
+    let (last, bytes) = names.iter().rfind(|(name, _)| name.ends_with(".seg")).unwrap();
     fs::write(root.path().join(last), &bytes[..bytes.len() - 100]).unwrap();
     let inspection = look::<RecordFraming>(root.path());
     assert!(matches!(inspection.report.verdict, Verdict::TornTail(_)), "{:?}", inspection.report.verdict);

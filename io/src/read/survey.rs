@@ -119,13 +119,13 @@ pub(crate) fn survey_all(
 ) -> Result<Vec<(Survey, Option<Scanned>)>, InspectError> {
     let mut all =
         names.iter().map(|name| survey(disk, name, options, tries)).collect::<Result<Vec<_>, _>>()?;
-    let referring = all.iter().filter(|(survey, _)| survey.references.is_some());
+    let referring = all.iter().filter(|(survey, _)| survey.references.is_some() || survey.is_session());
     let missing: Vec<_> = referring.flat_map(|(survey, _)| partners(&survey.name)).collect();
     for name in missing
         .iter()
         .filter(|name| names.len() > 1 || known_journals(&**disk).is_ok_and(|all| !all.contains(name)))
     {
-        if !names.contains(name) {
+        if all.iter().all(|(survey, _)| survey.name != *name) {
             all.push((glance(&**disk, name)?, None));
         }
     }

@@ -45,6 +45,10 @@ impl DiskLayer for Archive {
         &*self.session
     }
 
+    fn real_name(&self, name: &str) -> String {
+        if self.session.open(name, Access::Read).is_ok() { name.to_string() } else { format!("{name}{OLD}") }
+    }
+
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut entries = self.session.list()?;
         // Ignore the journal `state` of the archive. If the archive is a backup, its snapshots are older than

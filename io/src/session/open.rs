@@ -22,6 +22,7 @@ use super::state::State;
 use super::{Closer, EVENTS, INPUT, Inner, Queue, STATE, Session, SessionOpenError, SessionStopped};
 use crate::disk::directory::Directory;
 use crate::disk::listing::files_of;
+use crate::disk::manifest::manifest_of;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
 use crate::journal::open::OpenError;
@@ -67,7 +68,13 @@ impl<E: Engine + Send + 'static> Session<E> {
     /// setup, or the engine's events differ from the recorded ones.
     pub fn open_or_create(path: impl AsRef<Path>, setup: &[u8]) -> Result<Self, SessionOpenError<E::Error>> {
         let directory = Directory::open(path).map_err(OpenError::from)?;
-        Ok(Self::open_or_create_with(&directory, setup, SessionSettings::default())?.0)
+        let mut settings = SessionSettings::default();
+        for (name, config) in [(INPUT, &mut settings.input), (EVENTS, &mut settings.events)] {
+            let manifest =
+                manifest_of(&**directory.disk(), &JournalName::parse(name).map_err(OpenError::from)?);
+            config.keeps_old = manifest.is_some_and(|manifest| manifest.keeps_old);
+        }
+        Ok(Self::open_or_create_with(&directory, setup, settings)?.0)
     }
 }
 
@@ -287,7 +294,7 @@ fn exists<X>(directory: &Directory, name: &str) -> Result<bool, SessionOpenError
 type Input = (Journal<RecordFraming>, Report);
 
 fn open_input(directory: &Directory, settings: &SessionSettings) -> Result<Input, OpenError> {
-    Journal::open_with(directory, INPUT, session_config(&settings.input, Seq::ZERO))
+    Journal::open_in_session(directory, INPUT, session_config(&settings.input, Seq::ZERO))
 }
 
 fn open_others<X>(
@@ -298,7 +305,7 @@ fn open_others<X>(
 ) -> Result<Journals, SessionOpenError<X>> {
     let (state, stored) = State::open(directory, settings, request.has_state)?;
     let config = session_config(&settings.events, request.first_event(&stored, input.first()));
-    let (events, events_report) = Journal::open_with(directory, EVENTS, config)?;
+    let (events, events_report) = Journal::open_in_session(directory, EVENTS, config)?;
     Ok(Journals { input, input_report, events, events_report, state, stored })
 }
 

@@ -63,7 +63,7 @@ impl State {
         let segment_bytes = settings.input.segment_bytes;
         let config = Config { preallocate_bytes: 0, segment_bytes, ..Config::default() };
         let config = session_config(&config, Seq::ZERO);
-        let (journal, _) = Journal::open_with(directory, STATE, config)?;
+        let (journal, _) = Journal::open_in_session(directory, STATE, config)?;
         for record in journal.records(..) {
             let (record, payload) = record?;
             stored.add(record, &payload).map_err(SessionOpenError::Execution)?;

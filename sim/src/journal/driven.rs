@@ -32,7 +32,7 @@ pub(crate) fn stopped(error: impl ToString) -> Stopped {
 impl<F: Framing> Driven<F> {
     pub(crate) fn open(disk: &SimDisk, name: &str, config: Config) -> Result<Self, Stopped> {
         let name = JournalName::parse(name).map_err(stopped)?;
-        open_journal(&(Arc::new(disk.clone()) as _), &name, config, Intent::default())
+        open_journal(&(Arc::new(disk.clone()) as _), &name, config, Intent::of_session())
             .map(Self::new)
             .map_err(stopped)
     }

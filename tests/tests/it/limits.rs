@@ -33,6 +33,7 @@ fn a_large_plain_journal_loses_events_only_to_a_limit_that_it_was_given() {
     assert!(matches!(refused, BusOpenError::WouldDrop { .. }) && refused.to_string().contains("--max-size"));
 
     assert_eq!(first_after_publish(&open(path, BusSettings::keep_all())), 1);
+    std::fs::remove_file(path.join("event-journal.manifest")).unwrap();
     assert_eq!(first_after_publish(&open(path, BusSettings::default())), 1);
     strandline::restore_directory(path, root.path().join("copy"), None).unwrap();
     assert_eq!(first_after_publish(&EventBus::open(root.path().join("copy")).unwrap()), 1);

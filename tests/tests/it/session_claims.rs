@@ -89,3 +89,29 @@ fn a_restored_engine_must_save_the_same_pieces() {
     assert_prints(&mut check(&trimmed, "forgets"), 1, "saves other pieces");
     assert_prints(check(&trimmed, "forgets").arg("--new-state-format"), 0, "not compared: the state");
 }
+
+#[test]
+fn a_session_that_cannot_start_is_not_sound_even_after_an_attempt() {
+    for (journal, words) in
+        [("state", "cannot start"), ("events", "cannot start"), ("input-", "were durable")]
+    {
+        let session = record(|_| 0, true);
+        let files = std::fs::read_dir(session.path()).unwrap().map(Result::unwrap);
+        let files = files
+            .filter(|file| file.file_name().to_str().unwrap().starts_with(journal))
+            .map(|file| file.path());
+        match journal {
+            "input-" => {
+                std::fs::File::options().write(true).open(files.max().unwrap()).unwrap().set_len(56).unwrap();
+            }
+            _ => files.for_each(|file| std::fs::remove_file(file).unwrap()),
+        }
+        assert!(Session::<engine::Fees>::open_or_create(session.path(), b"").is_err());
+        assert_prints(
+            Command::new(env!("CARGO_BIN_EXE_strandline-for-tests")).arg("doctor").arg(session.path()),
+            1,
+            words,
+        );
+        assert!(strandline::backup_directory(session.path(), tempfile::tempdir().unwrap().path()).is_err());
+    }
+}

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use strandline_core::Seq;
 use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, Manifest};
 
-use super::ways_out::WayOut;
+use super::ways_out::{WayOut, salvage_command};
 use super::{Diagnosis, Explanation, Positions, Records};
 use crate::commands::salvage::describe_records;
 use crate::output::terminal::shell_word;
@@ -54,18 +55,22 @@ impl Diagnosis {
             FaultKind::NewestMissing(lost) => {
                 format!("all records from {} on; new records may reuse their numbers", lost.start)
             }
-            FaultKind::Manifest(_) => "the identity and the stored limits, but no record".to_string(),
+            FaultKind::Manifest(_) => "no record, but the identity, the stored `keeps_old` and the numbers of commands that a salvage has replaced".to_string(),
             _ => lost
                 .as_ref()
                 .map_or("the replaced records; the foreign ones stay".to_string(), describe_records),
         };
         // The verdict alone takes records that the file has lost for an unacknowledged write.
-        if matches!(fault.kind, FaultKind::NewestMissing(_) | FaultKind::Shortened(_)) {
+        if matches!(
+            fault.kind,
+            FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::CorruptEnd(_)
+        ) {
             self.ways_out.clear();
+            self.add_way(&salvage_command(directory), "the records that are gone or invalid; it lists them");
         }
         self.add_way("put the original files back", "nothing");
         self.add_way("restore a backup", "the records that are newer than the backup");
-        let rebuild = "move the files events-* away and open the session with `rebuild_events`";
+        let rebuild = "move the files events-*.seg away and open the session with `rebuild_events`";
         if all.iter().all(|fault| fault.kind.can_be_accepted()) {
             let accept = format!("strandline accept-loss {}", shell_word(&directory.display().to_string()));
             self.add_way(
@@ -74,6 +79,11 @@ impl Diagnosis {
             );
         } else if all.iter().all(|fault| fault.journal.as_str() == EVENTS) && lost.is_some() {
             self.add_way(rebuild, "the events of trimmed commands");
+        } else if matches!(&fault.kind, FaultKind::SessionNeeds(lost) if lost.start > Seq::ZERO) {
+            self.add_way(
+                "if `input` still begins with record 0, move the files state-* away and run `doctor` again",
+                "the snapshots, and the numbers of skipped commands",
+            );
         }
     }
 

@@ -36,10 +36,7 @@ pub(super) fn ways_out(
         add("open the journal, which truncates the file".to_string(), loses);
     }
     add("restore a backup".to_string(), "the records that are newer than the backup".to_string());
-    let directory = directory.components().collect::<PathBuf>().display().to_string();
-    let new = format!("{directory}.new");
-    let (from, to) = (shell_word(&directory), shell_word(&new));
-    add(format!("strandline salvage {from} --to {to}"), describe_lost(problems));
+    add(salvage_command(directory), describe_lost(problems));
     if name.as_str() == SUBSCRIPTIONS {
         let action = format!("move the files {name}-* out of the directory");
         add(action, "all durable subscriptions, but no event".to_string());
@@ -109,4 +106,11 @@ fn describe_lost(problems: &[Problem]) -> String {
         true => "unknown; `strandline salvage` lists the lost records".to_string(),
         false => lost.join(", "),
     }
+}
+
+pub(super) fn salvage_command(directory: &Path) -> String {
+    let directory = directory.components().collect::<PathBuf>().display().to_string();
+    let new = format!("{directory}.new");
+    let (from, to) = (shell_word(&directory), shell_word(&new));
+    format!("strandline salvage {from} --to {to}")
 }

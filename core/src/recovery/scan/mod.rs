@@ -143,6 +143,7 @@ pub struct Scan<F: Framing> {
     latest: Option<Timestamp>,
     stated_first: Option<Seq>,
     times: MarkTimes,
+    has_long_tail: bool,
     /// Where to continue after the header and first mark of the first file. `None` to read all records.
     start: Option<StartPoint>,
 }
@@ -184,6 +185,7 @@ impl<F: Framing> Scan<F> {
             latest: None,
             stated_first: None,
             times: MarkTimes::default(),
+            has_long_tail: false,
             start: None,
         });
         scan.begin_file()
@@ -439,6 +441,8 @@ impl<F: Framing> Scan<F> {
             Action::CleanEnd => self.end_of_segment(walk, Some(diagnosis)),
             Action::Truncate => {
                 let bytes = search.bytes_with_content();
+                self.has_long_tail =
+                    !search.bad.cut_short && bytes > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
                 self.add_segment(walk, Some(diagnosis));
                 self.finish(Verdict::TornTail(TornTail {
                     segment,
@@ -540,8 +544,19 @@ impl<F: Framing> Scan<F> {
     }
 
     fn finish(self: Box<Self>, verdict: Verdict) -> ScanStep<F> {
-        let Self { segments, last, mut view, first, end, proven_end, latest, stated_first, times, .. } =
-            *self;
+        let Self {
+            segments,
+            last,
+            mut view,
+            first,
+            end,
+            proven_end,
+            latest,
+            stated_first,
+            times,
+            has_long_tail,
+            ..
+        } = *self;
         view.set_first(first);
         view.set_written_end(end);
         view.set_durable_end(proven_end);
@@ -557,6 +572,7 @@ impl<F: Framing> Scan<F> {
             last,
             stated_first,
             understated: times.understated,
+            has_long_tail,
         };
         ScanStep::Done(Box::new(view), Box::new(report))
     }

@@ -29,6 +29,8 @@ pub struct Report {
     pub(crate) stated_first: Option<Seq>,
     /// The latest time of an event that a later mark understates.
     pub(crate) understated: Option<Timestamp>,
+    /// Whether the torn tail is longer than its first frame and a mark, so that it may have valid records.
+    pub(crate) has_long_tail: bool,
 }
 
 impl Report {

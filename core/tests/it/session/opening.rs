@@ -42,7 +42,7 @@ fn snapshot_after_50() -> StoredState {
 
 fn salvaged(lost: &[(u64, u64)], skip: Option<u64>) -> OpenRequest {
     let lost_commands = lost.iter().map(|(start, end)| seqs(*start..*end)).collect();
-    let provenance = Provenance { lost_commands, is_copy: false, is_salvaged: true };
+    let provenance = Provenance { lost_commands, is_copy: true, is_salvaged: true };
     OpenRequest {
         has_input: true,
         has_events: true,

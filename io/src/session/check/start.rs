@@ -7,7 +7,9 @@ use std::sync::Arc;
 use strandline_core::session::{
     Audit, CheckError, CheckScope, FIRST_EVENT, Origin, Position, Provenance, Restorer, Snapshot, StoredState,
 };
-use strandline_core::{Batch, Engine, Listing, RecordFraming, ScanOptions, Seq, Verdict};
+use strandline_core::{
+    Batch, Engine, JournalName, Listing, RecordFraming, ScanOptions, SegmentId, Seq, Verdict,
+};
 
 use super::{CheckOptions, ReplayCheckError, scan_journal, target};
 use crate::disk::Disk;
@@ -104,6 +106,11 @@ fn restore<E: Engine>(
 /// Returns whether the session was trimmed, even if files still contain the trimmed records. Reads both
 /// journals completely.
 fn is_trimmed(disk: &Arc<dyn Disk>) -> bool {
+    // A segment of the archive looks like one that was put back, but the session does not have it.
+    let setup = JournalName::parse(INPUT).expect("the name is valid").segment_file(SegmentId(Seq::ZERO));
+    if disk.real_name(&setup) != setup {
+        return true;
+    }
     [(INPUT, Seq::ZERO), (EVENTS, FIRST_EVENT)].into_iter().any(|(name, first)| {
         scan_journal::<()>(disk, name, TRIES).is_ok_and(|found| found.report.first > first)
     })
