@@ -109,8 +109,9 @@ pub struct Config {
     pub removal_retry_ms: u64,
     /// Whether trimmed segments stay in the directory. Their files are renamed to `{segment}.old`, and never
     /// change again, so you can move or compress them. Default `false`: trimmed segments are deleted. The
-    /// directory remembers the setting for its backups, for the command line, and for `open`. Set it each time
-    /// you pass settings: opening completes an interrupted trim, which would otherwise delete the segments.
+    /// directory remembers the setting for its backups, for the command line, and for `open`. Set it each
+    /// time you pass settings: opening completes an interrupted trim, which would otherwise delete the
+    /// segments.
     pub keeps_old: bool,
     /// Whether to index events in memory by source, type and domain. The index takes 20 bytes per event, and
     /// about 30 bytes plus the text for each distinct text. A bus needs it. Default `false`.

@@ -63,8 +63,8 @@ impl History {
         self.branches.iter().map(|(_, at)| *at).filter(|at| *at > Seq::ZERO)
     }
 
-    /// Returns the end (exclusive) of the records that the history `id` shares with the current one. `None` if
-    /// the journal never had that history.
+    /// Returns the end (exclusive) of the records that the history `id` shares with the current one. `None`
+    /// if the journal never had that history.
     #[must_use]
     pub fn shared_end(&self, id: HistoryId) -> Option<Seq> {
         let position = self.branches.iter().rposition(|(known, _)| *known == id)?;

@@ -12,10 +12,10 @@ use crate::outcome::{Failure, Outcome};
 
 /// Continue a directory without the files that it has lost.
 ///
-/// Run `doctor` first, which shows what is lost, and stop the writer. The command deletes no record. Afterwards,
-/// the directory is sound and opens. If its newest records are lost, new records may get their numbers, and
-/// durable subscribers that knew these numbers get a gap. A backup that still has lost records is never
-/// overwritten.
+/// Run `doctor` first, which shows what is lost, and stop the writer. The command deletes no record.
+/// Afterwards, the directory is sound and opens. If its newest records are lost, new records may get their
+/// numbers, and durable subscribers that knew these numbers get a gap. A backup that still has lost records
+/// is never overwritten.
 ///
 /// Prints one line for each loss that it has accepted.
 #[derive(Args)]

@@ -20,7 +20,8 @@ use crate::output::records::rfc3339;
 ///
 /// The copy is an ordinary directory with the same journals, bus or session. Every record is verified. If you
 /// repeat the command, it copies only the segment files that have changed, and removes those that the
-/// original has provably trimmed. If the original has lost files, the backup keeps them, and the exit code is 1.
+/// original has provably trimmed. If the original has lost files, the backup keeps them, and the exit code is
+/// 1.
 ///
 /// Prints one line for each journal: {"journal","last","segments","bytes","copied_bytes","removed"}.
 #[derive(Args)]

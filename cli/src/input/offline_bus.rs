@@ -22,7 +22,8 @@ use crate::output::verdict::Finding;
 /// slightly different times.
 const TRIES: usize = 5;
 
-/// Opens a bus to change its subscriptions or to trim it. Retention drops nothing, and the stored limits stay.
+/// Opens a bus to change its subscriptions or to trim it. Retention drops nothing, and the stored limits
+/// stay.
 pub(crate) fn open_to_maintain(directory: &Directory) -> Result<strandline::bus::EventBus, Failure> {
     let mut settings = BusSettings::keep_all();
     // A journal writes zeros in advance to make syncs of new events faster. No event is published here.

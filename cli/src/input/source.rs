@@ -81,8 +81,8 @@ impl Source {
         names.into_iter().map(|name| Self::journal(path, name)).collect()
     }
 
-    /// Works like [`all`](Self::all), and judges the directory as a whole. A journal that has lost all its files
-    /// has no source. This reports it, and the outcome is then a problem.
+    /// Works like [`all`](Self::all), and judges the directory as a whole. A journal that has lost all its
+    /// files has no source. This reports it, and the outcome is then a problem.
     pub(crate) fn judged(path: &Path, journal: Option<&str>) -> Result<(Vec<Self>, Outcome), Failure> {
         let sources = Self::all(path, journal);
         if !path.is_dir() {

@@ -142,8 +142,13 @@ fn segments_that_are_put_back_after_a_trim_or_an_accepted_loss_are_retained() {
         for name in names.iter().filter(|name| !place.path(name).exists()) {
             fs::copy(place.sibling("copy").join(name), place.path(name)).unwrap();
         }
+        assert_eq!(place.run("export", &[]).succeeds().lines().len(), 600);
         for count in [601, 602] {
+            if count == 602 {
+                fs::remove_file(place.path("event-journal.manifest")).unwrap();
+            }
             place.record("1\n");
+            assert_eq!(place.run("replay", &["--after", "1"]).succeeds().lines().len(), count - 1);
             assert_eq!(place.run("cat", &[]).succeeds().lines().len(), count);
         }
         back_up(&place).succeeds();

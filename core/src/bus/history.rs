@@ -45,8 +45,9 @@ impl EventBus {
 }
 
 impl Subscription {
-    /// Returns whether `position` is a reused number that the subscriber cannot have from the current history.
-    /// Once it has acknowledged an event after the branch, a higher number is a request to skip events.
+    /// Returns whether `position` is a reused number that the subscriber cannot have from the current
+    /// history. Once it has acknowledged an event after the branch, a higher number is a request to skip
+    /// events.
     fn was_never_given(&self, position: Seq, history: &History) -> bool {
         let left_at = self.history.and_then(|id| history.shared_end(id));
         let is_unknown = position > self.delivered && position >= self.known_end;

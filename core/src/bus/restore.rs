@@ -73,8 +73,8 @@ impl Restore {
     }
 
     /// Sets the history of the events. `reused_from` is the first number that was reused since the
-    /// subscriptions were last recorded. A subscription that reaches past it gets a gap, unless its subscriber
-    /// has connected in the current history. So the call can be repeated after a crash.
+    /// subscriptions were last recorded. A subscription that reaches past it gets a gap, unless its
+    /// subscriber has connected in the current history. So the call can be repeated after a crash.
     #[doc(hidden)]
     pub fn set_history(&mut self, history: History, reused_from: Option<Seq>) {
         (self.history, self.reused_from) = (history, reused_from);

@@ -1,5 +1,5 @@
-//! Decides whether a copy may update an earlier backup, and what happens to each of its files. A record leaves a
-//! backup only if the same journal has provably trimmed it.
+//! Decides whether a copy may update an earlier backup, and what happens to each of its files. A record
+//! leaves a backup only if the same journal has provably trimmed it.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -119,7 +119,10 @@ impl CopyPlan {
             (self.manifest.copied_from, update.rescued) = (Some(first.id.0), Some(records));
         }
         let fate = if self.manifest.keeps_old { Fate::Archive } else { Fate::Remove };
-        update.leaving.extend(gone.iter().map(|file| (file.id, fate)));
+        let is_put_back = |id: SegmentId| earlier.manifest.as_ref().is_some_and(|old| id.0 < old.oldest);
+        update.leaving.extend(
+            gone.iter().map(|file| (file.id, if is_put_back(file.id) { Fate::SetAside } else { fate })),
+        );
         Ok(update)
     }
 
@@ -146,8 +149,8 @@ pub struct KeptFile {
 }
 
 impl KeptFile {
-    /// Decides about the backup's copies of this segment, which were compared with it. [`Fate::Remove`] means that
-    /// this file takes their place.
+    /// Decides about the backup's copies of this segment, which were compared with it. [`Fate::Remove`] means
+    /// that this file takes their place.
     #[must_use]
     pub fn fate_of(self, copies: &[EarlierFile]) -> Fate {
         let replaces = |copy: &EarlierFile| self.is_sound && !copy.has_different && copy.end <= self.end;
@@ -155,7 +158,8 @@ impl KeptFile {
     }
 }
 
-/// Returns the salt of the segment that begins with these bytes. `None` if its first mark is missing or invalid.
+/// Returns the salt of the segment that begins with these bytes. `None` if its first mark is missing or
+/// invalid.
 #[must_use]
 pub fn head_salt<F: Framing>(head: &[u8]) -> Option<u64> {
     match front::<F>(F::layout(2), head.get(F::HEADER_LEN..)?) {

@@ -28,8 +28,8 @@ pub struct NotRetained {
 }
 
 impl CopyPlan {
-    /// Plans a copy of the scanned records before `until`, for which the view needs an index. `earlier` are the
-    /// journals of the directory that were read before this one.
+    /// Plans a copy of the scanned records before `until`, for which the view needs an index. `earlier` are
+    /// the journals of the directory that were read before this one.
     ///
     /// # Errors
     /// Returns [`NotRetained`] if no record before `until` is retained.
@@ -104,8 +104,8 @@ pub fn source_faults(surveys: &[&Survey], until: Option<Seq>) -> Vec<Fault> {
     faults
 }
 
-/// Returns where the copy of a journal ends if `until` was requested. That applies only to the events of a bus,
-/// or to a single journal of events.
+/// Returns where the copy of a journal ends if `until` was requested. That applies only to the events of a
+/// bus, or to a single journal of events.
 #[must_use]
 pub fn end_of(journal: &JournalName, surveys: &[&Survey], until: Option<Seq>) -> Option<Seq> {
     let is_single = matches!(surveys, [only] if only.manifest().is_none_or(|manifest| manifest.has_events));

@@ -11,8 +11,8 @@ use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, Segmen
 /// The maximum number of consecutive lost records that are replaced. A misplaced file of another journal can
 /// begin with a much higher number. Replacing all records before this number would take too long.
 const LOST_MAX: u64 = 10_000_000;
-/// The smallest and the largest size of new segments, in bytes. Between these limits, new segments are as large
-/// as the largest old one.
+/// The smallest and the largest size of new segments, in bytes. Between these limits, new segments are as
+/// large as the largest old one.
 const SEGMENT_BYTES: (u64, u64) = (1 << 20, 64 << 20);
 
 /// The accounts of the salvage of one journal. The caller passes its files in the order of their records.
@@ -99,8 +99,8 @@ pub fn salvage_order(journals: &mut [JournalName]) {
 }
 
 impl Salvage {
-    /// Starts the salvage of a journal. `salts` are those of its files. `session` has the new journals `input`
-    /// and `state` if this journal has the events of a session.
+    /// Starts the salvage of a journal. `salts` are those of its files. `session` has the new journals
+    /// `input` and `state` if this journal has the events of a session.
     #[must_use]
     pub fn new(manifest: Option<Manifest>, salts: &[(SegmentId, u64)], session: &[&Survey]) -> Self {
         // If all files are foreign, the manifest is the file that does not belong here.
@@ -133,8 +133,8 @@ impl Salvage {
         }
     }
 
-    /// Begins a file with this first number. `next` is the first number of the next file. Returns false if the
-    /// file must not be read, because another journal has written it.
+    /// Begins a file with this first number. `next` is the first number of the next file. Returns false if
+    /// the file must not be read, because another journal has written it.
     pub fn begin_file(&mut self, first: Seq, salt: Option<u64>, next: Option<Seq>) -> bool {
         self.file = (first, next);
         self.fingerprints = self.fingerprints.split_off(&first);

@@ -13,12 +13,12 @@ use crate::{
 
 /// A framing whose records can be copied and compared.
 pub trait Copied: Framing {
-    /// Calls `append` with the copy of a record. If its fields are no longer allowed, changes them and describes
-    /// the change.
+    /// Calls `append` with the copy of a record. If its fields are no longer allowed, changes them and
+    /// describes the change.
     fn copy<R>(record: Self::Record<'_>, append: impl FnOnce(Self::Draft<'_>) -> R) -> (R, Option<String>);
 
-    /// Returns a placeholder for a lost record, so that later records keep their numbers. `time` is the time of
-    /// the last copied event.
+    /// Returns a placeholder for a lost record, so that later records keep their numbers. `time` is the time
+    /// of the last copied event.
     fn lost(time: Option<Timestamp>) -> Self::Draft<'static>;
 
     /// Returns a hash of all fields of a record. It is never stored.

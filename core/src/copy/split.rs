@@ -1,5 +1,5 @@
-//! Splits segments that are much larger than a bus would make them. Retention removes whole files, so it would
-//! otherwise drop far more than the excess.
+//! Splits segments that are much larger than a bus would make them. Retention removes whole files, so it
+//! would otherwise drop far more than the excess.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -80,8 +80,8 @@ pub struct SplitWriter {
 }
 
 impl SplitWriter {
-    /// Takes the next events, and returns the next bytes of the current segment with their offset. `None` if the
-    /// batch has no event of that segment. After the last event of a segment, the next one is current.
+    /// Takes the next events, and returns the next bytes of the current segment with their offset. `None` if
+    /// the batch has no event of that segment. After the last event of a segment, the next one is current.
     pub fn encode(&mut self, batch: &mut Batch<EventFraming>) -> Option<(u64, Bytes)> {
         let piece = self.split.pieces.get(self.piece).filter(|_| !batch.is_empty())?.clone();
         let (mut events, mut out) = (batch.clone().before(piece.end), BytesMut::new());

@@ -1,5 +1,6 @@
-//! Replaces several files of a directory as if in one step. Once the new files are durable, the list of changes
-//! is stored. From then on, readers see the new state, and the next writer completes an interrupted switch.
+//! Replaces several files of a directory as if in one step. Once the new files are durable, the list of
+//! changes is stored. From then on, readers see the new state, and the next writer completes an interrupted
+//! switch.
 
 use alloc::collections::BTreeMap;
 use alloc::format;

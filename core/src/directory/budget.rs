@@ -14,8 +14,8 @@ pub struct SizeRules {
     pub record_segment: (u64, u64),
     /// The room that subscriptions may have under any size limit.
     pub subscriptions_min: u64,
-    /// The most that an event with its own segment needs in addition to its payload: the header, the marks, the
-    /// type and the source.
+    /// The most that an event with its own segment needs in addition to its payload: the header, the marks,
+    /// the type and the source.
     pub event_overhead: u64,
 }
 
@@ -56,8 +56,9 @@ impl Budget {
         let record_segment = within(bytes_max / 200, rules.record_segment);
         let subscriptions =
             within(bytes_max / 32, (rules.subscriptions_min, config.subscriptions_bytes_max as u64));
-        // The journal `subscriptions` has two segments and a spare file, and is trimmed only when half of it is
-        // outdated. The last term leaves room for a spare segment of events, and for one that is being created.
+        // The journal `subscriptions` has two segments and a spare file, and is trimmed only when half of it
+        // is outdated. The last term leaves room for a spare segment of events, and for one that is being
+        // created.
         let events = bytes_max.checked_sub(3 * record_segment + 2 * subscriptions + 2 * event_segment)?;
         // Two events of this size and a spare segment must fit into the limit. No trim could make room for a
         // longer event.

@@ -27,8 +27,8 @@ impl BusLimits {
         }
     }
 
-    /// Returns the limits that the caller has chosen in `config`. A default value may be a choice or not. So it
-    /// replaces a stored limit only if it retains more.
+    /// Returns the limits that the caller has chosen in `config`. A default value may be a choice or not. So
+    /// it replaces a stored limit only if it retains more.
     #[must_use]
     pub fn chosen(config: &BusConfig, stored: Self) -> Self {
         fn pick<T: Copy + Eq>(
@@ -89,8 +89,9 @@ pub enum LimitsFrom {
 }
 
 impl LimitsFrom {
-    /// Returns the limits in effect, and the intent with which the journals open. `manifests` are those of the
-    /// events and of the subscriptions. Both have the limits, so that the loss of one does not lower them.
+    /// Returns the limits in effect, and the intent with which the journals open. `manifests` are those of
+    /// the events and of the subscriptions. Both have the limits, so that the loss of one does not lower
+    /// them.
     #[must_use]
     pub fn resolve(self, config: &BusConfig, may_drop: bool, manifests: &[Manifest]) -> (BusLimits, Intent) {
         let stored =
@@ -128,7 +129,8 @@ pub enum BusRefusal {
 /// Decides whether a bus may open. `limits` are the given and the stored ones.
 ///
 /// # Errors
-/// Returns a [`BusRefusal`] if the bus would lose all subscriptions, or drop events that nobody agreed to drop.
+/// Returns a [`BusRefusal`] if the bus would lose all subscriptions, or drop events that nobody agreed to
+/// drop.
 pub fn check_bus(
     events: &View<EventFraming>,
     subscriptions: &Survey,

@@ -19,8 +19,8 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them may
-    /// have no command.
+    /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them
+    /// may have no command.
     #[must_use]
     pub fn outdates_events(&self) -> bool {
         self.journal.as_str() == INPUT

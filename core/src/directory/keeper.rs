@@ -54,7 +54,7 @@ impl Keeper {
         }
     }
 
-    /// Notes that the removal is durable. This need not be stored at once.
+    /// Notes that the removal is durable. From now on, a file with that name was put back.
     pub fn note_removed(&mut self) {
         let oldest = self.segments.first().map_or(Seq::ZERO, |oldest| oldest.0);
         if oldest <= self.manifest.trimmed {
@@ -91,8 +91,8 @@ impl Keeper {
         !self.has_old_choices && self.is_durable && self.stored() == Some(&self.manifest)
     }
 
-    /// Returns the next write while the file lacks changes. `may_overwrite` is false if the file is missing, or
-    /// shared with another directory.
+    /// Returns the next write while the file lacks changes. `may_overwrite` is false if the file is missing,
+    /// or shared with another directory.
     #[must_use]
     pub fn next_write(&self, may_overwrite: bool) -> ManifestWrite {
         let (manifest, slot_len) = (self.manifest.clone(), self.manifest.encode(0).len());

@@ -21,8 +21,8 @@ const NULL: u64 = u64::MAX;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Manifest {
-    /// The random number that the journals of one bus or session share. 0 in the copy of a journal that had no
-    /// manifest.
+    /// The random number that the journals of one bus or session share. 0 in the copy of a journal that had
+    /// no manifest.
     pub directory: u64,
     /// The bits that the salts of all segments from `tagged_from` on share.
     pub tag: u32,

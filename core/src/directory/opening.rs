@@ -99,7 +99,9 @@ impl Opening {
         {
             return Err(fault.clone());
         }
-        let manifest = own.current_manifest();
+        let mut manifest = own.current_manifest();
+        let range =
+            own.range().map(|(first, end)| (undo_unconfirmed(own, &mut manifest).unwrap_or(first), end));
         let mut opening = Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, fresh: None };
         let is_lost = opening.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NewestMissing(_)));
         let is_unfinished = own.manifest().is_some_and(|old| old.newest.is_none() && old.end > old.trimmed);
@@ -107,7 +109,7 @@ impl Opening {
             let first = config.first_seq.unwrap_or(F::FIRST_SEQ);
             opening.start_fresh(own, first, (is_lost || is_unfinished) && !is_expendable);
         }
-        let (first, end) = opening.fresh.map(|first| (first, first)).or(own.range()).unwrap_or_default();
+        let (first, end) = opening.fresh.map(|first| (first, first)).or(range).unwrap_or_default();
         opening.identify(own, others, config, (first, end));
 
         let manifest = &mut opening.manifest;
@@ -130,7 +132,8 @@ impl Opening {
         Ok(opening)
     }
 
-    /// Plans a journal without files. If it `continues` after lost records, it reuses no number that is known.
+    /// Plans a journal without files. If it `continues` after lost records, it reuses no number that is
+    /// known.
     fn start_fresh(&mut self, own: &Survey, mut first: Seq, continues: bool) {
         if continues {
             let lost = self.faults.iter().filter_map(|fault| fault.kind.lost());
@@ -204,9 +207,10 @@ impl Opening {
     /// Starts the recovery of the scanned files.
     #[must_use]
     pub fn recover<F: Framing>(&self, config: Config, view: View<F>, report: Report) -> RecoveryStep<F> {
-        let (mut view, report) =
+        let (mut view, mut report) =
             self.fresh.map_or((view, report), |first| (View::empty(first), Report::empty(first)));
         view.set_trimmed(self.manifest.trimmed);
+        report.first = view.first();
         Recovery::after_scan(
             Config { keeps_old: self.manifest.keeps_old, ..config },
             self.manifest.tag,
@@ -214,6 +218,19 @@ impl Opening {
             report,
         )
     }
+}
+
+/// Undoes a trim of whole segments that only marks state, and returns the new start. Without the current
+/// manifest, a segment that was put back looks like one whose removal was interrupted.
+fn undo_unconfirmed(own: &Survey, manifest: &mut Manifest) -> Option<Seq> {
+    let (oldest, second) = (own.files.first()?.id.0, own.files.get(1)?.id.0);
+    let confirms =
+        |old: &Manifest| second <= old.trimmed || old.newest == manifest.newest && old.copied_from.is_none();
+    if manifest.trimmed < second || own.manifest().is_some_and(confirms) {
+        return None;
+    }
+    (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), oldest);
+    Some(oldest)
 }
 
 fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {

@@ -80,8 +80,8 @@ pub fn partners(journal: &JournalName) -> impl Iterator<Item = JournalName> {
     group.filter(|name| **name != journal.as_str()).filter_map(|name| JournalName::parse(name).ok())
 }
 
-/// Puts each journal before those that it refers to. While a writer runs, the journals that are read later then
-/// have all records to which the earlier ones refer.
+/// Puts each journal before those that it refers to. While a writer runs, the journals that are read later
+/// then have all records to which the earlier ones refer.
 pub fn reading_order(journals: &mut [JournalName]) {
     journals.sort_by_key(|name| match name.as_str() {
         SUBSCRIPTIONS | STATE => 0,
@@ -90,7 +90,8 @@ pub fn reading_order(journals: &mut [JournalName]) {
     });
 }
 
-/// Returns the segment that a file of events without a number in its name becomes. `head` has its first bytes.
+/// Returns the segment that a file of events without a number in its name becomes. `head` has its first
+/// bytes.
 #[must_use]
 pub fn adopted_segment(head: &[u8]) -> SegmentId {
     SegmentId(EventFraming::stated_first(head).unwrap_or_default().clamp(EventFraming::FIRST_SEQ, Seq::LAST))
@@ -108,30 +109,18 @@ impl Manifest {
         self.tagged_from.is_some_and(|from| from <= segment.0) && Some(segment) <= self.newest
     }
 
-    /// Returns the number before which all records are provably trimmed. The files have these records, and their
-    /// marks state the start `stated`. `is_own` is false if the files may be others than the manifest describes.
+    /// Returns the number before which all records are provably trimmed. The files have these records, and
+    /// their marks state the start `stated`. `is_own` is false if the files may be others than the manifest
+    /// describes.
     pub(crate) fn trimmed_in(&self, records: Range<Seq>, stated: Option<Seq>, is_own: bool) -> Seq {
-        // Nobody has asked to trim files that were put back, or that come from an older copy or another journal.
+        // Nobody has asked to trim files that were put back, or that come from an older copy or another
+        // journal.
         if records.start < self.oldest {
             return records.start;
         }
         let applies = is_own && self.end.max(self.trimmed) <= records.end;
         let stored = if applies { self.trimmed } else { self.trimmed.min(records.start) };
         stated.filter(|stated| *stated > self.undone).map_or(stored, |stated| stated.max(stored))
-    }
-
-    /// Returns the oldest record that a reader of these files returns, whatever their marks state.
-    #[must_use]
-    pub fn first_to_read(&self, listing: &Listing) -> Seq {
-        match listing {
-            Listing::Segments(files)
-                if files.iter().any(|file| Some(file.id) == self.newest)
-                    && files.iter().all(|file| file.id.0 >= self.oldest) =>
-            {
-                self.trimmed
-            }
-            _ => Seq::ZERO,
-        }
     }
 }
 
@@ -146,8 +135,8 @@ impl Survey {
         Self { name, files: listing.into_ordered().0, manifest, extent: None, references: None }
     }
 
-    /// Takes the manifest as it is after the files were listed. A writer may have trimmed since the first one was
-    /// read. But only the first one tells which files the listing must have.
+    /// Takes the manifest as it is after the files were listed. A writer may have trimmed since the first one
+    /// was read. But only the first one tells which files the listing must have.
     pub fn add_later(&mut self, later: &Manifest) {
         let oldest = self.files.first().map_or(Seq::ZERO, |file| file.id.0);
         if let Some(Ok(manifest)) = &mut self.manifest {

@@ -122,3 +122,42 @@ fn a_scan_of_the_tail_notices_a_misplaced_last_mark() {
     disk.files.first_entry().unwrap().get_mut().extend_from_within(..EventFraming::MARK_LEN);
     assert!(matches!(verdict(&disk), Verdict::Refused(_)));
 }
+
+#[test]
+fn a_manifest_decides_which_trims_and_times_of_marks_count() {
+    let mut disk = written();
+    let (mut journal, _) =
+        open::<EventFraming>(&mut disk, Config { preallocate_bytes: 0, ..Config::default() }).unwrap();
+    journal.trim_to(Seq::new(50));
+    crate::disk::close(journal, &mut disk);
+    let newest = disk.files.keys().last().copied();
+    // The trim, the undone trim, the oldest segment, the understated time, whether the newest segment exists,
+    // and the first event.
+    for (trimmed, undone, oldest, understated, has_newest, first) in [
+        (1, 49, 1, 300, true, 50),
+        (1, 50, 1, 300, true, 1),
+        (1, 50, 1, 299, true, 30),
+        (70, 0, 1, 300, true, 70),
+        (70, 0, 1, 300, false, 50),
+        (70, 0, 2, 300, true, 1),
+    ] {
+        let mut manifest = strandline_core::directory::Manifest::default();
+        [manifest.trimmed, manifest.undone, manifest.oldest] = [trimmed, undone, oldest].map(Seq::new);
+        (manifest.understated, manifest.newest) = (Some(at(understated)), newest.filter(|_| has_newest));
+        let read = |request: strandline_core::ReadRequest| {
+            Ok(Bytes::copy_from_slice(disk.slice(request.segment, request.offset, request.len)))
+        };
+        let start = StartPoint::find_with::<EventFraming>(
+            Some(&manifest),
+            &disk.listing(),
+            (Seq::ZERO, Some(at(300))),
+            read,
+        );
+        assert_eq!(start.from().get(), if first == 30 { 1 } else { first });
+        let mut step = Scan::<EventFraming>::start_at(disk.listing(), ScanOptions::default(), start);
+        while let ScanStep::Read(request, scan) = step {
+            step = scan.resume_with_records(read(request)).0;
+        }
+        assert!(matches!(step, ScanStep::Done(_, report) if report.first.get() == first), "{manifest:?}");
+    }
+}

@@ -13,7 +13,8 @@ impl EventBus {
     }
 
     /// Works like [`subscribe`](Self::subscribe) for a position that the subscriber reached in `history`. If
-    /// the position names another event now, the subscriber gets a [`PastEnd`](super::GapReason::PastEnd) gap.
+    /// the position names another event now, the subscriber gets a [`PastEnd`](super::GapReason::PastEnd)
+    /// gap.
     ///
     /// # Errors
     /// Returns an [`EventBusError`] if the request is refused, the subscription cannot be recorded, or the

@@ -152,7 +152,8 @@ impl CopyRequest {
     /// Copies the journals, verifies the result as a whole, and then switches to it.
     ///
     /// # Errors
-    /// Returns a [`BackupError`] if the copy would lose records or not open. An earlier backup is then unchanged.
+    /// Returns a [`BackupError`] if the copy would lose records or not open. An earlier backup is then
+    /// unchanged.
     pub fn run(&self, from: &Arc<dyn Disk>, to: &Destination) -> Result<CopyOutcome, BackupError> {
         let (found, is_restore) = (to.begin()?, self.kind != CopyKind::Backup);
         if let Some(journal) = found.journals.first().filter(|_| is_restore && !found.was_interrupted) {

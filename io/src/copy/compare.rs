@@ -1,5 +1,5 @@
-//! Compares the files of an earlier backup with a journal. It compares valid records, so that a corrupt copy is
-//! not mistaken for another history.
+//! Compares the files of an earlier backup with a journal. It compares valid records, so that a corrupt copy
+//! is not mistaken for another history.
 
 use std::collections::VecDeque;
 
@@ -54,8 +54,8 @@ pub(super) fn salt_of<F: Framing>(disk: &dyn Disk, name: &str) -> Option<u64> {
     head_salt::<F>(&read_whole(disk, name, (F::HEADER_LEN + F::MARK_LEN) as u64).ok()??)
 }
 
-/// Compares each valid record of a backup's file with the record of `source` that has its number. `next` is the
-/// first number of the backup's next file. The view of `source` must include the trimmed records.
+/// Compares each valid record of a backup's file with the record of `source` that has its number. `next` is
+/// the first number of the backup's next file. The view of `source` must include the trimmed records.
 pub(super) fn compare_records<F: Copied>(
     source: &Inspection<F>,
     (to, name): (&dyn Disk, &str),

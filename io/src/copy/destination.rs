@@ -1,4 +1,5 @@
-//! The directory that a backup, a restore or a salvage fills. After a crash it is untouched, complete or refused.
+//! The directory that a backup, a restore or a salvage fills. After a crash it is untouched, complete or
+//! refused.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -99,7 +100,8 @@ impl Destination {
         if marks {
             self.disk.create(names::FILLING).map_err(failed(IoOperation::Open)).map_err(self.failed())?;
         }
-        // This also keeps a power loss from bringing back a finished switch, which would rename the new files.
+        // This also keeps a power loss from bringing back a finished switch, which would rename the new
+        // files.
         sync_directory(&*self.disk).map_err(self.failed())?;
         Ok(Found {
             journals,
@@ -121,8 +123,8 @@ impl Destination {
         self.staging().add_to(switch).map_err(self.failed())
     }
 
-    /// Removes the files of a failed copy. With `stays_refused`, a program cannot mistake the directory for an
-    /// empty journal. Failures are ignored, because the caller already has the error that led here.
+    /// Removes the files of a failed copy. With `stays_refused`, a program cannot mistake the directory for
+    /// an empty journal. Failures are ignored, because the caller already has the error that led here.
     pub(super) fn abandon(&self, found: &Found, stays_refused: bool) {
         if self.staging().clear().is_ok() && found.has_marked && !stays_refused {
             let _ = self.disk.remove(names::FILLING);

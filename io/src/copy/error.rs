@@ -179,8 +179,8 @@ impl BackupError {
         }
     }
 
-    /// Returns [`Exists`](Self::Exists) instead if the destination has a journal, because then it does not help
-    /// to wait for its lock.
+    /// Returns [`Exists`](Self::Exists) instead if the destination has a journal, because then it does not
+    /// help to wait for its lock.
     #[doc(hidden)]
     #[must_use]
     pub fn or_exists(self, path: &Path) -> Self {

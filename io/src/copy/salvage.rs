@@ -77,8 +77,8 @@ impl SalvageSource {
         Ok(Self { disk, journals })
     }
 
-    /// Copies every valid record. It uses the seed and the time in `config` unchanged. Returns the faults of the
-    /// new directory, with which a session may not start.
+    /// Copies every valid record. It uses the seed and the time in `config` unchanged. Returns the faults of
+    /// the new directory, with which a session may not start.
     ///
     /// # Errors
     /// Returns a [`BackupError`] if the destination has a journal, or cannot be written. It is then refused.

@@ -38,8 +38,8 @@ pub(crate) fn split_segments(
     Ok(())
 }
 
-/// Frees the space of the trimmed events in the oldest segment of a bus, if it is much larger than `segment_bytes`
-/// of `config`.
+/// Frees the space of the trimmed events in the oldest segment of a bus, if it is much larger than
+/// `segment_bytes` of `config`.
 ///
 /// # Errors
 /// Returns an [`OpenError`] if the journal is refused or the disk fails. It then still has all its events.

@@ -30,7 +30,8 @@ pub(super) struct Stage<'a> {
     pub(super) notes: Vec<String>,
 }
 
-/// Copies the first `len` bytes of a file and then `end` to a durable file with the same name. Returns its length.
+/// Copies the first `len` bytes of a file and then `end` to a durable file with the same name. Returns its
+/// length.
 pub(super) fn copy_file(
     (from, name, len): (&dyn Disk, &str, u64),
     end: &[u8],

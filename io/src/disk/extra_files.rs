@@ -200,6 +200,13 @@ impl Performer {
         self.sync_directory()
     }
 
+    /// Whether two files are readable and have the same bytes.
+    pub(crate) fn is_whole_copy(&self, file: &DiskFile, copy: &DiskFile) -> bool {
+        self.disk
+            .len(file)
+            .is_ok_and(|len| self.is_copy(&FileRange { file, offset: 0, len }, copy) == Ok(true))
+    }
+
     fn is_copy(&self, range: &FileRange<'_>, copy: &DiskFile) -> Result<bool, IoFailure> {
         let reading = IoOperation::Read;
         if self.disk.len(copy).map_err(failed(reading))? != range.len {

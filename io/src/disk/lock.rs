@@ -1,5 +1,5 @@
-//! The lock of a writer. It covers the directory, which nobody can delete without its journals. It also covers a
-//! file, because a network file system shares only the locks of files between machines.
+//! The lock of a writer. It covers the directory, which nobody can delete without its journals. It also
+//! covers a file, because a network file system shares only the locks of files between machines.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -30,8 +30,8 @@ pub struct DirectoryLock {
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // Closing a handle would not release the lock while a child process has a copy. If unlocking fails, the
-        // lock ends with the last copy.
+        // Closing a handle would not release the lock while a child process has a copy. If unlocking fails,
+        // the lock ends with the last copy.
         if std::process::id() == self.process {
             self.file.iter().chain([&self.directory]).for_each(|handle| _ = handle.unlock());
         }
@@ -61,8 +61,8 @@ impl StdDisk {
         }
     }
 
-    /// Takes the lock, and retries for a short time. A new child process has copies of all its parent's handles
-    /// until it executes its program. So a lock can still seem to be held after its release.
+    /// Takes the lock, and retries for a short time. A new child process has copies of all its parent's
+    /// handles until it executes its program. So a lock can still seem to be held after its release.
     pub(crate) fn lock(&self) -> io::Result<DirectoryLock> {
         let (mut tries, mut asked) = (LOCK_TRIES, ASKED_TRIES);
         while asked > 0 {
@@ -75,8 +75,8 @@ impl StdDisk {
                 result => return result,
             }
         }
-        // A reader may have been stopped during its check. A shared lock excludes the writers that lock only the
-        // directory, and the file excludes all others.
+        // A reader may have been stopped during its check. A shared lock excludes the writers that lock only
+        // the directory, and the file excludes all others.
         Some(self.lock_with(File::try_lock_shared)?)
             .filter(|lock| lock.file.is_some())
             .ok_or(ErrorKind::WouldBlock.into())
@@ -86,7 +86,8 @@ impl StdDisk {
         let directory = self.new_handle()?;
         lock_directory(&directory)?;
         let mut lock = DirectoryLock { directory, file: None, process: std::process::id() };
-        // It usually exists already. After any other failure, there is no file that another writer has locked.
+        // It usually exists already. After any other failure, there is no file that another writer has
+        // locked.
         let _ = self.create(LOCK_FILE);
         let file = match self.open_file(LOCK_FILE, OFlags::RDWR) {
             Ok(file) => file,

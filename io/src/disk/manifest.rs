@@ -39,8 +39,8 @@ pub fn manifest_of(disk: &dyn Disk, journal: &JournalName) -> Option<Manifest> {
     read_manifest(disk, journal).ok()??.ok()
 }
 
-/// Ignores a lack of space or file descriptors. A journal must open and trim on a full disk, and the next change
-/// of the manifest stores this one too.
+/// Ignores a lack of space or file descriptors. A journal must open and trim on a full disk, and the next
+/// change of the manifest stores this one too.
 pub(crate) fn unless_short(result: Result<(), IoFailure>) -> Result<(), IoFailure> {
     result.or_else(|failure| match failure.cause {
         IoCause::NoSpace | IoCause::TooManyFiles => Ok(()),
@@ -77,10 +77,6 @@ impl Performer {
             keeper.handle_written(write);
         }
         Ok(())
-    }
-
-    pub(crate) fn note_removed(&self) {
-        self.open_manifest().iter_mut().for_each(|open| open.keeper.note_removed());
     }
 
     /// Stores the start and the end of a journal that was closed.

@@ -6,6 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, PoisonError};
 
+use strandline_core::directory::Keeper;
 use strandline_core::{Effect, IoCause, IoFailure, IoOperation, JournalName, ReadRequest, SegmentId};
 
 use crate::disk::extra_files::{Temporaries, is_temporary_of};
@@ -83,7 +84,8 @@ impl Performer {
             Effect::SetAside { segment, offset, len } => self.set_aside(*segment, *offset, *len),
             Effect::Remove { segment, keep } => {
                 unless_short(self.note(|keeper| keeper.note_removal(*segment)))?;
-                self.remove(*segment, *keep).map(|()| self.note_removed())
+                self.remove(*segment, *keep)?;
+                unless_short(self.note(Keeper::note_removed))
             }
             Effect::SyncDirectory => self.sync_directory(),
             Effect::RemoveTemporaries => {
@@ -269,6 +271,10 @@ impl Performer {
     fn keep_old(&self, name: &str) -> io::Result<()> {
         let old = format!("{name}{OLD}");
         match self.disk.open(&old, Access::Read) {
+            // The segment was copied back from that file.
+            Ok(kept) if self.is_whole_copy(&self.disk.open(name, Access::Read)?, &kept) => {
+                self.disk.remove(name)
+            }
             Ok(_) => Err(ErrorKind::AlreadyExists.into()),
             Err(error) if error.kind() == ErrorKind::NotFound => self.disk.rename(name, &old),
             Err(error) => Err(error),

@@ -280,8 +280,8 @@ impl<F: Framing> Journal<F> {
     /// journal then removes each segment that contains only trimmed records, oldest first. Trimming a closed
     /// journal has no effect.
     ///
-    /// The trim is durable after [`flush`](Self::flush) or [`close`](Self::close). Until then, a crash can undo
-    /// it, and trimmed records reappear if their segment still exists.
+    /// The trim is durable after [`flush`](Self::flush) or [`close`](Self::close). Until then, a crash can
+    /// undo it, and trimmed records reappear if their segment still exists.
     ///
     /// # Errors
     /// Returns [`Poisoned`] if the journal stopped after a failure.

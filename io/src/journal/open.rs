@@ -98,8 +98,8 @@ impl<F: Framing> Journal<F> {
             .map(|(journal, report, _)| (journal, report))
     }
 
-    /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before. Also
-    /// returns the faults with which the journal was opened.
+    /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before.
+    /// Also returns the faults with which the journal was opened.
     #[doc(hidden)]
     pub fn open_as_stored(
         directory: &Directory,
@@ -154,8 +154,8 @@ impl<F: Framing> Journal<F> {
 
 /// Recovers a journal from its files, or creates it if there are none. Use the same performer for the effects
 /// of the returned journal, because it remembers the files that recovery has opened. Unlike
-/// [`Journal::open_with`], this uses the seed and the time in `config` unchanged, even a seed of 0. It neither
-/// reads nor writes the manifest, so it does not notice missing files.
+/// [`Journal::open_with`], this uses the seed and the time in `config` unchanged, even a seed of 0. It
+/// neither reads nor writes the manifest, so it does not notice missing files.
 ///
 /// # Errors
 /// Returns a [`RecoveryError`] if the journal is corrupt or the disk failed. A corrupt journal is not

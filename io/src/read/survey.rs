@@ -142,8 +142,8 @@ pub(crate) fn manifests(disk: &dyn Disk) -> Vec<(String, Option<Manifest>)> {
         .collect()
 }
 
-/// Judges a directory as a whole. It reads only the ends of older segments. While a writer runs, the journals are
-/// read at different times, so a fault counts only if it is found twice.
+/// Judges a directory as a whole. It reads only the ends of older segments. While a writer runs, the journals
+/// are read at different times, so a fault counts only if it is found twice.
 ///
 /// # Errors
 /// Returns an [`InspectError`] if the directory cannot be read.

@@ -113,11 +113,9 @@ impl<F: Framing> VerifyingReader<F> {
         let from = if self.options.index_events.is_some() { self.first } else { self.next };
         let manifest =
             if let Target::Journal(name) = &self.target { manifest_of(&*self.disk, name) } else { None };
-        let from = manifest.as_ref().map_or(from, |manifest| manifest.first_to_read(&listing).max(from));
-        let since = self.since.filter(|since| manifest.is_some_and(|manifest| manifest.marks_find(*since)));
         let Self { files, buffer, .. } = self;
         let mut read = |request: ReadRequest| buffer.fill(request.len, |buffer| files.read(request, buffer));
-        let start = StartPoint::find::<F>(&listing, from, since, &mut read);
+        let start = StartPoint::find_with::<F>(manifest.as_ref(), &listing, (from, self.since), &mut read);
         // Events start with 1, so a reader at 0 has missed no record.
         self.trimmed = (start.from() > self.next.max(F::FIRST_SEQ)).then_some(start.from());
         self.next = start.from().max(self.next);

@@ -138,7 +138,11 @@ fn a_close_releases_all_waiting_threads() {
         let flushed = journal.flush();
         assert!(flushed.is_ok(), "{flushed:?}");
         journal.close().unwrap();
-        assert!(disk.names().iter().all(|name| name.ends_with(".seg")), "{:?}", disk.names());
+        assert!(
+            disk.names().iter().all(|name| name.ends_with(".seg") || name.ends_with(".manifest")),
+            "{:?}",
+            disk.names()
+        );
         assert_eq!(closer.join().unwrap(), Some(Ok(())), "both closes succeed");
         for writer in writers {
             writer.join().unwrap();

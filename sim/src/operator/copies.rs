@@ -138,7 +138,8 @@ impl World<'_> {
         Ok(true)
     }
 
-    /// Replaces the live directory, which had the records `before`, with a salvaged one. Returns whether it opens.
+    /// Replaces the live directory, which had the records `before`, with a salvaged one. Returns whether it
+    /// opens.
     pub(super) fn salvage(&mut self, before: &Records) -> Checked<bool> {
         let from = files::to_read(&self.live)?;
         let source =

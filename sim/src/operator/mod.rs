@@ -1,6 +1,6 @@
 //! Plays the operator of a journal, a bus or a session. A seed mixes ordinary work with backups, restores,
-//! salvages, new limits and accidents, and each of these steps is crashed at every call to its disk. The script
-//! sometimes continues from one of the crashes. All steps run the production code.
+//! salvages, new limits and accidents, and each of these steps is crashed at every call to its disk. The
+//! script sometimes continues from one of the crashes. All steps run the production code.
 //!
 //! | invariant | |
 //! |---|---|

@@ -91,7 +91,14 @@ impl OperatorScenario {
             false => vec![Step::Work(write(&mut choice))],
         };
         for _ in 0..if smoke { 16 } else { 40 } {
-            steps.push(step(&mut choice, is_bus, session.is_none()));
+            match step(&mut choice, is_bus, session.is_none()) {
+                // The subscriber is ahead of the backup, and returns only after new events.
+                restore @ Step::Restore { .. } if is_bus && choice.random() => {
+                    let subscribe = Step::Work(Work::Subscribe);
+                    steps.extend([subscribe, restore, Step::Work(write(&mut choice)), subscribe]);
+                }
+                step => steps.push(step),
+            }
         }
         Self { seed, session, keeps_old, steps }
     }

@@ -1,5 +1,5 @@
-//! Decodes the records of subscriptions, sessions and clusters, manifests and switches. The input is a list of
-//! records, with [`SEPARATOR`] between them.
+//! Decodes the records of subscriptions, sessions and clusters, manifests and switches. The input is a list
+//! of records, with [`SEPARATOR`] between them.
 
 use std::fmt::Debug;
 

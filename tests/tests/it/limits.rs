@@ -91,3 +91,30 @@ fn a_writer_that_shares_only_the_lock_of_the_file_is_noticed() {
     other_machine.lock().unwrap();
     assert!(matches!(Directory::open(root.path()), Err(DirectoryError::Locked { .. })));
 }
+
+#[test]
+fn a_kept_segment_that_is_copied_back_after_a_kill_is_retained_until_the_next_trim() {
+    use strandline::Disk as _;
+    use strandline::core::directory::Intent;
+
+    let (disk, name) = (SimDisk::new(512), strandline::JournalName::parse("a").unwrap());
+    let config = Config { keeps_old: true, preallocate_bytes: 0, ..Config::default() };
+    let segment = name.segment_file(strandline::SegmentId(Seq::new(1)));
+    for _ in 0..2 {
+        let shared = std::sync::Arc::new(disk.clone()) as _;
+        let mut journal = strandline::tools::open_journal::<strandline::EventFraming>(
+            &shared,
+            &name,
+            config.clone(),
+            Intent::default(),
+        )
+        .unwrap();
+        journal.core.append(config.opened_at, event()).unwrap();
+        journal.drain().unwrap();
+        assert_eq!(journal.core.view().first(), Seq::new(1));
+        journal.core.trim_to(Seq::new(2));
+        journal.drain().unwrap();
+        let kept = disk.state().file(&format!("{segment}.old")).unwrap().to_vec();
+        disk.write_at(&disk.create(&segment).expect("the segment was removed"), 0, &kept).unwrap();
+    }
+}

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use strandline_core::Seq;
-use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, Manifest};
+use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, Manifest};
 
 use super::ways_out::{WayOut, salvage_command};
 use super::{Diagnosis, Explanation, Positions, Records};
@@ -51,6 +51,11 @@ impl Diagnosis {
                 .map(|(name, _)| name.clone())
                 .collect(),
         });
+        self.add_ways(directory, fault, all);
+    }
+
+    fn add_ways(&mut self, directory: &Path, fault: &Fault, all: &[Fault]) {
+        let (journal, lost) = (&fault.journal, fault.kind.lost());
         let loses = match &fault.kind {
             FaultKind::NewestMissing(lost) => {
                 format!("all records from {} on; new records may reuse their numbers", lost.start)
@@ -60,13 +65,22 @@ impl Diagnosis {
                 .as_ref()
                 .map_or("the replaced records; the foreign ones stay".to_string(), describe_records),
         };
+        let lacks_commands = all.iter().any(|fault| fault.journal.as_str() == INPUT);
+        let lacks_setup = all
+            .iter()
+            .any(|fault| matches!(&fault.kind, FaultKind::SessionNeeds(lost) if lost.start == Seq::ZERO));
         // The verdict alone takes records that the file has lost for an unacknowledged write.
         if matches!(
             fault.kind,
             FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::CorruptEnd(_)
         ) {
             self.ways_out.clear();
-            self.add_way(&salvage_command(directory), "the records that are gone or invalid; it lists them");
+            if !lacks_setup {
+                self.add_way(
+                    &salvage_command(directory),
+                    "the records that are gone or invalid; it lists them",
+                );
+            }
         }
         self.add_way("put the original files back", "nothing");
         self.add_way("restore a backup", "the records that are newer than the backup");
@@ -77,9 +91,14 @@ impl Diagnosis {
                 &if fault.outdates_events() { format!("{accept}, then {rebuild}") } else { accept },
                 &loses,
             );
-        } else if all.iter().all(|fault| fault.journal.as_str() == EVENTS) && lost.is_some() {
+        } else if !lacks_commands
+            && journal.as_str() == EVENTS
+            && matches!(fault.kind, FaultKind::SessionNeeds(_))
+        {
             self.add_way(rebuild, "the events of trimmed commands");
-        } else if matches!(&fault.kind, FaultKind::SessionNeeds(lost) if lost.start > Seq::ZERO) {
+        } else if matches!(&fault.kind, FaultKind::SessionNeeds(lost) if lost.start > Seq::ZERO)
+            && journal.as_str() == INPUT
+        {
             self.add_way(
                 "if `input` still begins with record 0, move the files state-* away and run `doctor` again",
                 "the snapshots, and the numbers of skipped commands",

@@ -146,7 +146,8 @@ impl<'a, F: Printable> Copier<'a, F> {
     }
 }
 
-/// Returns whether the stream has other events than the journal, among those that it got from an earlier history.
+/// Returns whether the stream has other events than the journal, among those that it got from an earlier
+/// history.
 fn differs_since_branch<F: Printable>(
     source: &Source,
     runtime: &Runtime,

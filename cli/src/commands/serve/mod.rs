@@ -52,7 +52,8 @@ pub(crate) struct Flags {
     /// the next two; a default applies only if none is stored [default: 50MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
     max_size: Option<u64>,
-    /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above 80% of
+    /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above
+    /// 80% of
     /// --max-size [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = MaxAge::parse)]
     retain: Option<MaxAge>,

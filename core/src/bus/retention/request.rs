@@ -32,7 +32,8 @@ impl EventBus {
         let bytes_max = limits.bytes_max.unwrap_or(u64::MAX);
         // Ignore the journal's own size limit and events that wait for space. Only the requested size counts.
         let mut occupied = DiskUsage { segments_max: u64::MAX, wanted: 0, ..occupied };
-        // A bus with a far higher limit has large segments and spare files. Room for them would leave no events.
+        // A bus with a far higher limit has large segments and spare files. Room for them would leave no
+        // events.
         if occupied.segment > (bytes_max / 8).max(1 << 20) {
             (occupied.segment, occupied.others) = (bytes_max / 50, occupied.others.min(bytes_max / 50));
         }

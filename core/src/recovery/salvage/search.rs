@@ -24,8 +24,8 @@ pub(in crate::recovery) fn plausible_len<F: Framing>(bytes: &[u8], expected: Seq
 }
 
 impl<F: Framing> SegmentSalvage<F> {
-    /// Searches for the next usable frame from `at`. `invalid.is_zero` states whether all skipped bytes before
-    /// `at` are zero.
+    /// Searches for the next usable frame from `at`. `invalid.is_zero` states whether all skipped bytes
+    /// before `at` are zero.
     pub(super) fn search(
         &mut self,
         bytes: &[u8],

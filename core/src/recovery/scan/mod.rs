@@ -144,6 +144,8 @@ pub struct Scan<F: Framing> {
     stated_first: Option<Seq>,
     times: MarkTimes,
     has_long_tail: bool,
+    /// Marks that state this start or an earlier one do not count.
+    undone: Seq,
     /// Where to continue after the header and first mark of the first file. `None` to read all records.
     start: Option<StartPoint>,
 }
@@ -186,6 +188,7 @@ impl<F: Framing> Scan<F> {
             stated_first: None,
             times: MarkTimes::default(),
             has_long_tail: false,
+            undone: Seq::ZERO,
             start: None,
         });
         scan.begin_file()
@@ -204,7 +207,7 @@ impl<F: Framing> Scan<F> {
         };
         match Self::start(listing, options) {
             ScanStep::Read(request, mut scan) => {
-                scan.start = Some(start);
+                (scan.start, scan.undone) = (Some(start), start.undone);
                 ScanStep::Read(request, scan)
             }
             done @ ScanStep::Done(..) => done,
@@ -515,7 +518,8 @@ impl<F: Framing> Scan<F> {
         let has_successor = self.at + 1 < self.files.len();
         self.end = walk.expected();
         self.proven_end = if has_successor { self.end } else { walk.proven_end() };
-        self.first = self.first.max(walk.stated_first().unwrap_or(Seq::ZERO));
+        self.first =
+            self.first.max(walk.stated_first().filter(|first| *first > self.undone).unwrap_or(Seq::ZERO));
         self.latest = self.latest.max(walk.latest());
         (self.stated_first, self.times) = (self.stated_first.max(walk.stated_first()), walk.times);
         self.last = Some(walk.last_segment());

@@ -7,6 +7,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::segment::{Head, ValidHead, head_len, read_head};
+use crate::directory::Manifest;
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, possible_marks};
 use crate::{Framing, IoFailure, Layout, Listing, Mark, ReadRequest, SegmentFile, SegmentId, Seq, Timestamp};
@@ -23,6 +24,8 @@ pub struct StartPoint {
     /// The first record after `offset`.
     pub(super) next: Seq,
     from: Seq,
+    /// Marks that state this start or an earlier one do not count.
+    pub(super) undone: Seq,
 }
 
 impl StartPoint {
@@ -39,8 +42,41 @@ impl StartPoint {
         since: Option<Timestamp>,
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
+        Self::search::<F>(listing, (from, since), Seq::ZERO, read)
+    }
+
+    /// Works like [`find`](Self::find), but trusts the marks only as far as the manifest confirms them.
+    #[doc(hidden)]
+    pub fn find_with<F: Framing>(
+        manifest: Option<&Manifest>,
+        listing: &Listing,
+        (from, since): (Seq, Option<Timestamp>),
+        read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
+    ) -> Self {
+        let (Some(manifest), Listing::Segments(files)) = (manifest, listing) else {
+            return Self::find::<F>(listing, from, None, read);
+        };
+        let since = since.filter(|since| manifest.marks_find(*since));
+        if files.iter().any(|file| file.id.0 < manifest.oldest) {
+            return Self::search::<F>(listing, (from, since), Seq::LAST, read);
+        }
+        let has_newest = files.iter().any(|file| Some(file.id) == manifest.newest);
+        Self::search::<F>(
+            listing,
+            (if has_newest { from.max(manifest.trimmed) } else { from }, since),
+            manifest.undone,
+            read,
+        )
+    }
+
+    fn search<F: Framing>(
+        listing: &Listing,
+        (from, since): (Seq, Option<Timestamp>),
+        undone: Seq,
+        read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
+    ) -> Self {
         let Listing::Segments(files) = listing else {
-            return Self { segment: Listing::BARE, offset: 0, next: Seq::ZERO, from };
+            return Self { segment: Listing::BARE, offset: 0, next: Seq::ZERO, from, undone };
         };
         let mut files: Vec<_> = files.clone();
         files.sort_by_key(|file| file.id);
@@ -48,7 +84,8 @@ impl StartPoint {
         // The newest mark states where the journal starts. The records before that place were trimmed. After a
         // crash, the last file can be empty, so try the file before it too.
         let newest = files.iter().rev().take(2).find_map(|file| search.last_mark(*file, |_| Some(true)));
-        let first = newest.map_or(Seq::ZERO, |newest| newest.mark.first);
+        let first =
+            newest.map(|newest| newest.mark.first).filter(|first| *first > undone).unwrap_or_default();
         let from = files.first().map_or(from, |oldest| oldest.id.0.max(first).max(from));
         let is_early = |next: Option<Seq>, latest: Option<Timestamp>| {
             next.is_some_and(|next| next <= from)
@@ -59,12 +96,12 @@ impl StartPoint {
                 || search.head(*file).is_some_and(|head| is_early(None, head.latest))
         });
         let Some(file) = files.get(early.saturating_sub(1)).copied() else {
-            return Self { segment: SegmentId(from), offset: 0, next: from, from };
+            return Self { segment: SegmentId(from), offset: 0, next: from, from, undone };
         };
         let place = search.last_mark(file, |found| Some(is_early(Some(found.next?), found.latest)));
         let (offset, next) =
             place.map_or((0, file.id.0), |found| (found.mark.offset, found.next.unwrap_or(file.id.0)));
-        Self { segment: file.id, offset, next, from }
+        Self { segment: file.id, offset, next, from, undone }
     }
 
     /// The first needed record that is retained. If there is none, the first needed one.

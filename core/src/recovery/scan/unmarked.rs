@@ -1,7 +1,8 @@
 //! Distinguishes corruption from a torn write in version 1, which has no marks.
 //!
-//! Valid records after an invalid frame are not enough, because a disk writes blocks in any order. But a crash
-//! only leaves bytes unwritten, and these are zero up to the end of their block or missing from the file.
+//! Valid records after an invalid frame are not enough, because a disk writes blocks in any order. But a
+//! crash only leaves bytes unwritten, and these are zero up to the end of their block or missing from the
+//! file.
 
 use alloc::vec::Vec;
 

@@ -107,7 +107,7 @@ fn a_close_ends_the_retention_thread() {
         bus.close().unwrap();
         reader_thread.join().unwrap();
         let (first, names) = (bus.events().first(), disk.names());
-        assert!(names.iter().all(|name| name.ends_with(".seg")), "{names:?}");
+        assert!(names.iter().all(|name| name.ends_with(".seg") || name.ends_with(".manifest")), "{names:?}");
         let bus = open_with(&disk.after_power_loss(), settings(KEEPS_ALL));
         assert_eq!((bus.events().first(), bus.events().next_seq()), (first, Seq::new(4)));
         // Every event still exists or is in a recorded gap.

@@ -68,7 +68,11 @@ fn a_close_answers_all_accepted_commands() {
         assert!(matches!(session.stopped(), Some(SessionStopped::Closed)));
         let late = session.submit(b"<late>").map(drop);
         assert!(matches!(late, Err(SubmitError::Stopped(SessionStopped::Closed))), "{late:?}");
-        assert!(disk.names().iter().all(|name| name.ends_with(".seg")), "{:?}", disk.names());
+        assert!(
+            disk.names().iter().all(|name| name.ends_with(".seg") || name.ends_with(".manifest")),
+            "{:?}",
+            disk.names()
+        );
         assert_eq!(answers.check_recovery(&disk), answers.len() as u64);
     });
 }
