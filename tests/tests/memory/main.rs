@@ -172,7 +172,10 @@ fn an_event_with_a_unique_source_takes_little_more_memory_than_the_source() {
     let sources: Vec<_> = (0..EVENTS).map(|n| format!("/users/{n:07}")).collect();
     let draft = |source| EventDraft::new("t", source, b"{}");
     let (bus, _) = EventBus::open_with(&directory, BusSettings::default()).unwrap();
-    bus.publish_all(sources.iter().map(|source| draft(source))).unwrap();
+    // Small commits fill each segment. With large ones, the sizes of the indexes would depend on timing.
+    for some in sources.chunks(100) {
+        bus.publish_all(some.iter().map(|source| draft(source))).unwrap();
+    }
     bus.close().unwrap();
     drop(bus);
     let open = |index_events| {
