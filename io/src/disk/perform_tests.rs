@@ -323,7 +323,7 @@ fn a_trimmed_segment_can_be_kept_but_never_replaces_a_file() {
     performer.perform(&remove).unwrap();
     assert_eq!(disk.names(), [format!("{FILE}.old")]);
     assert_eq!(disk.take_log().last().map(String::as_str), Some("sync_directory"));
-    performer.perform(&create(4)).unwrap();
+    performer.perform(&create(40)).unwrap();
     let failure = performer.perform(&remove).unwrap_err();
     assert_eq!((failure.operation, failure.cause), (IoOperation::Remove, IoCause::AlreadyExists));
     assert_eq!(disk.names(), [FILE.to_string(), format!("{FILE}.old")]);
