@@ -121,8 +121,9 @@ impl<F: Framing> SegmentSalvage<F> {
         if start > 0 {
             return Ok((None, at + start as u64));
         }
-        Ok(match self.frame_at(bytes, at)? {
-            found @ (Found::Record { len, .. } | Found::Mark { len, .. }) => (Some(found), at + len as u64),
+        let found = self.frame_at(bytes, at)?;
+        Ok(match found {
+            Found::Record { len, .. } | Found::Mark { len, .. } => (Some(found), at + len as u64),
             Found::Invalid { len, .. } => {
                 let checked =
                     if self.states_near(rest, at) { &mut self.checked } else { &mut self.checked_far };
