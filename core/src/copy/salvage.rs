@@ -160,6 +160,13 @@ impl Salvage {
         if self.file.1.is_some_and(|next| next <= seq) {
             self.fingerprints.insert(seq, F::fingerprint(record));
         }
+        // The session may now start from an older snapshot, and so reach the placeholder of an earlier
+        // salvage.
+        let was_lost = |old: &Manifest| old.lost.iter().any(|lost| lost.contains(&seq));
+        if self.rebuilds_from.is_some_and(|from| from <= seq) && self.manifest.as_ref().is_some_and(was_lost)
+        {
+            self.summary.rebuilt_from.get_or_insert(seq);
+        }
         self.next = seq.next();
         Ok(Take { placeholders, is_copied: self.summary.rebuilt_from.is_none() })
     }

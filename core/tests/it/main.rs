@@ -6,6 +6,7 @@ mod arbitrary_bytes;
 mod bus;
 mod commit;
 mod damage;
+mod directories;
 mod disk;
 mod drafts;
 mod events;
