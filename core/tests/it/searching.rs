@@ -6,7 +6,7 @@ use strandline_core::{
     StartPoint, Verdict,
 };
 
-use crate::disk::{Disk, at, drain, open};
+use crate::disk::{Disk, at, drain, open, small};
 
 const EVENTS: i64 = 400;
 
@@ -160,4 +160,28 @@ fn a_manifest_decides_which_trims_and_times_of_marks_count() {
         }
         assert!(matches!(step, ScanStep::Done(_, report) if report.first.get() == first), "{manifest:?}");
     }
+}
+
+#[test]
+fn a_search_ignores_a_mark_with_another_salt_offset_or_checksum() {
+    for (salt, offset, checksum) in [(1, 0, 0), (0, 1, 0), (0, 0, 1)] {
+        let (mut disk, mut bytes) = (written(), [0; EventFraming::MARK_LEN]);
+        let mut mark = EventFraming::parse_mark(disk.last_file()).unwrap();
+        (mark.first, mark.salt, mark.offset) =
+            (Seq::new(9), mark.salt ^ salt, disk.last_file().len() as u64 + offset);
+        EventFraming::encode_mark(&mark, at(0), &mut bytes);
+        bytes[30] ^= checksum;
+        disk.last_file().extend(bytes);
+        let start = StartPoint::find::<EventFraming>(&disk.listing(), Seq::ZERO, None, |request| {
+            Ok(Bytes::copy_from_slice(disk.slice(request.segment, request.offset, request.len)))
+        });
+        assert_eq!(start.from(), Seq::new(1));
+    }
+}
+
+#[test]
+fn the_time_at_which_a_journal_was_created_is_not_that_of_an_event() {
+    let mut disk = Disk::default();
+    open::<EventFraming>(&mut disk, small(2)).unwrap();
+    assert_eq!(crate::disk::scan_all::<EventFraming>(&disk).1.latest, None);
 }
