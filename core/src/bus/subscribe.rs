@@ -340,6 +340,15 @@ impl Subscription {
         events: &View<EventFraming>,
     ) -> MissedEvents {
         if let Some(gap) = self.gap {
+            // An earlier connection can have received events of the gap, and they can be acknowledged since.
+            let first = from.min(self.resume_from);
+            if gap.reason == GapReason::TooMany
+                && first > gap.from
+                && (window.first..gap.end).contains(&first)
+            {
+                let count = Some(events.count_matches(&self.filter, first, gap.end));
+                return MissedEvents::Gap(RecordedGap { from: first, count, ..gap });
+            }
             // If the subscriber also requests events that are older than its gap, they become part of the
             // gap.
             let more = (from >= window.first).then(|| events.count_matches(&self.filter, from, gap.from));

@@ -631,3 +631,17 @@ fn received_events_are_not_delivered_again_and_their_acknowledgement_is_awaited(
     harness.acknowledge(context, 25).unwrap();
     assert_eq!(harness.receive(context), [Seen::CaughtUp]);
 }
+
+#[test]
+fn a_gap_does_not_name_events_that_were_acknowledged_since() {
+    let mut harness = retaining_bus();
+    let first = harness.subscribe(SubscribeRequest::durable("context"));
+    harness.publish(1_200);
+    harness.receive(first);
+    let second = harness.subscribe(SubscribeRequest::durable("context"));
+    assert_eq!(harness.receive(second)[0], gap(1, 1_200, Some(1_200), GapReason::TooMany));
+    harness.acknowledge(second, 30).unwrap();
+    let mut harness = harness.close_and_restart();
+    let third = harness.subscribe(SubscribeRequest::durable("context"));
+    assert_eq!(harness.receive(third)[0], gap(31, 1_200, Some(1_170), GapReason::TooMany));
+}
