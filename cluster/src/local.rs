@@ -6,7 +6,7 @@ use bytes::Bytes;
 use strandline::session::{Session, SessionJournal};
 use strandline::{Engine, ReadError, ReadStep, Seq};
 use strandline_core::cluster::{
-    LogEnd, LogReader as _, LogRecord, LogUnavailable, Numbered, PositionError, SharedLog, find_position,
+    LogEnd, LogRecord, LogUnavailable, Numbered, PositionError, SharedLog, find_position,
 };
 use tokio::time::{sleep, timeout};
 
@@ -81,7 +81,7 @@ pub(crate) async fn find<E: Engine + Send + 'static, L: SharedLog>(
     let end = find_position(log, journal_end).await?.ok_or(ClusterOpenError::LogMissing)?;
     let mut position = end.position;
     loop {
-        let (found, record) = log.read(position).next().await.map_err(PositionError::from)?;
+        let (found, record) = log.fetch(position).await.map_err(PositionError::from)?;
         let decoded = LogRecord::decode(&record);
         match decoded.map_err(|error| PositionError::Foreign { position: found, error })? {
             LogRecord::Block(block) => {
@@ -103,7 +103,7 @@ pub(crate) async fn reread<L: SharedLog>(log: &L, position: Seq) -> Result<Optio
         if log.last().await? < position {
             return Ok(None);
         }
-        let (found, record) = log.read(position).next().await?;
+        let (found, record) = log.fetch(position).await?;
         Ok((found == position).then_some(record))
     };
     timeout(REREAD_TIMEOUT, read).await.unwrap_or_else(|_| Err(LogUnavailable::new(&"it took too long")))

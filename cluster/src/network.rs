@@ -1,6 +1,7 @@
 //! Messages between the nodes.
 
 use bytes::Bytes;
+use strandline_core::cluster::ClusterAddress;
 
 /// Sends messages to all other nodes. Messages may get lost, or arrive late or twice.
 pub trait Network: Clone + Send + Sync + 'static {
@@ -12,6 +13,12 @@ pub trait Network: Clone + Send + Sync + 'static {
 
     /// Begins to receive messages.
     fn receive(&self) -> impl Future<Output = Self::Receiver> + Send;
+
+    /// Returns the address that the directory of a node remembers.
+    #[doc(hidden)]
+    fn address(&self) -> Option<ClusterAddress> {
+        None
+    }
 }
 
 /// Receives the messages of a [`Network`].

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use strandline::session::{Session, SessionJournal, SessionOpenError, SessionSettings, Setup};
 use strandline::{Directory, Engine, Seq};
 use strandline_core::cluster::{
-    AppendFailure, CLIENT_BYTES_MAX, LogEnd, LogReader as _, LogRecord, LogUnavailable, Numbered,
-    NumberedCommand, PositionError, RecordId, SharedLog, Status,
+    AppendFailure, CLIENT_BYTES_MAX, LogEnd, LogRecord, LogUnavailable, Numbered, NumberedCommand,
+    PositionError, RecordId, SharedLog, Status,
 };
 use tokio::sync::{Notify, mpsc, watch};
 
@@ -223,7 +223,7 @@ pub(crate) async fn begin<L: SharedLog>(log: &L, start: &Bytes) -> Result<(bool,
             Err(error) => return Err(LogUnavailable::new(&error)),
         }
     }
-    let (_, first) = log.read(Seq::new(1)).next().await?;
+    let (_, first) = log.fetch(Seq::new(1)).await?;
     Ok((is_first, first))
 }
 

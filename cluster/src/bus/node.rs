@@ -9,8 +9,8 @@ use strandline::Seq;
 use strandline::bus::EventBus;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    BusReplica, BusStep, LogEnd, LogReader as _, LogRecord, PositionError, ReplicaError, SharedLog, Status,
-    Token, Tokens, find_bus_position,
+    BusReplica, BusStep, LogEnd, LogRecord, PositionError, ReplicaError, SharedLog, Status, Token, Tokens,
+    find_bus_position,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -84,7 +84,7 @@ pub(super) async fn find<L: SharedLog>(log: &L, bus: &EventBus) -> Result<LogEnd
     }
     let before = before?;
     if before.next_command < end.next_command {
-        let (_, record) = log.read(before.position.next()).next().await.map_err(PositionError::from)?;
+        let (_, record) = log.fetch(before.position.next()).await.map_err(PositionError::from)?;
         if let Ok(LogRecord::Events(block)) = LogRecord::decode(&record) {
             compare(bus, block.first, &block.events)?;
         }

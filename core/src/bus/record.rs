@@ -205,7 +205,7 @@ pub(crate) fn get_filter(rest: &mut Fields<'_>) -> Result<(Box<str>, Filter), Sb
 
 /// Writes a group whose entries are texts without fixed fields. The length limit of filters keeps the number
 /// of entries within 16 bits.
-fn put_group<'a>(texts: impl ExactSizeIterator<Item = &'a str>, out: &mut BytesMut) {
+pub(crate) fn put_group<'a>(texts: impl ExactSizeIterator<Item = &'a str>, out: &mut BytesMut) {
     out.put_u16_le(0);
     out.put_u16_le(u16::try_from(texts.len()).unwrap_or(LEN_MAX).min(LEN_MAX));
     for text in texts.take(usize::from(LEN_MAX)) {
@@ -221,7 +221,7 @@ fn id(block: &mut Fields<'_>) -> Result<SubscriptionId, SbeError> {
     block.u64("id").map(SubscriptionId::new)
 }
 
-fn group(rest: &mut Fields<'_>, field: &'static str) -> Result<Vec<String>, SbeError> {
+pub(crate) fn group(rest: &mut Fields<'_>, field: &'static str) -> Result<Vec<String>, SbeError> {
     let (block_len, count) = rest.group(field)?;
     let mut texts = Vec::new();
     for _ in 0..count {

@@ -31,6 +31,37 @@ pub trait SharedLog: Clone + Send + Sync + 'static {
 
     /// Returns the number of the last record, or 0 if there is none.
     fn last(&self) -> impl Future<Output = Result<Seq, LogUnavailable>> + Send;
+
+    /// Returns one record, or the first later one if the log no longer has it. The caller knows that the log has
+    /// reached `position`. Implement this if a reader costs more than one record.
+    fn fetch(&self, position: Seq) -> impl Future<Output = Result<(Seq, Bytes), LogUnavailable>> + Send {
+        async move { self.read(position).next().await }
+    }
+
+    /// Returns the state of the log, for the health of a node. Each node calls this once a second.
+    fn state(&self) -> impl Future<Output = Result<LogState, LogUnavailable>> + Send {
+        async { self.last().await.map(LogState::new) }
+    }
+}
+
+/// The state of a [`SharedLog`] that answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogState {
+    /// The number of the last record, or 0 if there is none.
+    pub last: Seq,
+    /// Why the log accepts no records, and what to do.
+    pub refusal: Option<Box<str>>,
+    /// What needs attention although the log works, and what to do.
+    pub warning: Option<Box<str>>,
+}
+
+impl LogState {
+    /// Returns the state of a log without trouble.
+    #[must_use]
+    pub const fn new(last: Seq) -> Self {
+        Self { last, refusal: None, warning: None }
+    }
 }
 
 /// Identifies a record of a [`SharedLog`]. If a log loses its last records, it gives their numbers to others.

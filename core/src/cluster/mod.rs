@@ -26,7 +26,9 @@
 mod bus_record;
 mod bus_replica;
 mod by_client;
+mod health;
 mod log;
+mod membership;
 mod numbered;
 mod outbox;
 mod position;
@@ -36,7 +38,10 @@ mod tail;
 
 pub use bus_record::{EventBlock, SubscriptionChange, decode_event, encode_event};
 pub use bus_replica::{BusReplica, BusStep};
-pub use log::{AppendFailure, LogReader, LogUnavailable, RecordId, SharedLog};
+pub use health::{Condition, Health};
+pub use log::{AppendFailure, LogReader, LogState, LogUnavailable, RecordId, SharedLog};
+#[doc(hidden)]
+pub use membership::{ClusterAddress, Membership};
 pub use numbered::{Applied, CLIENT_BYTES_MAX, CLIENTS_MIN, Numbered, NumberedError};
 pub use outbox::{Identify, Identity, Token, Tokens};
 pub use position::{LogEnd, PositionError, find_bus_position, find_position};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::log::{LogReader as _, LogUnavailable, RecordId, SharedLog};
+use super::log::{LogUnavailable, RecordId, SharedLog};
 use super::record::{LogRecord, checksum};
 use crate::Seq;
 use crate::sbe::SbeError;
@@ -95,7 +95,7 @@ async fn find<L: SharedLog>(
     if is_before(end.next_command) {
         return Ok(Some(end));
     }
-    let (first, record) = log.read(Seq::new(1)).next().await?;
+    let (first, record) = log.fetch(Seq::new(1)).await?;
     let mut found = end_of(first, &record)?;
     if let Ok(LogRecord::Events(block)) = LogRecord::decode(&record)
         && !is_before(found.next_command)
@@ -120,7 +120,7 @@ async fn find<L: SharedLog>(
 }
 
 async fn end_at<L: SharedLog>(log: &L, position: Seq) -> Result<LogEnd, PositionError> {
-    let (position, record) = log.read(position).next().await?;
+    let (position, record) = log.fetch(position).await?;
     end_of(position, &record)
 }
 

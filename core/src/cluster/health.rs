@@ -1,0 +1,125 @@
+//! The health of a node, and the message that reports it.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+
+use super::record::{SCHEMA, Status};
+use crate::bus::record::{group, put_group};
+use crate::sbe::{SbeError, Template, put_data};
+
+pub(super) const HEALTH: Template = Template { id: 12, block_len: 9 };
+
+/// Whether a node can store events or commands, or why not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Condition {
+    /// The node works.
+    Ready,
+    /// The node lacks records of the log, or the log lacks those of a node.
+    CatchingUp,
+    /// No node of the session leads.
+    NoLeader,
+    /// The log does not answer, or was deleted.
+    LogUnavailable,
+    /// The log is full, or could lose records.
+    LogRefuses,
+    /// The node has no space for its journals.
+    DiskFull,
+    /// The node has stopped.
+    Stopped,
+}
+
+impl Condition {
+    /// All conditions, in the order of their values in messages.
+    pub const ALL: &[Self] = &[
+        Self::Ready,
+        Self::CatchingUp,
+        Self::NoLeader,
+        Self::LogUnavailable,
+        Self::LogRefuses,
+        Self::DiskFull,
+        Self::Stopped,
+    ];
+
+    /// Returns the name in JSON and metrics.
+    #[must_use]
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::CatchingUp => "catching_up",
+            Self::NoLeader => "no_leader",
+            Self::LogUnavailable => "log_unavailable",
+            Self::LogRefuses => "log_refuses",
+            Self::DiskFull => "disk_full",
+            Self::Stopped => "stopped",
+        }
+    }
+}
+
+/// The health of a node. Its readiness, metrics, log messages and reports all come from this value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Health {
+    /// Whether the node works.
+    pub condition: Condition,
+    /// The cause of the condition, and what to do. Empty if the node is ready.
+    pub reason: Box<str>,
+    /// What needs attention in the log although it works.
+    pub warning: Option<Box<str>>,
+    /// How many known events or commands the node has not recorded yet.
+    pub behind: u64,
+    /// The nodes that this process has heard, and that are silent now. A new node replaces one of them.
+    pub missing: Vec<Box<str>>,
+}
+
+impl Health {
+    /// Returns a health of which only the condition is known.
+    #[must_use]
+    pub fn new(condition: Condition, reason: &str) -> Self {
+        Self { condition, reason: reason.into(), warning: None, behind: 0, missing: Vec::new() }
+    }
+
+    /// Returns the reason unless the node is ready.
+    #[must_use]
+    pub fn trouble(&self) -> Option<&str> {
+        (self.condition != Condition::Ready).then_some(&self.reason)
+    }
+
+    /// Returns a message with the status, followed by the health. [`Status::decode`] ignores the health.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encode_after(&self, status: &Status) -> Bytes {
+        let mut out = BytesMut::from(status.encode());
+        SCHEMA.put_header(HEALTH, &mut out);
+        out.put_u64_le(self.behind);
+        out.put_u8(self.condition as u8);
+        put_group(self.missing.iter().map(|node| &**node), &mut out);
+        put_data(self.reason.as_bytes(), &mut out);
+        put_data(self.warning.as_deref().unwrap_or_default().as_bytes(), &mut out);
+        out.freeze()
+    }
+
+    /// Decodes the health that follows a status.
+    ///
+    /// # Errors
+    /// Returns an [`SbeError`] if the message has none, as in those of an earlier release.
+    #[doc(hidden)]
+    pub fn decode_after_status(message: &[u8]) -> Result<Self, SbeError> {
+        let bytes = message.get(Status::decode(message)?.encode().len()..).unwrap_or_default();
+        let (_, mut block, mut rest) = SCHEMA.open(bytes, &[HEALTH])?;
+        let (behind, value) = (block.u64("behind")?, block.u8("condition")?);
+        let condition =
+            *Condition::ALL.get(usize::from(value)).ok_or(SbeError::Value { field: "condition", value })?;
+        let missing = group(&mut rest, "missing")?.into_iter().map(Into::into).collect();
+        let (reason, warning) = (rest.text("reason")?.into(), rest.text("warning")?);
+        Ok(Self {
+            condition,
+            reason,
+            warning: (!warning.is_empty()).then(|| warning.into()),
+            behind,
+            missing,
+        })
+    }
+}
