@@ -16,13 +16,19 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct Backoff {
     first: Duration,
     pause: Duration,
+    longest: Duration,
     choice: Rng,
 }
 
 impl Backoff {
     pub(super) fn new(seed: u64) -> Self {
         let first = Duration::from_millis(100);
-        Self { first, pause: first, choice: Rng::with_seed(seed) }
+        Self { first, pause: first, longest: PAUSE_MAX, choice: Rng::with_seed(seed) }
+    }
+
+    /// Limits the growth of the pauses.
+    pub(super) fn at_most(self, longest: Duration) -> Self {
+        Self { longest, ..self }
     }
 
     /// Sets the first pause, as the server requested it.
@@ -43,7 +49,7 @@ impl Backoff {
     /// Returns a random time between half of the current pause and all of it. Doubles the pause.
     pub(super) fn next(&mut self) -> Duration {
         let pause = self.pause.mul_f64(0.5 + self.choice.f64() / 2.0);
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.pause = (self.pause * 2).min(self.longest);
         pause
     }
 }

@@ -15,7 +15,7 @@ pub enum ClientError {
         "`{address}` is not the address of a bus; use http://HOST:PORT or http://HOST:PORT/PATH, or unix:PATH on the command line"
     )]
     Address {
-        /// The address, as the caller passed it.
+        /// The address, as the caller passed it, but without credentials.
         address: String,
     },
     /// The server refused the request.
@@ -51,6 +51,29 @@ impl ClientError {
     pub(super) fn is_unknown(&self) -> bool {
         let unknown = [StatusCode::CONFLICT, StatusCode::NOT_FOUND];
         matches!(self, Self::Refused { status, .. } if unknown.contains(status))
+    }
+
+    /// The status of a refusal.
+    pub(super) const fn status(&self) -> Option<StatusCode> {
+        match self {
+            Self::Refused { status, .. } => Some(*status),
+            _ => None,
+        }
+    }
+
+    /// Whether the cause lies in one node, so that another node can do better.
+    pub(super) fn is_node_failure(&self) -> bool {
+        matches!(self, Self::Connection(_) | Self::Http(_))
+            || self.status().is_some_and(|status| matches!(status.as_u16(), 502..=504 | 507))
+    }
+
+    /// Whether a node may have executed the request despite this error, or may do so later.
+    pub(super) fn may_take_effect(&self) -> bool {
+        match self {
+            // Other errors of this kind occur while connecting, before the request is sent.
+            Self::Connection(error) => matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::Other),
+            _ => self.is_node_failure(),
+        }
     }
 
     /// Whether the same request can succeed later.

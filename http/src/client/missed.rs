@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 
+use axum::http::Response;
 use axum::http::header::ACCEPT;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
@@ -11,6 +12,7 @@ use serde_json::value::RawValue;
 use strandline_core::{Filter, HistoryId};
 
 use super::error::ClientError;
+use super::route::Route;
 use super::subscriber::Received;
 use super::{Client, in_time, refused};
 use crate::Gap;
@@ -61,10 +63,12 @@ impl Missed {
     pub(super) async fn next(
         &mut self,
         client: &Client,
+        route: &mut Route,
         followed: Option<HistoryId>,
     ) -> Result<Option<Received>, ClientError> {
         if self.page.is_empty() && self.after < self.gap.to {
-            self.page = client.page(followed, &page_url(self.after + 1, self.gap.to, &self.filter)).await?;
+            self.page =
+                client.page(route, followed, &page_url(self.after + 1, self.gap.to, &self.filter)).await?;
         }
         let next = self.page.pop_front();
         match &next {
@@ -78,16 +82,23 @@ impl Missed {
 
 impl Client {
     /// Fetches one page of events.
-    async fn page(&self, followed: Option<HistoryId>, path: &str) -> Result<VecDeque<Received>, ClientError> {
-        let head = self.request_in(followed, path).header(ACCEPT, BATCH);
-        let response = self.send(head, Bytes::new()).await?;
-        let status = response.status();
-        let body = read(response.into_body()).await?;
-        if !status.is_success() {
-            return Err(refused(status, &body));
-        }
-        parse_page(&body)
+    async fn page(
+        &self,
+        route: &mut Route,
+        followed: Option<HistoryId>,
+        path: &str,
+    ) -> Result<VecDeque<Received>, ClientError> {
+        let head = self.request_in(route.node(), followed, path).header(ACCEPT, BATCH);
+        let response = route.attempt(self.send(route.node(), head, Bytes::new())).await?;
+        parse_page(&read_answer(response).await?)
     }
+}
+
+/// Returns the body of a successful answer that can be as long as a page.
+pub(super) async fn read_answer(response: Response<Incoming>) -> Result<Vec<u8>, ClientError> {
+    let status = response.status();
+    let body = read(response.into_body()).await?;
+    if status.is_success() { Ok(body) } else { Err(refused(status, &body)) }
 }
 
 /// Parses the events and gaps of a page.

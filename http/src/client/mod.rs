@@ -1,21 +1,29 @@
 //! A client of the bus. It publishes each event once, even if it has to send the event again. It also
 //! subscribes to events, and reconnects by itself after a lost connection or a restart of the server.
+//! If several nodes share the bus, it moves to another one when its node fails.
 
+mod abandoned;
 mod backoff;
 mod connect;
 mod error;
 pub(crate) mod missed;
+mod nodes;
 mod operator;
+mod readiness;
+mod route;
 pub(crate) mod sse;
 mod subscriber;
+#[cfg(test)]
+mod tests;
 
+use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use axum::http::{Method, Request, Response, StatusCode, Uri};
+use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
@@ -28,6 +36,8 @@ use tokio::time::timeout;
 use backoff::Backoff;
 pub use connect::{Address, Connect, Connecting};
 pub use error::ClientError;
+use nodes::{Node, Nodes};
+use route::{Failed, Route};
 pub use strandline::bus::SubscribeRequest;
 pub use subscriber::{Received, Subscriber};
 
@@ -43,10 +53,12 @@ pub use crate::deprecated::{Delivered, Follow};
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The maximum time to wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of attempts to publish an event.
+/// The maximum number of attempts to publish an event to a single server.
 const TRIES_MAX: u32 = 8;
+/// The longest pause before an attempt at another node.
+const MOVE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// A client of one server. A clone has the same settings.
+/// A client of one server, or of the nodes of one bus. A clone has the same settings.
 ///
 /// ```no_run
 /// use strandline_http::client::{Client, Received, SubscribeRequest};
@@ -75,16 +87,23 @@ const TRIES_MAX: u32 = 8;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Client {
-    connect: Arc<dyn Connect>,
-    host: String,
-    /// The path under which the bus is mounted in another server, or an empty string.
-    base: String,
-    token: Option<Box<str>>,
+    nodes: Arc<Nodes>,
+    token: Option<Token>,
     /// The identity of the directory that the server must have open. `None` for any.
     directory: Option<Box<str>>,
     /// The seed of the random pauses. Clients have different seeds, so that they do not all retry at the same
     /// time.
     seed: u64,
+}
+
+/// A token, which `Debug` hides.
+#[derive(Clone)]
+struct Token(Box<str>);
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(a secret)")
+    }
 }
 
 /// The answer to a published event.
@@ -102,52 +121,39 @@ impl Client {
     /// Creates a client of the server at `http://HOST:PORT`, or at `http://HOST:PORT/PATH` if the bus is
     /// mounted under a path.
     ///
+    /// Separate the nodes of one bus with commas: `http://a:7878,http://b:7878`. The client starts at the
+    /// first. It moves on if a node is unreachable, is silent for 5 s, or answers 502, 503, 504 or 507. It
+    /// repeats a request for about a minute, and a subscriber never gives up.
+    ///
     /// # Errors
     /// Returns [`ClientError::Address`] if the address has another form.
     pub fn new(address: &str) -> Result<Self, ClientError> {
-        let bad = || ClientError::Address { address: address.to_string() };
-        let uri: Uri = address.parse().map_err(|_| bad())?;
-        let (Some("http"), Some(authority)) = (uri.scheme_str(), uri.authority()) else { return Err(bad()) };
-        if uri.query().is_some() || address.contains('#') {
-            return Err(bad());
-        }
-        let name = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_string();
-        let port = match uri.port() {
-            // An invalid port is an error, not port 80.
-            Some(port) => port.as_str().parse().map_err(|_| bad())?,
-            None if authority.as_str().len() > uri.host().unwrap_or_default().len() => {
-                return Err(bad());
-            }
-            None => 80,
-        };
-        let base = uri.path().trim_end_matches('/').to_string();
-        Ok(Self { base, ..Self::on(Address::Tcp(name, port), authority.as_str()) })
+        Nodes::parse(address).map(Self::of)
     }
 
     /// Creates a client of the server that listens on a Unix socket.
     #[must_use]
     pub fn unix(path: impl Into<std::path::PathBuf>) -> Self {
-        Self::on(Address::Unix(path.into()), "localhost")
+        let path = path.into();
+        let name = format!("unix:{}", path.display());
+        Self::of(Nodes::new(vec![Node { name, ..Node::new(Address::Unix(path), "localhost") }]))
     }
 
     /// Creates a client that connects with `connect` and sends `host` in the `Host` header.
     #[must_use]
     pub fn on(connect: impl Connect, host: &str) -> Self {
-        let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), host);
-        Self {
-            connect: Arc::new(connect),
-            host: host.to_string(),
-            base: String::new(),
-            token: None,
-            directory: None,
-            seed,
-        }
+        Self::of(Nodes::new(vec![Node::new(connect, host)]))
+    }
+
+    fn of(nodes: Nodes) -> Self {
+        let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
+        Self { nodes: Arc::new(nodes), token: None, directory: None, seed }
     }
 
     /// Sets the token that the client sends with each request.
     #[must_use]
     pub fn with_token(self, token: &str) -> Self {
-        Self { token: Some(token.into()), ..self }
+        Self { token: Some(Token(token.into())), ..self }
     }
 
     /// Sets the seed of the random pauses, for reproducible tests.
@@ -165,19 +171,16 @@ impl Client {
     /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), the event may have been
     /// published.
     pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
+        if self.nodes.are_several() {
+            let published = self.at_any_node(|node| self.publish_at(node, event)).await;
+            return published.map_err(Failed::into_publish_error);
+        }
         let mut backoff = Backoff::new(self.seed);
         let mut tries = 0;
         loop {
             tries += 1;
-            let body = Bytes::copy_from_slice(event.as_bytes());
-            let head = self.request(Method::POST, "/v1/events");
-            let head = head.header(CONTENT_TYPE, "application/cloudevents+json");
-            match self.answer(head, body).await {
-                Ok(answer) => {
-                    let published: Published = serde_json::from_slice(&answer)
-                        .map_err(|error| ClientError::Answer(error.to_string()))?;
-                    return Ok(published.sequence);
-                }
+            match self.publish_at(0, event).await {
+                Ok(sequence) => return Ok(sequence),
                 Err(error) if error.is_temporary() && tries < TRIES_MAX => {
                     if tries == 1 {
                         tracing::warn!("{error}; trying to publish again for a few seconds");
@@ -193,6 +196,9 @@ impl Client {
     /// when this returns. `connection` is the number of the connection that received the events: see
     /// [`Subscriber::connection`].
     ///
+    /// With several nodes, the request goes to the node that holds the connection. If it is not a current
+    /// connection of this client or a clone, the client asks each node once.
+    ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the acknowledgement or does not answer.
     pub async fn acknowledge(
@@ -201,10 +207,21 @@ impl Client {
         connection: u64,
         sequence: u64,
     ) -> Result<(), ClientError> {
-        let path = format!("{}/ack", subscription_path(subscription));
-        let body = Bytes::from(format!("{{\"sequence\":{sequence},\"connection\":{connection}}}"));
-        let head = self.request(Method::POST, &path).header(CONTENT_TYPE, "application/json");
-        self.answer(head, body).await.map(drop)
+        let holder = self.nodes.holder_of(subscription, connection);
+        let mut route = Route::new(self);
+        let first = holder.unwrap_or(route.node());
+        let at = |node| self.acknowledge_at(node, subscription, connection, sequence);
+        let Err(mut failure) = route.attempt(at(first)).await else { return Ok(()) };
+        if holder.is_none() {
+            for node in self.nodes.after(first) {
+                let Err(error) = route.attempt(at(node)).await else { return Ok(()) };
+                // Report a takeover only if every node denies the connection.
+                if failure.is_unknown() {
+                    failure = error;
+                }
+            }
+        }
+        Err(failure)
     }
 
     /// Creates a subscriber. It connects and subscribes in the first call of [`recv`](Subscriber::recv). If
@@ -216,14 +233,57 @@ impl Client {
         Subscriber::new(self.clone(), request)
     }
 
+    /// Returns the addresses for messages, separated by commas and without credentials.
+    #[must_use]
+    pub fn address(&self) -> String {
+        self.nodes.list.iter().map(|node| &*node.name).collect::<Vec<_>>().join(",")
+    }
+
+    async fn publish_at(&self, node: usize, event: &str) -> Result<u64, ClientError> {
+        let head = self.request(node, Method::POST, "/v1/events");
+        let head = head.header(CONTENT_TYPE, "application/cloudevents+json");
+        let answer = self.answer(node, head, Bytes::copy_from_slice(event.as_bytes())).await?;
+        let published: Published =
+            serde_json::from_slice(&answer).map_err(|error| ClientError::Answer(error.to_string()))?;
+        Ok(published.sequence)
+    }
+
+    async fn acknowledge_at(
+        &self,
+        node: usize,
+        subscription: &str,
+        connection: u64,
+        sequence: u64,
+    ) -> Result<(), ClientError> {
+        let path = format!("{}/ack", subscription_path(subscription));
+        let body = format!("{{\"sequence\":{sequence},\"connection\":{connection}}}");
+        self.post(node, &path, body.into()).await.map(drop)
+    }
+
+    /// Sends JSON and returns the body of the answer.
+    async fn post(&self, node: usize, path: &str, body: Bytes) -> Result<Bytes, ClientError> {
+        let head = self.request(node, Method::POST, path).header(CONTENT_TYPE, "application/json");
+        self.answer(node, head, body).await
+    }
+
+    fn backoff(&self, seed: u64) -> Backoff {
+        let backoff = Backoff::new(seed);
+        if self.nodes.are_several() { backoff.at_most(MOVE_PAUSE_MAX) } else { backoff }
+    }
+
     /// Starts a request for a path of the bus.
-    fn request(&self, method: Method, path: &str) -> axum::http::request::Builder {
-        Request::builder().method(method).uri(format!("{}{path}", self.base))
+    fn request(&self, node: usize, method: Method, path: &str) -> axum::http::request::Builder {
+        Request::builder().method(method).uri(format!("{}{path}", self.nodes.list[node].base))
     }
 
     /// Starts a request for the events after a position in the history `followed`.
-    fn request_in(&self, followed: Option<HistoryId>, path: &str) -> axum::http::request::Builder {
-        let mut head = self.request(Method::GET, path);
+    fn request_in(
+        &self,
+        node: usize,
+        followed: Option<HistoryId>,
+        path: &str,
+    ) -> axum::http::request::Builder {
+        let mut head = self.request(node, Method::GET, path);
         if let Some(headers) = head.headers_mut() {
             crate::history::write(headers, followed);
         }
@@ -231,8 +291,13 @@ impl Client {
     }
 
     /// Sends a request and returns the whole body of the answer.
-    async fn answer(&self, head: axum::http::request::Builder, body: Bytes) -> Result<Bytes, ClientError> {
-        let response = self.send(head, body).await?;
+    async fn answer(
+        &self,
+        node: usize,
+        head: axum::http::request::Builder,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
+        let response = self.send(node, head, body).await?;
         let status = response.status();
         let body = in_time(Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect()).await?;
         let body = body.map_err(|error| ClientError::Connection(std::io::Error::other(error)))?.to_bytes();
@@ -243,18 +308,21 @@ impl Client {
     /// would compile the HTTP connection again.
     fn send(
         &self,
+        node: usize,
         head: axum::http::request::Builder,
         body: Bytes,
     ) -> BoxFuture<'_, Result<Response<Incoming>, ClientError>> {
-        Box::pin(self.send_request(head, body))
+        Box::pin(self.send_request(node, head, body))
     }
 
     async fn send_request(
         &self,
+        node: usize,
         mut head: axum::http::request::Builder,
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
-        let connection = in_time(self.connect.connect()).await??;
+        let node = &self.nodes.list[node];
+        let connection = in_time(node.connect.connect()).await??;
         let (mut sender, connection) = in_time(http1::handshake(TokioIo::new(connection))).await??;
         // The connection closes after the body of the answer.
         tokio::spawn(async move {
@@ -262,8 +330,8 @@ impl Client {
                 tracing::debug!(%error, "a connection ended early");
             }
         });
-        head = head.header(HOST, &self.host);
-        if let Some(token) = &self.token {
+        head = head.header(HOST, &node.host);
+        if let Some(Token(token)) = &self.token {
             head = head.header(AUTHORIZATION, format!("Bearer {token}"));
         }
         if let Some(directory) = &self.directory {
@@ -283,8 +351,11 @@ fn subscription_path(name: &str) -> String {
 
 /// Returns an error if the server does not answer within [`ANSWER_TIMEOUT`].
 async fn in_time<T>(answer: impl Future<Output = T>) -> Result<T, ClientError> {
-    let silent = |_| std::io::Error::new(std::io::ErrorKind::TimedOut, "the server did not answer in time");
-    Ok(timeout(ANSWER_TIMEOUT, answer).await.map_err(silent)?)
+    timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| no_answer())
+}
+
+fn no_answer() -> ClientError {
+    std::io::Error::new(std::io::ErrorKind::TimedOut, "the server did not answer in time").into()
 }
 
 fn refused(status: StatusCode, body: &[u8]) -> ClientError {

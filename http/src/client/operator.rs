@@ -1,7 +1,6 @@
 //! Requests of operators, who manage the subscriptions and the events of others.
 
-use axum::http::Method;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 
 use super::error::ClientError;
@@ -24,8 +23,8 @@ impl Client {
     pub async fn force_acknowledge(&self, subscription: &str, sequence: u64) -> Result<(), ClientError> {
         let path = format!("{}/ack", subscription_path(subscription));
         let body = format!("{{\"sequence\":{sequence},\"force\":true}}");
-        let head = self.request(Method::POST, &path).header(CONTENT_TYPE, "application/json");
-        self.answer(head, body.into()).await.map(drop)
+        let answer = self.at_any_node(|node| self.post(node, &path, body.clone().into())).await;
+        answer.map(drop).map_err(|failed| failed.last)
     }
 
     /// Removes a durable subscription.
@@ -33,18 +32,26 @@ impl Client {
     /// # Errors
     /// Returns a [`ClientError`] if there is no such subscription, or the server does not answer.
     pub async fn remove_subscription(&self, subscription: &str) -> Result<(), ClientError> {
-        let head = self.request(Method::DELETE, &subscription_path(subscription));
-        self.answer(head, Bytes::new()).await.map(drop)
+        let path = subscription_path(subscription);
+        let remove = |node| self.answer(node, self.request(node, Method::DELETE, &path), Bytes::new());
+        match self.at_any_node(remove).await {
+            Ok(_) => Ok(()),
+            // An earlier attempt may have removed it.
+            Err(failed) if failed.is_uncertain && failed.last.status() == Some(StatusCode::NOT_FOUND) => {
+                Ok(())
+            }
+            Err(failed) => Err(failed.last),
+        }
     }
 
-    /// Drops old events, and returns which subscriptions lose some.
+    /// Drops old events, and returns which subscriptions lose some. Each node drops its own events, so
+    /// this request always goes to the first address.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the request or does not answer.
     pub async fn compact(&self, request: &CompactRequest) -> Result<CompactDocument, ClientError> {
         let bad = |error: serde_json::Error| ClientError::Answer(error.to_string());
         let body = serde_json::to_vec(request).map_err(bad)?;
-        let head = self.request(Method::POST, "/v1/compact").header(CONTENT_TYPE, "application/json");
-        serde_json::from_slice(&self.answer(head, body.into()).await?).map_err(bad)
+        serde_json::from_slice(&self.post(0, "/v1/compact", body.into()).await?).map_err(bad)
     }
 }

@@ -1,6 +1,7 @@
 //! Receives the events of a subscription, and reconnects after a lost connection.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
@@ -11,13 +12,17 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 use strandline::bus::SubscribeRequest;
 use strandline_core::{HistoryId, Seq};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::abandoned::Abandoned;
 use super::backoff::Backoff;
 use super::error::ClientError;
 use super::missed::Missed;
+use super::nodes::Holder;
+use super::readiness::IdleWatch;
+use super::route::{REPEAT_FOR, Route};
 use super::sse::{Message, Parser};
-use super::{ANSWER_BYTES_MAX, Client, in_time, refused};
+use super::{ANSWER_BYTES_MAX, Client, in_time, no_answer, refused};
 use crate::Gap;
 use crate::parameters::write_filter;
 
@@ -51,6 +56,12 @@ pub enum Received {
 #[derive(Debug)]
 pub struct Subscriber {
     client: Client,
+    /// The node of the connection, or of the next attempt to connect.
+    route: Route,
+    idle: IdleWatch,
+    abandoned: Abandoned,
+    /// Whether the server ended the last connection, perhaps because the subscription was removed.
+    may_be_removed: bool,
     request: SubscribeRequest,
     /// The event after which the next connection continues: the last received one, or the end of a gap. At
     /// first, this is the position that the caller requested.
@@ -86,8 +97,8 @@ struct Connection {
     messages: VecDeque<Message>,
     /// The time when data last arrived.
     last_data_at: Instant,
-    /// The number of this connection, which acknowledgements need. `None` until the server has sent it.
-    number: Option<u64>,
+    /// The number and the node, which acknowledgements need. `None` until the server has sent the number.
+    holder: Option<Arc<Holder>>,
     /// The history of the events on this connection.
     history: Option<HistoryId>,
 }
@@ -113,9 +124,13 @@ fn query(request: &SubscribeRequest) -> String {
 
 impl Subscriber {
     pub(super) fn new(client: Client, request: SubscribeRequest) -> Self {
-        let (last, backoff) = (request.last_sequence.map(Seq::get), Backoff::new(client.seed));
-        let ack_backoff = Backoff::new(client.seed ^ 1);
+        let (last, backoff) = (request.last_sequence.map(Seq::get), client.backoff(client.seed));
+        let ack_backoff = client.backoff(client.seed ^ 1);
         Self {
+            route: Route::new(&client),
+            idle: IdleWatch::new(),
+            abandoned: Abandoned::default(),
+            may_be_removed: false,
             client,
             request,
             last,
@@ -159,20 +174,11 @@ impl Subscriber {
                         Received::Gap(gap) => self.returned = Some(gap.resume_after),
                         Received::AwaitingAck { .. } => {}
                     }
+                    self.route.handle_success();
                     return Ok(delivered);
                 }
                 Ok(None) => {}
-                Err(error) => {
-                    self.connection = None;
-                    if !error.is_temporary() {
-                        return Err(error);
-                    }
-                    // Log only the first failure since the last message arrived.
-                    if !std::mem::replace(&mut self.is_disconnected, true) {
-                        tracing::warn!("reconnecting: {error}");
-                    }
-                    self.backoff.pause().await;
-                }
+                Err(error) => self.recover(error).await?,
             }
         }
     }
@@ -202,28 +208,86 @@ impl Subscriber {
         };
         self.processed = Some(sequence);
         let in_history = self.connection.as_ref().filter(|connection| connection.history == self.history);
-        let Some(connection) = in_history.and_then(|connection| connection.number) else {
+        let Some(connection) = in_history.and_then(Connection::number) else {
             self.retry_ack_at = Some(Instant::now() + self.ack_backoff.next());
             return Ok(());
         };
-        match self.client.acknowledge(name, connection, sequence).await {
+        let answer = self.client.acknowledge_at(self.route.node(), name, connection, sequence);
+        match self.route.attempt(answer).await {
             Ok(()) => {
                 self.ack_backoff.reset();
                 self.retry_ack_at = None;
             }
-            Err(error) if error.is_temporary() || error.is_unknown() => {
+            Err(error) if self.client.can_retry(&error) || error.is_unknown() => {
                 self.retry_ack_at = Some(Instant::now() + self.ack_backoff.next());
+                if self.client.nodes.are_several() && error.is_node_failure() {
+                    self.disconnect(&error);
+                    self.route.move_on();
+                }
             }
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
+    /// Ends the connection. With several nodes, first repeats an unconfirmed acknowledgement for up to a
+    /// minute, so that the next run does not get its events again.
+    ///
+    /// # Errors
+    /// Returns a [`ClientError`] if none of several nodes confirms the acknowledgement.
+    pub async fn close(mut self) -> Result<(), ClientError> {
+        // Events are discarded from here on, and the end of a fetched gap would acknowledge them.
+        (self.fetches_missed, self.missed) = (false, None);
+        let confirm = async {
+            while self.client.nodes.are_several() && self.unconfirmed().is_some() {
+                match self.receive().await {
+                    Ok(Some(Received::Gap(_))) => return Err(ClientError::Answer("it reports a gap".into())),
+                    Ok(_) => {}
+                    Err(error) => self.recover(error).await?,
+                }
+            }
+            Ok(())
+        };
+        timeout(REPEAT_FOR, confirm).await.map_err(|_| no_answer())?
+    }
+
     /// Returns the number of the current connection, for [`Client::acknowledge`]. `None` without a connection
     /// or a durable subscription.
     #[must_use]
     pub fn connection(&self) -> Option<u64> {
-        self.connection.as_ref()?.number
+        self.connection.as_ref()?.number()
+    }
+
+    /// Prepares the next attempt after a failure, or returns the error if it is final.
+    async fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
+        let was_connected = self.connection.take().is_some();
+        if was_connected && matches!(error, ClientError::Ended) && self.abandoned.take() {
+            // Stay at this node, because it knows whether the subscription was removed.
+            self.may_be_removed = true;
+            self.disconnect(&"an earlier attempt to connect may have ended this connection");
+        } else if self.client.can_retry(&error) {
+            self.disconnect(&error);
+            self.route.move_on();
+        } else {
+            return Err(error);
+        }
+        self.backoff.pause().await;
+        Ok(())
+    }
+
+    fn disconnect(&mut self, reason: &dyn std::fmt::Display) {
+        self.connection = None;
+        let has_several = self.client.nodes.are_several();
+        // Log only the first failure since the last message arrived.
+        if !std::mem::replace(&mut self.is_disconnected, true) {
+            let node = if has_several { format!("{}: ", self.route.name()) } else { String::new() };
+            tracing::warn!("reconnecting: {node}{reason}");
+        }
+        // The pages of a node that is behind end early, which would skip the rest of the gap. So subscribe
+        // after the last fetched event, and let the next node report its own gap.
+        if has_several && self.missed.take_if(|missed| !missed.is_complete()).is_some() {
+            self.has_connected = false;
+        }
     }
 
     /// Returns the next result from the connection. `None` if the caller has to call again.
@@ -236,25 +300,7 @@ impl Subscriber {
         }
         let Some(connection) = &mut self.connection else { return Ok(None) };
         let Some(message) = connection.messages.pop_front() else {
-            // An acknowledgement can fail although the stream stays open. The server may then be waiting for
-            // this acknowledgement, so repeat it when it is due.
-            let due = self.retry_ack_at.unwrap_or_else(|| connection.last_data_at + SILENCE_MAX);
-            let Ok(messages) = timeout_at(due, connection.read()).await else {
-                if let Some(processed) = self.unconfirmed() {
-                    self.acknowledge(processed).await?;
-                }
-                return Ok(None);
-            };
-            let messages = messages?;
-            if let Some(retry) = connection.parser.retry_ms {
-                self.backoff.set_first(Duration::from_millis(retry));
-            }
-            if !messages.is_empty() {
-                self.is_disconnected = false;
-                self.backoff.reset();
-            }
-            connection.messages.extend(messages);
-            return Ok(None);
+            return self.wait_for_messages().await.map(|()| None);
         };
         // The gap for a position of another history precedes all other messages with a number. Until one of
         // them arrives, the next connection has to name the old history again.
@@ -276,10 +322,43 @@ impl Subscriber {
         Ok(None)
     }
 
+    /// Waits until data arrives, an acknowledgement is due, or another node is better.
+    async fn wait_for_messages(&mut self) -> Result<(), ClientError> {
+        let Some(connection) = &mut self.connection else { return Ok(()) };
+        // An acknowledgement can fail although the stream stays open. The server may then be waiting for this
+        // acknowledgement, so repeat it when it is due.
+        let due = self.retry_ack_at.unwrap_or_else(|| connection.last_data_at + SILENCE_MAX);
+        let read = tokio::select! {
+            biased;
+            read = timeout_at(due, connection.read()) => read,
+            node = self.idle.better_node(&self.client, self.route.node()) => {
+                self.disconnect(&"the node is not ready");
+                self.route.move_to(node);
+                return Ok(());
+            }
+        };
+        let Ok(messages) = read else {
+            if let Some(processed) = self.unconfirmed() {
+                self.acknowledge(processed).await?;
+            }
+            return Ok(());
+        };
+        let messages = messages?;
+        if let Some(retry) = connection.parser.retry_ms {
+            self.backoff.set_first(Duration::from_millis(retry));
+        }
+        if !messages.is_empty() {
+            (self.is_disconnected, self.idle) = (false, IdleWatch::new());
+            self.backoff.reset();
+        }
+        connection.messages.extend(messages);
+        Ok(())
+    }
+
     /// Returns the next event of a gap. `None` if the caller has to call again.
     async fn next_missed(&mut self) -> Result<Option<Received>, ClientError> {
         let Some(missed) = &mut self.missed else { return Ok(None) };
-        let next = missed.next(&self.client, self.history).await?;
+        let next = missed.next(&self.client, &mut self.route, self.history).await?;
         self.is_disconnected = false;
         self.backoff.reset();
         match &next {
@@ -353,7 +432,12 @@ impl Subscriber {
             }
             ("strandline.subscribed", None) => {
                 let Subscribed { connection: number } = serde_json::from_str(&message.data).map_err(bad)?;
-                self.connection.iter_mut().for_each(|connection| connection.number = Some(number));
+                if let (Some(connection), Some(subscription)) =
+                    (&mut self.connection, self.request.name.clone())
+                {
+                    let holder = Holder { subscription, connection: number, node: self.route.node() };
+                    connection.holder = Some(self.client.nodes.register(holder));
+                }
                 Ok(None)
             }
             ("strandline.ended", None) => Err(ClientError::Ended),
@@ -385,6 +469,25 @@ impl Subscriber {
     }
 
     async fn connect(&mut self) -> Result<Connection, ClientError> {
+        let node = self.route.node();
+        if let Some(name) = self.request.name.as_ref().filter(|_| self.client.nodes.are_several()) {
+            if self.may_be_removed {
+                // Connecting would create a removed subscription again.
+                let exists = self.route.attempt(self.client.has_subscription(node, name)).await?;
+                self.may_be_removed = false;
+                if !exists {
+                    return Err(ClientError::Ended);
+                }
+            }
+            self.abandoned.begin(&self.client, node);
+        }
+        let connection = self.open_stream(node).await;
+        self.abandoned.end(&self.client, connection.as_ref().is_err_and(ClientError::may_take_effect));
+        self.idle = IdleWatch::new();
+        connection
+    }
+
+    async fn open_stream(&mut self, node: usize) -> Result<Connection, ClientError> {
         let mut path = format!("/v1/events?{}{}", query(&self.request), self.received_parameter());
         let is_durable = self.request.name.is_some();
         // The server has stored the position of a durable subscriber, unless an acknowledgement was lost.
@@ -394,11 +497,11 @@ impl Subscriber {
         if let Some(processed) = processed.filter(|_| is_durable) {
             path += &format!("&last_sequence={processed}");
         }
-        let mut head = self.client.request_in(self.history, &path);
+        let mut head = self.client.request_in(node, self.history, &path);
         if let Some(last) = self.last.filter(|_| !is_durable) {
             head = head.header("last-event-id", last);
         }
-        let response = self.client.send(head, Bytes::new()).await?;
+        let response = self.route.attempt(self.client.send(node, head, Bytes::new())).await?;
         let content_type =
             response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
         let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
@@ -416,7 +519,7 @@ impl Subscriber {
                 parser: Parser::default(),
                 messages: VecDeque::new(),
                 last_data_at: Instant::now(),
-                number: None,
+                holder: None,
                 history,
             });
         }
@@ -426,6 +529,10 @@ impl Subscriber {
 }
 
 impl Connection {
+    fn number(&self) -> Option<u64> {
+        self.holder.as_ref().map(|holder| holder.connection)
+    }
+
     /// Waits for the next bytes and returns the messages that they complete.
     async fn read(&mut self) -> Result<Vec<Message>, ClientError> {
         let silent = |_| {

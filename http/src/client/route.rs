@@ -1,0 +1,128 @@
+//! Chooses the node for each attempt, and repeats requests at other nodes.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use tokio::time::{Instant, timeout_at};
+
+use super::error::ClientError;
+use super::nodes::Nodes;
+use super::{ANSWER_TIMEOUT, Client, no_answer};
+
+/// The time that one of several nodes has for an answer. It doubles whenever all nodes have failed, so that
+/// a slow bus can still answer.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time after which a request is no longer repeated. It outlasts an election among the NATS servers.
+pub(super) const REPEAT_FOR: Duration = Duration::from_secs(60);
+
+/// The current node of a request or a subscriber.
+#[derive(Debug)]
+pub(super) struct Route {
+    nodes: Arc<Nodes>,
+    node: usize,
+    /// The number of moves since the last success.
+    moves: usize,
+    /// The end of the current attempt. It outlives a dropped future, because a caller that often interrupts
+    /// its wait would otherwise never leave a silent node.
+    deadline: Option<Instant>,
+}
+
+/// The failure of a request at all nodes that were tried.
+pub(super) struct Failed {
+    pub(super) last: ClientError,
+    /// Whether one of the attempts may have taken effect, or still can.
+    pub(super) is_uncertain: bool,
+}
+
+impl Route {
+    pub(super) fn new(client: &Client) -> Self {
+        Self { nodes: Arc::clone(&client.nodes), node: client.nodes.preferred(), moves: 0, deadline: None }
+    }
+
+    /// Waits for an answer of the current node. Limits the time only if there are other nodes.
+    pub(super) async fn attempt<T>(
+        &mut self,
+        answer: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        if !self.nodes.are_several() {
+            return answer.await;
+        }
+        let rounds = (self.moves / self.nodes.list.len()).min(3);
+        let limit = (FIRST_TIMEOUT * (1 << rounds)).min(ANSWER_TIMEOUT);
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + limit);
+        let answer = timeout_at(deadline, answer).await;
+        self.deadline = None;
+        answer.map_err(|_| no_answer())?
+    }
+
+    pub(super) fn handle_success(&mut self) {
+        self.moves = 0;
+    }
+
+    pub(super) fn move_on(&mut self) {
+        self.move_to(self.nodes.after(self.node).next().unwrap_or(self.node));
+    }
+
+    pub(super) fn move_to(&mut self, node: usize) {
+        (self.node, self.moves, self.deadline) = (node, self.moves + 1, None);
+        self.nodes.prefer(node);
+    }
+
+    pub(super) const fn node(&self) -> usize {
+        self.node
+    }
+
+    /// The address of the current node, for messages.
+    pub(super) fn name(&self) -> &str {
+        &self.nodes.list[self.node].name
+    }
+}
+
+impl Client {
+    /// Sends a request to one node after the other, so repeating it must be harmless. With one server, makes
+    /// one attempt.
+    pub(super) async fn at_any_node<T, F>(&self, request: impl Fn(usize) -> F) -> Result<T, Failed>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        if !self.nodes.are_several() {
+            return request(0).await.map_err(|last| Failed { last, is_uncertain: false });
+        }
+        let (mut route, mut backoff) = (Route::new(self), self.backoff(self.seed));
+        let (end, mut is_uncertain) = (Instant::now() + REPEAT_FOR, false);
+        loop {
+            let last = match route.attempt(request(route.node)).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            is_uncertain |= last.may_take_effect();
+            if !self.can_retry(&last) || Instant::now() >= end {
+                return Err(Failed { last, is_uncertain });
+            }
+            if route.moves < self.nodes.list.len() {
+                tracing::warn!("{}: {last}; trying the next node", route.name());
+            }
+            route.move_on();
+            backoff.pause().await;
+        }
+    }
+
+    /// Returns whether the same request can succeed later, or at another node.
+    pub(super) fn can_retry(&self, error: &ClientError) -> bool {
+        error.is_temporary() || (self.nodes.are_several() && error.is_node_failure())
+    }
+}
+
+impl Failed {
+    /// Returns the error of a publish. A refusal by the last node does not prove that no node stored the
+    /// event, unless the event itself is invalid.
+    pub(super) fn into_publish_error(self) -> ClientError {
+        let invalid = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE];
+        if self.is_uncertain && self.last.status().is_some_and(|status| !invalid.contains(&status)) {
+            return io::Error::other(format!("no node confirmed the event: {}", self.last)).into();
+        }
+        self.last
+    }
+}
