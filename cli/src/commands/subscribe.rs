@@ -13,7 +13,7 @@ use strandline_http::client::{Received, SubscribeRequest, Subscriber};
 
 use crate::input::filter_flags::FilterFlags;
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, warn};
 use crate::output::reader_watch::ReaderWatch;
 use crate::output::terminal::escape_for_terminal;
 
@@ -101,6 +101,9 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
             Received::AwaitingAck { sequence } => sequence,
         };
         subscriber.acknowledge(processed).await.map_err(failure)?;
+    }
+    if let Err(error) = subscriber.close().await {
+        warn(format_args!("the last acknowledgement: {error}; expect the next run to repeat events"));
     }
     Ok(outcome)
 }

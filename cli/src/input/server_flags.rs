@@ -15,7 +15,10 @@ use crate::outcome::{Failure, warn};
 #[derive(Args)]
 #[group(skip)]
 pub(crate) struct ServerFlags {
-    /// Address of the server: http://HOST:PORT or unix:PATH
+    /// Address of the server: http://HOST:PORT or unix:PATH; or the nodes of one bus, separated by commas
+    ///
+    /// With `http://a:7878,http://b:7878`, the command moves to the next node if one is unreachable, silent,
+    /// cut off or full. A move neither skips nor doubles events. A list cannot contain unix:PATH.
     #[arg(value_name = "URL")]
     url: String,
     /// File with the server's token
@@ -45,7 +48,8 @@ impl ServerFlags {
             ClientError::Ended => Failure::problem(error),
             _ => Failure::cannot_run(error),
         };
-        failure.context(self.url.clone())
+        // Only the path of a socket fails to parse here, and it has no credentials.
+        failure.context(Client::new(&self.url).map_or_else(|_| self.url.clone(), |client| client.address()))
     }
 }
 

@@ -81,6 +81,47 @@ fn a_durable_subscriber_continues_after_the_last_printed_event() {
     assert_eq!(document["subscriptions"][0]["acknowledged"], 5, "{listed:?}");
 }
 
+/// Starts a node that passes each request on to `server`, and answers 503 after the server has answered.
+fn node_that_loses_answers(server: &str) -> String {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    let server = server.strip_prefix("http://").unwrap().to_string();
+    thread::spawn(move || {
+        for client in listener.incoming() {
+            let (client, server) = (client.unwrap(), TcpStream::connect(&server).unwrap());
+            thread::scope(|scope| {
+                scope.spawn(|| io::copy(&mut &client, &mut &server));
+                (&server).read_exact(&mut [0]).unwrap();
+                (&client).write_all(b"HTTP/1.1 503 No\r\ncontent-length: 0\r\n\r\n").unwrap();
+            });
+        }
+    });
+    address
+}
+
+#[test]
+fn pub_and_sub_move_to_the_next_node_and_print_no_password() {
+    let place = Place::new();
+    let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
+    let nodes = format!("{},{address}", node_that_loses_answers(&address)).replace("//", "//ann:hunter2@");
+    let published = feed(program("pub").arg(&nodes), b"10\n20\n");
+    assert!(published.err.contains("next node") && !published.err.contains("hunter2"), "{published:?}");
+    assert_eq!(published.text(), "{\"first\":1,\"last\":2,\"count\":2}\n");
+    let (code, lines) = follow(&nodes, &["--durable", "d", "--after", "0", "--limit", "2"]);
+    assert_eq!((code, &lines[0]["event"]["data"], &lines[1]["event"]["data"]), (0, &json!(10), &json!(20)));
+    let refused = feed(program("sub").arg(&nodes).args(["--durable", ".."]), b"");
+    assert!(refused.code != 0 && !refused.err.contains("hunter2"), "{refused:?}");
+}
+
+#[test]
+fn the_path_of_a_socket_can_contain_a_comma() {
+    let place = Place::new();
+    let socket = place.journal.with_file_name("a,unix:b");
+    let server = Running::start(program("serve").arg(&place.journal).arg("--unix").arg(&socket));
+    server.line();
+    feed(program("pub").arg(format!("unix:{}", socket.display())), b"1\n").succeeds();
+}
+
 /// The server is killed repeatedly while clients publish and subscribe, and restarted at the same address.
 #[test]
 fn every_acknowledged_event_reaches_every_durable_subscriber_in_order() {
