@@ -99,7 +99,9 @@ async fn the_rules_for_several_nodes_do_not_apply_to_one_server() {
     assert_eq!(client.publish("").await.unwrap(), 7);
     assert_eq!(client.publish("").await.unwrap_err().status().unwrap(), 507);
     let mut subscriber = durable(&client);
+    let start = Instant::now();
     assert_eq!(next(&mut subscriber).await, None);
+    assert!(start.elapsed() >= super::ANSWER_TIMEOUT);
     timeout(LONG, subscriber.recv()).await.unwrap_err();
     assert_eq!(a.count("readyz"), 0);
 }
