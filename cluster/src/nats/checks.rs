@@ -1,205 +1,123 @@
-//! Checks that the servers and the stream lose no commands.
+//! Checks of the settings and the state of a stream.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use async_nats::jetstream::stream::{self, DiscardPolicy, PersistenceMode, RetentionPolicy, StorageType};
 
-use async_nats::jetstream::stream::{self, DiscardPolicy, RetentionPolicy, StorageType};
-use serde_json::Value;
+use super::NatsError;
+use super::api::{RECREATE, followers, is_running};
 
-use super::{NatsSettings, TIMEOUT};
+/// The lag up to which a server is not behind. Under load, one server always lacks the newest records.
+const LAG_RECORDS_MAX: u64 = 100;
 
-/// The port at which a server reports its settings by default.
-const MONITOR_PORT: u16 = 8222;
-/// The first version that syncs every record if `sync_interval` is `always`.
-const VERSION_MIN: (u64, u64) = (2, 15);
-
-/// The reason why a cluster on JetStream cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum NatsError {
-    /// No server answers, or the servers refuse the credentials.
-    #[error("no connection to {servers}: {error}; check the addresses, the credentials and TLS")]
-    Connect {
-        /// The addresses.
-        servers: Box<str>,
-        /// The reason.
-        error: async_nats::ConnectError,
-    },
-    /// A server does not report its settings.
-    #[error(
-        "{monitor}: the server does not report whether it syncs each record: {error}; set `http_port: 8222` in its configuration, or name the addresses of all servers (`--monitors`, or `NatsSettings::monitors` in a program)"
-    )]
-    Monitor {
-        /// The address.
-        monitor: Box<str>,
-        /// The reason.
-        error: io::Error,
-    },
-    /// A server confirms records before they are on disk.
-    #[error(
-        "{monitor}: the server confirms records before they are on disk, so a power loss can remove them; set `jetstream {{ sync_interval: always }}` in its configuration"
-    )]
-    NotSynced {
-        /// The address.
-        monitor: Box<str>,
-    },
-    /// The servers accept only short messages.
-    #[error(
-        "the servers accept messages of {found} bytes, but commands can be longer; set `max_payload: 1MB` in their configuration"
-    )]
-    ShortMessages {
-        /// The limit of the servers.
-        found: usize,
-    },
-    /// A server is too old.
-    #[error("{monitor}: the server has version {found}, but at least {}.{} is needed to sync each record; update it", VERSION_MIN.0, VERSION_MIN.1)]
-    Version {
-        /// The address.
-        monitor: Box<str>,
-        /// The version of the server.
-        found: Box<str>,
-    },
-    /// The stream cannot be opened or created.
-    #[error("stream {name}: it cannot be opened or created: {why}")]
-    Stream {
-        /// The name of the stream.
-        name: Box<str>,
-        /// The reason.
-        why: Box<str>,
-    },
-    /// A setting of the stream could lose commands.
-    #[error("stream {stream}: {problem}; correct it with `nats stream edit {stream} {flag}`")]
-    Config {
-        /// The name of the stream.
-        stream: Box<str>,
-        /// The wrong setting.
-        problem: Box<str>,
-        /// The flag that corrects it.
-        flag: Box<str>,
-    },
-    /// The stream has another message instead of an event.
-    #[error(
-        "stream {stream}: it has another message instead of event {event}, because another program publishes to it or has replaced it; copy to a new stream"
-    )]
-    OtherMessage {
-        /// The name of the stream.
-        stream: Box<str>,
-        /// The number of the event.
-        event: strandline_core::Seq,
-    },
-    /// An event is longer than the servers accept.
-    #[error(
-        "event {event} has {found} bytes, but the servers accept messages of {max}; raise `max_payload` in their configuration"
-    )]
-    TooLong {
-        /// The number of the event.
-        event: strandline_core::Seq,
-        /// The length of the event.
-        found: usize,
-        /// The limit of the servers.
-        max: usize,
-    },
-    /// No thread could be started.
-    #[error("no thread could be started for the connection: {0}")]
-    Thread(io::Error),
-    /// The connection was closed.
-    #[error("the connection was closed")]
-    Closed,
-}
-
-/// Checks the settings of an existing stream. `expected` has those of a new one.
+/// Checks that the stream keeps each record as it was appended. `expected` has the settings of a new one.
 pub(super) fn check_stream(found: &stream::Config, expected: &stream::Config) -> Result<(), NatsError> {
-    let replicas = format!("it has {} replicas instead of {}", found.num_replicas, expected.num_replicas);
+    let unusable = |why: &str| Err(NatsError::Stream { name: found.name.as_str().into(), why: why.into() });
+    if found.storage != StorageType::File
+        || found.retention != RetentionPolicy::Limits
+        || found.subjects != expected.subjects
+        || found.sources.as_ref().is_some_and(|sources| !sources.is_empty())
+        || found.allow_message_counter
+    {
+        return unusable(
+            "its storage, retention, sources or subjects are those of another program; undo the change, or choose another name for the cluster",
+        );
+    }
+    if found.persist_mode == Some(PersistenceMode::Async) {
+        return unusable(
+            "it has `persist_mode: async`, so a power loss can remove confirmed records; delete it, and restart one node",
+        );
+    }
+    if found.sealed {
+        return unusable("it is sealed; delete it, and restart one node");
+    }
     let checks = [
-        (
-            found.num_replicas < expected.num_replicas,
-            &*replicas,
-            format!("--replicas {}", expected.num_replicas),
-        ),
         (
             found.discard != expected.discard && found.discard == DiscardPolicy::Old,
             "it drops old commands when it is full",
-            "--discard new".into(),
+            "--discard new",
         ),
-        (!found.max_age.is_zero(), "it drops old commands after some time", "--max-age 0".into()),
-        (found.max_message_size > 0, "it has a limit for the length of records", "--max-msg-size -1".into()),
-        (found.max_messages > 0, "it has a limit for the number of records", "--max-msgs -1".into()),
+        (!found.max_age.is_zero(), "it drops old commands after some time", "--max-age 0"),
+        (found.max_message_size > 0, "it has a limit for the length of records", "--max-msg-size -1"),
+        (found.max_messages > 0, "it has a limit for the number of records", "--max-msgs -1"),
         (
             found.max_messages_per_subject > 0,
             "it drops old commands with the same subject",
-            "--max-msgs-per-subject -1".into(),
+            "--max-msgs-per-subject -1",
+        ),
+        (found.subject_transform.is_some(), "it changes the subjects of records", "--no-transform"),
+        (found.no_ack, "it does not confirm records", "--ack"),
+        (
+            expected.allow_atomic_publish && !found.allow_atomic_publish,
+            "it does not accept several records at once",
+            "--allow-batch",
         ),
     ];
-    let stream = || Box::from(&*found.name);
-    if let Some((_, problem, flag)) = checks.into_iter().find(|(is_wrong, ..)| *is_wrong) {
-        return Err(NatsError::Config { stream: stream(), problem: problem.into(), flag: flag.into() });
+    let failed = checks.into_iter().find(|(is_wrong, ..)| *is_wrong);
+    failed.map_or(Ok(()), |(_, problem, flag)| Err(wrong(found, problem, flag)))
+}
+
+/// Checks the settings that prevent a start, but with which a running node continues.
+pub(super) fn check_resilience(found: &stream::Config, expected: &stream::Config) -> Result<(), NatsError> {
+    if found.num_replicas < expected.num_replicas {
+        let problem = format!("it has {} replicas instead of {}", found.num_replicas, expected.num_replicas);
+        return Err(wrong(found, &problem, &format!("--replicas {}", expected.num_replicas)));
     }
-    let is_other = found.storage != StorageType::File
-        || found.retention != RetentionPolicy::Limits
-        || found.subjects != expected.subjects;
-    if is_other {
-        let why = "its storage, retention or subjects are those of another program; choose another name for the cluster";
-        return Err(NatsError::Stream { name: stream(), why: why.into() });
+    if found.discard == DiscardPolicy::New && expected.discard == DiscardPolicy::Old {
+        let problem = "it blocks a bus when it is full (if it belongs to a session, choose another name for the cluster instead)";
+        return Err(wrong(found, problem, "--discard old"));
     }
     Ok(())
 }
 
-/// Checks that all servers sync each record before they confirm it. Ignores servers that do not answer,
-/// unless none does.
-pub(super) async fn check_servers(
-    servers: impl Iterator<Item = &str>,
-    settings: &NatsSettings,
-) -> Result<(), NatsError> {
-    let monitors = match &settings.monitors[..] {
-        [] => servers.filter_map(monitor_of).collect::<Vec<_>>(),
-        monitors => monitors.to_vec(),
-    };
-    let checked = tokio::task::spawn_blocking(move || {
-        let (mut silent, mut answers) = (None, 0);
-        for monitor in &monitors {
-            match check_server(monitor) {
-                Err(error @ NatsError::Monitor { .. }) => {
-                    tracing::warn!("{error}");
-                    silent = Some(error);
-                }
-                Err(error) => return Err(error),
-                Ok(()) => answers += 1,
-            }
-        }
-        silent.filter(|_| answers == 0).map_or(Ok(()), Err)
-    });
-    checked.await.unwrap_or(Err(NatsError::Closed))
-}
-
-/// Returns the address at which a server reports its settings by default.
-fn monitor_of(server: &str) -> Option<String> {
-    let url = if server.contains("://") { server.to_owned() } else { format!("nats://{server}") };
-    let address: async_nats::ServerAddr = url.parse().ok()?;
-    Some(format!("{}:{MONITOR_PORT}", address.host()))
-}
-
-fn check_server(monitor: &str) -> Result<(), NatsError> {
-    let report =
-        get(monitor, "/varz").map_err(|error| NatsError::Monitor { monitor: monitor.into(), error })?;
-    let version = report.get("version").and_then(Value::as_str).unwrap_or_default();
-    let mut numbers = version.split('.').map_while(|number| number.parse::<u64>().ok());
-    if (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default()) < VERSION_MIN {
-        return Err(NatsError::Version { monitor: monitor.into(), found: version.into() });
+/// Returns the warnings about the state of a stream. They have no changing numbers, because nodes log each
+/// change.
+pub(super) fn warnings(info: &stream::Info) -> Vec<String> {
+    let name = &info.config.name;
+    let lagging = followers(info).iter().filter(|peer| !keeps_up(peer));
+    let mut warnings: Vec<_> = lagging
+        .map(|peer| {
+            format!(
+                "NATS server {}: it is missing or behind; start it, or wait until it has caught up",
+                peer.name
+            )
+        })
+        .collect();
+    warnings.sort();
+    if followers(info).len() + 1 < info.config.num_replicas {
+        warnings.push(format!("stream {name}: it has fewer servers than replicas; add a NATS server"));
     }
-    match report.pointer("/jetstream/config/sync_always").and_then(Value::as_bool) {
-        Some(true) => Ok(()),
-        _ => Err(NatsError::NotSynced { monitor: monitor.into() }),
+    let limit = u64::try_from(info.config.max_bytes).unwrap_or_default();
+    if info.config.discard == DiscardPolicy::New && is_nearly_full(info.state.bytes, limit) {
+        warnings.push(format!("stream {name}: it is over 80% full; {}", make_room(name)));
     }
+    warnings.extend(purged(info));
+    warnings
 }
 
-/// Requests a JSON document over HTTP.
-fn get(address: &str, path: &str) -> io::Result<Value> {
-    let resolved = address.to_socket_addrs()?.next().ok_or(io::ErrorKind::NotFound)?;
-    let mut connection = TcpStream::connect_timeout(&resolved, TIMEOUT)?;
-    connection.set_read_timeout(Some(TIMEOUT))?;
-    write!(connection, "GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    connection.take(1 << 20).read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;
-    Ok(serde_json::from_str(body)?)
+/// Returns whether a server runs and has nearly all records.
+pub(super) fn keeps_up(peer: &stream::PeerInfo) -> bool {
+    is_running(peer) && (peer.current || peer.lag.is_some_and(|lag| lag <= LAG_RECORDS_MAX))
+}
+
+/// Returns whether over 80% are used. A limit of 0 means none.
+pub(super) const fn is_nearly_full(bytes: u64, limit: u64) -> bool {
+    limit > 0 && bytes > limit / 5 * 4
+}
+
+/// Returns the remedy for a full stream.
+pub(super) fn make_room(name: &str) -> String {
+    format!(
+        "run `strandline cluster trim {name}`, if needed with a lower `--keep`, or raise the limit with `nats stream edit {name} --max-bytes SIZE`"
+    )
+}
+
+/// Describes a stream that has lost all its records, so that no node can find its position.
+pub(super) fn purged(info: &stream::Info) -> Option<String> {
+    let name = &info.config.name;
+    (info.state.messages == 0 && info.state.last_sequence > 0).then(|| {
+        format!("stream {name}: it was purged completely; delete it with `nats stream rm {name}`, {RECREATE}")
+    })
+}
+
+fn wrong(found: &stream::Config, problem: &str, flag: &str) -> NatsError {
+    NatsError::Config { stream: found.name.as_str().into(), problem: problem.into(), flag: flag.into() }
 }

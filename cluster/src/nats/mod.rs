@@ -3,26 +3,45 @@
 //! The stream of a cluster has the name of the cluster. The messages between the nodes have the subject
 //! `NAME.nodes`, and the server does not store them.
 
+mod address;
+mod api;
 mod checks;
+mod consumer;
+mod create;
+mod error;
+mod guard;
 mod log;
+mod monitor;
+mod presence;
+mod reader;
 mod relay;
 mod watch;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::ConnectOptions;
-use async_nats::jetstream::{self, ErrorCode, stream};
+use async_nats::jetstream::stream;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use strandline_core::cluster::ClusterAddress;
 use tokio::time::timeout;
 
+use self::address::Addresses;
+use self::api::StreamApi;
+use self::guard::Guard;
+use self::monitor::Monitors;
 use crate::network::{Network, Receiver};
 use crate::{Background, Cluster};
 
-pub use checks::NatsError;
-pub use log::{JetStreamLog, JetStreamReader};
+pub use error::NatsError;
+pub use log::JetStreamLog;
+pub use presence::NodeReport;
+#[doc(hidden)]
+pub use presence::running_nodes;
+pub use reader::JetStreamReader;
 pub use relay::{Relay, RelayedEvent};
-pub use watch::{ClusterView, trim, watch};
+pub use watch::{ClusterReport, ClusterView, inspect, trim, watch};
 
 /// The time after which a request to the server counts as failed.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,7 +62,8 @@ pub struct NatsSettings {
     /// Whether to skip the check that the servers sync each record before they confirm it. Default no. If
     /// they do not, a power loss of several servers can remove answered commands from the log.
     pub skip_sync_check: bool,
-    /// The largest size of the stream in bytes. A full stream refuses commands. Default: no limit.
+    /// The largest size of a new stream in bytes, or -1 for no limit. A full stream refuses commands. Default:
+    /// up to half of the servers' free storage, because a stream that has filled them cannot be trimmed.
     pub max_bytes: Option<i64>,
     /// Whether a full stream drops its oldest records instead. A node that was away for too long then needs a
     /// copy of another node's directory. Meant for event buses. Default no.
@@ -68,7 +88,8 @@ pub fn connect_options() -> ConnectOptions {
 }
 
 /// Joins the cluster `name` as the node `node`. `servers` has the addresses of all servers, separated by
-/// commas. Creates the stream if it does not exist.
+/// commas. They can have `USER:PASSWORD@` or `TOKEN@` before the host. Creates the stream if it
+/// does not exist.
 ///
 /// # Errors
 /// Returns a [`NatsError`] if no server answers, or if the servers could lose commands.
@@ -95,15 +116,10 @@ pub async fn open(
     name: &str,
     settings: &NatsSettings,
 ) -> Result<(JetStreamLog, NatsNetwork), NatsError> {
-    let client = connect_client(servers, options).await?;
-    if client.max_payload() < MESSAGE_MAX {
-        return Err(NatsError::ShortMessages { found: client.max_payload() });
-    }
-    if !settings.skip_sync_check {
-        checks::check_servers(addresses(servers), settings).await?;
-    }
-    let mut context = jetstream::new(client.clone());
-    context.set_timeout(TIMEOUT);
+    let addresses = Addresses::parse(servers)?;
+    let monitors = Monitors::new(&settings.monitors, &addresses.servers)?;
+    let api = StreamApi::connect(&addresses, options, name).await?;
+    let client = api.client();
     let config = stream::Config {
         name: name.to_owned(),
         subjects: vec![format!("{name}.log.*")],
@@ -117,61 +133,27 @@ pub async fn open(
         allow_atomic_publish: true,
         ..stream::Config::default()
     };
-    let stream = get_or_create(&context, name, &config).await?;
-    let found = &stream.cached_info().config;
-    checks::check_stream(found, &config)?;
-    if !found.allow_atomic_publish {
-        let changed = stream::Config { allow_atomic_publish: true, ..found.clone() };
-        let refused = |why: String| NatsError::Stream { name: name.into(), why: why.into() };
-        let changed = context.update_stream(changed).await.map_err(|error| refused(error.to_string()))?;
-        if !changed.config.allow_atomic_publish {
-            return Err(refused("the servers do not support atomic batches; update them".into()));
+    let mut address = ClusterAddress::default();
+    (address.name, address.servers, address.monitors) =
+        (name.into(), addresses.servers, monitors.addresses(&client));
+    let guard = Guard::new(api.clone(), config.clone(), (!settings.skip_sync_check).then_some(monitors));
+    let info = match create::find(&api).await? {
+        Some(info) => info,
+        None => {
+            create::create_log(&api, config.clone(), settings.max_bytes, guard.free_bytes().await?).await?
         }
-    }
-    let log = JetStreamLog::new(context, stream, name);
-    Ok((log, NatsNetwork { client, subject: format!("{name}.nodes") }))
+    };
+    checks::check_stream(&info.config, &stream::Config { allow_atomic_publish: false, ..config.clone() })?;
+    checks::check_resilience(&info.config, &config)?;
+    guard.check_start(info.clone()).await?;
+    create::allow_batches(&api, info.config).await?;
+    let network = NatsNetwork { client, subject: nodes_subject(name), address: Arc::new(address) };
+    Ok((JetStreamLog::new(api, guard), network))
 }
 
-/// Returns the addresses of a list that is separated by commas.
-fn addresses(servers: &str) -> impl Iterator<Item = &str> {
-    servers.split(',').map(str::trim).filter(|address| !address.is_empty())
-}
-
-async fn connect_client(servers: &str, options: ConnectOptions) -> Result<async_nats::Client, NatsError> {
-    let connected = options.connect(&addresses(servers).collect::<Vec<_>>()[..]).await;
-    connected.map_err(|error| NatsError::Connect { servers: servers.into(), error })
-}
-
-/// Opens the stream, or creates it. Waits until the servers have elected their leaders.
-async fn get_or_create(
-    context: &jetstream::Context,
-    name: &str,
-    config: &stream::Config,
-) -> Result<stream::Stream, NatsError> {
-    let mut attempts = 0;
-    loop {
-        match context.get_stream(name).await {
-            Ok(stream) => return Ok(stream),
-            Err(error) => {
-                let code = match error.kind() {
-                    jetstream::context::GetStreamErrorKind::JetStream(error) => Some(error.error_code()),
-                    _ => None,
-                };
-                let created = match code {
-                    Some(ErrorCode::STREAM_NOT_FOUND) => {
-                        context.create_stream(config.clone()).await.map(drop)
-                    }
-                    _ => Ok(()),
-                };
-                attempts += 1;
-                if attempts >= 20 {
-                    let why = created.err().map_or_else(|| error.to_string(), |error| error.to_string());
-                    return Err(NatsError::Stream { name: name.into(), why: why.into() });
-                }
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-        }
-    }
+/// Returns the subject of the messages between the nodes.
+fn nodes_subject(name: &str) -> String {
+    format!("{name}.nodes")
 }
 
 /// Sends messages between the nodes through the servers.
@@ -179,6 +161,7 @@ async fn get_or_create(
 pub struct NatsNetwork {
     client: async_nats::Client,
     subject: String,
+    address: Arc<ClusterAddress>,
 }
 
 impl Network for NatsNetwork {
@@ -193,6 +176,10 @@ impl Network for NatsNetwork {
     async fn receive(&self) -> NatsReceiver {
         let messages = self.client.subscribe(self.subject.clone()).await.ok();
         NatsReceiver { network: self.clone(), messages }
+    }
+
+    fn address(&self) -> Option<ClusterAddress> {
+        Some(ClusterAddress::clone(&self.address))
     }
 }
 

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use async_nats::jetstream::message::PublishMessage;
-use async_nats::jetstream::{self, stream};
+use async_nats::jetstream::{self, ErrorCode, stream};
 use async_nats::{ConnectOptions, HeaderMap};
 use bytes::Bytes;
 use strandline_core::Seq;
 
-use super::{NatsError, TIMEOUT, connect_client, get_or_create};
+use super::address::Addresses;
+use super::api::{ApiError, StreamApi};
+use super::{NatsError, create};
 
 /// The time before the next attempt if the stream accepts no events.
 const RETRY: Duration = Duration::from_millis(500);
@@ -18,8 +20,9 @@ const HEADERS_MAX: usize = 8 << 10;
 /// Copies events into a stream. The number of an event is its number in the stream. So the last number of the
 /// stream shows where to continue, and no event is copied twice, even by two relays at the same time.
 pub struct Relay {
-    context: jetstream::Context,
-    stream: stream::Stream,
+    api: StreamApi,
+    /// The state of the stream when it was opened.
+    opened: stream::State,
     subject: String,
     next: Seq,
 }
@@ -47,25 +50,28 @@ impl Relay {
         (name, replicas): (&str, usize),
         first: Seq,
     ) -> Result<Self, NatsError> {
-        let client = connect_client(servers, options).await?;
-        let mut context = jetstream::new(client);
-        context.set_timeout(TIMEOUT);
+        let api = StreamApi::connect(&Addresses::parse(servers)?, options, name).await?;
         let config = stream::Config {
             name: name.to_owned(),
             num_replicas: replicas,
             first_sequence: (first > Seq::new(1)).then_some(first.get()),
             ..stream::Config::default()
         };
-        let stream = get_or_create(&context, name, &config).await?;
-        let subject = match &stream.cached_info().config.subjects[..] {
+        let info = match create::find(&api).await? {
+            Some(info) => info,
+            None => {
+                create::create(&api, &config).await.map_err(|error| create::explain(&api, &config, &error))?
+            }
+        };
+        let subject = match &info.config.subjects[..] {
             [subject] if !subject.contains(['*', '>']) => subject.clone(),
             _ => {
                 let why = "it needs exactly one subject, without wildcards; choose another stream";
                 return Err(NatsError::Stream { name: name.into(), why: why.into() });
             }
         };
-        let next = Seq::new(stream.cached_info().state.last_sequence).next();
-        Ok(Self { context, stream, subject, next })
+        let next = Seq::new(info.state.last_sequence).next();
+        Ok(Self { api, opened: info.state, subject, next })
     }
 
     /// Returns the number of the next event.
@@ -87,27 +93,22 @@ impl Relay {
     /// # Errors
     /// Returns a [`NatsError`] if the event cannot be read.
     pub async fn event(&self, number: Seq) -> Result<Option<RelayedEvent>, NatsError> {
-        let info = self.stream.cached_info();
-        if info.state.messages == 0 || number.get() < info.state.first_sequence {
+        if self.opened.messages == 0 || number.get() < self.opened.first_sequence {
             return Ok(None);
         }
-        match self.stream.get_raw_message(number.get()).await {
-            Ok(message) => {
-                Ok(Some(RelayedEvent { number, headers: message.headers, payload: message.payload }))
-            }
-            Err(error) => Err(NatsError::Stream {
-                name: info.config.name.as_str().into(),
-                why: error.to_string().into(),
-            }),
-        }
+        let message =
+            create::retry(|| self.api.message(number)).await.map_err(|error| self.failed(&error))?;
+        let is_found = message.sequence == number.get();
+        Ok(is_found.then_some(RelayedEvent { number, headers: message.headers, payload: message.payload }))
     }
 
     /// Copies events. Waits until the stream has all of them, also while it accepts none.
     ///
     /// # Errors
-    /// Returns [`NatsError::TooLong`] if an event is longer than the servers accept. All events before it are copied.
+    /// Returns [`NatsError::TooLong`] if an event is longer than the servers accept, and another error if the
+    /// stream was deleted or refuses an event for good. All earlier events are copied.
     pub async fn copy(&mut self, events: &[RelayedEvent]) -> Result<(), NatsError> {
-        let max = self.context.client().max_payload();
+        let max = self.api.client().max_payload();
         let too_long = events.iter().position(|event| event.payload.len() + HEADERS_MAX > max);
         let (events, rest) = events.split_at(too_long.unwrap_or(events.len()));
         self.copy_all(events).await?;
@@ -121,10 +122,21 @@ impl Relay {
         while let Some(rest) = events.iter().position(|event| event.number >= self.next) {
             let rest = &events[rest..];
             let Err(error) = self.try_copy(rest).await else { break };
+            if is_final(&error) {
+                let why = format!(
+                    "it refuses event {}: {error}; change its settings, or copy to a new stream",
+                    self.next
+                );
+                return Err(self.api.failed(&why));
+            }
             tracing::warn!("event {} cannot be copied, trying again: {error}", self.next);
             tokio::time::sleep(RETRY).await;
             // The stream may have got some of the events without an answer, or from another relay.
-            let Ok(info) = self.stream.get_info().await else { continue };
+            let info = match self.api.info().await {
+                Ok(info) => info,
+                Err(error @ ApiError::Deleted) => return Err(self.failed(&error)),
+                Err(_) => continue,
+            };
             let end = Seq::new(info.state.last_sequence).next();
             let other = |event| NatsError::OtherMessage { stream: info.config.name.as_str().into(), event };
             if end < self.next {
@@ -132,8 +144,8 @@ impl Relay {
             }
             let copied = self.next..end;
             for event in rest.iter().filter(|event| copied.contains(&event.number)) {
-                let Ok(message) = self.stream.get_raw_message(event.number.get()).await else { break };
-                if message.payload != event.payload {
+                let Ok(message) = self.api.message(event.number).await else { break };
+                if message.sequence != event.number.get() || message.payload != event.payload {
                     return Err(other(event.number));
                 }
                 self.next = event.number.next();
@@ -142,12 +154,19 @@ impl Relay {
         Ok(())
     }
 
+    fn failed(&self, error: &ApiError) -> NatsError {
+        match error {
+            ApiError::Deleted => self.api.failed(&"it was deleted; start the relay again to create it"),
+            _ => self.api.failed(error),
+        }
+    }
+
     async fn try_copy(&mut self, events: &[RelayedEvent]) -> Result<(), async_nats::Error> {
         let mut answers = Vec::with_capacity(events.len());
         for RelayedEvent { number, headers, payload } in events {
             let message = PublishMessage::build().payload(payload.clone()).headers(headers.clone());
             let message = message.expected_last_sequence(number.previous().get());
-            answers.push(self.context.send_publish(self.subject.clone(), message).await?);
+            answers.push(self.api.context.send_publish(self.subject.clone(), message).await?);
         }
         for (answer, event) in answers.into_iter().zip(events) {
             answer.await?;
@@ -155,4 +174,13 @@ impl Relay {
         }
         Ok(())
     }
+}
+
+/// Returns whether the stream would refuse the same message again.
+fn is_final(error: &async_nats::Error) -> bool {
+    let refusal = error.source().and_then(|source| source.downcast_ref::<jetstream::Error>());
+    matches!(
+        refusal.map(jetstream::Error::error_code),
+        Some(ErrorCode::STREAM_SEALED | ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)
+    )
 }

@@ -1,19 +1,13 @@
 //! Watches a cluster from outside.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use async_nats::ConnectOptions;
-use async_nats::jetstream;
+use async_nats::{ConnectOptions, jetstream};
 use strandline_core::Seq;
-use strandline_core::cluster::{LogRecord, Status};
-use tokio::time::{Instant, timeout_at};
+use strandline_core::cluster::{LogRecord, Role, Status};
 
-use super::{NatsError, NatsNetwork, TIMEOUT, connect_client};
-use crate::network::{Network as _, Receiver as _};
-
-/// The time in which every node reports its state several times.
-const WATCHED_FOR: Duration = Duration::from_millis(700);
+use super::address::Addresses;
+use super::api::{ApiError, StreamApi, followers};
+use super::presence::{NodeReport, OBSERVER, listen};
+use super::{NatsError, checks};
 
 /// The state of a cluster.
 #[derive(Clone, Debug)]
@@ -26,18 +20,54 @@ pub struct ClusterView {
     pub stream: jetstream::stream::Info,
 }
 
+/// The state and the health of a cluster, also if its stream does not work.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClusterReport {
+    /// The newest report of each node, in the order of their names.
+    pub nodes: Vec<NodeReport>,
+    /// The number after the last known command or event.
+    pub end: Seq,
+    /// The state and the settings of the stream. `None` if no leader has reported them.
+    pub stream: Option<jetstream::stream::Info>,
+    /// The number of servers that run and have the newest records.
+    pub servers: usize,
+    /// The problems of the stream, each with its remedy.
+    pub problems: Vec<String>,
+}
+
+/// Reports the health of the cluster `name`.
+///
+/// # Errors
+/// Returns a [`NatsError`] if no server answers, or if neither a stream nor a node has this cluster's name.
+pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Result<ClusterReport, NatsError> {
+    let Observation { api, nodes, end, stream } = observe(servers, options, name).await?;
+    let (servers, mut problems) = match &stream {
+        Ok(info) => {
+            (1 + followers(info).iter().filter(|peer| checks::keeps_up(peer)).count(), checks::warnings(info))
+        }
+        Err(error) => (0, vec![api.failed(error).to_string()]),
+    };
+    if stream.as_ref().is_ok_and(|info| info.config.num_replicas == 1) {
+        problems.push(format!(
+            "stream {name}: only one server stores it; correct it with `nats stream edit {name} --replicas 3`"
+        ));
+    }
+    Ok(ClusterReport { nodes, end, stream: stream.ok(), servers, problems })
+}
+
 /// Listens to the nodes of the cluster `name`.
 ///
 /// # Errors
 /// Returns a [`NatsError`] if no server answers, or there is no stream with this name.
 pub async fn watch(servers: &str, options: ConnectOptions, name: &str) -> Result<ClusterView, NatsError> {
-    let (_, view) = observe(servers, options, name).await?;
+    let (_, view) = observe(servers, options, name).await?.into_view()?;
     Ok(view)
 }
 
 /// Removes old records from the log of the cluster `name`. Keeps the newest `keep` of those that all running
-/// nodes have read. A node that does not run now may need a copy of another node's directory later. Returns
-/// the nodes, and the number of removed records.
+/// nodes have recorded. A node that does not run now may need a copy of another node's directory later.
+/// Returns the nodes, and the number of removed records.
 ///
 /// # Errors
 /// Returns a [`NatsError`] if no server answers, no node runs, or the records cannot be removed.
@@ -47,43 +77,84 @@ pub async fn trim(
     name: &str,
     keep: u64,
 ) -> Result<(ClusterView, u64), NatsError> {
-    let (stream, view) = observe(servers, options, name).await?;
-    let failed = |why: &str| NatsError::Stream { name: name.into(), why: why.into() };
-    let read = view.nodes.iter().map(|node| node.position.get()).min();
-    let read = read.ok_or_else(|| failed("no node runs; start all nodes before you trim the log"))?;
-    let first = read.saturating_sub(keep) + 1;
-    if first <= view.stream.state.first_sequence {
+    let (api, view) = observe(servers, options, name).await?.into_view()?;
+    if view.nodes.is_empty() {
+        return Err(api.failed(&"no node runs; start all nodes before you trim the log"));
+    }
+    let recorded = last_recorded(&api, &view).await.map_err(|error| api.failed(&error))?;
+    // A node that starts needs the last record that it has recorded.
+    let first = recorded.saturating_sub(keep.max(1)) + 1;
+    if first <= view.stream.state.first_sequence.max(1) {
         return Ok((view, 0));
     }
-    let purged = stream.purge().sequence(first).await.map_err(|error| failed(&error.to_string()))?;
-    Ok((view, purged.purged))
+    let purged = api
+        .context
+        .get_stream_no_info(name)
+        .await
+        .map_err(|error| api.failed(&error))?
+        .purge()
+        .sequence(first)
+        .await;
+    let failed =
+        |error| api.failed(&format!("it cannot be trimmed: {error}; run `strandline cluster status`"));
+    Ok((view, purged.map_err(failed)?.purged))
 }
 
-async fn observe(
-    servers: &str,
-    options: ConnectOptions,
-    name: &str,
-) -> Result<(jetstream::stream::Stream, ClusterView), NatsError> {
-    let client = connect_client(servers, options).await?;
-    let mut receiver =
-        NatsNetwork { client: client.clone(), subject: format!("{name}.nodes") }.receive().await;
-    let mut context = jetstream::new(client);
-    context.set_timeout(TIMEOUT);
-    let missing = |error: jetstream::context::GetStreamError| NatsError::Stream {
-        name: name.into(),
-        why: error.to_string().into(),
-    };
-    let stream = context.get_stream(name).await.map_err(missing)?;
-    let info = stream.cached_info().clone();
-    let (deadline, mut nodes) = (Instant::now() + WATCHED_FOR, BTreeMap::new());
-    while let Ok(message) = timeout_at(deadline, receiver.next()).await {
-        if let Ok(status) = Status::decode(&message) {
-            nodes.insert(status.node.clone(), status);
+/// Searches the last record that all nodes have in their journals. A node with a full disk has read more.
+async fn last_recorded(api: &StreamApi, view: &ClusterView) -> Result<u64, ApiError> {
+    let state = &view.stream.state;
+    let mut found = state.first_sequence.saturating_sub(1);
+    let mut beyond =
+        view.nodes.iter().map(|node| node.position.get()).fold(state.last_sequence, u64::min) + 1;
+    while found + 1 < beyond {
+        let middle = found.midpoint(beyond);
+        let end = end_at(api, middle).await?;
+        let has_record = |node: &Status| match node.role {
+            Role::Leader | Role::Follower => end.is_some_and(|end| end <= node.journal_end),
+            // The changes of subscriptions after the last event may not be recorded yet.
+            Role::Peer | Role::WaitingPeer => end.is_some_and(|end| end < node.journal_end),
+        };
+        if view.nodes.iter().all(has_record) {
+            found = middle;
+        } else {
+            beyond = middle;
         }
     }
-    let last = stream.get_raw_message(info.state.last_sequence).await.ok();
-    let end = last.and_then(|last| LogRecord::decode(&last.payload).ok().map(|record| record.next_number()));
-    let ends = nodes.values().map(|node| node.journal_end).chain(end);
-    let end = ends.max().unwrap_or_default();
-    Ok((stream, ClusterView { nodes: nodes.into_values().collect(), end, stream: info }))
+    Ok(found)
+}
+
+/// Returns the number of the command or event after a record. `None` for a record of another program.
+async fn end_at(api: &StreamApi, position: u64) -> Result<Option<Seq>, ApiError> {
+    let (_, record) = api.record(Seq::new(position)).await?;
+    Ok(LogRecord::decode(&record).ok().map(|record| record.next_number()))
+}
+
+struct Observation {
+    api: StreamApi,
+    nodes: Vec<NodeReport>,
+    end: Seq,
+    stream: Result<jetstream::stream::Info, ApiError>,
+}
+
+impl Observation {
+    fn into_view(self) -> Result<(StreamApi, ClusterView), NatsError> {
+        let stream = self.stream.map_err(|error| self.api.failed(&error))?;
+        let nodes = self.nodes.into_iter().map(|node| node.status).collect();
+        Ok((self.api, ClusterView { nodes, end: self.end, stream }))
+    }
+}
+
+async fn observe(servers: &str, options: ConnectOptions, name: &str) -> Result<Observation, NatsError> {
+    let api = StreamApi::connect(&Addresses::parse(servers)?, options.name(OBSERVER), name).await?;
+    let (nodes, stream) = tokio::join!(listen(api.client(), name), api.info());
+    let nodes = nodes?;
+    let end = match &stream {
+        Ok(info) => end_at(&api, info.state.last_sequence).await.ok().flatten(),
+        Err(ApiError::Deleted) if nodes.is_empty() => {
+            return Err(api.failed(&"it does not exist, and no node runs; check the name, or start the node with the longest journal first"));
+        }
+        Err(_) => None,
+    };
+    let end = nodes.iter().map(|node| node.status.journal_end).chain(end).max().unwrap_or_default();
+    Ok(Observation { api, nodes, end, stream })
 }

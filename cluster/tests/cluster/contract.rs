@@ -25,6 +25,8 @@ pub(crate) async fn check<L: SharedLog>(log: L) {
         last = id(number, record);
     }
     assert_eq!(log.last().await.unwrap(), Seq::new(10));
+    assert_eq!(log.state().await.unwrap().last, Seq::new(10));
+    assert_eq!(log.fetch(Seq::new(1)).await.unwrap(), (Seq::new(1), records[0].clone()));
 
     // Only the record after the last one can be appended.
     let new = Bytes::from_static(b"new");

@@ -1,5 +1,11 @@
 //! Tests with three NATS servers.
 
+mod access;
+mod fixture;
+mod reading;
+mod safety;
+mod storage;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
 //! Three NATS servers for tests. The program `nats-server` must be on the PATH, or named by the variable
 //! `NATS_SERVER`.
+#![allow(dead_code, reason = "not every test that includes this file needs all of it")]
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
@@ -21,8 +22,13 @@ pub(crate) struct Servers {
 impl Servers {
     /// Starts three servers. `sync` is the value of `sync_interval`.
     pub(crate) fn start(program: PathBuf, sync: &str) -> Self {
+        Self::start_with(program, 3, &[("always", sync)])
+    }
+
+    /// Starts `count` servers, with these [edits](Self::edit). A single server has no cluster.
+    pub(crate) fn start_with(program: PathBuf, count: usize, edits: &[(&str, &str)]) -> Self {
         let directory = TempDir::new().unwrap();
-        let listeners: Vec<_> = (0..9).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let listeners: Vec<_> = (0..3 * count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let ports: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
         let ports: Vec<_> = ports.chunks(3).map(|ports| [ports[0], ports[1], ports[2]]).collect();
         drop(listeners);
@@ -30,7 +36,7 @@ impl Servers {
         for (n, [client, route, monitor]) in ports.iter().enumerate() {
             let config = format!(
                 "server_name: n{n}\nlisten: 127.0.0.1:{client}\nhttp: 127.0.0.1:{monitor}\n\
-                 jetstream {{ store_dir: {}, sync_interval: {sync} }}\n\
+                 jetstream {{ store_dir: {}, sync_interval: always }}\n\
                  cluster {{ name: test, listen: 127.0.0.1:{route}, routes: [{}] }}\n",
                 directory.path().join(format!("d{n}")).display(),
                 routes.join(", ")
@@ -38,11 +44,31 @@ impl Servers {
             fs::write(directory.path().join(format!("{n}.conf")), config).unwrap();
         }
         let mut servers = Self { program, directory, servers: vec![None, None, None], ports };
-        (0..3).for_each(|server| servers.restart(server));
+        for server in 0..count {
+            if count == 1 {
+                servers.edit(server, "cluster {", "# cluster {");
+            }
+            edits.iter().for_each(|(old, new)| servers.edit(server, old, new));
+            servers.restart(server);
+        }
         servers
     }
 
+    /// Replaces a text in the configuration for the next start. An empty `old` inserts at the beginning.
+    pub(crate) fn edit(&self, server: usize, old: &str, new: &str) {
+        let path = self.directory.path().join(format!("{server}.conf"));
+        fs::write(&path, fs::read_to_string(&path).unwrap().replacen(old, new, 1)).unwrap();
+    }
+
+    /// Replaces a server by one with the same name and an empty disk.
+    pub(crate) fn replace(&mut self, server: usize) {
+        self.kill(server);
+        fs::remove_dir_all(self.directory.path().join(format!("d{server}"))).unwrap();
+        self.restart(server);
+    }
+
     pub(crate) fn restart(&mut self, server: usize) {
+        self.kill(server);
         let log = File::create(self.directory.path().join(format!("{server}.log"))).unwrap();
         let config = self.directory.path().join(format!("{server}.conf"));
         let started =
@@ -74,7 +100,6 @@ impl Servers {
     }
 
     /// The process of a running server.
-    #[allow(dead_code, reason = "not every test that includes this file needs it")]
     pub(crate) fn process(&self, server: usize) -> Option<u32> {
         self.servers[server].as_ref().map(Child::id)
     }

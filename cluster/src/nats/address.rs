@@ -1,0 +1,88 @@
+//! The addresses of the servers, separated from the secrets in them.
+
+use async_nats::{Client, ConnectOptions, ServerAddr};
+
+use super::NatsError;
+
+/// A list of servers. It does not implement `Debug`, because it can have a secret.
+pub(super) struct Addresses {
+    /// Each server as `scheme://host:port`.
+    pub(super) servers: Vec<String>,
+    login: Option<Login>,
+}
+
+#[derive(PartialEq)]
+enum Login {
+    Token(String),
+    Password { user: String, password: String },
+}
+
+impl Addresses {
+    /// Parses addresses that are separated by commas. No error quotes them, because any part of a malformed
+    /// address can be a secret.
+    pub(super) fn parse(list: &str) -> Result<Self, NatsError> {
+        let mut parsed = Self { servers: Vec::new(), login: None };
+        for (text, number) in list.split(',').map(str::trim).filter(|text| !text.is_empty()).zip(1..) {
+            let invalid = |problem| NatsError::Address { number, problem };
+            let (server, login) = split(text).ok_or(invalid("it is malformed"))?;
+            if number == 1 {
+                parsed.login = login;
+            } else if login.is_some() && login != parsed.login {
+                // This also catches a comma in a token, whose first half would count as a host.
+                return Err(invalid("its credentials differ from those of the first address"));
+            }
+            parsed.servers.push(server);
+        }
+        if parsed.servers.is_empty() {
+            return Err(NatsError::Address { number: 1, problem: "it is empty" });
+        }
+        Ok(parsed)
+    }
+
+    /// Connects to one of the servers. The client logs addresses, so it gets the secret only as an option.
+    pub(super) async fn connect(&self, options: ConnectOptions) -> Result<Client, NatsError> {
+        let options = match &self.login {
+            Some(Login::Token(token)) => options.token(token.clone()),
+            Some(Login::Password { user, password }) => {
+                options.user_and_password(user.clone(), password.clone())
+            }
+            None => options,
+        };
+        let connected = options.connect(&self.servers).await;
+        connected.map_err(|error| NatsError::Connect { servers: self.servers.join(",").into(), error })
+    }
+}
+
+/// Returns the host of an address in lower case, and in brackets if it is one of IPv6.
+pub(super) fn host(address: &ServerAddr) -> String {
+    let host = address.host().to_ascii_lowercase();
+    if host.contains(':') { format!("[{host}]") } else { host }
+}
+
+fn split(text: &str) -> Option<(String, Option<Login>)> {
+    let (scheme, rest) = text.split_once("://").unwrap_or(("nats", text));
+    let (secret, place) = rest.rsplit_once('@').unwrap_or(("", rest));
+    let login = match secret.split_once(':') {
+        Some((user, password)) => Some(Login::Password { user: decode(user)?, password: decode(password)? }),
+        None if secret.is_empty() => None,
+        None => Some(Login::Token(decode(secret)?)),
+    };
+    let address: ServerAddr = format!("{scheme}://{place}").parse().ok()?;
+    let mut server = format!("{}://{}:{}", address.scheme(), host(&address), address.port());
+    if address.is_websocket() {
+        server.push_str(address.clone().into_inner().path());
+    }
+    (!address.host().is_empty()).then_some((server, login))
+}
+
+/// Replaces each `%XX` by its byte.
+fn decode(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2).filter(|_| !part.starts_with('+'))?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}

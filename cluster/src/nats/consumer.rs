@@ -1,0 +1,163 @@
+//! A consumer on a server, from its creation to its deletion.
+
+use std::time::Duration;
+
+use async_nats::header::NATS_LAST_CONSUMER;
+use async_nats::{Message, StatusCode, Subscriber, jetstream};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use serde_json::json;
+use strandline_core::Seq;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::api::{ApiError, StreamApi};
+
+/// The most bytes on their way to a reader. A server drops a client for which 64 MiB are waiting.
+const PULL_BYTES_MAX: usize = 8 << 20;
+/// The most records on their way to a reader.
+const PULL_RECORDS_MAX: usize = 1_000;
+/// The time after which the server ends a pull.
+const PULL_EXPIRES: Duration = Duration::from_secs(2);
+/// The time after which the server drops an unused consumer. It is longer, so that this does not happen
+/// between two pulls.
+const CONSUMER_EXPIRES: Duration = Duration::from_secs(4);
+/// The interval of the server's messages while it has no records.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+/// The silence after which the server of the consumer counts as failed.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1_200);
+/// The number of attempts to delete a consumer. Together, they outlast an election.
+const DELETE_ATTEMPTS: usize = 10;
+
+/// A consumer with at most one open pull, so a reader that is not polled gets only the bytes of that pull.
+pub(super) struct Consumer {
+    api: StreamApi,
+    runtime: Handle,
+    name: String,
+    inbox: String,
+    messages: Subscriber,
+    /// The number of pulls so far. It ends the subject of the server's reports about the open one.
+    pulls: u64,
+    /// The records and the bytes that the open pull can still bring.
+    remaining: (usize, usize),
+    /// The number of records that have arrived.
+    pub(super) received: u64,
+    deadline: Instant,
+}
+
+impl Consumer {
+    pub(super) async fn create(api: &StreamApi, from: Seq) -> Result<Self, ApiError> {
+        // Without a leader, each attempt could leave a consumer behind.
+        api.info().await?;
+        let client = api.client();
+        let inbox = client.new_inbox();
+        let subscribed =
+            async { client.subscribe(format!("{inbox}.*")).await.map_err(|_| ApiError::Disconnected) };
+        // The value exists before the request, so the consumer is also deleted if the answer gets lost.
+        let consumer = Self {
+            api: api.clone(),
+            runtime: Handle::current(),
+            name: inbox.rsplit('.').next().unwrap_or(&inbox).to_owned(),
+            messages: api.in_time(subscribed).await?,
+            inbox,
+            pulls: 0,
+            remaining: (0, 0),
+            received: 0,
+            deadline: Instant::now(),
+        };
+        let config = json!({
+            "name": consumer.name,
+            "deliver_policy": "by_start_sequence",
+            "opt_start_seq": from.get(),
+            "ack_policy": "none",
+            "inactive_threshold": CONSUMER_EXPIRES.as_nanos(),
+            "num_replicas": 1,
+            "mem_storage": true,
+        });
+        let body = json!({ "stream_name": &*api.name, "config": config });
+        match api.request(consumer.subject("CREATE"), &body).await {
+            Ok(_) => Ok(consumer),
+            // The server that was chosen for the consumer is down, or lacks the stream.
+            Err(ApiError::Deleted | ApiError::NoLeader) => Err(ApiError::ConsumerLost),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits for the next record. Dropping the future loses none. After an error, the consumer is useless.
+    pub(super) async fn next(&mut self) -> Result<(Seq, Bytes), ApiError> {
+        loop {
+            if self.remaining.0 == 0 || self.remaining.1 == 0 {
+                self.pull().await?;
+            }
+            let message = timeout_at(self.deadline, self.messages.next()).await;
+            let message = message.ok().flatten().ok_or(ApiError::ConsumerLost)?;
+            self.deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+            if let Some(status) = message.status {
+                self.handle_status(status, &message)?;
+                continue;
+            }
+            self.received += 1;
+            self.remaining = (self.remaining.0 - 1, self.remaining.1.saturating_sub(message.length));
+            let message = jetstream::Message { message, context: self.api.context.clone() };
+            let position = message.info().map_err(|_| ApiError::Invalid)?.stream_sequence;
+            return Ok((Seq::new(position), message.message.payload));
+        }
+    }
+
+    async fn pull(&mut self) -> Result<(), ApiError> {
+        let body = json!({
+            "batch": PULL_RECORDS_MAX,
+            "max_bytes": PULL_BYTES_MAX,
+            "expires": PULL_EXPIRES.as_nanos(),
+            "idle_heartbeat": HEARTBEAT.as_nanos(),
+        });
+        let (client, reply) = (self.api.client(), format!("{}.{}", self.inbox, self.pulls + 1));
+        let subject = format!("$JS.API.{}", self.subject("MSG.NEXT"));
+        let sent = client.publish_with_reply(subject, reply, body.to_string().into());
+        self.api.in_time(async { sent.await.map_err(|_| ApiError::Disconnected) }).await?;
+        self.pulls += 1;
+        self.remaining = (PULL_RECORDS_MAX, PULL_BYTES_MAX);
+        self.deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+        Ok(())
+    }
+
+    fn handle_status(&mut self, status: StatusCode, message: &Message) -> Result<(), ApiError> {
+        if !message.subject.ends_with(&format!(".{}", self.pulls)) {
+            return Ok(());
+        }
+        let sent = message
+            .headers
+            .as_ref()
+            .and_then(|headers| headers.get(NATS_LAST_CONSUMER)?.as_str().parse::<u64>().ok());
+        let is_exhausted = message.description.as_ref().is_some_and(|text| text.contains("Exceeds MaxBytes"));
+        match status {
+            // If the newest record was lost on the way, only this number reveals it.
+            StatusCode::IDLE_HEARTBEAT if sent.is_none_or(|sent| sent <= self.received) => {}
+            StatusCode::TIMEOUT => self.remaining = (0, 0),
+            StatusCode::REQUEST_TERMINATED if is_exhausted && self.remaining.1 < PULL_BYTES_MAX => {
+                self.remaining = (0, 0)
+            }
+            _ => return Err(ApiError::ConsumerLost),
+        }
+        Ok(())
+    }
+
+    fn subject(&self, verb: &str) -> String {
+        format!("CONSUMER.{verb}.{}.{}", self.api.name, self.name)
+    }
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        let (api, subject) = (self.api.clone(), self.subject("DELETE"));
+        // If the runtime ends first, the consumer expires. It does not expire while its server is down.
+        self.runtime.spawn(async move {
+            for _ in 0..DELETE_ATTEMPTS {
+                match api.request(subject.clone(), &json!({})).await {
+                    Err(ApiError::NoLeader | ApiError::Disconnected) => sleep(Duration::from_secs(1)).await,
+                    _ => break,
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,168 @@
+//! Decides again and again whether the stream and its servers can be trusted with records.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_nats::jetstream::stream::{Config, Info};
+use strandline_core::Seq;
+use strandline_core::cluster::LogState;
+use tokio::time::{Instant, sleep};
+
+use super::api::{ApiError, SILENCE_MAX, StreamApi, followers, is_running};
+use super::monitor::{Monitors, ServerReport};
+use super::{MESSAGE_MAX, NatsError, checks, create};
+
+/// The age after which a report no longer counts as a check. It exceeds [`SILENCE_MAX`], so a server that
+/// ends is reported only as missing.
+const REPORT_AGE_MAX: Duration = SILENCE_MAX.saturating_add(Duration::from_secs(2));
+/// The time in which a new leader hears all running servers.
+const FIRST_CONTACT: Duration = Duration::from_millis(1_500);
+
+/// The checks of one log.
+pub(super) struct Guard {
+    api: StreamApi,
+    expected: Config,
+    /// `None` if the servers are not checked.
+    monitors: Option<Monitors>,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// The newest report of each server. A bad one counts until the server stops or reports again.
+    reports: BTreeMap<String, ServerReport>,
+    /// The newest state that a leader has reported.
+    info: Option<Info>,
+    refusal: Option<String>,
+}
+
+impl Guard {
+    pub(super) fn new(api: StreamApi, expected: Config, monitors: Option<Monitors>) -> Self {
+        Self { api, expected, monitors, known: Mutex::default() }
+    }
+
+    /// Checks the servers that could get a new stream, and returns the least free storage among them.
+    pub(super) async fn free_bytes(&self) -> Result<Option<u64>, NatsError> {
+        self.ask_servers().await;
+        let known = self.known();
+        known.reports.values().try_for_each(ServerReport::check)?;
+        Ok(known.reports.values().map(ServerReport::free_bytes).min())
+    }
+
+    /// Checks each running server that stores the stream.
+    pub(super) async fn check_start(&self, mut info: Info) -> Result<(), NatsError> {
+        let (started, mut waited) = (Instant::now(), Duration::ZERO);
+        loop {
+            self.ask_servers().await;
+            self.check_servers(&info, &self.known())?;
+            let is_unknown = |name| self.monitors.is_some() && !self.known().reports.contains_key(name);
+            let may_run = followers(&info)
+                .iter()
+                .any(|peer| !peer.offline && peer.active.is_zero() && is_unknown(&peer.name));
+            let checked = self.check_coverage(&info, &self.known());
+            // A server that has just ended still counts as running for some seconds.
+            if waited > SILENCE_MAX || checked.is_ok() && (!may_run || waited > FIRST_CONTACT) {
+                self.known().info = Some(info);
+                return checked;
+            }
+            sleep(Duration::from_millis(250)).await;
+            waited = started.elapsed();
+            info = create::retry(|| self.api.info()).await.map_err(|error| self.api.failed(&error))?;
+        }
+    }
+
+    /// Repeats all checks, and updates the [refusal](Self::refusal).
+    pub(super) async fn state(&self) -> Result<LogState, ApiError> {
+        let (info, ()) = tokio::join!(self.api.info(), self.ask_servers());
+        let mut known = self.known();
+        if let Ok(info) = &info {
+            known.info = Some(info.clone());
+        }
+        // A server that restarts during an election is refused before it confirms a record.
+        let refusal = known.info.as_ref().and_then(|info| {
+            checks::check_stream(&info.config, &self.expected)
+                .and_then(|()| self.check_servers(info, &known))
+                .err()
+        });
+        known.refusal = refusal.map(|refusal| refusal.to_string());
+        let info = info?;
+        let warnings = self.warnings(&info, &known);
+        let mut state = LogState::new(Seq::new(info.state.last_sequence));
+        state.refusal = known.refusal.as_deref().map(Into::into);
+        state.warning = (!warnings.is_empty()).then(|| warnings.join(". ").into());
+        Ok(state)
+    }
+
+    /// The reason why no record may be appended.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.known().refusal.clone()
+    }
+
+    async fn ask_servers(&self) {
+        let Some(monitors) = &self.monitors else { return };
+        let reports = monitors.ask(&self.api.client()).await;
+        self.known().reports.extend(reports.into_iter().map(|report| (report.name.clone(), report)));
+    }
+
+    fn check_servers(&self, info: &Info, known: &Known) -> Result<(), NatsError> {
+        for (name, runs) in self.servers(info) {
+            let report =
+                known.reports.get(&name).filter(|report| runs || report.received.elapsed() < SILENCE_MAX);
+            report.map_or(Ok(()), ServerReport::check)?;
+        }
+        match self.api.client().max_payload() {
+            found @ ..MESSAGE_MAX => Err(NatsError::ShortMessages { found }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that each running server has reported its settings.
+    fn check_coverage(&self, info: &Info, known: &Known) -> Result<(), NatsError> {
+        let mut servers = self.servers(info);
+        servers.retain(|name, runs| {
+            *runs && known.reports.get(name).is_none_or(|report| report.received.elapsed() > REPORT_AGE_MAX)
+        });
+        if servers.is_empty() || self.monitors.is_none() {
+            return Ok(());
+        }
+        let monitor = format!("NATS server {}", Vec::from_iter(servers.into_keys()).join(", ")).into();
+        Err(NatsError::Monitor {
+            monitor,
+            error: io::Error::other("it answers at none of the known monitors"),
+        })
+    }
+
+    fn warnings(&self, info: &Info, known: &Known) -> Vec<String> {
+        let mut warnings = checks::warnings(info);
+        let checked =
+            [checks::check_resilience(&info.config, &self.expected), self.check_coverage(info, known)];
+        warnings.extend(checked.into_iter().filter_map(Result::err).map(|error| error.to_string()));
+        // A stream without a limit can fill the servers.
+        for report in self.servers(info).keys().filter_map(|name| known.reports.get(name)) {
+            if info.config.max_bytes <= 0 && checks::is_nearly_full(report.used_bytes, report.storage_bytes) {
+                warnings.push(format!(
+                    "NATS server {}: its storage is over 80% full; run `strandline cluster trim {}` now, or raise `max_file_store`",
+                    report.name, self.api.name
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// Returns the servers that store the stream, and whether each one runs.
+    fn servers(&self, info: &Info) -> BTreeMap<String, bool> {
+        let leader = info.cluster.as_ref().and_then(|cluster| cluster.leader.clone());
+        let leader = leader.unwrap_or_else(|| self.api.client().server_info().server_name);
+        followers(info)
+            .iter()
+            .map(|peer| (peer.name.clone(), is_running(peer)))
+            .chain([(leader, true)])
+            .collect()
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

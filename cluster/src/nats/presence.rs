@@ -1,0 +1,84 @@
+//! Finds out which nodes of a cluster run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use async_nats::Client;
+use futures_util::StreamExt as _;
+use serde_json::Value;
+use strandline_core::cluster::{ClusterAddress, Health, Status};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::address::Addresses;
+use super::{NatsError, connect_options, monitor, nodes_subject};
+
+/// The name of a connection that listens to the nodes without being one.
+pub(super) const OBSERVER: &str = "strandline observer";
+/// The time in which every node reports its state several times.
+const WATCHED_FOR: Duration = Duration::from_millis(700);
+/// The time for a connection. It allows for one server that does not answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_400);
+
+/// The report of one node.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NodeReport {
+    /// The role and the position of the node.
+    pub status: Status,
+    /// The health of the node. `None` if its release reports none.
+    pub health: Option<Health>,
+}
+
+/// Returns the nodes that run, within about three seconds and without credentials. A node that only a monitor
+/// reports has the name or the address of its connection.
+///
+/// # Errors
+/// Returns the reason if neither the servers nor all their monitors can be asked.
+pub async fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
+    let servers =
+        Addresses::parse(&address.servers.join(",")).map_err(|_| "the stored addresses are invalid")?;
+    let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, servers.connect(connect_options().name(OBSERVER))).await
+    else {
+        return ask_monitors(address).await;
+    };
+    let nodes = listen(client.clone(), &address.name).await.map_err(|error| error.to_string())?;
+    if nodes.is_empty() && client.server_info().auth_required {
+        // A guest may not be allowed to hear the nodes.
+        return ask_monitors(address).await;
+    }
+    Ok(nodes.into_iter().map(|node| node.status.node).collect())
+}
+
+/// Returns the newest report of each node, in the order of their names.
+pub(super) async fn listen(client: Client, name: &str) -> Result<Vec<NodeReport>, NatsError> {
+    let mut messages = client.subscribe(nodes_subject(name)).await.map_err(|_| NatsError::Closed)?;
+    let (deadline, mut nodes) = (Instant::now() + WATCHED_FOR, BTreeMap::new());
+    while Instant::now() < deadline
+        && let Ok(Some(message)) = timeout_at(deadline, messages.next()).await
+    {
+        if let Ok(status) = Status::decode(&message.payload) {
+            let health = Health::decode_after_status(&message.payload).ok();
+            nodes.insert(status.node.clone(), NodeReport { status, health });
+        }
+    }
+    Ok(nodes.into_values().collect())
+}
+
+async fn ask_monitors(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
+    let answers = monitor::get_all(&address.monitors, "/connz?subs=true&limit=65536").await;
+    let lists: Vec<_> = answers.iter().filter_map(|answer| answer["connections"].as_array()).collect();
+    let subject = Value::from(nodes_subject(&address.name));
+    let is_node = |connection: &&Value| {
+        connection["name"] != OBSERVER
+            && connection["subscriptions_list"].as_array().is_some_and(|subjects| subjects.contains(&subject))
+    };
+    let name = |connection: &Value| match connection["name"].as_str() {
+        Some(name) => name.into(),
+        None => format!("{}:{}", connection["ip"].as_str().unwrap_or_default(), connection["port"]).into(),
+    };
+    let nodes: BTreeSet<Box<str>> = lists.iter().copied().flatten().filter(is_node).map(name).collect();
+    if nodes.is_empty() && lists.len() < address.monitors.len().max(1) {
+        return Err("no server answers without credentials, and not all monitors answer".into());
+    }
+    Ok(nodes.into_iter().collect())
+}

@@ -1,0 +1,100 @@
+//! Reads a stream in order, although consumers fail and messages get lost.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use strandline_core::Seq;
+use strandline_core::cluster::{LogReader, LogUnavailable};
+
+use super::api::{ApiError, StreamApi};
+use super::consumer::Consumer;
+
+/// The time for which a failure is delayed, because callers try again at once.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Reads a [`JetStreamLog`](super::JetStreamLog).
+pub struct JetStreamReader {
+    api: StreamApi,
+    next: Seq,
+    consumer: Option<Consumer>,
+}
+
+impl JetStreamReader {
+    pub(super) fn new(api: StreamApi, from: Seq) -> Self {
+        Self { api, next: from.max(Seq::new(1)), consumer: None }
+    }
+
+    async fn receive(&mut self) -> Result<(Seq, Bytes), ApiError> {
+        let consumer = match &mut self.consumer {
+            Some(consumer) => consumer,
+            none => none.insert(Consumer::create(&self.api, self.next).await?),
+        };
+        loop {
+            let (position, record) = consumer.next().await?;
+            if position == self.next {
+                return Ok((position, record));
+            }
+            if position > self.next {
+                // Only the leader knows whether records were trimmed. They may have been lost on the way, or
+                // the server of the consumer may lack them.
+                self.consumer = None;
+                return self.api.record(self.next).await;
+            }
+        }
+    }
+}
+
+impl LogReader for JetStreamReader {
+    async fn next(&mut self) -> Result<(Seq, Bytes), LogUnavailable> {
+        match self.receive().await {
+            Ok((position, record)) => {
+                self.next = position.next();
+                Ok((position, record))
+            }
+            Err(error) => {
+                if self.consumer.take().is_none() {
+                    tokio::time::sleep(RETRY).await;
+                }
+                Err(self.api.unavailable(&error))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "../../tests/cluster/servers.rs"]
+mod servers;
+
+#[cfg(test)]
+mod tests {
+    use strandline_core::cluster::{RecordId, SharedLog as _};
+    use strandline_testkit::need;
+
+    use super::servers::Servers;
+    use super::*;
+    use crate::nats::{NatsSettings, connect_options, open};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reader_asks_again_if_a_record_is_lost_on_the_way() {
+        let servers = Servers::start(need!(Nats), "always");
+        let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
+        let (log, _) = open(&servers.addresses(), connect_options(), "orders", &settings).await.unwrap();
+        log.append(RecordId::default(), vec!["one".into(), "two".into()]).await.unwrap();
+
+        let mut reader = log.read(Seq::new(1));
+        // The last record has no successor that reveals its loss.
+        for (number, record) in [(1, "one"), (2, "two")] {
+            let mut consumer = Consumer::create(&reader.api, reader.next).await.unwrap();
+            assert_eq!(consumer.next().await.unwrap().1, record);
+            consumer.received -= 1;
+            reader.consumer = Some(consumer);
+            let read = loop {
+                if let Ok(read) = tokio::time::timeout(Duration::from_secs(20), reader.next()).await.unwrap()
+                {
+                    break read;
+                }
+            };
+            assert_eq!(read, (Seq::new(number), record.into()));
+        }
+    }
+}
