@@ -1,8 +1,10 @@
 //! The commands `relay`, `cluster` and `serve --servers`, with three NATS servers.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod flags;
 #[path = "../../../cluster/tests/cluster/servers.rs"]
 mod servers;
+mod status;
 
 use std::convert::Infallible;
 use std::io::{BufRead as _, BufReader};

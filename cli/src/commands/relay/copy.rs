@@ -58,13 +58,18 @@ impl<'a, F: Printable> Copier<'a, F> {
             Listing::Segments(segments) => segments.first().map_or(F::FIRST_SEQ, |segment| segment.id.0),
             Listing::Bare { .. } => F::FIRST_SEQ,
         };
+        if first == Seq::ZERO {
+            return Err(Failure::problem(anyhow::anyhow!(
+                "{}: a stream has no event 0, with which a plain journal begins; copy a bus, a journal of events or the events of a session",
+                source.name()
+            )));
+        }
         let history = source.manifest().unwrap_or_default().history.current();
         let end = source.inspect_end::<F>()?.report.end;
         let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
-        let relay = runtime.block_on(Relay::open(&flags.to, flags.nats.options()?, target, first))?;
+        let relay = runtime.block_on(Relay::open(&flags.to, flags.nats.login(&flags.to)?, target, first))?;
         let (next, last) = (relay.next(), runtime.block_on(relay.last())?);
         let problem = match last {
-            _ if first == Seq::ZERO => "a stream has no event 0, with which a plain journal begins",
             _ if next < first => "some events were removed before they were copied; copy to a new stream",
             _ if next > end => "the journal ends before that; choose the stream of this journal",
             last if next > first && last.is_some() && read_payload::<F>(source, next.previous())? != last => {

@@ -2,11 +2,13 @@
 
 #[cfg(feature = "nats")]
 mod copy;
+mod credentials;
 
 use std::path::PathBuf;
 
 use clap::Args;
 
+pub(crate) use self::credentials::NatsFlags;
 #[cfg(not(feature = "nats"))]
 use crate::outcome::{Failure, Outcome};
 
@@ -20,7 +22,7 @@ use crate::outcome::{Failure, Outcome};
 /// bus, as in the CloudEvents binding for NATS.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// Directory of a bus, a journal or a session
+    /// Directory of a bus, a journal of events or a session
     #[arg(value_name = "DIR")]
     directory: PathBuf,
     /// Journal to copy, if the directory has several; for a session, the default is its events
@@ -32,7 +34,7 @@ pub(crate) struct Flags {
     /// Stream that gets the events
     #[arg(long, value_name = "NAME")]
     stream: String,
-    /// Number of servers that store each event, if the stream is created
+    /// Number of servers that store each event, if the stream is created; 1 for a single server
     #[arg(long, value_name = "N", default_value_t = 3)]
     replicas: usize,
     /// Stop after the last event instead of waiting for new ones
@@ -40,24 +42,6 @@ pub(crate) struct Flags {
     once: bool,
     #[command(flatten)]
     nats: NatsFlags,
-}
-
-/// The credentials for NATS servers.
-#[derive(Args)]
-#[group(skip)]
-pub(crate) struct NatsFlags {
-    /// File with the credentials of a NATS user
-    #[arg(long, value_name = "FILE")]
-    pub(crate) creds: Option<PathBuf>,
-    /// File with the certificate of the authority that signed those of the servers
-    #[arg(long, value_name = "FILE")]
-    pub(crate) tls_ca: Option<PathBuf>,
-    /// File with the certificate of this client
-    #[arg(long, value_name = "FILE", requires = "tls_key")]
-    pub(crate) tls_cert: Option<PathBuf>,
-    /// File with the key of this client
-    #[arg(long, value_name = "FILE", requires = "tls_cert")]
-    pub(crate) tls_key: Option<PathBuf>,
 }
 
 /// Reports that the program was built without NATS.

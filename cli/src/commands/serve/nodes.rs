@@ -5,6 +5,7 @@ use strandline::bus::EventBus;
 use strandline_http::{Server, ServerSettings};
 
 use crate::commands::relay::NatsFlags;
+use crate::input::units::parse_size;
 use crate::outcome::Failure;
 
 /// The nodes that share the bus.
@@ -24,14 +25,35 @@ pub(super) struct NodeFlags {
     /// Addresses at which the NATS servers report their settings, if not port 8222
     #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', requires = "servers")]
     monitors: Vec<String>,
+    /// Size at which the stream drops its oldest records, if this node creates it; each NATS server needs it
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", requires = "servers", value_parser = parse_stream_size)]
+    stream_size: i64,
     #[command(flatten)]
     nats: NatsFlags,
 }
 
-/// The size at which the stream drops its oldest records, in bytes. A node that returns reads the records
-/// that it missed from the stream.
-#[cfg(feature = "nats")]
-const STREAM_BYTES_MAX: i64 = 1 << 30;
+impl NodeFlags {
+    /// Refuses the flags for NATS without `--servers`, because a user could expect them to protect HTTP.
+    fn check(&self) -> Result<(), Failure> {
+        match self.nats.first_set() {
+            Some(flag) if self.servers.is_none() => Err(Failure::cannot_run(anyhow::anyhow!(
+                "{flag}: it is only for the connection to NATS; add `--servers`, or remove it. For HTTPS, use a reverse proxy"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The size of the smallest stream, in bytes. It holds several of the longest records.
+const STREAM_BYTES_MIN: i64 = 8 << 20;
+
+fn parse_stream_size(text: &str) -> Result<i64, String> {
+    match i64::try_from(parse_size(text)?) {
+        Ok(size @ STREAM_BYTES_MIN..) => Ok(size),
+        Ok(_) => Err(format!("the size is too small; use at least {}MiB", STREAM_BYTES_MIN >> 20)),
+        Err(_) => Err("the size is too large; use less than the storage of the servers".into()),
+    }
+}
 
 /// Creates the server. With `--servers`, first waits until the log of the cluster answers.
 #[cfg(feature = "nats")]
@@ -42,13 +64,14 @@ pub(super) async fn server(
 ) -> Result<Server, Failure> {
     use strandline_cluster::nats::{NatsSettings, connect};
 
+    flags.check()?;
     let (Some(servers), Some(node)) = (flags.servers.clone(), flags.node.clone()) else {
         return Server::new(bus, settings).await.map_err(Failure::problem);
     };
-    let (options, cluster) = (flags.nats.options()?, flags.cluster.clone());
+    let (options, cluster) = (flags.nats.login(&servers)?.name(&node), flags.cluster.clone());
     let nats = NatsSettings {
         monitors: flags.monitors.clone(),
-        max_bytes: Some(STREAM_BYTES_MAX),
+        max_bytes: Some(flags.stream_size),
         drops_old: true,
         ..NatsSettings::default()
     };
@@ -70,6 +93,7 @@ pub(super) async fn server(
     settings: ServerSettings,
     flags: &NodeFlags,
 ) -> Result<Server, Failure> {
+    flags.check()?;
     if flags.servers.is_some() {
         return Err(crate::commands::relay::missing());
     }

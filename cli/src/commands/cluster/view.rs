@@ -1,0 +1,182 @@
+//! The output of `cluster status`.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use serde::Serialize;
+use strandline_cluster::core::Role;
+use strandline_cluster::nats::{ClusterReport, NodeReport};
+
+use crate::outcome::Failure;
+use crate::output::terminal::print_table;
+
+/// The output of `status`.
+#[derive(Serialize)]
+pub(super) struct Document {
+    nodes: Vec<Node>,
+    /// The nodes that others have heard, and that are silent now.
+    missing: BTreeSet<Box<str>>,
+    stream: Stream,
+    pub(super) problems: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Node {
+    name: String,
+    /// `leader` or `follower` for a session, `peer` for an event bus.
+    role: &'static str,
+    /// The last command or event in the journal.
+    recorded: u64,
+    behind: u64,
+    /// `unknown` if the release of the node reports none.
+    condition: &'static str,
+    /// The reason why the node is not ready.
+    reason: Option<Box<str>>,
+    warning: Option<Box<str>>,
+    #[serde(flatten)]
+    checked: Option<Checked>,
+}
+
+/// The digest of a session.
+#[derive(Serialize, PartialEq)]
+struct Checked {
+    /// The last command that the digest covers.
+    executed: u64,
+    digest: String,
+}
+
+#[derive(Default, Serialize)]
+struct Stream {
+    /// Whether a leader has answered. Otherwise, all numbers are 0.
+    available: bool,
+    records: u64,
+    bytes: u64,
+    max_bytes: Option<u64>,
+    leader: Option<String>,
+    /// The servers that have the newest records.
+    servers: usize,
+    replicas: usize,
+}
+
+impl Document {
+    pub(super) fn new(view: &ClusterReport, expected: Option<usize>) -> Self {
+        let nodes = view.nodes.iter().map(|NodeReport { status: node, health, .. }| Node {
+            name: node.node.to_string(),
+            role: match node.role {
+                Role::Leader => "leader",
+                Role::Follower => "follower",
+                Role::Peer | Role::WaitingPeer => "peer",
+            },
+            recorded: node.journal_end.previous().get(),
+            behind: node.journal_end.until(view.end),
+            condition: health.as_ref().map_or("unknown", |health| health.condition.label()),
+            reason: health.as_ref().and_then(|health| health.trouble().map(Into::into)),
+            warning: health.as_ref().and_then(|health| health.warning.clone()),
+            checked: matches!(node.role, Role::Leader | Role::Follower).then(|| Checked {
+                executed: node.checked.command.get(),
+                digest: format!("{:016x}", node.checked.digest),
+            }),
+        });
+        let stream = view.stream.as_ref().map_or_else(Stream::default, |info| Stream {
+            available: true,
+            records: info.state.messages,
+            bytes: info.state.bytes,
+            max_bytes: info.config.max_bytes.try_into().ok(),
+            leader: info.cluster.as_ref().and_then(|cluster| cluster.leader.clone()),
+            servers: view.servers,
+            replicas: info.config.num_replicas,
+        });
+        let nodes: Vec<_> = nodes.collect();
+        let missed =
+            view.nodes.iter().flat_map(|node| &node.health).flat_map(|health| health.missing.clone());
+        let missing = missed.filter(|name| nodes.iter().all(|node| node.name != **name)).collect();
+        let mut problems = problems(&nodes, &view.problems);
+        problems.extend(absences(nodes.len(), &missing, expected));
+        Self { nodes, missing, stream, problems }
+    }
+
+    pub(super) fn print(&self, out: &mut impl Write) -> Result<(), Failure> {
+        let numbers = |node: &Node| [node.recorded, node.behind].map(|number| number.to_string());
+        if self.nodes.iter().any(|node| node.checked.is_none()) {
+            let mut rows = vec![["node", "role", "events", "behind", "condition"].map(str::to_string)];
+            rows.extend(self.nodes.iter().map(|node| {
+                let [events, behind] = numbers(node);
+                [printable(&node.name), node.role.into(), events, behind, node.condition.into()]
+            }));
+            print_table(&rows, out)?;
+        } else {
+            let head = ["node", "role", "commands", "behind", "executed", "digest", "condition"];
+            let mut rows = vec![head.map(str::to_string)];
+            rows.extend(self.nodes.iter().map(|node| {
+                let [commands, behind] = numbers(node);
+                let checked = node.checked.as_ref().map(|it| (it.executed.to_string(), it.digest.clone()));
+                let (executed, digest) = checked.unwrap_or_default();
+                [
+                    printable(&node.name),
+                    node.role.into(),
+                    commands,
+                    behind,
+                    executed,
+                    digest,
+                    node.condition.into(),
+                ]
+            }));
+            print_table(&rows, out)?;
+        }
+        let Stream { records, bytes, leader, servers, replicas, available, .. } = &self.stream;
+        if !available {
+            return Ok(writeln!(out, "log: unavailable")?);
+        }
+        let leader = printable(leader.as_deref().unwrap_or("none"));
+        writeln!(
+            out,
+            "log: {records} records, {bytes} bytes, on {servers} of {replicas} servers, leader {leader}"
+        )?;
+        Ok(())
+    }
+}
+
+fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
+    let mut problems = of_stream.to_vec();
+    if !nodes.iter().any(|node| matches!(node.role, "leader" | "peer")) {
+        problems.push("no node runs or leads; start more nodes, and check that the servers answer".into());
+    }
+    for (at, node) in nodes.iter().enumerate() {
+        let differs = |other: &&Node| match (&node.checked, &other.checked) {
+            (Some(one), Some(other)) => one.executed == other.executed && one != other,
+            _ => false,
+        };
+        if let Some(other) = nodes.iter().skip(at + 1).find(differs) {
+            let (node, other) = (&node.name, &other.name);
+            problems
+                .push(format!("nodes {node} and {other} have different events; run `replay-check` on both"));
+        }
+    }
+    for Node { name, reason, warning, .. } in nodes {
+        problems.extend(reason.iter().map(|reason| format!("node {name} is not ready: {reason}")));
+        // Usually, all nodes have the same warning.
+        if let Some(warning) = warning
+            && !problems.iter().any(|problem| problem.ends_with(&**warning))
+        {
+            problems.push(format!("node {name} warns: {warning}"));
+        }
+    }
+    problems
+}
+
+fn absences(running: usize, missing: &BTreeSet<Box<str>>, expected: Option<usize>) -> Vec<String> {
+    let describe =
+        |name| format!("node {name} is missing; start it, or state the number of nodes with `--nodes`");
+    match expected {
+        Some(expected) if running < expected => {
+            vec![format!("only {running} of {expected} nodes run; start the others")]
+        }
+        Some(_) => Vec::new(),
+        None => missing.iter().map(describe).collect(),
+    }
+}
+
+/// Escapes the control characters in a name that another program has chosen.
+pub(super) fn printable(name: &str) -> String {
+    name.chars().map(|c| if c.is_control() { c.escape_unicode().to_string() } else { c.into() }).collect()
+}
