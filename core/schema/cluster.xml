@@ -138,4 +138,27 @@
   <sbe:message name="Removed" id="11" blockLength="0">
     <data name="name" id="1" type="varString"/>
   </sbe:message>
+  <!-- Follows Status in the same message between nodes. Nothing stores it. -->
+  <sbe:message name="Health" id="12" blockLength="9">
+    <field name="behind" id="1" type="uint64" offset="0"/>
+    <!-- From 0 on: ready, catching_up, no_leader, log_unavailable, log_refuses, disk_full, stopped. -->
+    <field name="condition" id="2" type="uint8" offset="8"/>
+    <group name="missing" id="3" blockLength="0" dimensionType="groupSizeEncoding">
+      <data name="node" id="4" type="varString"/>
+    </group>
+    <data name="reason" id="5" type="varString"/>
+    <data name="warning" id="6" type="varString"/>
+  </sbe:message>
+  <!-- The file `cluster-membership` has this message, and then its CRC-32C. -->
+  <sbe:message name="Membership" id="13" blockLength="8">
+    <!-- The first number that the directory may have given out alone. The largest number if there is none. -->
+    <field name="leftAt" id="1" type="uint64" offset="0"/>
+    <group name="servers" id="2" blockLength="0" dimensionType="groupSizeEncoding">
+      <data name="server" id="3" type="varString"/>
+    </group>
+    <group name="monitors" id="4" blockLength="0" dimensionType="groupSizeEncoding">
+      <data name="monitor" id="5" type="varString"/>
+    </group>
+    <data name="name" id="6" type="varString"/>
+  </sbe:message>
 </sbe:messageSchema>

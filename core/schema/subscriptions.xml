@@ -2,7 +2,7 @@
 <!-- The records of the journal `subscriptions`. Message ids, enum values and the order of fields never change; new
      fields go to the end of a message's fields, with a higher version. -->
 <sbe:messageSchema xmlns:sbe="http://fixprotocol.io/2016/sbe" package="strandline.subscriptions"
-                   id="7301" version="1" semanticVersion="1.1" byteOrder="littleEndian">
+                   id="7301" version="2" semanticVersion="1.2" byteOrder="littleEndian">
   <types>
     <composite name="messageHeader">
       <type name="blockLength" primitiveType="uint16"/>
@@ -75,7 +75,21 @@
   </sbe:message>
   <!-- Every event before end was durable, so that its number is never given out again in the same history.
        The newest message counts. -->
-  <sbe:message name="EventsEnd" id="5" blockLength="8">
+  <sbe:message name="EventsEnd" id="5" blockLength="29">
     <field name="end" id="1" type="uint64" offset="0"/>
+    <!-- A node of a cluster has all changes up to the record of the log with this position, first event number
+         and checksum. With position 0, it has those of all records with a lower first number. A message of an
+         earlier version leaves this unchanged. -->
+    <field name="position" id="2" type="uint64" offset="8" sinceVersion="2"/>
+    <field name="first" id="3" type="uint64" offset="16" sinceVersion="2"/>
+    <field name="checksum" id="4" type="uint32" offset="24" sinceVersion="2"/>
+    <!-- 0 if the earlier Outside messages no longer count. -->
+    <field name="hasOutside" id="5" type="uint8" offset="28" sinceVersion="2"/>
+  </sbe:message>
+  <!-- A node changes this subscription without its cluster, and has to share it when it returns. -->
+  <sbe:message name="Outside" id="6" blockLength="1" sinceVersion="2">
+    <!-- 0 if the cluster has no subscription of this name, so that its removal need not be shared. -->
+    <field name="isKnown" id="1" type="uint8" offset="0" sinceVersion="2"/>
+    <data name="name" id="2" type="varString"/>
   </sbe:message>
 </sbe:messageSchema>

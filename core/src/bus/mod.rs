@@ -29,6 +29,7 @@ mod query;
 pub(crate) mod record;
 mod restore;
 pub(crate) mod retention;
+pub(crate) mod shared;
 mod status;
 mod subscribe;
 mod subscription;
@@ -177,6 +178,7 @@ pub struct EventBus {
     /// subscription was removed.
     frees_segment: bool,
     snapshot: SnapshotProgress,
+    shared: shared::Shared,
 }
 
 impl EventBus {
@@ -193,8 +195,23 @@ impl EventBus {
         ack: AckRequest,
         urgency: Urgency,
     ) -> Result<Acknowledged, AcknowledgeError> {
+        self.check_acknowledgement(ack)?;
+        let (id, sequence) = (ack.connection.subscription, ack.sequence);
+        let subscription =
+            self.subscriptions.get_mut(&id).ok_or(AcknowledgeError::Unknown { subscription: id })?;
+        let before = subscription.resume_from;
+        let acknowledged = subscription.acknowledge(sequence, wall);
+        let after = subscription.resume_from;
+        self.note_resume_position(before, after);
+        self.record_soon(now, urgency);
+        Ok(acknowledged)
+    }
+
+    /// Checks an acknowledgement, and returns the name of its subscription.
+    #[doc(hidden)]
+    pub fn check_acknowledgement(&self, ack: AckRequest) -> Result<Option<&str>, AcknowledgeError> {
         let AckRequest { connection: ConnectionId { subscription: id, number }, sequence } = ack;
-        let Some(subscription) = self.subscriptions.get_mut(&id) else {
+        let Some(subscription) = self.subscriptions.get(&id) else {
             return Err(AcknowledgeError::Unknown { subscription: id });
         };
         if !ack.names_connection() {
@@ -209,12 +226,7 @@ impl EventBus {
                 false => AcknowledgeError::NeverDelivered { subscription: id, sequence, delivered },
             });
         }
-        let before = subscription.resume_from;
-        let acknowledged = subscription.acknowledge(sequence, wall);
-        let after = subscription.resume_from;
-        self.note_resume_position(before, after);
-        self.record_soon(now, urgency);
-        Ok(acknowledged)
+        Ok(subscription.name.as_deref())
     }
 
     /// Acknowledges events on behalf of a subscriber, even if they were not delivered. Operators use this to
@@ -258,7 +270,10 @@ impl EventBus {
 
     /// Deletes a subscription and unpins its events. Returns whether the subscription existed.
     pub fn remove(&mut self, name: &str) -> bool {
-        let Some(id) = self.names.remove(name) else { return false };
+        let Some(id) = self.find(name) else { return false };
+        self.note_outside(name);
+        self.names.remove(name);
+        self.forget_unshared();
         if let Some(removed) = self.subscriptions.remove(&id) {
             self.recorded_bytes -= removed.record_bytes();
         }
@@ -355,6 +370,7 @@ impl EventBus {
             subscription.touch(Unrecorded::Everything);
         }
         self.records.retain(|record| matches!(record, Record::Removed(_)));
+        self.shared.record_again().for_each(|record| self.records.push_front(record));
         self.records.extend([Record::NextId(self.next_id), Record::EventsEnd(self.events_end)]);
         self.records.extend(self.removed.drain(..).map(|(_, id)| Record::Removed(id)));
         self.refused = self.requested;
@@ -381,6 +397,7 @@ impl EventBus {
 
     /// Makes one of the next requests record the current end of the events.
     pub fn record_events_end(&mut self, events: &View<EventFraming>) {
+        self.urgent |= self.shared.record_place();
         let end = events.durable_end();
         if end > self.events_end {
             self.events_end = end;
@@ -445,7 +462,10 @@ impl EventBus {
         if let Some(record) = self.records.pop_front() {
             return Some(record);
         }
-        self.subscriptions.values().find_map(Subscription::to_record)
+        self.subscriptions
+            .values()
+            .find_map(Subscription::to_record)
+            .or_else(|| self.shared.next_record(self.events_end))
     }
 
     fn note_requested(&mut self, record: &Record) {
@@ -453,7 +473,9 @@ impl EventBus {
             Record::Subscription(recorded) => recorded.id,
             Record::Position { id, .. } => *id,
             Record::Removed(id) => return self.removed.push((self.requested, *id)),
-            Record::NextId(_) | Record::EventsEnd(_) => return,
+            Record::NextId(_) | Record::EventsEnd(_) | Record::Applied { .. } | Record::Outside { .. } => {
+                return;
+            }
         };
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
             (subscription.unrecorded, subscription.record) = (Unrecorded::Nothing, self.requested);

@@ -15,6 +15,8 @@ use crate::{Filter, HistoryId, Seq, Timestamp};
 pub(crate) const SCHEMA: Schema = Schema { id: 7301, version: 0 };
 /// The version that added the history of a subscription. Only records with a history have this version.
 const SCHEMA_1: Schema = Schema { version: 1, ..SCHEMA };
+/// The version that added the records of a node of a cluster. Only these have this version.
+const SCHEMA_2: Schema = Schema { version: 2, ..SCHEMA };
 /// The value of an optional unsigned field that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -24,6 +26,20 @@ const SUBSCRIPTION_1: Template = Template { block_len: 66, ..SUBSCRIPTION };
 pub(crate) const POSITION: Template = Template { id: 3, block_len: 24 };
 pub(crate) const REMOVED: Template = Template { id: 4, block_len: 8 };
 pub(crate) const EVENTS_END: Template = Template { id: 5, block_len: 8 };
+const EVENTS_END_2: Template = Template { block_len: 29, ..EVENTS_END };
+const OUTSIDE: Template = Template { id: 6, block_len: 1 };
+
+/// A record in the log of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogPlace {
+    /// The number of the record. 0 if only `first` is known.
+    pub position: Seq,
+    /// The checksum of the record.
+    pub checksum: u32,
+    /// The number of the next event before the record.
+    pub first: Seq,
+}
 
 /// The recorded part of a subscription's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +79,18 @@ pub(crate) enum Record {
     Removed(SubscriptionId),
     /// The exclusive end of the durable events.
     EventsEnd(Seq),
+    /// The same, from a bus that has the changes of its cluster up to `place`. Earlier `Outside` records count
+    /// only if `has_outside`.
+    Applied {
+        end: Seq,
+        place: LogPlace,
+        has_outside: bool,
+    },
+    /// A subscription changes without the cluster, which may know it or not.
+    Outside {
+        name: Box<str>,
+        is_known: bool,
+    },
 }
 
 impl Record {
@@ -88,12 +116,23 @@ impl Record {
                 SCHEMA.put_header(EVENTS_END, &mut out);
                 out.put_u64_le(end.get());
             }
+            Self::Applied { end, place, has_outside } => {
+                SCHEMA_2.put_header(EVENTS_END_2, &mut out);
+                [*end, place.position, place.first].iter().for_each(|number| out.put_u64_le(number.get()));
+                out.put_u32_le(place.checksum);
+                out.put_u8((*has_outside).into());
+            }
+            Self::Outside { name, is_known } => {
+                SCHEMA_2.put_header(OUTSIDE, &mut out);
+                out.put_u8((*is_known).into());
+                put_data(name.as_bytes(), &mut out);
+            }
         }
         out.freeze()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SbeError> {
-        let known = [NEXT_ID, SUBSCRIPTION, POSITION, REMOVED, EVENTS_END];
+        let known = [NEXT_ID, SUBSCRIPTION, POSITION, REMOVED, EVENTS_END, OUTSIDE];
         let (known, mut block, mut rest) = SCHEMA.open(bytes, &known)?;
         match known {
             NEXT_ID => Ok(Self::NextId(block.u64("nextId")?)),
@@ -103,7 +142,18 @@ impl Record {
                     (id(&mut block)?, seq(&mut block, "acknowledged")?, seq(&mut block, "resume_from")?);
                 Ok(Self::Position { id, acknowledged, resume_from })
             }
-            EVENTS_END => seq(&mut block, "end").map(Self::EventsEnd),
+            EVENTS_END => {
+                let end = seq(&mut block, "end")?;
+                let mut applied = || {
+                    let (position, first) = (seq(&mut block, "position")?, seq(&mut block, "first")?);
+                    let place = LogPlace { position, first, checksum: block.u32("checksum")? };
+                    Ok::<_, SbeError>(Self::Applied { end, place, has_outside: block.u8("hasOutside")? != 0 })
+                };
+                Ok(applied().unwrap_or(Self::EventsEnd(end)))
+            }
+            OUTSIDE => {
+                Ok(Self::Outside { is_known: block.u8("isKnown")? != 0, name: rest.text("name")?.into() })
+            }
             _ => Ok(Self::Removed(id(&mut block)?)),
         }
     }

@@ -47,7 +47,12 @@ fn records() -> Vec<Record> {
         Record::Subscription(plain),
         Record::Position { id, acknowledged, resume_from },
         Record::Removed(id),
-        Record::EventsEnd(Seq::new(601)),
+        Record::Applied {
+            end: Seq::new(601),
+            place: LogPlace { position: Seq::new(9), checksum: 8, first: Seq::new(7) },
+            has_outside: true,
+        },
+        Record::Outside { name: "context".into(), is_known: true },
     ]
 }
 
@@ -76,6 +81,19 @@ fn fields(record: &Record) -> (&'static str, BTreeMap<&'static str, Vec<u8>>) {
         }
         Record::Removed(id) => ("Removed", BTreeMap::from([("id", le(id.get()))])),
         Record::EventsEnd(end) => ("EventsEnd", BTreeMap::from([("end", le(end.get()))])),
+        Record::Applied { end, place, has_outside } => (
+            "EventsEnd",
+            BTreeMap::from([
+                ("end", le(end.get())),
+                ("position", le(place.position.get())),
+                ("first", le(place.first.get())),
+                ("checksum", place.checksum.to_le_bytes().to_vec()),
+                ("hasOutside", vec![(*has_outside).into()]),
+            ]),
+        ),
+        Record::Outside { is_known, .. } => {
+            ("Outside", BTreeMap::from([("isKnown", vec![(*is_known).into()])]))
+        }
         Record::Subscription(of) => {
             let gap = of.gap;
             let fields = [
@@ -99,6 +117,7 @@ fn size_of(document: &Document<'_>, name: &str) -> usize {
     match name {
         "uint8" => 1,
         "uint16" => 2,
+        "uint32" => 4,
         "uint64" | "int64" => 8,
         named => {
             let of = |node: &Node<'_, '_>| node.attribute("name") == Some(named);
@@ -114,7 +133,7 @@ fn offsets_ids_and_lengths_match_the_schema() {
     let root = document.root_element();
     assert_eq!(
         (attribute::<u16>(root, "id"), attribute::<u16>(root, "version")),
-        (SCHEMA_1.id, SCHEMA_1.version)
+        (SCHEMA_2.id, SCHEMA_2.version)
     );
     let message = |name: &str| {
         let named =
@@ -249,4 +268,10 @@ fn newer_versions_are_decoded_and_foreign_records_are_refused() {
     let text = subscription.windows(5).position(|five| five == b"audio").unwrap();
     subscription[text] = 0xff;
     assert_eq!(Record::decode(&subscription), Err(SbeError::Text("sources")));
+}
+
+#[test]
+fn a_bus_on_one_machine_records_its_end_in_version_0() {
+    let (record, bytes) = (Record::EventsEnd(Seq::new(601)), b"\x08\0\x05\0\x85\x1c\0\0\x59\x02\0\0\0\0\0\0");
+    assert_eq!((&record.encode()[..], Record::decode(bytes)), (&bytes[..], Ok(record)));
 }

@@ -6,6 +6,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use super::gap::{GapReason, RecordedGap};
 use super::record::{Record, Recorded};
 use super::retention::{Ages, SnapshotProgress};
+use super::shared::Shared;
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
 use crate::sbe::SbeError;
@@ -22,6 +23,7 @@ pub struct Restore {
     end: Seq,
     history: History,
     reused_from: Option<Seq>,
+    shared: Shared,
 }
 
 /// Keeps the connection numbers of different openings apart. After an opening, the numbers start at this
@@ -68,6 +70,11 @@ impl Restore {
                 self.subscriptions.remove(&id);
             }
             Record::EventsEnd(end) => self.events_end = end,
+            Record::Applied { end, place, has_outside } => {
+                (self.events_end, self.shared.place) = (end, Some(place));
+                self.shared.outside.retain(|_, _| has_outside);
+            }
+            Record::Outside { name, is_known } => _ = self.shared.outside.insert(name, is_known),
         }
         Ok(())
     }
@@ -131,7 +138,7 @@ impl Restore {
         }
         // The end of the lost history would look like a new loss at each opening.
         let new_end = self.reused_from.map(|_| stated_end.min(events.durable_end()));
-        EventBus {
+        let mut bus = EventBus {
             config,
             history: self.history,
             subscriptions,
@@ -153,7 +160,10 @@ impl Restore {
             compacts_from: None,
             frees_segment: false,
             snapshot: SnapshotProgress::default(),
-        }
+            shared: self.shared,
+        };
+        bus.forget_unshared();
+        bus
     }
 }
 

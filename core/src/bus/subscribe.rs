@@ -101,6 +101,7 @@ impl EventBus {
         events: &View<EventFraming>,
     ) -> Result<ConnectionId, SubscribeError> {
         let known = self.check(&request)?;
+        request.name.iter().for_each(|name| self.note_outside(name));
         let is_foreign = self.is_foreign(&request, known, followed);
         if is_foreign {
             // The position must acknowledge nothing.
@@ -176,9 +177,20 @@ impl EventBus {
         after: Seq,
         events: &View<EventFraming>,
     ) -> Result<(), SubscribeError> {
-        if self.check(request)?.is_some() {
-            return Ok(());
+        if self.check(request)?.is_none() {
+            self.create_suspended(wall, request, after, events);
         }
+        Ok(())
+    }
+
+    pub(super) fn create_suspended(
+        &mut self,
+        wall: Timestamp,
+        request: &SubscribeRequest,
+        after: Seq,
+        events: &View<EventFraming>,
+    ) {
+        request.name.iter().for_each(|name| self.note_outside(name));
         let id = self.create(wall, request, events.first(), events.durable_end());
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
             (subscription.acknowledged, subscription.resume_from) = (after, after.next());
@@ -186,22 +198,12 @@ impl EventBus {
             subscription.fit_to_journal(wall, events);
         }
         self.urgent = true;
-        Ok(())
     }
 
     /// Validates a request. Returns its subscription if that exists already.
-    fn check(&self, request: &SubscribeRequest) -> Result<Option<SubscriptionId>, SubscribeError> {
+    pub(crate) fn check(&self, request: &SubscribeRequest) -> Result<Option<SubscriptionId>, SubscribeError> {
         let Some(name) = &request.name else { return Ok(None) };
-        // The name is a part of URLs, and HTTP clients resolve "." and ".." before they send a request. They
-        // could neither acknowledge events of such a subscription nor remove it.
-        let is_path = matches!(&**name, "." | "..");
-        if name.is_empty() || is_path || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-            return Err(SubscribeError::Name { name: name.clone(), max: NAME_BYTES_MAX });
-        }
-        let len = filter_bytes(&request.filter);
-        if len > FILTER_BYTES_MAX {
-            return Err(SubscribeError::Filter { name: name.clone(), len, max: FILTER_BYTES_MAX });
-        }
+        check_request(request)?;
         let known = self.find(name);
         let before = known.and_then(|id| self.subscriptions.get(&id)).map_or(0, Subscription::record_bytes);
         let (after, taken) = (record_bytes(name, &request.filter), self.recorded_bytes);
@@ -383,6 +385,22 @@ fn filter_bytes(filter: &Filter) -> usize {
     texts.map(|text| text.len() + 2).sum::<usize>() + filter.domains().len()
 }
 
-fn record_bytes(name: &str, filter: &Filter) -> usize {
+pub(super) fn record_bytes(name: &str, filter: &Filter) -> usize {
     RECORD_BYTES + name.len() + filter_bytes(filter)
+}
+
+/// Validates the name and the filter of a request.
+pub(super) fn check_request(request: &SubscribeRequest) -> Result<(), SubscribeError> {
+    let Some(name) = &request.name else { return Ok(()) };
+    // The name is a part of URLs, and HTTP clients resolve "." and ".." before they send a request. They
+    // could neither acknowledge events of such a subscription nor remove it.
+    let is_path = matches!(&**name, "." | "..");
+    if name.is_empty() || is_path || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
+        return Err(SubscribeError::Name { name: name.clone(), max: NAME_BYTES_MAX });
+    }
+    let len = filter_bytes(&request.filter);
+    if len > FILTER_BYTES_MAX {
+        return Err(SubscribeError::Filter { name: name.clone(), len, max: FILTER_BYTES_MAX });
+    }
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! The records of the log of an event bus, in Simple Binary Encoding. `record.rs` has those of a session.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -42,6 +43,15 @@ impl EventBlock {
     #[must_use]
     pub fn end(&self) -> Seq {
         Seq::new(self.first.get().saturating_add(self.events.len() as u64))
+    }
+
+    /// Returns the names of the subscriptions that the record removes.
+    pub(super) fn removed(&self) -> BTreeSet<Box<str>> {
+        let name = |change: &Bytes| match SubscriptionChange::decode(change) {
+            Ok(SubscriptionChange::Removed { name }) => Some(name),
+            _ => None,
+        };
+        self.changes.iter().filter_map(name).collect()
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
@@ -136,6 +146,21 @@ pub enum SubscriptionChange {
 }
 
 impl SubscriptionChange {
+    /// Returns a change without an effect, because no subscription has an empty name.
+    pub(super) fn nothing() -> Self {
+        Self::Acknowledged { name: "".into(), sequence: Seq::ZERO }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        let (Self::Subscribed { name, .. } | Self::Acknowledged { name, .. } | Self::Removed { name }) = self;
+        name
+    }
+
+    /// Whether the change states a position, which is wrong for a later subscription of the same name.
+    pub(super) const fn is_position(&self) -> bool {
+        matches!(self, Self::Acknowledged { .. } | Self::Subscribed { connects: false, .. })
+    }
+
     /// Returns the bytes of the change.
     #[must_use]
     pub fn encode(&self) -> Bytes {

@@ -12,7 +12,7 @@ use super::log::{AppendFailure, RecordId};
 use super::outbox::{Identify, Outbox, Taken, Token, Tokens};
 use super::position::LogEnd;
 use super::record::{Checked, LogRecord, Role, Status};
-use super::tail::{ALIVE_FOR, Next, ReplicaError, STATUS_EVERY, Tail};
+use super::tail::{ALIVE_FOR, CHECK_AFTER, Next, ReplicaError, STATUS_EVERY, Tail};
 use crate::{Monotonic, Seq};
 
 /// The pause after an append if another node waits, in milliseconds.
@@ -20,9 +20,6 @@ const YIELD_FOR: u64 = 10;
 /// The time without appends after the log did not answer, in milliseconds. Meanwhile, other nodes report
 /// events that the log may have lost.
 const LISTEN_FOR: u64 = 600;
-/// If another node has read fewer records, the time until this node checks that the log still has its last
-/// one, in milliseconds.
-const CHECK_AFTER: u64 = 1_000;
 /// The time after which a node appends events of its journal that the log does not have, in milliseconds.
 /// Just after its start, a node has not read the newest records.
 const RECALL_AFTER: u64 = 500;
@@ -39,17 +36,22 @@ pub struct BusReplica {
     node: Box<str>,
     instance: u64,
     tail: Tail,
-    outbox: Outbox,
+    pub(super) outbox: Outbox,
     status_due: Monotonic,
     /// The end of this node's own journal of events.
     journal_end: Seq,
     others: BTreeMap<Box<str>, Other>,
+    /// Whether another process has appeared since this was reset.
+    pub(super) has_newcomer: bool,
     /// Whether another node was faster than this one since its last successful append.
     is_waiting: bool,
     append_due: Monotonic,
     /// When to append events again that the log has lost. `None` if it has all.
     recall_due: Option<Monotonic>,
-    steps: VecDeque<BusStep>,
+    /// Each step, with the last record that the node had read by then.
+    steps: VecDeque<(BusStep, RecordId)>,
+    /// The record of the last [`BusStep::Apply`] that was polled.
+    pub(super) polled: RecordId,
 }
 
 #[derive(Debug)]
@@ -115,10 +117,12 @@ impl BusReplica {
             status_due: now,
             journal_end,
             others: BTreeMap::new(),
+            has_newcomer: false,
             is_waiting: false,
             append_due: now,
             recall_due: None,
             steps: VecDeque::new(),
+            polled: RecordId::default(),
         }
     }
 
@@ -156,7 +160,7 @@ impl BusReplica {
     /// Changes a subscription on all nodes. `change` is an encoded
     /// [`SubscriptionChange`](super::SubscriptionChange). [`BusStep::Apply`] reports when the log has it.
     pub fn change(&mut self, token: Token, change: Bytes) {
-        self.outbox.push_change(token, change);
+        self.outbox.push_change(token, vec![change]);
     }
 
     /// Notes that the journal has all events from `first` up to `end`, which is exclusive.
@@ -197,10 +201,20 @@ impl BusReplica {
             return;
         }
         let Taken { events, changes, repeated } = self.outbox.take();
-        self.steps.extend(repeated.into_iter().map(|(token, number)| BusStep::Repeated(token, number)));
+        self.steps.extend(
+            repeated
+                .into_iter()
+                .map(|(token, number)| (BusStep::Repeated(token, number), self.tail.end.id())),
+        );
         if !events.is_empty() || !changes.is_empty() {
             self.append(now, self.instance, events, changes);
         }
+    }
+
+    /// Takes the number of the last record, as the log reports it. Call this about once a second, so that an
+    /// idle node notices a new log.
+    pub fn handle_last(&mut self, now: Monotonic, last: Seq) {
+        self.tail.handle_last(now, last);
     }
 
     /// Takes a message of another node.
@@ -213,6 +227,7 @@ impl BusReplica {
         }
         // A message can be late. A journal never gets shorter, unless the node starts again with another one.
         let known = self.others.get(&status.node).filter(|known| known.instance == status.instance);
+        self.has_newcomer |= known.is_none();
         let other = Other {
             instance: status.instance,
             journal_end: known.map_or(status.journal_end, |known| known.journal_end.max(status.journal_end)),
@@ -293,14 +308,16 @@ impl BusReplica {
                 self.append_due = now.after(YIELD_FOR);
             }
         }
-        self.steps.push_back(BusStep::Apply { block, tokens });
+        self.outbox.void_positions(&block.removed());
+        self.steps.push_back((BusStep::Apply { block, tokens }, self.tail.end.id()));
         Ok(())
     }
 
     /// Returns the next request. Call this after each event, and at least every 50 ms.
     pub fn poll(&mut self, now: Monotonic) -> Option<BusStep> {
         self.fill_block(now);
-        if let Some(step) = self.steps.pop_front() {
+        if let Some((step, record)) = self.steps.pop_front() {
+            self.polled = record;
             return Some(step);
         }
         if now >= self.status_due {
@@ -331,7 +348,10 @@ impl BusReplica {
         (now >= due && !self.tail.appends()).then_some((from, end))
     }
 
-    fn status(&self) -> Status {
+    /// Returns the message for the other nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn status(&self) -> Status {
         let waits = self.is_waiting && (self.tail.appends() || !self.outbox.is_empty());
         Status {
             node: self.node.clone(),

@@ -109,6 +109,13 @@ pub enum AppendFailure {
 pub struct LogUnavailable(pub Box<str>);
 
 impl LogUnavailable {
+    /// Returns the error for a log that is empty until a node begins it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn empty() -> Self {
+        Self("it is empty, and the nodes compare their journals before one begins it".into())
+    }
+
     /// Creates the error from its cause.
     #[must_use]
     pub fn new(cause: &dyn core::fmt::Display) -> Self {

@@ -22,13 +22,21 @@
 //! | `by_client.rs` | a map by the names of clients |
 //! | `bus_replica.rs` | the decisions of a node of an event bus |
 //! | `outbox.rs` | what a node of an event bus has to append, and which events were published before |
+//! | `join.rs`, `member.rs` | whether a bus belongs to a log, and how its node joins |
+//! | `changes.rs` | what a record does to the subscriptions |
+//! | `health.rs`, `monitor.rs` | the health of a node, and which node begins an empty log |
+//! | `membership.rs` | whether a directory may be written without its cluster |
 
 mod bus_record;
 mod bus_replica;
 mod by_client;
+mod changes;
 mod health;
+mod join;
 mod log;
+mod member;
 mod membership;
+mod monitor;
 mod numbered;
 mod outbox;
 mod position;
@@ -40,11 +48,23 @@ pub use bus_record::{EventBlock, SubscriptionChange, decode_event, encode_event}
 pub use bus_replica::{BusReplica, BusStep};
 pub use health::{Condition, Health};
 pub use log::{AppendFailure, LogReader, LogState, LogUnavailable, RecordId, SharedLog};
-#[doc(hidden)]
-pub use membership::{ClusterAddress, Membership};
+
 pub use numbered::{Applied, CLIENT_BYTES_MAX, CLIENTS_MIN, Numbered, NumberedError};
 pub use outbox::{Identify, Identity, Token, Tokens};
 pub use position::{LogEnd, PositionError, find_bus_position, find_position};
 pub use record::{Block, Checked, LogRecord, NumberedCommand, Role, Status, checksum};
 pub use replica::{Replica, ReplicaStep};
 pub use tail::ReplicaError;
+
+// The parts that the nodes share with the simulator.
+#[doc(hidden)]
+pub use {
+    crate::bus::record::LogPlace,
+    crate::bus::shared::ChangeRefused,
+    changes::{AppliedChanges, ReadBlock},
+    join::{JoinError, Joining, OwnBus, compare, join_bus, recall},
+    member::{BusMember, MemberStep},
+    membership::{ClusterAddress, Membership},
+    monitor::{Activity, Monitor},
+    position::{begin_log, reread},
+};

@@ -1,5 +1,6 @@
 //! The events and changes that a node has to append to the log of an event bus.
 
+use alloc::boxed::Box;
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -7,7 +8,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::bus_record::{EventBlock, decode_event};
+use super::bus_record::{EventBlock, SubscriptionChange, decode_event};
 use super::tail::BLOCK_BYTES;
 use crate::Seq;
 
@@ -25,11 +26,11 @@ pub type Token = u64;
 pub(super) struct Outbox {
     identify: Identify,
     events: VecDeque<Waiting>,
-    changes: VecDeque<Waiting>,
+    changes: VecDeque<Change>,
     /// Whether the next event is so long that it needs a record without changes.
     needs_own_record: bool,
     /// The events and changes of the record that the node appends.
-    sent: (Vec<Waiting>, Vec<Waiting>),
+    sent: (Vec<Waiting>, Vec<Change>),
     known: BTreeMap<Identity, Seq>,
     /// The same identities, in the order of their events.
     by_number: VecDeque<(Seq, Identity)>,
@@ -59,6 +60,22 @@ struct Waiting {
     identity: Option<Identity>,
 }
 
+/// Changes of one subscription that must be in the same record.
+#[derive(Debug)]
+struct Change {
+    token: Token,
+    parts: Vec<Bytes>,
+    /// The first part.
+    decoded: SubscriptionChange,
+}
+
+impl Change {
+    fn new(token: Token, parts: Vec<Bytes>) -> Self {
+        let decoded = parts.first().and_then(|first| SubscriptionChange::decode(first).ok());
+        Self { token, parts, decoded: decoded.unwrap_or_else(SubscriptionChange::nothing) }
+    }
+}
+
 impl Outbox {
     pub(super) const fn new(identify: Identify) -> Self {
         Self {
@@ -82,8 +99,23 @@ impl Outbox {
         self.events.push_back(Waiting { token, bytes, identity });
     }
 
-    pub(super) fn push_change(&mut self, token: Token, bytes: Bytes) {
-        self.changes.push_back(Waiting { token, bytes, identity: None });
+    pub(super) fn push_change(&mut self, token: Token, parts: Vec<Bytes>) {
+        self.changes.push_back(Change::new(token, parts));
+    }
+
+    /// Drops a change that is in no record. Returns whether there was one.
+    pub(super) fn cancel(&mut self, token: Token) -> bool {
+        let index = self.changes.iter().position(|change| change.token == token);
+        index.and_then(|index| self.changes.remove(index)).is_some()
+    }
+
+    /// Takes the effect from the waiting positions of removed subscriptions.
+    pub(super) fn void_positions(&mut self, removed: &BTreeSet<Box<str>>) {
+        for change in &mut self.changes {
+            if change.decoded.is_position() && removed.contains(change.decoded.name()) {
+                *change = Change::new(change.token, alloc::vec![SubscriptionChange::nothing().encode()]);
+            }
+        }
     }
 
     /// Remembers the identity of an event in the log or the journal.
@@ -108,13 +140,20 @@ impl Outbox {
     pub(super) fn take(&mut self) -> Taken {
         let (mut bytes, mut repeated, mut identities) = (0, Vec::new(), BTreeSet::new());
         let (mut events, mut changes) = (Vec::new(), Vec::new());
-        let mut fits = |waiting: &Waiting, count: usize| {
+        let mut fits = |parts: &[Bytes], count: usize| {
             // The record also has the length of each event.
-            bytes += waiting.bytes.len() + 4;
-            count == 0 || bytes <= BLOCK_BYTES && count < EventBlock::COUNT_MAX
+            bytes += parts.iter().map(|part| part.len() + 4).sum::<usize>();
+            count == 0 || bytes <= BLOCK_BYTES && count < EventBlock::COUNT_MAX / 2
         };
-        let skips_changes = mem::take(&mut self.needs_own_record);
-        while !skips_changes && self.changes.front().is_some_and(|change| fits(change, changes.len())) {
+        let (skips_changes, mut names) = (mem::take(&mut self.needs_own_record), BTreeMap::new());
+        while let Some(Change { parts, decoded, .. }) = self.changes.front().filter(|_| !skips_changes) {
+            // Only acknowledgements of a subscription share a record. So a record that a crash has interrupted
+            // can be applied again.
+            let is_ack = matches!(decoded, SubscriptionChange::Acknowledged { .. });
+            let earlier = names.insert(Box::<str>::from(decoded.name()), is_ack);
+            if earlier.is_some_and(|was_ack| !(was_ack && is_ack)) || !fits(parts, changes.len()) {
+                break;
+            }
             changes.extend(self.changes.pop_front());
         }
         while let Some(event) = self.events.front() {
@@ -125,14 +164,17 @@ impl Outbox {
             }
             // If the same event waits twice, the second one waits until the first has a number.
             let is_new = event.identity.is_none_or(|identity| identities.insert(identity));
-            if !is_new || !fits(event, events.len() + changes.len()) {
+            if !is_new || !fits(core::slice::from_ref(&event.bytes), events.len() + changes.len()) {
                 self.needs_own_record = is_new && events.is_empty();
                 break;
             }
             events.extend(self.events.pop_front());
         }
-        let bytes = |waiting: &[Waiting]| waiting.iter().map(|it| it.bytes.clone()).collect();
-        let taken = Taken { events: bytes(&events), changes: bytes(&changes), repeated };
+        let taken = Taken {
+            events: events.iter().map(|event| event.bytes.clone()).collect(),
+            changes: changes.iter().flat_map(|change| change.parts.iter().cloned()).collect(),
+            repeated,
+        };
         self.sent = (events, changes);
         taken
     }
@@ -140,8 +182,10 @@ impl Outbox {
     /// Returns the tokens of the events and changes that the log has now.
     pub(super) fn confirm(&mut self) -> Tokens {
         let (events, changes) = mem::take(&mut self.sent);
-        let tokens = |waiting: Vec<Waiting>| waiting.into_iter().map(|it| it.token).collect();
-        Tokens { events: tokens(events), changes: tokens(changes) }
+        Tokens {
+            events: events.iter().map(|event| event.token).collect(),
+            changes: changes.iter().flat_map(|change| change.parts.iter().map(|_| change.token)).collect(),
+        }
     }
 
     /// Puts the events and changes of the last record back, because the log has another one in its place.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::log::{LogUnavailable, RecordId, SharedLog};
+use super::log::{AppendFailure, LogUnavailable, RecordId, SharedLog};
 use super::record::{LogRecord, checksum};
 use crate::Seq;
 use crate::sbe::SbeError;
@@ -108,8 +108,12 @@ async fn find<L: SharedLog>(
         return Err(PositionError::Trimmed { first: found.next_command, needed: journal_end });
     }
     let mut beyond = last.get();
-    while beyond - found.position.get() > 1 {
-        let middle = end_at(log, Seq::new(found.position.get().midpoint(beyond))).await?;
+    while beyond.saturating_sub(found.position.get()) > 1 {
+        let position = Seq::new(found.position.get().midpoint(beyond));
+        let middle = end_at(log, position).await?;
+        if middle.position != position {
+            return Err(LogUnavailable::new(&"it was trimmed during a search").into());
+        }
         if is_before(middle.next_command) {
             found = middle;
         } else {
@@ -124,7 +128,7 @@ async fn end_at<L: SharedLog>(log: &L, position: Seq) -> Result<LogEnd, Position
     end_of(position, &record)
 }
 
-fn end_of(position: Seq, record: &Bytes) -> Result<LogEnd, PositionError> {
+pub(super) fn end_of(position: Seq, record: &Bytes) -> Result<LogEnd, PositionError> {
     let decoded = LogRecord::decode(record).map_err(|error| PositionError::Foreign { position, error })?;
     let epoch = match &decoded {
         LogRecord::Lead { epoch, .. } => *epoch,
@@ -133,4 +137,38 @@ fn end_of(position: Seq, record: &Bytes) -> Result<LogEnd, PositionError> {
     };
     let next_command = decoded.next_number();
     Ok(LogEnd { position, checksum: checksum(record), epoch, next_command })
+}
+
+/// Returns a record that a node has read before, or `None` if the log ends before it.
+///
+/// # Errors
+/// Returns an error if the log does not answer.
+pub async fn reread<L: SharedLog>(log: &L, position: Seq) -> Result<Option<Bytes>, LogUnavailable> {
+    if log.last().await? < position.max(Seq::new(1)) {
+        return Ok(None);
+    }
+    let (found, record) = log.fetch(position).await?;
+    // After a trim, only the next record can tell.
+    if found == position { Ok(Some(record)) } else { Err(LogUnavailable::new(&"it was trimmed meanwhile")) }
+}
+
+/// Appends the first record if the log is empty. `start` returns it, or the reason to wait. Returns whether this
+/// call has appended it, and the oldest record of the log.
+///
+/// # Errors
+/// Returns an error if the caller has to try again.
+pub async fn begin_log<L: SharedLog>(
+    log: &L,
+    start: impl FnOnce() -> Result<Bytes, LogUnavailable>,
+) -> Result<(bool, Bytes), LogUnavailable> {
+    if log.last().await? == Seq::ZERO {
+        let start = start()?;
+        match log.append(RecordId::default(), alloc::vec![start.clone()]).await {
+            Ok(()) => return Ok((true, start)),
+            // Another node was faster.
+            Err(AppendFailure::NotNext) => {}
+            Err(error) => return Err(LogUnavailable::new(&error)),
+        }
+    }
+    Ok((false, log.fetch(Seq::new(1)).await?.1))
 }

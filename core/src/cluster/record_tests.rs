@@ -130,6 +130,8 @@ fn ids_offsets_and_lengths_match_the_schema() {
         ("Subscribed", SUBSCRIBED),
         ("Acknowledged", ACKNOWLEDGED),
         ("Removed", REMOVED),
+        ("Health", super::super::health::HEALTH),
+        ("Membership", super::super::membership::MEMBERSHIP),
     ];
     let messages: Vec<_> = root.children().filter(|node| node.tag_name().name() == "message").collect();
     assert_eq!(messages.len(), templates.len());

@@ -157,10 +157,16 @@ impl Replica {
         self.tail.end
     }
 
+    /// Whether this node is appending a record. The log may have it already.
+    #[must_use]
+    pub const fn appends(&self) -> bool {
+        self.tail.appends()
+    }
+
     /// Whether the node must read the log now. A leader usually does not, because it knows its own records.
     #[must_use]
     pub fn reads(&self) -> bool {
-        !self.leads() || self.tail.may_be_appended()
+        !self.leads() || self.tail.may_be_appended() || !self.tail.appends() && self.tail.is_outrun()
     }
 
     /// Takes a command of one of this node's own clients, an encoded [`NumberedCommand`]. The command is sent
@@ -210,6 +216,12 @@ impl Replica {
     /// Notes that the session has recorded all commands before `journal_end`, and its newest digest.
     pub const fn handle_executed(&mut self, journal_end: Seq, digest: Checked) {
         (self.journal_end, self.digest) = (journal_end, digest);
+    }
+
+    /// Takes the number of the last record, as the log reports it. Call this about once a second, so that an
+    /// idle node notices a new log.
+    pub fn handle_last(&mut self, now: Monotonic, last: Seq) {
+        self.tail.handle_last(now, last);
     }
 
     /// Takes a message of another node.
@@ -384,7 +396,10 @@ impl Replica {
         Some(ReplicaStep::Append { after, records })
     }
 
-    fn status(&self) -> Status {
+    /// Returns the message for the other nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn status(&self) -> Status {
         Status {
             node: self.node.clone(),
             instance: self.instance,

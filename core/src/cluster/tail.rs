@@ -20,6 +20,10 @@ pub(super) const RECORDS_MAX: usize = 4;
 pub(super) const STATUS_EVERY: u64 = 200;
 /// The time after its last message for which a node is considered alive, in milliseconds.
 pub(super) const ALIVE_FOR: u64 = 3_000;
+/// If the log or another node reports another end, the time until this node checks that the log still has its
+/// last record, in milliseconds.
+pub(super) const CHECK_AFTER: u64 = 1_000;
+
 /// The time after a failed append before the next attempt, in milliseconds.
 const RETRY_AFTER: u64 = 100;
 /// The time after which a record is appended again if the log confirmed it, but the node has not read it, in
@@ -51,7 +55,9 @@ pub enum ReplicaError {
         found: Seq,
     },
     /// A record follows the last one, but has the wrong epoch, the wrong number or the wrong type.
-    #[error("record {0} of the log does not continue it; another program has written to the log")]
+    #[error(
+        "record {0} of the log does not continue it; another program has written to the log, so stop that program and delete the stream"
+    )]
     WrongOrder(Seq),
     /// The log has lost records that this node has read. To continue, find the position in the log again.
     /// Then create a new [`Replica`](super::Replica), or call
@@ -83,6 +89,8 @@ pub(super) struct Tail {
     /// When to check that the log still has the last record that this node has read. If it lost that record,
     /// it may have another one at the same position.
     check_due: Option<Monotonic>,
+    /// The last record, as the log has reported it.
+    reported: Seq,
 }
 
 #[derive(Debug)]
@@ -119,7 +127,7 @@ pub(super) struct Next<'a> {
 
 impl Tail {
     pub(super) const fn new(end: LogEnd) -> Self {
-        Self { end, outgoing: None, check_due: None }
+        Self { end, outgoing: None, check_due: None, reported: Seq::ZERO }
     }
 
     /// Whether this node has records to append.
@@ -142,6 +150,18 @@ impl Tail {
     /// Checks at `due`, or earlier, that the log still has the last record.
     pub(super) fn check_soon(&mut self, due: Monotonic) {
         self.check_due = Some(self.check_due.map_or(due, |known| known.min(due)));
+    }
+
+    pub(super) fn handle_last(&mut self, now: Monotonic, last: Seq) {
+        self.reported = last;
+        if last != self.end.position {
+            self.check_soon(now.after(CHECK_AFTER));
+        }
+    }
+
+    /// Whether the log has reported records that this node has not read.
+    pub(super) fn is_outrun(&self) -> bool {
+        self.reported > self.end.position
     }
 
     pub(super) fn handle_reread(

@@ -16,6 +16,7 @@ mod framing;
 mod golden;
 mod manifest;
 mod marks;
+mod nodes;
 mod opening;
 mod preallocation;
 mod reading;

@@ -5,7 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use strandline::core::cluster::{
-    LogRecord, Numbered, NumberedCommand, Status, SubscriptionChange, decode_event, encode_event,
+    Health, LogRecord, Membership, Numbered, NumberedCommand, Status, SubscriptionChange, decode_event,
+    encode_event,
 };
 use strandline::core::copy::Switch;
 use strandline::core::directory::ManifestFile;
@@ -47,11 +48,19 @@ pub(super) fn run(mut bytes: &[u8]) {
     subscription_records::check(&records);
     check_saved_engine(&records);
     check_directory_files(records[0]);
+    if let (Ok(status), Ok(health)) = (Status::decode(records[0]), Health::decode_after_status(records[0])) {
+        assert_eq!(Health::decode_after_status(&health.encode_after(&status)), Ok(health));
+    }
 }
 
-/// Decodes a manifest and a switch. They also get the right checksum, which a fuzzer would rarely find.
+/// Decodes a manifest, a membership and a switch. They also get the right checksum, which a fuzzer would
+/// rarely find.
 fn check_directory_files(bytes: &[u8]) {
     let checksum = crc32c::crc32c(bytes);
+    for file in [bytes, &[bytes, &checksum.to_le_bytes()].concat()] {
+        let Some(membership) = Membership::decode(file) else { continue };
+        assert_eq!(Membership::decode(&membership.encode()), Some(membership));
+    }
     for file in [bytes, &[bytes, &checksum.to_le_bytes()].concat().repeat(2)] {
         let Ok(ManifestFile { manifest, .. }) = ManifestFile::decode(file) else { continue };
         assert_eq!(ManifestFile::decode(&manifest.encode_file()).map(|file| file.manifest), Ok(manifest));

@@ -246,13 +246,14 @@ impl EventBus {
     /// can be removed. Call it after records became durable.
     pub fn snapshot_if_outdated(&mut self, records: &View<RecordFraming>) {
         let sealed = records.segments().next().filter(|_| records.segments().len() > 1);
-        let is_outdated = records.bytes() > 2 * self.recorded_bytes as u64;
-        let wanted = is_outdated && sealed.is_some_and(|oldest| oldest.end() > records.first());
+        let is_outdated = || records.bytes() > 2 * (self.recorded_bytes + self.shared.bytes()) as u64;
+        let wanted = sealed.is_some_and(|oldest| oldest.end() > records.first()) && is_outdated();
         if !wanted || self.snapshot.from.is_some() {
             return;
         }
         self.snapshot.from = Some(self.requested);
         self.records.extend([Record::NextId(self.next_id), Record::EventsEnd(self.events_end)]);
+        self.records.extend(self.shared.record_again());
         for subscription in self.subscriptions.values_mut() {
             subscription.touch(Unrecorded::Everything);
         }

@@ -1,0 +1,322 @@
+//! The subscriptions of a bus that is a node of a cluster.
+//!
+//! The bus records which record of the log it has applied, so that it applies no change twice. While it runs
+//! without the cluster, it records the names of the subscriptions that it changes. When it returns, it ignores
+//! what the log says about these names, until the log has its own version of them.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::gap::{GapReason, RecordedGap};
+use super::lifecycle::Trigger;
+use super::record::{LogPlace, Record};
+use super::subscribe::{check_request, record_bytes};
+use super::{AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription, Unrecorded};
+use crate::{EventFraming, Filter, Seq, Timestamp, View};
+
+/// The place is recorded at least after so many records or bytes. A killed node reads these again.
+const UNRECORDED_MAX: (usize, usize) = (32, 4 << 20);
+
+/// A position that gives a subscriber a [`GapReason::PastEnd`] gap on each node.
+const PAST_END: Seq = Seq::new(1 << 62);
+
+/// One change of one subscription.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Acknowledge(Seq),
+    /// An acknowledgement of an event that the log did not have yet.
+    Refuse(Seq),
+    /// A subscriber connects to the node that appended the record. A new subscription gets the position.
+    Connect(Filter, Seq),
+    /// The subscription exists, and has at least this position.
+    Merge(Filter, Seq),
+    /// The subscription has exactly this filter and position.
+    Replace(Filter, Seq),
+    Remove,
+}
+
+/// The reason why a change in the log has no effect.
+#[derive(Clone, Debug)]
+pub enum ChangeRefused {
+    /// There is no subscription of this name.
+    UnknownName(Box<str>),
+    /// The name or the filter is invalid.
+    Subscribe(SubscribeError),
+    /// There is no such event.
+    Acknowledge(AcknowledgeError),
+}
+
+/// The circumstances in which the steps of one record are applied.
+#[derive(Clone, Copy)]
+pub(crate) struct Applying<'a> {
+    pub(crate) place: LogPlace,
+    /// Whether this process has appended the record.
+    pub(crate) is_own: bool,
+    pub(crate) wall: Timestamp,
+    pub(crate) events: &'a View<EventFraming>,
+}
+
+/// The relation of a bus to its cluster.
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// `None` if the bus has recorded no place.
+    pub(super) place: Option<LogPlace>,
+    /// The names that were changed without the cluster, and whether the cluster may know each.
+    pub(super) outside: BTreeMap<Box<str>, bool>,
+    /// If the log lacks the place: the subscriptions that may have missed changes, and that no other node has
+    /// shared yet.
+    doubts: Option<BTreeSet<Box<str>>>,
+    is_attached: bool,
+    is_due: bool,
+    /// The records and bytes since the place was recorded.
+    unrecorded: (usize, usize),
+}
+
+impl Shared {
+    /// Returns the record of the place if it is due. It must follow the records of all changes.
+    pub(super) fn next_record(&mut self, end: Seq) -> Option<Record> {
+        let place = self.place.filter(|_| self.is_due)?;
+        (self.is_due, self.unrecorded) = (false, (0, 0));
+        Some(Record::Applied { end, place, has_outside: !self.outside.is_empty() })
+    }
+
+    /// Makes the place due if it has moved. Returns whether it is due.
+    pub(super) const fn record_place(&mut self) -> bool {
+        self.is_due |= self.unrecorded.0 > 0;
+        self.is_due
+    }
+
+    /// Makes the place due, and returns the other records of this state.
+    pub(super) fn record_again(&mut self) -> impl Iterator<Item = Record> {
+        self.is_due = self.place.is_some();
+        self.outside
+            .iter()
+            .map(|(name, is_known)| Record::Outside { name: name.clone(), is_known: *is_known })
+    }
+
+    /// Returns an upper limit for the size of the records of names.
+    pub(super) fn bytes(&self) -> usize {
+        self.outside.keys().map(|name| record_bytes(name, &Filter::all())).sum()
+    }
+}
+
+impl EventBus {
+    /// Returns the newest record of the log whose changes the bus has.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn log_place(&self) -> Option<LogPlace> {
+        self.shared.place
+    }
+
+    /// Returns the event number from which a bus without a place must read the changes. One without subscriptions
+    /// may have lost their files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_changes_from(&self) -> Seq {
+        if self.names.is_empty() { Seq::ZERO } else { self.events_end }
+    }
+
+    /// Notes that later changes happen without the cluster.
+    #[doc(hidden)]
+    pub const fn detach(&mut self) {
+        self.shared.is_attached = false;
+    }
+
+    /// Notes that later changes come from the log. If it lacks the place, `resumes_at` is the event number from
+    /// which its changes count, and the versions of other nodes replace the subscriptions unless `is_newest`.
+    /// Returns whether the bus should wait for these versions.
+    pub(crate) fn attach(&mut self, resumes_at: Option<Seq>, is_newest: bool) -> bool {
+        let shared = &mut self.shared;
+        let has_doubts =
+            resumes_at.is_some() && shared.place.is_some() && !is_newest && !self.names.is_empty();
+        (shared.is_attached, shared.doubts) =
+            (true, has_doubts.then(|| self.names.keys().cloned().collect()));
+        if let Some(first) = resumes_at {
+            (shared.place, shared.is_due) = (Some(LogPlace { first, ..LogPlace::default() }), true);
+        }
+        has_doubts
+    }
+
+    /// Returns the steps that give the other nodes what this bus knows.
+    pub(crate) fn steps_to_share(&mut self, events: &View<EventFraming>) -> Vec<(Box<str>, Step)> {
+        self.shared.doubts = None;
+        let names: BTreeSet<_> = self.names.keys().chain(self.shared.outside.keys()).collect();
+        names.into_iter().map(|name| (name.clone(), self.step_to_share(name, events))).collect()
+    }
+
+    fn step_to_share(&self, name: &str, events: &View<EventFraming>) -> Step {
+        let Some(own) = self.find(name).and_then(|id| self.subscriptions.get(&id)) else {
+            return Step::Remove;
+        };
+        let after = match own.gap {
+            Some(gap) if gap.reason == GapReason::PastEnd => PAST_END,
+            // The dropped events do not match the filter, so they must not become a gap.
+            None if own.acknowledged.next() < events.first() => own.resume_from.previous(),
+            _ => own.acknowledged,
+        };
+        let step = if self.shared.outside.contains_key(name) { Step::Replace } else { Step::Merge };
+        step(Filter::clone(&own.filter), after)
+    }
+
+    /// Notes that a subscription is about to change, unless the change comes from the log.
+    pub(super) fn note_outside(&mut self, name: &str) {
+        let Shared { place, outside, is_attached, .. } = &self.shared;
+        if place.is_some() && !is_attached && !outside.contains_key(name) {
+            self.record_outside(name, self.names.contains_key(name));
+        }
+    }
+
+    fn record_outside(&mut self, name: &str, is_known: bool) {
+        if self.shared.outside.insert(name.into(), is_known) != Some(is_known) {
+            self.records.push_back(Record::Outside { name: name.into(), is_known });
+        }
+    }
+
+    /// Forgets the removed subscriptions that the cluster never had.
+    pub(super) fn forget_unshared(&mut self) {
+        self.shared.outside.retain(|name, is_known| *is_known || self.names.contains_key(name));
+    }
+
+    /// Returns whether the bus has the changes of a record already.
+    pub(crate) fn has_applied(&self, place: LogPlace) -> bool {
+        let applied = self.shared.place.filter(|_| self.shared.is_attached);
+        applied.is_some_and(|applied| place.position <= applied.position || place.first < applied.first)
+    }
+
+    /// Notes that all steps of a record are applied. Returns whether the bus has something to record.
+    pub(crate) fn note_applied(&mut self, place: LogPlace, has_changes: bool, bytes: usize) -> bool {
+        let shared = &mut self.shared;
+        // The doubts are not recorded. With the old place, they return after a crash.
+        if shared.is_attached && shared.doubts.is_none() {
+            let (records, bytes) = (shared.unrecorded.0 + 1, shared.unrecorded.1.saturating_add(bytes));
+            (shared.place, shared.unrecorded) = (Some(place), (records, bytes));
+            shared.is_due |= has_changes || records >= UNRECORDED_MAX.0 || bytes >= UNRECORDED_MAX.1;
+        }
+        let records = has_changes || shared.is_due;
+        self.urgent |= records;
+        records
+    }
+
+    /// Applies one step. Only the rules that all nodes share can refuse it.
+    pub(crate) fn apply_step(
+        &mut self,
+        name: &str,
+        step: Step,
+        at: Applying<'_>,
+    ) -> Result<(), ChangeRefused> {
+        if self.shared.is_attached && self.shared.outside.contains_key(name) {
+            self.keep_own_version(name, &step, at);
+            return Ok(());
+        }
+        let unknown = || ChangeRefused::UnknownName(name.into());
+        match step {
+            Step::Acknowledge(sequence) => {
+                let id = self.find(name).ok_or_else(unknown)?;
+                self.force_acknowledge(at.wall, id, sequence, at.events).map_err(ChangeRefused::Acknowledge)
+            }
+            Step::Refuse(sequence) => {
+                let (subscription, end) = (self.find(name).ok_or_else(unknown)?, at.place.first);
+                Err(ChangeRefused::Acknowledge(AcknowledgeError::PastEnd { subscription, sequence, end }))
+            }
+            Step::Remove => self.remove(name).then_some(()).ok_or_else(unknown),
+            Step::Connect(filter, after) => self.connect_at(name, filter, after, at),
+            Step::Merge(filter, after) => {
+                let is_doubted = self.shared.doubts.as_mut().is_some_and(|doubts| doubts.remove(name));
+                let replaces = is_doubted && self.named(name).is_some_and(|own| own.connection.is_none());
+                self.merge(name, (filter, after), replaces, at)
+            }
+            Step::Replace(filter, after) => self.merge(name, (filter, after), true, at),
+        }
+    }
+
+    /// Ignores a step for a subscription that was changed without the cluster.
+    fn keep_own_version(&mut self, name: &str, step: &Step, at: Applying<'_>) {
+        // A copy of the directory has the same version, and must not share it again.
+        if at.is_own && matches!(step, Step::Replace(..)) || *step == self.step_to_share(name, at.events) {
+            self.shared.outside.remove(name);
+        } else {
+            self.record_outside(name, true);
+        }
+    }
+
+    fn named(&mut self, name: &str) -> Option<&mut Subscription> {
+        self.subscriptions.get_mut(self.names.get(name)?)
+    }
+
+    fn merge(
+        &mut self,
+        name: &str,
+        (filter, after): (Filter, Seq),
+        replaces: bool,
+        at: Applying<'_>,
+    ) -> Result<(), ChangeRefused> {
+        let reaches = |own: &Subscription| (own.acknowledged..at.place.first).contains(&after);
+        if replaces
+            && self.named(name).is_some_and(|own| *own.filter != filter || own.gap.is_some() || !reaches(own))
+        {
+            self.remove(name);
+        }
+        match self.named(name) {
+            None => self.create_at(&SubscribeRequest::durable(name).filter(filter), after, at),
+            Some(own) if reaches(own) && after > own.acknowledged => {
+                self.apply_step(name, Step::Acknowledge(after), at)
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Creates a subscription unless it exists, even above this node's own limit. The node that appended the
+    /// record has checked its limit.
+    fn create_at(
+        &mut self,
+        request: &SubscribeRequest,
+        after: Seq,
+        at: Applying<'_>,
+    ) -> Result<(), ChangeRefused> {
+        check_request(request).map_err(ChangeRefused::Subscribe)?;
+        let (name, end) = (request.name.as_deref().unwrap_or_default(), at.place.first);
+        if self.find(name).is_none() {
+            self.create_suspended(at.wall, request, after.min(end.previous()), at.events);
+        }
+        if let Some(own) = self.named(name).filter(|_| after >= end) {
+            let from = at.events.first().min(own.gap.map_or(end, |gap| gap.from));
+            (own.gap, own.reported_gap) =
+                (Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd }), None);
+            own.touch(Unrecorded::Everything);
+        }
+        Ok(())
+    }
+
+    fn connect_at(
+        &mut self,
+        name: &str,
+        filter: Filter,
+        after: Seq,
+        at: Applying<'_>,
+    ) -> Result<(), ChangeRefused> {
+        let request = SubscribeRequest::durable(name).filter(filter);
+        self.create_at(&request, after, at)?;
+        let Some(own) = self.names.get(name).and_then(|id| self.subscriptions.get_mut(id)) else {
+            return Ok(());
+        };
+        if *own.filter != request.filter {
+            self.recorded_bytes =
+                self.recorded_bytes + record_bytes(name, &request.filter) - own.record_bytes();
+            own.filter = Arc::new(request.filter);
+            own.given.note_new_filter();
+            own.touch(Unrecorded::Everything);
+        }
+        let was_connected = own.connection.take().is_some();
+        if was_connected {
+            own.change(Trigger::Leave, at.wall);
+        }
+        self.newest_connection += 1;
+        own.latest_connection = self.newest_connection;
+        if was_connected || !at.is_own {
+            self.handle_connected_elsewhere(name);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,130 @@
+//! What a record of the log does to the subscriptions. That depends only on the record and those before it.
+
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use super::bus_record::{EventBlock, SubscriptionChange};
+use super::outbox::Token;
+use crate::bus::record::LogPlace;
+use crate::bus::shared::{Applying, ChangeRefused, Step};
+use crate::bus::{EventBus, SubscribeError, SubscribeRequest};
+use crate::sbe::SbeError;
+use crate::{EventFraming, Seq, Timestamp, View};
+
+/// A record that a node has read. The node [applies](Self::apply) its changes, makes them durable, and then
+/// records its events.
+#[derive(Clone, Debug)]
+pub struct ReadBlock {
+    /// The record.
+    pub block: EventBlock,
+    /// The tokens of the changes. Empty if another process has appended the record.
+    pub tokens: Vec<Token>,
+    pub(super) place: LogPlace,
+}
+
+/// The outcome of [`ReadBlock::apply`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct AppliedChanges {
+    /// The result of each change, in the order of the record.
+    pub results: Vec<Result<(), ChangeRefused>>,
+    /// Whether the bus has something to record.
+    pub must_record: bool,
+}
+
+impl ReadBlock {
+    /// Applies the changes, unless the bus has them already. The journal must have all earlier events.
+    ///
+    /// # Errors
+    /// Returns an [`SbeError`] and changes nothing if a change is invalid.
+    pub fn apply(
+        &self,
+        bus: &mut EventBus,
+        wall: Timestamp,
+        events: &View<EventFraming>,
+    ) -> Result<AppliedChanges, SbeError> {
+        let mut results = vec![Ok(()); self.block.changes.len()];
+        if bus.has_applied(self.place) {
+            return Ok(AppliedChanges { results, must_record: false });
+        }
+        let at = Applying { place: self.place, is_own: !self.tokens.is_empty(), wall, events };
+        for (index, name, step) in steps(&self.block)? {
+            if let Some(result) = results.get_mut(index) {
+                *result = bus.apply_step(&name, step, at);
+            }
+        }
+        let bytes = self.block.events.iter().map(bytes::Bytes::len).sum();
+        let must_record = bus.note_applied(self.place, !results.is_empty(), bytes);
+        Ok(AppliedChanges { results, must_record })
+    }
+}
+
+/// Returns the steps of a record in the order in which they apply, each with the index of its change.
+fn steps(block: &EventBlock) -> Result<Vec<(usize, Box<str>, Step)>, SbeError> {
+    let (mut acknowledgements, mut others) = (Vec::new(), Vec::new());
+    for (index, change) in block.changes.iter().enumerate() {
+        match SubscriptionChange::decode(change)? {
+            SubscriptionChange::Acknowledged { name, sequence } => {
+                let step = if sequence < block.first { Step::Acknowledge } else { Step::Refuse };
+                acknowledgements.push((index, name, step(sequence)));
+            }
+            SubscriptionChange::Removed { name } => others.push((index, name, Step::Remove)),
+            SubscriptionChange::Subscribed { name, filter, after, connects } => {
+                let removal =
+                    others.pop_if(|(_, other, step)| !connects && *other == name && *step == Step::Remove);
+                let step = match removal {
+                    Some(_) => Step::Replace,
+                    None if connects => Step::Connect,
+                    None => Step::Merge,
+                };
+                others.push((index, name, step(filter, after.unwrap_or(block.first.previous()))));
+            }
+        }
+    }
+    acknowledgements.append(&mut others);
+    Ok(acknowledgements)
+}
+
+/// Returns the changes that lead to a step if they are in one record.
+pub(super) fn changes_of(name: Box<str>, step: Step) -> Vec<SubscriptionChange> {
+    let subscribed = |filter, after, connects| SubscriptionChange::Subscribed {
+        name: name.clone(),
+        filter,
+        after: Some(after),
+        connects,
+    };
+    match step {
+        Step::Acknowledge(sequence) | Step::Refuse(sequence) => {
+            vec![SubscriptionChange::Acknowledged { name, sequence }]
+        }
+        Step::Connect(filter, after) => vec![subscribed(filter, after, true)],
+        Step::Merge(filter, after) => vec![subscribed(filter, after, false)],
+        Step::Replace(filter, after) => {
+            vec![SubscriptionChange::Removed { name: name.clone() }, subscribed(filter, after, false)]
+        }
+        Step::Remove => vec![SubscriptionChange::Removed { name }],
+    }
+}
+
+impl SubscriptionChange {
+    /// Returns the change with which a durable subscriber connects to the node of this bus.
+    #[doc(hidden)]
+    pub fn connecting(
+        request: &SubscribeRequest,
+        bus: &EventBus,
+        events: &View<EventFraming>,
+    ) -> Result<Self, SubscribeError> {
+        bus.check(request)?;
+        // 0 stands for all events that this node retains. Other nodes may retain more or fewer.
+        let after = request
+            .last_sequence
+            .map(|last| if last == Seq::ZERO { events.first().previous() } else { last });
+        Ok(Self::Subscribed {
+            name: request.name.clone().unwrap_or_default(),
+            filter: request.filter.clone(),
+            after,
+            connects: true,
+        })
+    }
+}

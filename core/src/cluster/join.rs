@@ -1,0 +1,213 @@
+//! Decides whether the journal of a bus belongs to a log, and where its node continues.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::bus_record::EventBlock;
+use super::log::{LogUnavailable, SharedLog};
+use super::position::{LogEnd, PositionError, begin_log, end_of, find_bus_position};
+use super::record::{LogRecord, checksum};
+use super::tail::BLOCK_BYTES;
+use crate::bus::record::LogPlace;
+use crate::sbe::SbeError;
+use crate::session::Setup;
+use crate::{ReadError, Seq};
+
+/// The name in the first record of the log, in place of the engine of a session.
+const ID: &str = "event bus/1";
+
+/// The maximum length of an encoded event in the log, in bytes. A bus on one machine accepts longer events.
+const EVENT_BYTES_MAX: usize = BLOCK_BYTES + (8 << 10);
+
+/// The bus of a node.
+pub trait OwnBus {
+    /// Returns the numbers of the retained events.
+    fn retained(&self) -> Range<Seq>;
+
+    /// Returns the retained events of a range with their numbers, [encoded](super::encode_event).
+    fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>>;
+
+    /// Returns the place of the subscriptions in the log, and the number from which they need it otherwise.
+    fn place(&self) -> (Option<LogPlace>, Seq);
+}
+
+/// The reason why a bus cannot follow a log.
+#[derive(Debug)]
+pub enum JoinError {
+    /// The log does not answer, or lacks events.
+    Position(PositionError),
+    /// The log belongs to a session.
+    NoBus,
+    /// The first record is invalid.
+    Start(SbeError),
+    /// The event with this number differs.
+    Differs(Seq),
+    /// The log lacks the event with this number, and cannot get it for this reason.
+    CannotAppend(Seq, Box<str>),
+    /// The log no longer has changes of subscriptions that the bus lacks.
+    ChangesTrimmed,
+    /// The journal cannot be read.
+    Read(ReadError),
+}
+
+impl<E: Into<PositionError>> From<E> for JoinError {
+    fn from(error: E) -> Self {
+        Self::Position(error.into())
+    }
+}
+
+/// Where a node continues.
+#[derive(Clone, Copy, Debug)]
+pub struct Joining {
+    /// The record after which it reads.
+    pub(super) after: LogEnd,
+    /// If the log lacks the place of the bus: the event number from which its changes count.
+    pub(super) resumes_at: Option<Seq>,
+    pub(super) has_begun: bool,
+}
+
+/// Finds out where a node continues. If the log is empty, `first` is the number with which it should begin, or
+/// the reason to wait.
+///
+/// # Errors
+/// Returns a [`JoinError`] if the bus does not belong to the log, or the log does not answer.
+pub async fn join_bus<L: SharedLog>(
+    log: &L,
+    own: &impl OwnBus,
+    first: Result<Seq, LogUnavailable>,
+) -> Result<Joining, JoinError> {
+    let (journal_end, (place, recorded_end)) = (own.retained().end, own.place());
+    let (has_begun, oldest) = begin_log(log, || first.map(|first| start_record(own, first))).await?;
+    let (log_first, is_trimmed) = check_oldest(&oldest, own)?;
+    let find =
+        async |end| Ok::<_, JoinError>(find_bus_position(log, end).await?.ok_or_else(LogUnavailable::empty)?);
+
+    // The last event that both have tells whether they have the same history.
+    let log_end = find(Seq::new(u64::MAX)).await?.next_command;
+    let common_end = log_end.min(journal_end);
+    let by_events = find(common_end).await?;
+    if by_events.next_command < common_end {
+        let (_, record) = log.fetch(by_events.position.next()).await?;
+        if let Ok(LogRecord::Events(block)) = LogRecord::decode(&record) {
+            compare(own, &block)?;
+        }
+    }
+    check_appendable(own, log_end)?;
+
+    if let Some(end) = find_place(log, place.unwrap_or_default()).await? {
+        let after = if end.next_command <= journal_end { end } else { by_events };
+        return Ok(Joining { after, resumes_at: None, has_begun });
+    }
+    // In a copy of a running bus, the subscriptions are older than the events.
+    let resumes_at = place.map_or(recorded_end, |place| place.first).min(journal_end);
+    let was_passed = match place {
+        Some(place) => place.position < log.last().await?,
+        // A bus of an earlier release may know much more than its recorded end.
+        None => journal_end <= Seq::new(1),
+    };
+    if is_trimmed && log_first >= resumes_at && was_passed {
+        return Err(JoinError::ChangesTrimmed);
+    }
+    let resumes_at = resumes_at.max(log_first);
+    Ok(Joining { after: find(resumes_at).await?, resumes_at: Some(resumes_at), has_begun })
+}
+
+/// Returns the state of the log after a place, if the log has that record or the next one.
+async fn find_place<L: SharedLog>(log: &L, place: LogPlace) -> Result<Option<LogEnd>, PositionError> {
+    let LogPlace { position, checksum, .. } = place;
+    if position == Seq::ZERO || log.last().await? < position {
+        return Ok(None);
+    }
+    let (found, record) = log.fetch(position).await?;
+    Ok(match LogRecord::decode(&record) {
+        Ok(LogRecord::Events(next)) if (found, next.previous) == (position.next(), checksum) => {
+            Some(LogEnd { position, checksum, epoch: 0, next_command: next.first })
+        }
+        _ => Some(end_of(found, &record)?).filter(|end| (end.position, end.checksum) == (position, checksum)),
+    })
+}
+
+/// Returns the first record of a log that begins with `first`, or else after the journal.
+fn start_record(own: &impl OwnBus, first: Seq) -> Bytes {
+    let next_command = if check_appendable(own, first).is_ok() { first } else { own.retained().end };
+    let setup = Setup { engine: ID, setup: &checksum_before(own, next_command) }.encode();
+    LogRecord::Start { next_command, setup: &setup }.encode()
+}
+
+/// Returns the checksum of the event before `end`, or nothing if there is none. The first record of the log
+/// has it, so that a bus with other events cannot join.
+fn checksum_before(own: &impl OwnBus, end: Seq) -> Vec<u8> {
+    let event = own.read(end.previous()..end).next().and_then(Result::ok);
+    event.map(|(_, event)| checksum(&event).to_le_bytes().to_vec()).unwrap_or_default()
+}
+
+/// Checks that the log belongs to a bus with the same earlier events. Returns its first number, and whether it
+/// was trimmed.
+fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<(Seq, bool), JoinError> {
+    let (next, setup) = match LogRecord::decode(oldest).map_err(JoinError::Start)? {
+        LogRecord::Start { next_command, setup } => (next_command, setup),
+        LogRecord::Events(block) => return Ok((block.first, true)),
+        _ => return Err(JoinError::NoBus),
+    };
+    let Setup { engine, setup: last } = Setup::decode(setup).map_err(JoinError::Start)?;
+    if engine != ID {
+        return Err(JoinError::NoBus);
+    }
+    let own = checksum_before(own, next);
+    if !last.is_empty() && !own.is_empty() && last != own {
+        return Err(JoinError::Differs(next.previous()));
+    }
+    Ok((next, false))
+}
+
+fn check_appendable(own: &impl OwnBus, mut from: Seq) -> Result<(), JoinError> {
+    while from < own.retained().end {
+        from = Seq::new(from.get() + recall(own, from..own.retained().end)?.len() as u64);
+    }
+    Ok(())
+}
+
+/// Reads events that the log lacks: at least one, and as many as fit into a record.
+///
+/// # Errors
+/// Returns a [`JoinError`] if the log cannot get the first one.
+pub fn recall(own: &impl OwnBus, range: Range<Seq>) -> Result<Vec<Bytes>, JoinError> {
+    let (mut events, mut bytes) = (Vec::new(), 0);
+    for (event, expected) in own.read(range.clone()).zip(range.start.get()..) {
+        let (number, event) = event.map_err(JoinError::Read)?;
+        bytes += event.len() + 4;
+        if number.get() != expected || bytes > BLOCK_BYTES && !events.is_empty() {
+            break;
+        }
+        if event.len() > EVENT_BYTES_MAX {
+            let why = alloc::format!("it has {} bytes, and the log accepts {EVENT_BYTES_MAX}", event.len());
+            return Err(JoinError::CannotAppend(number, why.into()));
+        }
+        events.push(event);
+    }
+    if events.is_empty() {
+        return Err(JoinError::CannotAppend(range.start, "it was dropped from the journal".into()));
+    }
+    Ok(events)
+}
+
+/// Compares the events of a record with the retained ones. Returns the events after the end of the journal.
+///
+/// # Errors
+/// Returns a [`JoinError`] if an event differs or cannot be read.
+pub fn compare<'a>(own: &impl OwnBus, block: &'a EventBlock) -> Result<&'a [Bytes], JoinError> {
+    let index = |number| usize::try_from(block.first.until(number)).unwrap_or(usize::MAX);
+    let end = block.end().min(own.retained().end);
+    if block.first < end {
+        for event in own.read(block.first..end) {
+            let (number, event) = event.map_err(JoinError::Read)?;
+            if block.events.get(index(number)) != Some(&event) {
+                return Err(JoinError::Differs(number));
+            }
+        }
+    }
+    Ok(block.events.get(index(end)..).unwrap_or_default())
+}

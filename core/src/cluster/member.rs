@@ -1,0 +1,203 @@
+//! A node of a bus together with its subscriptions. To join, it reads the whole log, and then shares them.
+//!
+//! A node knows that it has read the whole log only when an append of its own succeeds, because any other
+//! answer can be stale. So it appends a change without an effect.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::bus_record::SubscriptionChange;
+use super::bus_replica::{BusReplica, BusStep};
+use super::changes::{ReadBlock, changes_of};
+use super::join::Joining;
+use super::log::RecordId;
+use super::monitor::Activity;
+use super::outbox::{Token, Tokens};
+use super::record::Status;
+use crate::bus::EventBus;
+use crate::bus::record::LogPlace;
+use crate::{EventFraming, Monotonic, Seq, View};
+
+/// The time for which a node with doubts lets the others share their subscriptions first, in milliseconds.
+const DOUBTS_FOR: u64 = 1_500;
+
+/// The decisions of a node of a bus.
+#[derive(Debug)]
+pub struct BusMember {
+    /// Takes what the log and the other nodes send.
+    pub replica: BusReplica,
+    phase: Phase,
+    newest: Token,
+    unapplied: VecDeque<Unapplied>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Reading { until: Token, has_doubts: bool },
+    SharesAt(Monotonic),
+    Sharing { until: Token },
+    Joined,
+}
+
+#[derive(Debug)]
+struct Unapplied {
+    first: Seq,
+    tokens: Tokens,
+    removed: BTreeSet<Box<str>>,
+}
+
+/// A request of [`BusMember::poll`]. Those without a description are the same as in [`BusStep`].
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub enum MemberStep {
+    Append(RecordId, Vec<Bytes>),
+    /// Apply and record this after all earlier ones. Then call [`BusMember::handle_applied`].
+    Apply(ReadBlock),
+    Repeated(Token, Seq),
+    Announce(Status),
+    Recall(core::ops::Range<Seq>),
+    Reread(Seq),
+    /// Call [`BusMember::share`].
+    Share,
+}
+
+impl BusMember {
+    /// Creates a node. Call [`join`](Self::join) or [`run_alone`](Self::run_alone) before the first poll.
+    #[must_use]
+    pub const fn new(replica: BusReplica) -> Self {
+        Self { replica, phase: Phase::Sharing { until: 0 }, newest: 0, unapplied: VecDeque::new() }
+    }
+
+    /// Continues at a position in the log. Everything that was read before must be applied.
+    pub fn join(&mut self, now: Monotonic, joining: Joining, bus: &mut EventBus, journal_end: Seq) {
+        debug_assert!(self.unapplied.is_empty(), "the position depends on the applied records");
+        self.replica.restart(joining.after, journal_end);
+        if !joining.has_begun {
+            // Another node may have events that the log lacks.
+            self.replica.handle_unavailable(now);
+        }
+        let has_doubts = bus.attach(joining.resumes_at, joining.has_begun);
+        self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), has_doubts };
+    }
+
+    /// Continues on a log that no other node reads. All changes count as made without the cluster.
+    pub fn run_alone(&mut self, joining: Joining, journal_end: Seq) {
+        self.replica.restart(joining.after, journal_end);
+        self.phase = Phase::Joined;
+    }
+
+    /// Whether the log has the subscriptions of this node. Clients may change them only then.
+    #[must_use]
+    pub fn is_joined(&self) -> bool {
+        self.phase == Phase::Joined
+    }
+
+    /// Returns what the node is doing, as far as the core knows.
+    #[must_use]
+    pub fn activity(&self) -> Activity {
+        Activity {
+            read_end: self.replica.log_end().next_command,
+            is_joined: self.is_joined(),
+            appends: self.replica.appends(),
+            full: None,
+        }
+    }
+
+    /// The number of records that are read, but not applied.
+    #[must_use]
+    pub fn unapplied(&self) -> usize {
+        self.unapplied.len()
+    }
+
+    /// Publishes an encoded event.
+    pub fn publish(&mut self, event: Bytes) -> Token {
+        self.newest += 1;
+        self.replica.publish(self.newest, event);
+        self.newest
+    }
+
+    /// Changes a subscription on all nodes. A position is for the subscription that the bus has now.
+    pub fn change(&mut self, change: &SubscriptionChange) -> Token {
+        self.change_together(core::slice::from_ref(change))
+    }
+
+    fn change_together(&mut self, changes: &[SubscriptionChange]) -> Token {
+        let is_removed = |name| self.unapplied.iter().any(|record| record.removed.contains(name));
+        if matches!(changes, [change] if change.is_position() && is_removed(change.name())) {
+            return self.change(&SubscriptionChange::nothing());
+        }
+        self.newest += 1;
+        self.replica
+            .outbox
+            .push_change(self.newest, changes.iter().map(SubscriptionChange::encode).collect());
+        self.newest
+    }
+
+    /// Drops a change whose client is gone. Returns false while the log may get it.
+    pub fn cancel(&mut self, token: Token) -> bool {
+        self.replica.outbox.cancel(token)
+    }
+
+    /// Decides when a request may be answered that names the event `sequence`. Returns the change to wait for,
+    /// unless the journal has the event. Afterwards, the journal has it, or no node had.
+    pub fn confirm(&mut self, sequence: Seq) -> Option<Token> {
+        let is_known = sequence < self.replica.status().journal_end;
+        (!is_known).then(|| self.change(&SubscriptionChange::nothing()))
+    }
+
+    /// Gives the other nodes the subscriptions of this one.
+    pub fn share(&mut self, bus: &mut EventBus, events: &View<EventFraming>) {
+        let mut last = None;
+        for (name, step) in bus.steps_to_share(events) {
+            last = Some(self.change_together(&changes_of(name, step)));
+        }
+        self.replica.has_newcomer = false;
+        self.phase =
+            last.filter(|_| !self.is_joined()).map_or(Phase::Joined, |until| Phase::Sharing { until });
+    }
+
+    /// Notes that the oldest unapplied record is applied and durable. Returns the numbers of this node's events.
+    pub fn handle_applied(&mut self, now: Monotonic) -> Vec<(Token, Seq)> {
+        let Some(Unapplied { first, tokens, .. }) = self.unapplied.pop_front() else { return Vec::new() };
+        match self.phase {
+            Phase::Reading { until, has_doubts } if tokens.changes.contains(&until) => {
+                self.phase = Phase::SharesAt(now.after(if has_doubts { DOUBTS_FOR } else { 0 }));
+            }
+            Phase::Sharing { until } if tokens.changes.contains(&until) => self.phase = Phase::Joined,
+            _ => {}
+        }
+        tokens.events.into_iter().zip((first.get()..).map(Seq::new)).collect()
+    }
+
+    /// Returns the next request. Take all of them after each event, and at least every 50 ms.
+    pub fn poll(&mut self, now: Monotonic) -> Option<MemberStep> {
+        let Some(step) = self.replica.poll(now) else {
+            // A node that starts may have lost subscriptions that the log no longer has.
+            let is_due = matches!(self.phase, Phase::SharesAt(due) if now >= due)
+                || self.is_joined() && self.replica.has_newcomer;
+            return is_due.then_some(MemberStep::Share);
+        };
+        Some(match step {
+            BusStep::Apply { block, tokens } => {
+                let RecordId { number: position, checksum } = self.replica.polled;
+                let (first, changes) = (block.first, tokens.changes.clone());
+                self.unapplied.push_back(Unapplied { first, tokens, removed: block.removed() });
+                MemberStep::Apply(ReadBlock {
+                    block,
+                    tokens: changes,
+                    place: LogPlace { position, checksum, first },
+                })
+            }
+            // An unapplied record may show that the journal has another history.
+            BusStep::Recall { .. } if !self.unapplied.is_empty() => return None,
+            BusStep::Recall { from, end } => MemberStep::Recall(from..end),
+            BusStep::Append { after, records } => MemberStep::Append(after, records),
+            BusStep::Repeated(token, number) => MemberStep::Repeated(token, number),
+            BusStep::Announce(status) => MemberStep::Announce(status),
+            BusStep::Reread(position) => MemberStep::Reread(position),
+        })
+    }
+}

@@ -1,0 +1,214 @@
+//! What a node concludes from the answers of the log and the reports of the others: its health, and whether it
+//! may begin an empty log.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+
+use super::health::{Condition, Health};
+use super::log::{AppendFailure, LogState, LogUnavailable};
+use super::record::{Role, Status};
+use super::tail::ALIVE_FOR;
+use crate::{Monotonic, Seq};
+
+/// The time for which a node can wait for the log and still be ready, in milliseconds.
+const PATIENCE: u64 = 3_000;
+
+/// The time for which a node listens to the others before it begins an empty log, in milliseconds.
+const LISTEN_FOR: u64 = 700;
+
+/// How many events or commands a new log repeats at most, for nodes that are behind.
+const REPEATED_MAX: u64 = 10_000;
+
+/// The observations of one node.
+#[derive(Debug, Default)]
+pub struct Monitor {
+    state: Option<LogState>,
+    answered: Monotonic,
+    /// The reason why the last request for the state failed.
+    unanswered: Option<String>,
+    /// The reason why the last attempt to read failed.
+    unread: Option<String>,
+    /// From when failing appends count, with their condition and reason.
+    failing: Option<(Monotonic, Condition, String)>,
+    empty_since: Option<Monotonic>,
+    others: BTreeMap<Box<str>, (Status, Monotonic)>,
+    reading: Goal,
+    recording: Goal,
+}
+
+/// What a node is doing, besides its [`Status`].
+#[derive(Clone, Debug, Default)]
+pub struct Activity {
+    /// The number after the last event or command that it has read.
+    pub read_end: Seq,
+    /// Whether it has its position in the log.
+    pub is_joined: bool,
+    /// Whether it has a record to append.
+    pub appends: bool,
+    /// The error if it waits for space.
+    pub full: Option<String>,
+}
+
+/// A number that a node should reach soon, and since when.
+#[derive(Debug, Default)]
+struct Goal(Seq, Monotonic);
+
+impl Goal {
+    /// Returns whether the node is late. It gets the `newest` goal once it has reached the one before.
+    fn is_late(&mut self, now: Monotonic, reached: Seq, newest: Seq) -> bool {
+        if reached >= self.0.min(newest) {
+            *self = Self(newest, now);
+        }
+        now >= self.1.after(PATIENCE)
+    }
+}
+
+impl Monitor {
+    /// Takes the result of [`SharedLog::state`](super::SharedLog::state).
+    pub fn handle_state(&mut self, now: Monotonic, state: Result<LogState, LogUnavailable>) {
+        let is_empty = state.as_ref().is_ok_and(|state| state.last == Seq::ZERO);
+        self.empty_since = is_empty.then(|| self.empty_since.unwrap_or(now));
+        match state {
+            Ok(state) => (self.state, self.answered, self.unanswered) = (Some(state), now, None),
+            Err(error) => self.unanswered = Some(error.to_string()),
+        }
+    }
+
+    /// Takes the error of an attempt to read, if it has one.
+    pub fn handle_read(&mut self, error: Option<&LogUnavailable>) {
+        self.unread = error.map(|error| error.0.to_string());
+    }
+
+    /// Takes the outcome of an append.
+    pub fn handle_appended(&mut self, now: Monotonic, outcome: &Result<(), AppendFailure>) {
+        let due = self.failing.take().map_or(now.after(PATIENCE), |(due, ..)| due);
+        match outcome {
+            Ok(()) | Err(AppendFailure::NotNext) => self.answered = now,
+            Err(error @ AppendFailure::Refused(_)) => {
+                self.failing = Some((now, Condition::LogRefuses, error.to_string()))
+            }
+            Err(error) => {
+                self.failing = Some((
+                    due,
+                    Condition::LogUnavailable,
+                    format!("{error}; check its servers, and that this node may publish there"),
+                ))
+            }
+        }
+    }
+
+    /// Takes the report of another node.
+    pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
+        if !self.others.contains_key(&status.node) {
+            let replaced = self.silent(now).next();
+            replaced.and_then(|node| self.others.remove(&node));
+        }
+        // A message can be late.
+        let is_newer = |(known, _): &&(Status, _)| {
+            known.instance == status.instance && known.journal_end > status.journal_end
+        };
+        let newest =
+            self.others.get(&status.node).filter(is_newer).map_or(status, |(known, _)| known).clone();
+        self.others.insert(status.node.clone(), (newest, now));
+    }
+
+    fn running(&self, now: Monotonic) -> impl Iterator<Item = &Status> {
+        self.others.values().filter(move |(_, heard)| now < heard.after(ALIVE_FOR)).map(|(status, _)| status)
+    }
+
+    fn silent(&self, now: Monotonic) -> impl Iterator<Item = Box<str>> {
+        self.others
+            .iter()
+            .filter(move |(_, (_, heard))| now >= heard.after(ALIVE_FOR))
+            .map(|(node, _)| node.clone())
+    }
+
+    /// Whether the log says that it is empty.
+    #[must_use]
+    pub const fn is_log_empty(&self) -> bool {
+        self.empty_since.is_some()
+    }
+
+    /// Returns the number with which this node begins an empty log. Only the node that knows most may begin it.
+    ///
+    /// # Errors
+    /// Returns the reason to wait.
+    pub fn first_number(&self, now: Monotonic, own: &Status) -> Result<Seq, LogUnavailable> {
+        if self.empty_since.is_none_or(|since| now < since.after(LISTEN_FOR)) {
+            return Err(LogUnavailable::empty());
+        }
+        let is_bus = matches!(own.role, Role::Peer | Role::WaitingPeer);
+        let has_more_changes =
+            |other: &&Status| is_bus && other.journal_end == own.journal_end && other.position > own.position;
+        let longer =
+            self.others.values().map(|(other, _)| other).find(|other| other.journal_end > own.journal_end);
+        if let Some(other) = longer.or_else(|| self.running(now).find(has_more_changes)) {
+            return Err(LogUnavailable::new(&format_args!(
+                "it is empty, and node `{}` must begin it, because it knows more; if this lasts, restart that node, or all others to continue without it",
+                other.node.escape_debug()
+            )));
+        }
+        let ends = self.running(now).map(|other| other.journal_end);
+        Ok(ends.filter(|end| end.until(own.journal_end) <= REPEATED_MAX).min().unwrap_or(own.journal_end))
+    }
+
+    /// Returns the health of the node. Call this several times a second.
+    pub fn assess(&mut self, now: Monotonic, own: &Status, activity: &Activity) -> Health {
+        let end = self.running(now).map(|other| other.journal_end).fold(activity.read_end, Seq::max);
+        let last = self.state.as_ref().map_or(Seq::ZERO, |state| state.last);
+        let is_late = self.reading.is_late(now, own.position, last)
+            | self.recording.is_late(now, own.journal_end.min(activity.read_end), end.max(own.journal_end));
+        self.failing.take_if(|_| !activity.appends);
+        let (condition, reason) = self.blocked(now, activity).unwrap_or_else(|| {
+            if is_late || !activity.is_joined {
+                let why = self.unread.as_deref().unwrap_or("wait, or use another node");
+                let what = if own.position < last || !activity.is_joined {
+                    "the node is reading the log"
+                } else if activity.read_end < end.max(own.journal_end) {
+                    "the log lacks records that a node has to append again"
+                } else {
+                    "the node is recording what it has read"
+                };
+                (Condition::CatchingUp, format!("{what}; {why}"))
+            } else if own.role == Role::Follower && self.running(now).all(|other| other.role != Role::Leader)
+            {
+                (
+                    Condition::NoLeader,
+                    "no node leads; wait some seconds, and then check the other nodes".into(),
+                )
+            } else {
+                (Condition::Ready, String::new())
+            }
+        });
+        let warning = self.state.as_ref().and_then(|state| state.warning.clone());
+        Health {
+            condition,
+            reason: reason.into(),
+            warning,
+            behind: own.journal_end.until(end),
+            missing: self.silent(now).collect(),
+        }
+    }
+
+    /// Returns the trouble that the nodes cannot end by themselves.
+    fn blocked(&self, now: Monotonic, activity: &Activity) -> Option<(Condition, String)> {
+        if let Some(full) = &activity.full {
+            return Some((
+                Condition::DiskFull,
+                format!("the node cannot record, and waits until you free some space: {full}"),
+            ));
+        }
+        if now >= self.answered.after(PATIENCE) {
+            let why = self.unanswered.as_deref().unwrap_or("the log does not answer");
+            let next =
+                if why.contains(';') { "" } else { "; check its servers with `strandline cluster status`" };
+            return Some((Condition::LogUnavailable, format!("{why}{next}")));
+        }
+        if let Some(refusal) = self.state.as_ref().and_then(|state| state.refusal.as_deref()) {
+            return Some((Condition::LogRefuses, refusal.into()));
+        }
+        self.failing.clone().filter(|(due, ..)| now >= *due).map(|(_, condition, why)| (condition, why))
+    }
+}

@@ -1,0 +1,133 @@
+//! The health of a node, and the cluster of its directory.
+
+use strandline_core::cluster::{
+    Activity, AppendFailure, Checked, ClusterAddress, Condition, Health, LogState, LogUnavailable,
+    Membership, Monitor, Role, Status,
+};
+use strandline_core::{Monotonic, Seq};
+
+fn status(node: &str, position: u64, end: u64) -> Status {
+    Status {
+        node: node.into(),
+        instance: 1,
+        epoch: 0,
+        role: Role::Peer,
+        position: position.into(),
+        journal_end: end.into(),
+        checked: Checked::default(),
+    }
+}
+
+/// A node that has read 5 records with 8 events, and what it observes each second.
+struct Observed {
+    own: Status,
+    activity: Activity,
+    state: Option<LogState>,
+    appended: Option<Result<(), AppendFailure>>,
+    other: Status,
+}
+
+fn observe(monitor: &mut Monitor, seconds: std::ops::Range<u64>, change: fn(&mut Observed)) -> Health {
+    let activity = Activity { read_end: 9.into(), is_joined: true, appends: true, full: None };
+    let mut it = Observed {
+        own: status("a", 5, 9),
+        activity,
+        state: Some(LogState::new(5.into())),
+        appended: Some(Ok(())),
+        other: status("b", 5, 9),
+    };
+    change(&mut it);
+    let mut health = None;
+    for now in seconds.map(|second| Monotonic::from_millis(second * 1_000)) {
+        monitor.handle_state(now, it.state.clone().ok_or_else(|| LogUnavailable::new(&"down")));
+        it.appended.iter().for_each(|outcome| monitor.handle_appended(now, outcome));
+        monitor.handle_status(now, &it.other);
+        health = Some(monitor.assess(now, &it.own, &it.activity));
+    }
+    health.unwrap()
+}
+
+#[test]
+fn each_trouble_has_its_condition_until_it_ends() {
+    type Case = (fn(&mut Observed), bool, Condition);
+    let cases: [Case; 10] = [
+        (|it| (it.state, it.appended) = (None, None), true, Condition::LogUnavailable),
+        (
+            |it| it.appended = Some(Err(AppendFailure::Unknown("late".into()))),
+            true,
+            Condition::LogUnavailable,
+        ),
+        (|it| it.appended = Some(Err(AppendFailure::Refused("full".into()))), false, Condition::LogRefuses),
+        (|it| it.state.as_mut().unwrap().refusal = Some("no sync".into()), false, Condition::LogRefuses),
+        (|it| it.activity.full = Some("full".into()), false, Condition::DiskFull),
+        (|it| it.activity.is_joined = false, false, Condition::CatchingUp),
+        (|it| it.own.position = 4.into(), true, Condition::CatchingUp),
+        (|it| it.own.journal_end = 8.into(), true, Condition::CatchingUp),
+        (|it| it.activity.read_end = 8.into(), true, Condition::CatchingUp),
+        (|it| it.own.role = Role::Follower, false, Condition::NoLeader),
+    ];
+    for (trouble, is_patient, condition) in cases {
+        let mut monitor = Monitor::default();
+        assert_eq!(observe(&mut monitor, 0..3, trouble).trouble().is_none(), is_patient, "{condition:?}");
+        let health = observe(&mut monitor, 3..4, trouble);
+        let message = health.encode_after(&status("a", 5, 9));
+        assert_eq!((health.condition, Status::decode(&message)), (condition, Ok(status("a", 5, 9))));
+        assert_eq!(Health::decode_after_status(&message), Ok(health));
+        assert_eq!(observe(&mut monitor, 4..5, |_| {}).trouble(), None);
+    }
+}
+
+#[test]
+fn a_silent_node_is_missing_until_another_replaces_it() {
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..1, |_| {});
+    assert_eq!(observe(&mut monitor, 1..4, |it| it.other.node = "c".into()).missing, ["b".into()]);
+    assert_eq!(observe(&mut monitor, 4..5, |it| it.other.node = "d".into()).missing, []);
+}
+
+#[test]
+fn only_the_node_that_knows_most_begins_an_empty_log() {
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..1, |it| it.state = Some(LogState::new(Seq::ZERO)));
+    for (ms, position, end, first) in [
+        (100, 5, 9, None),
+        (800, 5, 9, Some(9)),
+        (800, 4, 9, None),
+        (800, 6, 8, None),
+        (800, 0, 20, Some(9)),
+        (800, 0, 20_000, Some(20_000)),
+        (9_000, 4, 9, Some(9)),
+        (9_000, 6, 8, None),
+    ] {
+        assert_eq!(
+            monitor.first_number(Monotonic::from_millis(ms), &status("a", position, end)).ok(),
+            first.map(Seq::new),
+            "{ms} {position} {end}"
+        );
+    }
+}
+
+#[test]
+fn a_directory_leaves_its_cluster_only_if_no_node_is_seen() {
+    let mut address = ClusterAddress::default();
+    (address.name, address.servers) = ("bus".into(), vec!["n1".into()]);
+    let mut stored = Membership::new(address.clone());
+    assert!(stored.leave(Ok(vec!["b".into()]), 3.into()).unwrap_err().contains("running (b)"));
+    assert!(stored.leave(Err("no route".into()), 5.into()).unwrap().contains("no route"));
+    assert!(stored.leave(Ok(vec![]), 9.into()).unwrap().contains("from number 5"));
+
+    let mut bytes = stored.encode().to_vec();
+    assert_eq!(
+        bytes[..bytes.len() - 4],
+        *b"\x08\0\x0d\0\x87\x1c\0\0\x05\0\0\0\0\0\0\0\0\0\x01\0\x02\0n1\0\0\0\0\x03\0bus"
+    );
+    assert_eq!(Membership::decode(&bytes).as_ref(), Some(&stored));
+    bytes[8] ^= 1;
+    assert_eq!(Membership::decode(&bytes), None);
+
+    assert!(!stored.is_left_for(&address, true));
+    address.servers = vec!["alias".into()];
+    assert_eq!([false, true].map(|is_empty| stored.is_left_for(&address, is_empty)), [false, true]);
+    address.name = "other".into();
+    assert!(stored.is_left_for(&address, false));
+}
