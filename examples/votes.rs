@@ -80,6 +80,8 @@ fn main() -> ExitCode {
         Command::Check(flags) => return replay_check::run::<Numbered<Votes>>(&flags),
         Command::Serve(flags) => flags,
     };
+    // The node logs its health, and each change of the leader.
+    tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).init();
     let Err(error) = open(&flags).and_then(|session| serve(&flags.listen, &session));
     eprintln!("votes: {error}");
     ExitCode::FAILURE
@@ -104,11 +106,20 @@ fn open(flags: &Flags) -> Result<ReplicatedSession<Votes>, Failure> {
 fn serve(address: &str, session: &ReplicatedSession<Votes>) -> Result<Infallible, Failure> {
     let listener = TcpListener::bind(address)?;
     println!("listening on {}", listener.local_addr()?);
-    loop {
-        let (client, _) = listener.accept()?;
+    let served = session.clone();
+    let clients = std::thread::spawn(move || accept(&listener, &served));
+    while !clients.is_finished() {
         if let Some(why) = session.stopped() {
             return Err(why.to_string().into());
         }
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    Ok(clients.join().map_err(|_| "no more clients can be accepted")??)
+}
+
+fn accept(listener: &TcpListener, session: &ReplicatedSession<Votes>) -> io::Result<Infallible> {
+    loop {
+        let (client, _) = listener.accept()?;
         let session = session.clone();
         std::thread::spawn(move || {
             if let Err(error) = answer(&client, &session) {

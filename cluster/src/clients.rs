@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use strandline::session::Answer;
@@ -12,6 +13,7 @@ use strandline_core::cluster::{CLIENTS_MIN, NumberedCommand};
 use tokio::sync::oneshot;
 
 use crate::error::SubmitError;
+use crate::vitals::{DEADLINE, Vitals};
 
 /// The largest number of commands that wait for answers of a node. Each has its own client, and the engine
 /// must remember the last commands of all of them. Otherwise, it could execute a repeated command twice. So
@@ -34,6 +36,19 @@ impl Ticket {
     /// # Errors
     /// Returns a [`SubmitError`] if the command has no answer.
     pub fn wait(mut self) -> Outcome {
+        loop {
+            match self.wait_timeout(Duration::MAX) {
+                Ok(outcome) => return outcome,
+                Err(ticket) => self = ticket,
+            }
+        }
+    }
+
+    /// Works like [`wait`](Self::wait), but for at most this time.
+    ///
+    /// # Errors
+    /// Returns the ticket if there is no outcome yet. The command may still be executed.
+    pub fn wait_timeout(mut self, timeout: Duration) -> Result<Outcome, Self> {
         struct Unpark(Thread);
         impl Wake for Unpark {
             fn wake(self: Arc<Self>) {
@@ -41,10 +56,16 @@ impl Ticket {
             }
         }
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        let mut began = None;
         loop {
             match Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(outcome) => return outcome,
-                Poll::Pending => thread::park(),
+                Poll::Ready(outcome) => return Ok(outcome),
+                Poll::Pending => {
+                    match timeout.checked_sub(began.get_or_insert_with(Instant::now).elapsed()) {
+                        Some(rest) => thread::park_timeout(rest),
+                        None => return Err(self),
+                    }
+                }
             }
         }
     }
@@ -67,6 +88,7 @@ pub(crate) struct Clients {
     /// The end of the names that this node gives to clients without one. No other process uses it.
     suffix: String,
     waiting_max: usize,
+    pub(crate) vitals: Arc<Vitals>,
 }
 
 #[derive(Default)]
@@ -81,14 +103,21 @@ struct State {
 
 struct Waiting {
     number: u64,
-    is_own: bool,
+    /// `None` for a command of the program itself.
+    deadline: Option<Instant>,
     sender: oneshot::Sender<Outcome>,
 }
 
 impl Clients {
-    pub(crate) fn new(suffix: String, waiting_max: usize) -> Self {
+    pub(crate) fn new(suffix: String, waiting_max: usize, vitals: Arc<Vitals>) -> Self {
         let state = Mutex::default();
-        Self { state, answered: Condvar::new(), suffix, waiting_max: waiting_max.clamp(1, WAITING_MAX) }
+        Self {
+            state,
+            answered: Condvar::new(),
+            suffix,
+            waiting_max: waiting_max.clamp(1, WAITING_MAX),
+            vitals,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -96,10 +125,13 @@ impl Clients {
     }
 
     /// Waits until there is room for another command.
-    fn wait_for_room(&self) -> Result<MutexGuard<'_, State>, SubmitError> {
+    fn wait_for_room(&self, deadline: Option<Instant>) -> Result<MutexGuard<'_, State>, SubmitError> {
         let mut state = self.lock();
         while state.stopped.is_none() && state.waiting.len() >= self.waiting_max {
-            state = self.answered.wait(state).unwrap_or_else(PoisonError::into_inner);
+            let rest =
+                deadline.map_or(Some(DEADLINE), |deadline| deadline.checked_duration_since(Instant::now()));
+            let rest = rest.ok_or_else(|| SubmitError::Unconfirmed(self.vitals.cause()))?;
+            (state, _) = self.answered.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner);
         }
         match &state.stopped {
             Some(why) => Err(SubmitError::Stopped(Arc::clone(why))),
@@ -110,9 +142,12 @@ impl Clients {
     /// Adds a command of a client that numbers its commands.
     pub(crate) fn add(&self, client: &str, number: u64) -> Result<Ticket, SubmitError> {
         let (sender, receiver) = oneshot::channel();
-        let mut state = self.wait_for_room()?;
-        if let Some(replaced) = state.waiting.insert(client.into(), Waiting { number, is_own: false, sender })
-        {
+        if self.vitals.refusal().is_some() && self.stopped().is_none() {
+            return Err(SubmitError::Unconfirmed(self.vitals.cause()));
+        }
+        let deadline = Some(Instant::now() + DEADLINE);
+        let mut state = self.wait_for_room(deadline)?;
+        if let Some(replaced) = state.waiting.insert(client.into(), Waiting { number, deadline, sender }) {
             // The receiver may be gone, because the client's connection was lost.
             let _ = replaced.sender.send(Err(SubmitError::Replaced));
         }
@@ -124,13 +159,13 @@ impl Clients {
     /// A name has one command at a time. So the order in which the commands reach the leader does not matter.
     pub(crate) fn add_own(&self) -> Result<(Arc<str>, u64, Ticket), SubmitError> {
         let (sender, receiver) = oneshot::channel();
-        let mut state = self.wait_for_room()?;
+        let mut state = self.wait_for_room(None)?;
         let (name, last) = state.free.pop().unwrap_or_else(|| {
             state.created += 1;
             // The beginning differs, because that is faster to compare.
             (format!("{}{}", state.created, self.suffix).into(), 0)
         });
-        state.waiting.insert(Arc::clone(&name), Waiting { number: last + 1, is_own: true, sender });
+        state.waiting.insert(Arc::clone(&name), Waiting { number: last + 1, deadline: None, sender });
         Ok((name, last + 1, Ticket(receiver)))
     }
 
@@ -162,7 +197,7 @@ impl Clients {
             // The client did not wait for this answer before it sent a newer command to another node.
             let is_outdated = waiting.number < number;
             let outcome = if is_outdated { Err(SubmitError::Outdated { newer: number }) } else { outcome };
-            if waiting.is_own {
+            if waiting.deadline.is_none() {
                 state.free.push((name, number));
             }
             answered.push((waiting.sender, outcome));
@@ -172,6 +207,17 @@ impl Clients {
         for (sender, outcome) in answered {
             // The receiver may be gone, because the client's connection was lost.
             let _ = sender.send(outcome);
+        }
+    }
+
+    /// Ends the waits whose deadline has passed at `now`.
+    pub(crate) fn expire(&self, now: Instant) {
+        let is_late =
+            |_: &Arc<str>, waiting: &mut Waiting| waiting.deadline.is_some_and(|deadline| now >= deadline);
+        let late: Vec<_> = self.lock().waiting.extract_if(is_late).collect();
+        for (_, waiting) in late {
+            self.answered.notify_one();
+            let _ = waiting.sender.send(Err(SubmitError::Unconfirmed(self.vitals.cause())));
         }
     }
 
@@ -192,5 +238,22 @@ impl Clients {
     /// Returns the reason if the node stopped.
     pub(crate) fn stopped(&self) -> Option<Arc<str>> {
         self.lock().stopped.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_command_that_its_client_can_repeat_expires() {
+        let clients = Clients::new(String::new(), 2, Vitals::new());
+        let (before, numbered, (.., own)) =
+            (Instant::now(), clients.add("shop", 1).unwrap(), clients.add_own().unwrap());
+        clients.expire(before);
+        let numbered = numbered.wait_timeout(Duration::ZERO).unwrap_err();
+        clients.expire(Instant::now() + DEADLINE);
+        assert!(matches!(numbered.wait_timeout(Duration::ZERO), Ok(Err(SubmitError::Unconfirmed(_)))));
+        assert!(own.wait_timeout(Duration::ZERO).is_err());
     }
 }

@@ -9,9 +9,10 @@ use strandline::session::{Session, SessionJournal};
 use strandline::{Engine, Seq};
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    Block, LogEnd, Numbered, NumberedCommand, Replica, ReplicaError, ReplicaStep, SharedLog, Status,
+    Activity, Block, LogEnd, Numbered, Replica, ReplicaError, ReplicaStep, Role, SharedLog, Status,
 };
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::mpsc::error::SendTimeoutError;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 
 use crate::clients::Clients;
@@ -22,24 +23,23 @@ use crate::network::Network;
 
 /// The longest time between two polls of the replica.
 const TICK: Duration = Duration::from_millis(50);
+/// The time after which a node that waits for its session says so.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+
 /// The largest number of commands that the task takes at once.
 const SUBMITTED_MAX: usize = 4_096;
 
 /// Everything that the task of a node uses.
-pub(crate) struct Driver<E: Engine, L: SharedLog, N: Network> {
+pub(crate) struct Driver<E: Engine> {
     pub(crate) node: Arc<str>,
     /// The process of the node. A later one has a higher number.
     pub(crate) instance: u64,
-    pub(crate) log: L,
-    pub(crate) network: N,
+
     pub(crate) session: Session<Numbered<E>>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) executed: Arc<Notify>,
     pub(crate) blocks: mpsc::Sender<Block>,
     pub(crate) submitted: mpsc::UnboundedReceiver<Bytes>,
-    pub(crate) started: Instant,
-    /// The newest state of the node.
-    pub(crate) status: watch::Sender<Option<Status>>,
 }
 
 /// An event that the task handles.
@@ -51,11 +51,15 @@ enum Event {
     Tick,
 }
 
-impl<E: Engine + Send + 'static, L: SharedLog, N: Network> Driver<E, L, N> {
+impl<E: Engine + Send + 'static> Driver<E> {
     /// Runs until the session is closed or stops. `first` states whether this node has created the log.
-    pub(crate) async fn run(mut self, end: LogEnd, first: bool) {
-        let mut link = Link::new(self.log.clone(), self.network.clone());
-        let mut replica = self.replica(end);
+    pub(crate) async fn run<L: SharedLog, N: Network>(
+        mut self,
+        mut link: Link<L, N>,
+        end: LogEnd,
+        first: bool,
+    ) {
+        let mut replica = self.replica(end, link.now());
         if first {
             replica.lead_soon();
         }
@@ -63,7 +67,7 @@ impl<E: Engine + Send + 'static, L: SharedLog, N: Network> Driver<E, L, N> {
             self.perform(&mut replica, &mut link).await;
             link.read(replica.reads().then(|| replica.log_end().position.next()));
             let event = tokio::select! {
-                event = link.next() => Event::Link(event),
+                event = link.next(true) => Event::Link(event),
                 commands = receive_many(&mut self.submitted) => Event::Submitted(commands),
                 () = self.executed.notified() => Event::Executed,
                 () = sleep(TICK) => Event::Tick,
@@ -71,23 +75,18 @@ impl<E: Engine + Send + 'static, L: SharedLog, N: Network> Driver<E, L, N> {
             if matches!(&event, Event::Submitted(commands) if commands.is_empty()) {
                 return;
             }
-            let Err(error) = self.handle(&mut replica, event) else { continue };
+            let Err(error) = self.handle(&mut replica, event, link.now()) else { continue };
             let ReplicaError::Lost(_) = error else { return self.stop(&error) };
             tracing::warn!("{error}; finding the position in the log again");
-            let Some(end) = self.find_position().await else { return };
+            let Some(end) = self.find_position(&mut link, &replica).await else { return };
             let unrecorded = replica.into_unrecorded();
-            replica = self.replica(end);
-            unrecorded.into_iter().for_each(|command| replica.submit(self.now(), command));
-            link.reset();
+            replica = self.replica(end, link.now());
+            unrecorded.into_iter().for_each(|command| replica.submit(link.now(), command));
         }
     }
 
-    fn replica(&self, end: LogEnd) -> Replica {
-        Replica::new(&self.node, self.instance, end, self.journal_end(), self.now())
-    }
-
-    fn now(&self) -> Monotonic {
-        Monotonic::from_millis(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX))
+    fn replica(&self, end: LogEnd, now: Monotonic) -> Replica {
+        Replica::new(&self.node, self.instance, end, self.journal_end(), now)
     }
 
     fn journal_end(&self) -> Seq {
@@ -95,25 +94,55 @@ impl<E: Engine + Send + 'static, L: SharedLog, N: Network> Driver<E, L, N> {
     }
 
     fn stop(&self, why: &dyn std::fmt::Display) {
-        tracing::error!("the node stopped: {why}");
+        if self.clients.stopped().is_none() {
+            tracing::error!("the node stopped: {why}");
+        }
         self.clients.stop(&why.to_string());
     }
 
-    /// Finds the position in the log again. Returns `None` if the node stops.
-    async fn find_position(&self) -> Option<LogEnd> {
-        let find = local::until_available(|| local::find(&self.log, &self.session));
-        tokio::pin!(find);
-        while self.clients.stopped().is_none() {
-            tokio::select! {
-                found = &mut find => return found.map_err(|error| self.stop(&error)).ok(),
-                () = self.executed.notified() => {}
-            }
-        }
-        None
+    /// Ends the requests that have waited too long, and returns the status of a node that cannot lead now. Returns
+    /// `None` if the node stops.
+    fn while_waiting(&self, replica: &Replica) -> Option<Status> {
+        self.clients.expire(Instant::now());
+        self.clients.stopped().is_none().then(|| Status {
+            role: Role::Follower,
+            journal_end: self.journal_end(),
+            ..replica.status()
+        })
     }
 
-    fn handle(&self, replica: &mut Replica, event: Event) -> Result<(), ReplicaError> {
-        let now = self.now();
+    /// Finds the position in the log again. Returns `None` if the node stops.
+    async fn find_position<L: SharedLog, N: Network>(
+        &self,
+        link: &mut Link<L, N>,
+        replica: &Replica,
+    ) -> Option<LogEnd> {
+        let (log, session) = (&link.log.clone(), &self.session);
+        let find = |first| async move {
+            // The commands that were read are final.
+            while self.journal_end() < replica.log_end().next_command {
+                sleep(TICK).await;
+            }
+            local::begin(log, Some(session), &local::setup_of(session)?, first).await?;
+            local::find(log, session).await
+        };
+        link.search(find, || self.while_waiting(replica)).await.map_err(|error| self.stop(&error)).ok()
+    }
+
+    /// Gives a block to the session. If that takes long, another node leads.
+    async fn execute<L: SharedLog, N: Network>(
+        &self,
+        block: Block,
+        replica: &Replica,
+        link: &mut Link<L, N>,
+    ) {
+        // If the session stopped, the loop of `run` ends.
+        if let Err(SendTimeoutError::Timeout(block)) = self.blocks.send_timeout(block, STALLED_AFTER).await {
+            link.meanwhile(self.blocks.send(block), &mut || self.while_waiting(replica)).await;
+        }
+    }
+
+    fn handle(&self, replica: &mut Replica, event: Event, now: Monotonic) -> Result<(), ReplicaError> {
         match event {
             Event::Link(LinkEvent::Appended(after, records, outcome)) => {
                 return replica.handle_appended(now, (after, &records), &outcome);
@@ -125,11 +154,9 @@ impl<E: Engine + Send + 'static, L: SharedLog, N: Network> Driver<E, L, N> {
             Event::Link(LinkEvent::Reread(position, record)) => {
                 return replica.handle_reread(position, record.as_ref());
             }
-            Event::Link(LinkEvent::Message(message)) => match Status::decode(&message) {
-                Ok(status) => return replica.handle_status(now, &status),
-                Err(_) if NumberedCommand::decode(&message).is_ok() => replica.handle_forwarded(message),
-                Err(error) => tracing::warn!("a message of another node is invalid: {error}"),
-            },
+            Event::Link(LinkEvent::Last(last)) => replica.handle_last(now, last),
+            Event::Link(LinkEvent::Status(status)) => return replica.handle_status(now, &status),
+            Event::Link(LinkEvent::Message(message)) => replica.handle_forwarded(message),
             Event::Submitted(commands) => {
                 commands.into_iter().for_each(|command| replica.submit(now, command));
             }
@@ -141,23 +168,23 @@ impl<E: Engine + Send + 'static, L: SharedLog, N: Network> Driver<E, L, N> {
     }
 
     /// Carries out the requests of the replica.
-    async fn perform(&self, replica: &mut Replica, link: &mut Link<L, N>) {
-        while let Some(step) = replica.poll(self.now()) {
+    async fn perform<L: SharedLog, N: Network>(&self, replica: &mut Replica, link: &mut Link<L, N>) {
+        while let Some(step) = replica.poll(link.now()) {
             match step {
                 ReplicaStep::Append { after, records } => link.append(after, records),
-                // If the session stopped, the loop of `run` ends.
-                ReplicaStep::Execute(block) => _ = self.blocks.send(block).await,
+                ReplicaStep::Execute(block) => self.execute(block, replica, link).await,
                 ReplicaStep::Forward(command) => link.send(command).await,
                 ReplicaStep::Announce(status) => {
-                    link.announce(&status).await;
-                    self.status.send_replace(Some(status));
+                    let (read_end, appends) = (replica.log_end().next_command, replica.appends());
+                    link.announce(status, Activity { read_end, appends, is_joined: true, full: None }).await;
+                    self.clients.expire(Instant::now());
                 }
                 ReplicaStep::Recall { from, end } => {
                     tracing::warn!(
                         "the log has lost the commands from {from} to {}; appending them again",
                         end.previous()
                     );
-                    match self.recall(from, end) {
+                    match local::recall(&self.session, from, end) {
                         Ok(commands) => replica.handle_recalled(commands),
                         Err(why) => return self.stop(&why),
                     }
@@ -173,17 +200,6 @@ impl<E: Engine + Send + 'static, L: SharedLog, N: Network> Driver<E, L, N> {
                 }
             }
         }
-    }
-
-    /// Reads commands from the journal.
-    fn recall(&self, from: Seq, end: Seq) -> Result<Vec<Bytes>, String> {
-        let count = usize::try_from(from.until(end)).unwrap_or(usize::MAX);
-        let commands = local::read_records(&self.session, SessionJournal::Input, from, count);
-        let commands = commands.map_err(|error| error.to_string())?;
-        if commands.len() == count {
-            return Ok(commands);
-        }
-        Err(format!("the log has lost the commands from {from} on, and they were trimmed from the journal"))
     }
 }
 

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use strandline_core::Seq;
-use strandline_core::cluster::PositionError;
+use strandline_core::cluster::{JoinError, PositionError};
 use strandline_core::sbe::SbeError;
 
 /// The reason why a session of a cluster cannot be opened.
@@ -30,15 +30,15 @@ pub enum ClusterOpenError {
     Start(SbeError),
     /// The journal of this node has other commands or events than the log.
     #[error(
-        "{what} {number} in the journal differs from the one in the log; this is the wrong directory, or the log has lost records; copy the directory of another node (`strandline backup`)"
+        "{what} {number} in the journal differs from the one in the log. First save the {what}s of this directory, because clients may have answers for them: `strandline backup DIR --to SAVED`. Then give the node a copy of the directory of another node, and send the saved {what}s again. The cause is a wrong directory, a run without the cluster, or a log that has lost records"
     )]
     Differs {
         /// `command` for a session, `event` for an event bus.
         what: &'static str,
-        /// The number of the first different one.
+        /// The number of a different one.
         number: Seq,
     },
-    /// The log has no records anymore.
+    /// The log has no records anymore. Nodes do not return this, because they begin an empty log again.
     #[error("the log is empty, although this node has read it before; stop all nodes, and start them again")]
     LogMissing,
     /// No thread could be started.
@@ -47,6 +47,40 @@ pub enum ClusterOpenError {
     /// The cluster was closed.
     #[error("the cluster was closed")]
     Closed,
+    /// The directory belongs to another cluster that runs, or the file with its cluster cannot be used.
+    #[error("{0}")]
+    Membership(Box<str>),
+    /// The journal is longer than the log, and the log cannot get the rest.
+    #[error(
+        "the log lacks number {number}, and this node cannot append it: {why}; stop all nodes, and delete the stream or choose a new name (`--cluster`). Then start this node, and give the others copies of its directory (`strandline backup`)"
+    )]
+    #[non_exhaustive]
+    CannotAppend {
+        /// The number of the command or event.
+        number: Seq,
+        /// The reason.
+        why: Box<str>,
+    },
+    /// The log no longer has changes of subscriptions that this node has missed.
+    #[error(
+        "the log no longer has the changes of subscriptions that this node has missed; copy the directory of another node (`strandline backup`)"
+    )]
+    ChangesTrimmed,
+}
+
+#[doc(hidden)]
+impl From<JoinError> for ClusterOpenError {
+    fn from(error: JoinError) -> Self {
+        match error {
+            JoinError::Position(error) => Self::Position(error),
+            JoinError::NoBus => Self::NoBus,
+            JoinError::Start(error) => Self::Start(error),
+            JoinError::Differs(number) => Self::Differs { what: "event", number },
+            JoinError::CannotAppend(number, why) => Self::CannotAppend { number, why },
+            JoinError::ChangesTrimmed => Self::ChangesTrimmed,
+            JoinError::Read(error) => Self::Session(Box::new(error)),
+        }
+    }
 }
 
 /// The reason why a command has no answer.
@@ -82,4 +116,9 @@ pub enum SubmitError {
         /// The limit.
         max: usize,
     },
+    /// The cluster has not confirmed the command in time, for this reason. It may still be executed.
+    #[error(
+        "the cluster has not confirmed the command, so submit it again with the same number, to any node: {0}"
+    )]
+    Unconfirmed(Box<str>),
 }

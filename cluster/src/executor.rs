@@ -28,7 +28,7 @@ pub(crate) struct Executor<E: Engine> {
 /// The reason why commands were not executed.
 enum Failure {
     /// The journal had no space. The commands can be executed later.
-    Refused,
+    Refused(String),
     /// The node cannot continue.
     Stopped(String),
 }
@@ -36,10 +36,7 @@ enum Failure {
 impl From<strandline::session::SubmitError> for Failure {
     fn from(error: strandline::session::SubmitError) -> Self {
         match error {
-            strandline::session::SubmitError::Refused(why) => {
-                tracing::error!("commands of the log cannot be recorded: {why}; free some space");
-                Self::Refused
-            }
+            strandline::session::SubmitError::Refused(why) => Self::Refused(why.to_string()),
             stopped => Self::Stopped(stopped.to_string()),
         }
     }
@@ -86,15 +83,19 @@ impl<E: Engine + Send + 'static> Executor<E> {
     /// Executes blocks. If the disk is full, waits until there is space.
     fn execute_all(&self, blocks: &[Block]) {
         while let Err(failure) = self.execute(blocks) {
-            if let Failure::Stopped(why) = failure {
-                tracing::error!("the node stopped: {why}");
-                self.clients.stop(&why);
+            match failure {
+                Failure::Refused(why) => self.clients.vitals.set_full(Some(why)),
+                Failure::Stopped(why) => {
+                    tracing::error!("the node stopped: {why}");
+                    self.clients.stop(&why);
+                }
             }
             if self.clients.stopped().is_some() {
                 return;
             }
             std::thread::sleep(FULL_RETRY);
         }
+        self.clients.vitals.set_full(None);
     }
 
     fn execute(&self, blocks: &[Block]) -> Result<(), Failure> {

@@ -57,11 +57,14 @@ mod error;
 mod executor;
 mod link;
 mod local;
+mod membership;
 #[cfg(feature = "nats")]
 pub mod nats;
 mod network;
+mod patient;
 mod session;
 mod source;
+mod vitals;
 
 use std::sync::Arc;
 
@@ -75,6 +78,9 @@ pub use alone::{LocalLog, NoNetwork};
 pub use bus::{EventTicket, ReplicatedBus};
 pub use clients::Ticket;
 pub use error::{ClusterOpenError, SubmitError};
+#[cfg(feature = "nats")]
+#[doc(hidden)]
+pub use membership::running_nodes;
 pub use network::{Network, Receiver};
 pub use session::{COMMAND_BYTES_MAX, ReplicatedSession};
 /// The state machines, and the interface of the shared log.
@@ -146,6 +152,15 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// Returns an error if no threads can be started.
     pub fn new(node: &str, log: L, network: N) -> std::io::Result<Self> {
         Ok(Self { node: node.into(), log, network, runtime: Background::new()? })
+    }
+
+    /// Connects a node to the log and the others.
+    fn link(&self) -> Result<link::Link<L, N>, ClusterOpenError> {
+        let (node, log, network) = (Arc::clone(&self.node), self.log.clone(), self.network.clone());
+        let is_alone = std::any::TypeId::of::<L>() == std::any::TypeId::of::<LocalLog>();
+        self.runtime
+            .run(async move { link::Link::new(node, log, network, is_alone) })
+            .ok_or(ClusterOpenError::Closed)
     }
 
     /// Opens the session in this directory, or creates it. The first node of the cluster decides the setup.

@@ -1,23 +1,46 @@
 //! The connection of a node to the log and to the other nodes.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use strandline_core::Seq;
-use strandline_core::cluster::{AppendFailure, LogReader as _, LogUnavailable, RecordId, SharedLog, Status};
+use strandline_core::cluster::{
+    Activity, AppendFailure, LogReader as _, LogState, LogUnavailable, Monitor, PositionError, RecordId,
+    SharedLog, Status, reread,
+};
+use strandline_core::{Monotonic, Seq};
+use tokio::time::{sleep, sleep_until};
 
-use crate::local;
+use crate::error::ClusterOpenError;
 use crate::network::{Network, Receiver as _};
+use crate::patient::{Patient, RETRY};
 use crate::source::Source;
+use crate::vitals::Vitals;
+
+/// The time between two requests for the state of the log.
+const STATE_EVERY: Duration = Duration::from_secs(1);
+
+/// The time between two reports of a node that waits.
+const REPORT_EVERY: Duration = Duration::from_millis(200);
 
 type Outstanding<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 type Appended = (RecordId, Vec<Bytes>, Result<(), AppendFailure>);
 
 /// Everything that a node has requested from the log and the network, and has not received yet.
 pub(crate) struct Link<L, N> {
-    log: L,
+    pub(crate) log: Patient<L>,
+    pub(crate) vitals: Arc<Vitals>,
+    /// Whether no other node can use the log.
+    pub(crate) is_alone: bool,
+    node: Arc<str>,
     network: N,
+    started: Instant,
+    /// `None` before the first report.
+    reported: Option<Instant>,
+    monitor: Monitor,
     messages: Source<Bytes>,
+    states: Source<Result<LogState, LogUnavailable>>,
     records: Option<Source<Result<(Seq, Bytes), LogUnavailable>>>,
     append: Outstanding<Appended>,
     reread: Outstanding<(Seq, Result<Option<Bytes>, LogUnavailable>)>,
@@ -33,19 +56,47 @@ pub(crate) enum LinkEvent {
     Unavailable,
     /// A record that was read again. `None` if the log no longer has it.
     Reread(Seq, Option<Bytes>),
-    /// A message of another node.
+    /// The number of the last record of the log.
+    Last(Seq),
+    /// The report of a node.
+    Status(Status),
+    /// Another message of a node.
     Message(Bytes),
 }
 
 impl<L: SharedLog, N: Network> Link<L, N> {
     /// Begins to receive messages. Must be called in a task.
-    pub(crate) fn new(log: L, network: N) -> Self {
+    pub(crate) fn new(node: Arc<str>, log: L, network: N, is_alone: bool) -> Self {
         let other = network.clone();
         let messages = Source::spawn(|sender| async move {
             let mut receiver = other.receive().await;
             while sender.send(receiver.next().await).await.is_ok() {}
         });
-        Self { log, network, messages, records: None, append: None, reread: None }
+        let (log, asked) = (Patient(log.clone()), Patient(log));
+        let states = Source::spawn(|sender| async move {
+            while sender.send(asked.state().await).await.is_ok() {
+                sleep(STATE_EVERY).await;
+            }
+        });
+        Self {
+            log,
+            vitals: Vitals::new(),
+            is_alone,
+            node,
+            network,
+            started: Instant::now(),
+            reported: None,
+            monitor: Monitor::default(),
+            messages,
+            states,
+            records: None,
+            append: None,
+            reread: None,
+        }
+    }
+
+    pub(crate) fn now(&self) -> Monotonic {
+        Monotonic::from_millis(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Reads the log from `next` on, unless it is being read already. `None` ends the reading.
@@ -62,11 +113,6 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         }
     }
 
-    /// Forgets everything that was requested from the log.
-    pub(crate) fn reset(&mut self) {
-        (self.records, self.append, self.reread) = (None, None, None);
-    }
-
     /// Appends records to the log.
     pub(crate) fn append(&mut self, after: RecordId, records: Vec<Bytes>) {
         let (log, sent) = (self.log.clone(), records.clone());
@@ -79,7 +125,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     /// Reads a record again.
     pub(crate) fn reread(&mut self, position: Seq) {
         let log = self.log.clone();
-        self.reread = Some(Box::pin(async move { (position, local::reread(&log, position).await) }));
+        // A slow answer must arrive, although the node asks again meanwhile.
+        self.reread.get_or_insert_with(|| Box::pin(async move { (position, reread(&log, position).await) }));
     }
 
     /// Sends a message to the other nodes.
@@ -87,20 +134,89 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         self.network.send(message).await;
     }
 
-    /// Sends the state of this node to the other nodes.
-    pub(crate) async fn announce(&mut self, status: &Status) {
-        self.send(status.encode()).await;
+    /// Updates the health of this node, and sends it to the others with the status.
+    pub(crate) async fn announce(&mut self, status: Status, activity: Activity) {
+        let health =
+            self.monitor.assess(self.now(), &status, &Activity { full: self.vitals.full(), ..activity });
+        let message = health.encode_after(&status);
+        self.vitals.update(status, &health);
+        self.reported = Some(Instant::now());
+        self.send(message).await;
     }
 
-    /// Waits for the next event. Dropping the future loses no event.
-    pub(crate) async fn next(&mut self) -> LinkEvent {
+    /// Waits for `work`. Meanwhile, reports the result of `status`, and drops forwarded commands, which are sent
+    /// again. Returns `None` if `status` does, because the node stops.
+    pub(crate) async fn meanwhile<T>(
+        &mut self,
+        work: impl Future<Output = T>,
+        status: &mut impl FnMut() -> Option<Status>,
+    ) -> Option<T> {
+        let (mut work, mut due) = (pin!(work), self.reported.unwrap_or(self.started) + REPORT_EVERY);
+        loop {
+            tokio::select! {
+                done = &mut work => return Some(done),
+                state = self.states.next() => drop(self.take_state(state)),
+                message = self.messages.next() => drop(self.take_message(message)),
+                () = sleep_until(due.into()) => {
+                    due = Instant::now() + REPORT_EVERY;
+                    let status = status()?;
+                    // A journal that may not belong to the log must not make the others wait.
+                    if self.reported.is_some() || self.monitor.is_log_empty() {
+                        self.announce(status, Activity::default()).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Repeats a search for the position until the log answers. `attempt` gets the number with which to begin an
+    /// empty log, or the reason to wait.
+    pub(crate) async fn search<T, F: Future<Output = Result<T, ClusterOpenError>>>(
+        &mut self,
+        attempt: impl Fn(Result<Seq, LogUnavailable>) -> F,
+        mut status: impl FnMut() -> Option<Status>,
+    ) -> Result<T, ClusterOpenError> {
+        (self.records, self.append, self.reread) = (None, None, None);
+        let mut logged = LogUnavailable::empty().0;
+        loop {
+            let own = status().ok_or(ClusterOpenError::Closed)?;
+            let first =
+                if self.is_alone { Ok(own.journal_end) } else { self.monitor.first_number(self.now(), &own) };
+            let found = self.meanwhile(attempt(first), &mut status).await.ok_or(ClusterOpenError::Closed)?;
+            let Err(ClusterOpenError::Position(PositionError::Unavailable(error))) = found else {
+                self.monitor.handle_read(None);
+                return found;
+            };
+            self.monitor.handle_read(Some(&error));
+            if error.0 != logged {
+                tracing::warn!("waiting for the log: {}", error.0);
+                logged = error.0;
+            }
+            self.meanwhile(sleep(RETRY), &mut status).await;
+        }
+    }
+
+    fn take_state(&mut self, state: Result<LogState, LogUnavailable>) -> LinkEvent {
+        let event = state.as_ref().map_or(LinkEvent::Unavailable, |state| LinkEvent::Last(state.last));
+        self.monitor.handle_state(self.now(), state);
+        event
+    }
+
+    fn take_message(&mut self, message: Bytes) -> LinkEvent {
+        let Ok(status) = Status::decode(&message) else { return LinkEvent::Message(message) };
+        if *status.node != *self.node {
+            self.monitor.handle_status(self.now(), &status);
+        }
+        LinkEvent::Status(status)
+    }
+
+    /// Waits for the next event, but for a record only if `reads`. Dropping the future loses no event.
+    pub(crate) async fn next(&mut self, reads: bool) -> LinkEvent {
         loop {
             tokio::select! {
                 (after, records, outcome) = wait_for(&mut self.append) => {
                     self.append = None;
-                    if let Err(failure @ (AppendFailure::Unknown(_) | AppendFailure::Refused(_))) = &outcome {
-                        tracing::warn!("record {}: {failure}", after.number.next());
-                    }
+                    self.monitor.handle_appended(self.now(), &outcome);
                     return LinkEvent::Appended(after, records, outcome);
                 }
                 (position, record) = wait_for(&mut self.reread) => {
@@ -110,14 +226,13 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                         return LinkEvent::Reread(position, record);
                     }
                 }
-                record = next_record(&mut self.records) => return match record {
-                    Ok((position, record)) => LinkEvent::Record(position, record),
-                    Err(error) => {
-                        tracing::warn!("{error}");
-                        LinkEvent::Unavailable
-                    }
-                },
-                message = self.messages.next() => return LinkEvent::Message(message),
+                record = next_record(&mut self.records), if reads => {
+                    self.monitor.handle_read(record.as_ref().err());
+                    let Ok((position, record)) = record else { return LinkEvent::Unavailable };
+                    return LinkEvent::Record(position, record);
+                }
+                state = self.states.next() => return self.take_state(state),
+                message = self.messages.next() => return self.take_message(message),
             }
         }
     }

@@ -6,18 +6,10 @@ use bytes::Bytes;
 use strandline::session::{Session, SessionJournal};
 use strandline::{Engine, ReadError, ReadStep, Seq};
 use strandline_core::cluster::{
-    LogEnd, LogRecord, LogUnavailable, Numbered, PositionError, SharedLog, find_position,
+    LogEnd, LogRecord, LogUnavailable, Numbered, PositionError, SharedLog, begin_log, find_position, reread,
 };
-use tokio::time::{sleep, timeout};
 
 use crate::error::ClusterOpenError;
-
-/// The time after which a request to the log counts as failed.
-const LOG_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time after which [`reread`] gives up. The node asks again later.
-const REREAD_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time before the next attempt if the log does not answer.
-const LOG_RETRY: Duration = Duration::from_millis(200);
 
 /// Reads up to `count` records of a journal. Returns fewer if the journal ends before, or if they were
 /// trimmed.
@@ -52,25 +44,6 @@ pub(crate) fn compare<E: Engine + Send + 'static>(
     }
 }
 
-/// Waits until the log answers `request`.
-pub(crate) async fn until_available<T, F: Future<Output = Result<T, ClusterOpenError>>>(
-    mut request: impl FnMut() -> F,
-) -> Result<T, ClusterOpenError> {
-    let mut reported = None;
-    loop {
-        let error = match timeout(LOG_TIMEOUT, request()).await {
-            Ok(Err(ClusterOpenError::Position(PositionError::Unavailable(error)))) => error.to_string(),
-            Ok(answered) => return answered,
-            Err(_) => "the log does not answer".to_owned(),
-        };
-        if reported.as_ref() != Some(&error) {
-            tracing::warn!("{error}; trying again");
-            reported = Some(error);
-        }
-        sleep(LOG_RETRY).await;
-    }
-}
-
 /// Finds the last record of the log whose commands are all in the journal. Checks that the journal has the
 /// same commands there. Otherwise, the log has lost commands and got others since.
 pub(crate) async fn find<E: Engine + Send + 'static, L: SharedLog>(
@@ -78,7 +51,19 @@ pub(crate) async fn find<E: Engine + Send + 'static, L: SharedLog>(
     session: &Session<Numbered<E>>,
 ) -> Result<LogEnd, ClusterOpenError> {
     let journal_end = session.durable_end(SessionJournal::Input);
-    let end = find_position(log, journal_end).await?.ok_or(ClusterOpenError::LogMissing)?;
+    let end =
+        find_position(log, journal_end).await?.ok_or_else(|| PositionError::from(LogUnavailable::empty()))?;
+    if end.next_command < journal_end {
+        // The record after the position may hold the end of the journal.
+        match reread(log, end.position.next()).await.map_err(PositionError::from)? {
+            None => _ = recall(session, end.next_command, end.next_command.next())?,
+            Some(record) => {
+                if let Ok(LogRecord::Block(block)) = LogRecord::decode(&record) {
+                    compare(session, block.first, &block.commands)?;
+                }
+            }
+        }
+    }
     let mut position = end.position;
     loop {
         let (found, record) = log.fetch(position).await.map_err(PositionError::from)?;
@@ -97,14 +82,44 @@ pub(crate) async fn find<E: Engine + Send + 'static, L: SharedLog>(
     }
 }
 
-/// Returns a record, or `None` if the log no longer has it.
-pub(crate) async fn reread<L: SharedLog>(log: &L, position: Seq) -> Result<Option<Bytes>, LogUnavailable> {
-    let read = async {
-        if log.last().await? < position {
-            return Ok(None);
-        }
-        let (found, record) = log.fetch(position).await?;
-        Ok((found == position).then_some(record))
+/// Reads commands that the log lacks.
+pub(crate) fn recall<E: Engine + Send + 'static>(
+    session: &Session<Numbered<E>>,
+    from: Seq,
+    end: Seq,
+) -> Result<Vec<Bytes>, ClusterOpenError> {
+    let count = usize::try_from(from.until(end)).unwrap_or(usize::MAX);
+    let commands = read_records(session, SessionJournal::Input, from, count);
+    let commands = commands.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
+    if commands.len() < count {
+        return Err(ClusterOpenError::CannotAppend {
+            number: from,
+            why: "it was trimmed from the journal".into(),
+        });
+    }
+    Ok(commands)
+}
+
+/// Begins an empty log with the command `first`, or after the journal if that one was trimmed. Returns whether it
+/// did, and the oldest record.
+pub(crate) async fn begin<E: Engine + Send + 'static, L: SharedLog>(
+    log: &L,
+    session: Option<&Session<Numbered<E>>>,
+    setup: &[u8],
+    first: Result<Seq, LogUnavailable>,
+) -> Result<(bool, Bytes), ClusterOpenError> {
+    let start = |first: Seq| {
+        let trimmed = session.filter(|session| recall(session, first, first.next()).is_err());
+        let next_command = trimmed.map_or(first, |session| session.durable_end(SessionJournal::Input));
+        LogRecord::Start { next_command, setup }.encode()
     };
-    timeout(REREAD_TIMEOUT, read).await.unwrap_or_else(|_| Err(LogUnavailable::new(&"it took too long")))
+    Ok(begin_log(log, || first.map(start)).await.map_err(PositionError::from)?)
+}
+
+/// Returns the first record of the journal `input`. It is empty if it was trimmed.
+pub(crate) fn setup_of<E: Engine + Send + 'static>(
+    session: &Session<Numbered<E>>,
+) -> Result<Bytes, ClusterOpenError> {
+    let first = read_records(session, SessionJournal::Input, Seq::ZERO, 1);
+    Ok(first.map_err(|error| ClusterOpenError::Session(Box::new(error)))?.pop().unwrap_or_default())
 }

@@ -3,23 +3,24 @@
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::{Instant, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use strandline::session::{Session, SessionJournal, SessionOpenError, SessionSettings, Setup};
 use strandline::{Directory, Engine, Seq};
+use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    AppendFailure, CLIENT_BYTES_MAX, LogEnd, LogRecord, LogUnavailable, Numbered, NumberedCommand,
-    PositionError, RecordId, SharedLog, Status,
+    CLIENT_BYTES_MAX, Health, LogEnd, LogRecord, Numbered, NumberedCommand, Replica, SharedLog, Status,
 };
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc};
 
 use crate::clients::Clients;
 use crate::clients::Ticket;
 use crate::driver::Driver;
 use crate::error::{ClusterOpenError, SubmitError};
 use crate::executor::Executor;
-use crate::local::{find, read_records, until_available};
+use crate::link::Link;
+use crate::local::{begin, find, setup_of};
 use crate::network::Network;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
@@ -38,7 +39,7 @@ struct Shared<E: Engine> {
     session: Session<Numbered<E>>,
     clients: Arc<Clients>,
     submitted: mpsc::UnboundedSender<Bytes>,
-    status: watch::Receiver<Option<Status>>,
+
     /// Wakes the task of the node.
     wake: Arc<Notify>,
     thread: Option<JoinHandle<()>>,
@@ -77,6 +78,9 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     /// Submits a command of this program. If too many commands wait for answers, first blocks until some are
     /// answered. If the leader changes, the node sends the command again, and it is executed once.
     ///
+    /// Only the node can repeat such a command safely. So you choose the deadline, with
+    /// [`Ticket::wait_timeout`], and keep the ticket.
+    ///
     /// # Errors
     /// Returns a [`SubmitError`] if the node stopped or the command is too long.
     pub fn submit(&self, command: &[u8]) -> Result<Ticket, SubmitError> {
@@ -92,6 +96,8 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     ///
     /// Each new command needs a higher number than the ones before. A client waits for each answer before it
     /// sends the next command. To send several at once, use several names.
+    ///
+    /// After 20 seconds without an answer, the ticket returns [`SubmitError::Unconfirmed`].
     ///
     /// # Errors
     /// Returns a [`SubmitError`] if the node stopped, or the command or the name is too long.
@@ -127,7 +133,13 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     /// believe for a moment that they lead. `None` just after the start, and after the node stopped.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        self.shared.status.borrow().clone().filter(|_| self.stopped().is_none())
+        self.shared.clients.vitals.status().filter(|_| self.stopped().is_none())
+    }
+
+    /// Returns whether this node can answer commands, or why not.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.shared.clients.vitals.health(self.stopped())
     }
 
     /// Returns the reason if the node stopped. The other nodes continue.
@@ -157,23 +169,25 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let next_command =
         existing.as_ref().map_or(Seq::new(1), |session| session.durable_end(SessionJournal::Input));
     let own_setup = match &existing {
-        Some(session) => {
-            let first = read_records(session, SessionJournal::Input, Seq::ZERO, 1);
-            let first = first.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
-            // Empty if it was trimmed.
-            first.into_iter().next().unwrap_or_default()
-        }
+        Some(session) => setup_of(session)?,
         None => Setup { engine: Numbered::<E>::ID, setup }.encode(),
     };
-    let log = cluster.log.clone();
-    let start = LogRecord::Start { next_command, setup: &own_setup }.encode();
+    cluster.check_membership(&**directory.disk(), next_command)?;
+    let status =
+        Replica::new(&cluster.node, instance(), LogEnd::default(), next_command, Monotonic::default())
+            .status();
+    let (mut link, opened, setup, waiting) =
+        (cluster.link()?, existing.clone(), own_setup.clone(), status.clone());
     let begun = cluster.runtime.run(async move {
-        until_available(|| async { Ok(begin(&log, &start).await.map_err(PositionError::from)?) }).await
+        let log = link.log.clone();
+        let begun =
+            link.search(|first| begin(&log, opened.as_ref(), &setup, first), || Some(waiting.clone())).await;
+        begun.map(|begun| (link, begun))
     });
-    let (is_first, first) = begun.ok_or(ClusterOpenError::Closed)??;
+    let (link, (is_first, first)) = begun.ok_or(ClusterOpenError::Closed)??;
     let log_setup = match LogRecord::decode(&first).map_err(ClusterOpenError::Start)? {
-        LogRecord::Start { setup, .. } => Some(setup),
-        // The beginning of the log was trimmed.
+        LogRecord::Start { setup, .. } if !setup.is_empty() => Some(setup),
+        // The beginning of the log was trimmed, or that of the journal which began it.
         _ => None,
     };
     if let Some(other) =
@@ -185,10 +199,14 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         Some(session) => session,
         None => create::<E>(directory, log_setup.unwrap_or(&own_setup), settings)?,
     };
-    let (log, opened) = (cluster.log.clone(), session.clone());
-    let found = cluster.runtime.run(async move { until_available(|| find(&log, &opened)).await });
-    let end = found.ok_or(ClusterOpenError::Closed)??;
-    start_node(cluster, session, (end, is_first), waiting_max)
+    let (log, opened, mut link) = (link.log.clone(), session.clone(), link);
+    let instance = status.instance;
+    let found = cluster.runtime.run(async move {
+        link.search(|_| find(&log, &opened), || Some(status.clone())).await.map(|end| (link, end))
+    });
+    let (link, end) = found.ok_or(ClusterOpenError::Closed)??;
+    cluster.store_membership(&**directory.disk())?;
+    start_node(cluster, (session, instance, link), (end, is_first), waiting_max)
 }
 
 /// Creates a session with the setup of the log.
@@ -212,21 +230,6 @@ fn describe_setup(setup: &[u8]) -> Box<str> {
     }
 }
 
-/// Appends the first record if the log is empty. Returns whether it was empty, and the first record.
-pub(crate) async fn begin<L: SharedLog>(log: &L, start: &Bytes) -> Result<(bool, Bytes), LogUnavailable> {
-    let mut is_first = false;
-    if log.last().await? == Seq::ZERO {
-        match log.append(RecordId::default(), vec![start.clone()]).await {
-            Ok(()) => is_first = true,
-            // Another node was faster.
-            Err(AppendFailure::NotNext) => {}
-            Err(error) => return Err(LogUnavailable::new(&error)),
-        }
-    }
-    let (_, first) = log.fetch(Seq::new(1)).await?;
-    Ok((is_first, first))
-}
-
 /// Returns a number for this process: the time in microseconds. Its last digits are random, so that two
 /// processes have different ones.
 pub(crate) fn instance() -> u64 {
@@ -237,12 +240,12 @@ pub(crate) fn instance() -> u64 {
 /// Starts the thread and the task of a node.
 fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     cluster: &Cluster<L, N>,
-    session: Session<Numbered<E>>,
+    (session, instance, link): (Session<Numbered<E>>, u64, Link<L, N>),
     (end, is_first): (LogEnd, bool),
     waiting_max: usize,
 ) -> Result<ReplicatedSession<E>, ClusterOpenError> {
     let suffix = format!("/{}/{:x}", cluster.node, strandline::random_seed());
-    let clients = Arc::new(Clients::new(suffix, waiting_max));
+    let clients = Arc::new(Clients::new(suffix, waiting_max, Arc::clone(&link.vitals)));
     let executed = Arc::new(Notify::new());
     let (blocks, received) = mpsc::channel(BLOCKS_MAX);
     let executor =
@@ -251,22 +254,18 @@ fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let thread = thread.spawn(move || executor.run(received)).map_err(ClusterOpenError::Thread)?;
     let (running, task) = std::sync::mpsc::channel();
     let (submitted, receiver) = mpsc::unbounded_channel();
-    let (sender, status) = watch::channel(None);
+
     let driver = Driver {
         node: Arc::clone(&cluster.node),
-        instance: instance(),
-        log: cluster.log.clone(),
-        network: cluster.network.clone(),
+        instance,
         session: session.clone(),
         clients: Arc::clone(&clients),
         executed: Arc::clone(&executed),
         blocks,
         submitted: receiver,
-        started: Instant::now(),
-        status: sender,
     };
     cluster.runtime.spawn(async move {
-        driver.run(end, is_first).await;
+        driver.run(link, end, is_first).await;
         drop(running);
     });
     let runtime = Arc::clone(&cluster.runtime);
@@ -274,7 +273,6 @@ fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         session,
         clients,
         submitted,
-        status,
         wake: executed,
         thread: Some(thread),
         task: task.into(),

@@ -9,6 +9,7 @@ use strandline::bus::{
     SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
 use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, ReadStep, ReadUpTo, Ticket};
+use strandline_core::cluster::Health;
 use strandline_core::{Event, HistoryId, ReadError, Seq};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
@@ -39,6 +40,20 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// after some seconds. A bus on one machine always has its events.
     fn catch_up(&self, _sequence: Seq) -> impl Future<Output = ()> + Send {
         std::future::ready(())
+    }
+
+    /// Waits until the bus has the event `sequence`, or until it has all events and changes that any node had
+    /// at this call. After an error, the server answers 503 instead of a gap.
+    fn confirm(&self, sequence: Seq) -> impl Future<Output = Result<(), EventBusError>> + Send {
+        async move {
+            self.catch_up(sequence).await;
+            Ok(())
+        }
+    }
+
+    /// Returns the health of the node. `None` for a bus on one machine.
+    fn health(&self) -> Option<Health> {
+        None
     }
 
     /// Subscribes to events.

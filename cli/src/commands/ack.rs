@@ -9,6 +9,7 @@ use strandline::bus::{BusConfig, SubscriptionStatus};
 use strandline_core::{Filter, Seq};
 use strandline_http::Gap;
 
+use crate::input::membership::leave_cluster;
 use crate::input::offline_bus::{OfflineBus, StartedBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome};
@@ -70,6 +71,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
             let bus = open_to_maintain(&locked)?;
+            leave_cluster(&locked, directory, bus.events().durable_end())?;
             let acknowledged = bus.force_acknowledge(name, sequence);
             bus.close().map_err(Failure::problem)?;
             acknowledged.map_err(Failure::problem)?;

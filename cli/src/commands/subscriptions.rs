@@ -8,6 +8,7 @@ use serde::Serialize;
 use strandline::bus::BusConfig;
 use strandline_http::{FilterDescription, Gap, SubscriptionDescription, SubscriptionDocument};
 
+use crate::input::membership::leave_cluster;
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome, warn};
@@ -77,6 +78,7 @@ fn remove(directory: &Path, name: &str) -> Result<Outcome, Failure> {
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
             let bus = open_to_maintain(&locked)?;
+            leave_cluster(&locked, directory, bus.events().durable_end())?;
             let removed = bus.remove(name);
             bus.close().map_err(Failure::problem)?;
             removed.map_err(Failure::problem)?;

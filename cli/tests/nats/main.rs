@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod flags;
+mod procedures;
 #[path = "../../../cluster/tests/cluster/servers.rs"]
 mod servers;
 mod status;

@@ -4,19 +4,20 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use strandline::bus::{
-    AckMode, AckRequest, EventBus, EventBusError, EventQuery, Found, RetentionPlan, SubscribeRequest,
-    SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
+    AckMode, AckRequest, AcknowledgeError, EventBus, EventBusError, EventQuery, Found, GapReason,
+    RetentionPlan, SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
 use strandline::{AppendError, CommitCounts, EventDraft, Seq};
-use strandline_core::cluster::SubscriptionChange;
+use strandline_core::cluster::{Health, SubscriptionChange};
 use strandline_core::{Event, ReadError};
 use strandline_http::{Backend, JournalStatus, ThreadedSubscriber};
 use tokio::time::timeout;
 
+use super::requests::Change;
 use super::{EventTicket, ReplicatedBus};
 
-/// The time that a client waits for an event that another node has.
-const CATCH_UP: Duration = Duration::from_secs(5);
+/// The time for which a request waits for an event of another node, before this one asks the log.
+const CATCH_UP: Duration = Duration::from_millis(100);
 
 impl Backend for ReplicatedBus {
     type Accepted = EventTicket;
@@ -28,35 +29,72 @@ impl Backend for ReplicatedBus {
     }
 
     async fn catch_up(&self, sequence: Seq) {
+        let _ = self.confirm(sequence).await;
+    }
+
+    async fn confirm(&self, sequence: Seq) -> Result<(), EventBusError> {
         let mut recorded = self.shared.recorded.clone();
-        // After the timeout, the bus reports that there is no such event.
         let _ = timeout(CATCH_UP, recorded.wait_for(|end| *end > sequence)).await;
+        if self.last() >= sequence {
+            return Ok(());
+        }
+        self.change(Change::Confirm(sequence)).await.map(drop)
+    }
+
+    fn health(&self) -> Option<Health> {
+        Some(Self::health(self))
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> Result<ThreadedSubscriber, EventBusError> {
-        let Some(name) = request.name.clone() else { return Backend::subscribe(self.local(), request).await };
-        if let (AckMode::OnReconnect, Some(sequence)) = (request.ack_mode, request.last_sequence) {
-            // If there is no such event or subscription yet, the bus of this node handles it below.
-            let _ = self.change(SubscriptionChange::Acknowledged { name, sequence }).await;
+        if let Some(known) = request.last_sequence.filter(|known| *known > self.last()) {
+            self.confirm(known).await?;
         }
+        if request.name.is_none() {
+            return Backend::subscribe(self.local(), request).await;
+        }
+        let reported = request.last_sequence.filter(|_| request.ack_mode == AckMode::OnReconnect);
         // When this node has the change, it also has all earlier acknowledgements.
-        self.connect(request).await.map(ThreadedSubscriber::from)
+        let subscriber = self.change(Change::Connect(request)).await?.ok_or(EventBusError::Closed)?;
+        // The other nodes get the position only if the bus has accepted it.
+        let status = self.local().subscription(subscriber.id());
+        let status = status.filter(|status| status.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd));
+        if let Some(sequence) =
+            reported.filter(|last| status.is_some_and(|status| status.acknowledged == *last))
+        {
+            // After a failure, the client reports its position again with its next connection.
+            let _ = self.acknowledge(AckRequest { connection: subscriber.connection(), sequence }).await;
+        }
+        Ok(subscriber.into())
     }
 
     async fn acknowledge(&self, ack: AckRequest) -> Result<(), EventBusError> {
-        // The bus of this node checks the connection and the event.
-        self.local().acknowledge_nowait(ack)?;
-        let status = self.local().subscription(ack.connection.subscription);
-        match status.and_then(|status| status.name) {
-            Some(name) => {
-                self.change(SubscriptionChange::Acknowledged { name, sequence: ack.sequence }).await
+        match self.change(Change::Acknowledge(ack)).await {
+            Err(EventBusError::UnknownName { .. }) => {
+                Err(AcknowledgeError::Unknown { subscription: ack.connection.subscription }.into())
             }
-            None => Ok(()),
+            done => done.map(drop),
         }
     }
 
     async fn force_acknowledge(&self, name: &str, sequence: Seq) -> Result<(), EventBusError> {
-        self.change(SubscriptionChange::Acknowledged { name: name.into(), sequence }).await
+        // A node of an earlier release could apply a refused acknowledgement later, so it stays out of the log.
+        self.confirm(sequence).await?;
+        let (unknown, end) = (|| EventBusError::UnknownName { name: name.into() }, self.last().next());
+        if sequence >= end {
+            return Err(AcknowledgeError::PastEnd {
+                subscription: self.find(name).ok_or_else(unknown)?,
+                sequence,
+                end,
+            }
+            .into());
+        }
+        match self
+            .change(Change::Force(SubscriptionChange::Acknowledged { name: name.into(), sequence }))
+            .await
+        {
+            Err(EventBusError::UnknownName { .. }) => Err(unknown()),
+            done => done.map(drop),
+        }
     }
 
     async fn trim(&self, limits: TrimLimits, is_dry_run: bool) -> Result<RetentionPlan, EventBusError> {
@@ -64,7 +102,7 @@ impl Backend for ReplicatedBus {
     }
 
     async fn remove(&self, name: &str) -> Result<(), EventBusError> {
-        self.change(SubscriptionChange::Removed { name: name.into() }).await
+        self.change(Change::Force(SubscriptionChange::Removed { name: name.into() })).await.map(drop)
     }
 
     fn find(&self, name: &str) -> Option<SubscriptionId> {

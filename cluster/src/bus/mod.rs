@@ -2,44 +2,43 @@
 
 mod backend;
 mod node;
+mod own;
 mod recorder;
+mod requests;
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
-use strandline::bus::{EventBus, EventBusError, SubscribeRequest, Subscriber};
+use strandline::bus::{EventBus, EventBusError, Subscriber};
 use strandline::{AppendError, EventDraft, Seq};
-use strandline_core::DraftError;
 use strandline_core::cluster::{
-    BusReplica, LogRecord, PositionError, SharedLog, Status, SubscriptionChange, checksum, encode_event,
-    find_bus_position,
+    BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_event,
 };
-use strandline_core::session::Setup;
+use strandline_core::{DraftError, Monotonic};
 use strandline_http::event_identity;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
+use tokio::time::timeout;
 
 use crate::error::ClusterOpenError;
-use crate::local::until_available;
 use crate::network::Network;
-use crate::session::{COMMAND_BYTES_MAX, begin, can_wait, instance};
+use crate::session::{COMMAND_BYTES_MAX, can_wait, instance};
+use crate::vitals::{DEADLINE, Vitals};
 use crate::{Background, Cluster};
 use node::Node;
 use recorder::Recorder;
+use requests::{Change, ChangeRequest, EventAnswer, Request, Requests};
 
-/// The name in the first record of the log, in place of the engine of a session.
-const ID: &str = "event bus/1";
+/// The longest time for which a start waits until the node has caught up.
+const JOIN_WITHIN: Duration = Duration::from_secs(10);
+
 /// The maximum length of all events that wait for the log, in bytes.
 const WAITING_BYTES_MAX: usize = 64 << 20;
-/// The maximum number of records that wait to be recorded. If the disk is slower than the log, the node stops
-/// reading.
-const WORK_MAX: usize = 16;
 /// The maximum number of changes of subscriptions that wait for the log.
 const CHANGES_MAX: usize = 1_000;
 
@@ -61,7 +60,7 @@ struct Handle {
     changes: Semaphore,
     /// The end of the events in the journal of this node.
     recorded: watch::Receiver<Seq>,
-    status: watch::Receiver<Option<Status>>,
+    vitals: Arc<Vitals>,
     stop: Arc<Stop>,
     thread: Mutex<Option<JoinHandle<()>>>,
     /// Disconnected when the task of the node has ended.
@@ -94,48 +93,20 @@ impl Stop {
         self.changed.notify_one();
     }
 
+    fn fail(&self, why: &dyn std::fmt::Display) {
+        if self.get().is_none() {
+            tracing::error!("the node stopped: {why}");
+        }
+        self.set(&why.to_string());
+    }
+
     fn get(&self) -> Option<Arc<str>> {
         self.why.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// A request of a client to the task of the node.
-enum Request {
-    Publish { event: Bytes, answer: EventAnswer },
-    Change { change: Bytes, answer: ChangeAnswer },
-}
-
-/// Answers the client that changes a subscription.
-enum ChangeAnswer {
-    Done(oneshot::Sender<Result<(), EventBusError>>),
-    /// The client subscribes. Its connection begins exactly when this node applies the change. So a later
-    /// connection to another node ends it.
-    Subscriber(Box<SubscribeRequest>, oneshot::Sender<Result<Subscriber, EventBusError>>),
-}
-
-/// Answers the publisher of an event.
-struct EventAnswer {
-    sender: oneshot::Sender<Result<Seq, AppendError>>,
-    len: usize,
-    waiting: Arc<AtomicUsize>,
-}
-
-impl EventAnswer {
-    fn send(mut self, outcome: Result<Seq, AppendError>) {
-        let (unused, _) = oneshot::channel();
-        // The publisher may be gone.
-        let _ = std::mem::replace(&mut self.sender, unused).send(outcome);
-    }
-}
-
-impl Drop for EventAnswer {
-    fn drop(&mut self) {
-        self.waiting.fetch_sub(self.len, Ordering::SeqCst);
-    }
-}
-
 /// The ticket of a published event. It completes when the log has the event, and returns its number. A new
-/// event is then also durable on this node.
+/// event is then also durable on this node. After 20 seconds, it returns [`AppendError::Unconfirmed`].
 #[derive(Clone, Debug)]
 #[must_use = "the event may not be published yet"]
 pub struct EventTicket(Shared<oneshot::Receiver<Result<Seq, AppendError>>>);
@@ -161,58 +132,42 @@ impl ReplicatedBus {
         }
         let shared = &self.shared;
         shared.bus.events().check(event)?;
+        match shared.vitals.refusal() {
+            None => {}
+            Some(Condition::DiskFull) => return Err(AppendError::NoSpace),
+            Some(_) => return Err(AppendError::Unconfirmed),
+        }
         let event = encode_event(event, strandline::timestamp());
         let (len, (sender, receiver)) = (event.len(), oneshot::channel());
         let pending = shared.waiting.fetch_add(len, Ordering::SeqCst);
-        let answer = EventAnswer { sender, len, waiting: Arc::clone(&shared.waiting) };
+        let answer = EventAnswer {
+            sender: Some(sender),
+            deadline: Instant::now() + DEADLINE,
+            len,
+            waiting: Arc::clone(&shared.waiting),
+        };
         if pending > WAITING_BYTES_MAX {
             return Err(AppendError::Full { pending, max: WAITING_BYTES_MAX });
         }
         // If the node has stopped, the ticket reports it.
-        let _ = shared.requests.send(Request::Publish { event, answer });
+        let _ = shared.requests.send(Request::Publish(event, answer));
         Ok(EventTicket(receiver.shared()))
     }
 
-    /// Changes a subscription on all nodes. Waits until the log and this node have the change.
-    async fn change(&self, change: SubscriptionChange) -> Result<(), EventBusError> {
-        self.request_change(&change, ChangeAnswer::Done).await
-    }
-
-    /// Connects a durable subscriber to this node. Its connections to other nodes end.
-    async fn connect(&self, request: SubscribeRequest) -> Result<Subscriber, EventBusError> {
-        // 0 stands for all events that this node retains. Other nodes may retain more or fewer.
-        let first = self.local().events().first();
-        let change = SubscriptionChange::Subscribed {
-            name: request.name.clone().unwrap_or_default(),
-            filter: request.filter.clone(),
-            after: request.last_sequence.map(|last| if last == Seq::ZERO { first.previous() } else { last }),
-            connects: true,
-        };
-        self.request_change(&change, |answer| ChangeAnswer::Subscriber(Box::new(request), answer)).await
-    }
-
-    /// Passes the subscriptions of this node to the others, because it ran alone.
-    fn share_subscriptions(&self) {
-        for status in self.local().subscriptions() {
-            let Some(name) = status.name else { continue };
-            let (filter, after) = ((*status.filter).clone(), Some(status.acknowledged));
-            let change = SubscriptionChange::Subscribed { name, filter, after, connects: false };
-            let answer = ChangeAnswer::Done(oneshot::channel().0);
-            let _ = self.shared.requests.send(Request::Change { change: change.encode(), answer });
+    /// Waits until the log and this node have a change.
+    async fn change(&self, change: Change) -> Result<Option<Subscriber>, EventBusError> {
+        let unconfirmed = || EventBusError::Unconfirmed(self.shared.vitals.cause());
+        if self.shared.vitals.refusal().is_some() {
+            return Err(unconfirmed());
         }
-    }
-
-    async fn request_change<T>(
-        &self,
-        change: &SubscriptionChange,
-        answer: impl FnOnce(oneshot::Sender<Result<T, EventBusError>>) -> ChangeAnswer,
-    ) -> Result<T, EventBusError> {
-        // While the log does not answer, clients wait here and need little memory.
-        let _permit = self.shared.changes.acquire().await;
-        let (sender, receiver) = oneshot::channel();
-        let _ =
-            self.shared.requests.send(Request::Change { change: change.encode(), answer: answer(sender) });
-        receiver.await.unwrap_or(Err(EventBusError::Closed))
+        let answered = async {
+            // While the log does not answer, clients wait here and need little memory.
+            let _permit = self.shared.changes.acquire().await;
+            let (answer, receiver) = oneshot::channel();
+            let _ = self.shared.requests.send(Request::Change(Box::new(ChangeRequest { change, answer })));
+            receiver.await.unwrap_or(Err(EventBusError::Closed))
+        };
+        timeout(DEADLINE, answered).await.map_err(|_| unconfirmed())?
     }
 
     /// Returns the bus of this node, to read its events. Publish nothing to it directly.
@@ -224,7 +179,13 @@ impl ReplicatedBus {
     /// Returns the state of this node, for metrics. It is updated several times a second.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        self.shared.status.borrow().clone().filter(|_| self.stopped().is_none())
+        self.shared.vitals.status().filter(|_| self.stopped().is_none())
+    }
+
+    /// Returns whether this node can store events, or why not.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.shared.vitals.health(self.stopped())
     }
 
     /// Returns the reason if the node stopped. The other nodes continue.
@@ -238,7 +199,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// Shares an event bus with the other nodes. `bus` is the open bus of this node. If the log is empty, it
     /// continues after the events of this bus.
     ///
-    /// Blocks until the log answers.
+    /// Blocks until the log answers, and then for up to 10 seconds while the node catches up.
     ///
     /// # Errors
     /// Returns a [`ClusterOpenError`] if the bus does not belong to the log.
@@ -248,62 +209,54 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             bus.handle_connected_elsewhere(&name);
         }
         let journal_end = bus.events().durable_end();
-        let setup = Setup { engine: ID, setup: &last_event(&bus, journal_end) }.encode();
-        let (log, start) =
-            (self.log.clone(), LogRecord::Start { next_command: journal_end, setup: &setup }.encode());
-        let opened = bus.clone();
-        let position = self.runtime.run(async move {
-            until_available(|| async {
-                let (_, first) = begin(&log, &start).await.map_err(PositionError::from)?;
-                check_start(&first, &opened)?;
-                let log_end = find_bus_position(&log, Seq::new(u64::MAX)).await?;
-                Ok((node::find(&log, &opened).await?, log_end))
-            })
-            .await
-        });
-        let (position, log_end) = position.ok_or(ClusterOpenError::Closed)??;
-        let (instance, now) = (instance(), strandline_core::Monotonic::default());
-        let mut replica = BusReplica::new((&self.node, instance), event_identity, position, journal_end, now);
+        self.check_membership(&**bus.disk(), journal_end)?;
+        let mut replica = BusReplica::new(
+            (&self.node, instance()),
+            event_identity,
+            LogEnd::default(),
+            journal_end,
+            Monotonic::default(),
+        );
         remember_events(&bus, &mut replica)?;
-        let bus = self.start_bus(bus, replica)?;
-        if log_end.is_some_and(|end| end.next_command < journal_end) {
-            bus.share_subscriptions();
+        let (bus, began) = (self.start_bus(bus, BusMember::new(replica))?, Instant::now());
+        while bus.health().condition == Condition::CatchingUp && began.elapsed() < JOIN_WITHIN {
+            thread::sleep(Duration::from_millis(5));
         }
         Ok(bus)
     }
 
-    fn start_bus(&self, bus: EventBus, replica: BusReplica) -> Result<ReplicatedBus, ClusterOpenError> {
-        bus.ignore_history();
-        let stop = Arc::<Stop>::default();
-        let (work, received) = mpsc::channel(WORK_MAX);
-        let (requests, receiver) = mpsc::unbounded_channel();
-        let (recorded, recorded_end) = watch::channel(bus.events().durable_end());
-        let (status, newest_status) = watch::channel(None);
-        let unapplied = Arc::<AtomicUsize>::default();
+    fn start_bus(&self, bus: EventBus, member: BusMember) -> Result<ReplicatedBus, ClusterOpenError> {
+        let (stop, mut link) = (Arc::<Stop>::default(), self.link()?);
+        let (work, received) = mpsc::unbounded_channel();
+        let (requests, incoming) = mpsc::unbounded_channel();
+        let (signal, applied) = mpsc::unbounded_channel();
+        let (end, recorded) = watch::channel(bus.events().durable_end());
+        let vitals = Arc::clone(&link.vitals);
         let recorder = Recorder {
             bus: bus.clone(),
             stop: Arc::clone(&stop),
-            recorded,
-            unapplied: Arc::clone(&unapplied),
+            recorded: end,
+            applied: signal,
+            vitals: Arc::clone(&vitals),
         };
+        let mut node = Node {
+            bus: bus.clone(),
+            member,
+            incoming,
+            requests: Requests::default(),
+            work,
+            applied,
+            stop: Arc::clone(&stop),
+        };
+        let joined = self.runtime.run(async move { node.join(&mut link).await.map(|()| (node, link)) });
+        let (node, link) = joined.ok_or(ClusterOpenError::Closed)??;
+        self.store_membership(&**bus.disk())?;
+        bus.ignore_history();
         let thread = thread::Builder::new().name("strandline-node".into());
         let thread = thread.spawn(move || recorder.run(received)).map_err(ClusterOpenError::Thread)?;
         let (running, task) = std::sync::mpsc::channel();
-        let node = Node {
-            log: self.log.clone(),
-            network: self.network.clone(),
-            bus: bus.clone(),
-            requests: receiver,
-            work,
-            unapplied,
-            recorded: recorded_end.clone(),
-            stop: Arc::clone(&stop),
-            status,
-            started: Instant::now(),
-            answers: node::Answers::default(),
-        };
         self.runtime.spawn(async move {
-            node.run(replica).await;
+            node.run(link).await;
             drop(running);
         });
         let handle = Handle {
@@ -311,8 +264,8 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             requests,
             waiting: Arc::default(),
             changes: Semaphore::new(CHANGES_MAX),
-            recorded: recorded_end,
-            status: newest_status,
+            recorded,
+            vitals,
             stop,
             thread: Mutex::new(Some(thread)),
             task: task.into(),
@@ -320,32 +273,6 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         };
         Ok(ReplicatedBus { shared: Arc::new(handle) })
     }
-}
-
-/// Returns the checksum of the event before `end`, or nothing if there is none. The first record of the log
-/// has it, so that a bus with other events cannot join.
-fn last_event(bus: &EventBus, end: Seq) -> Vec<u8> {
-    let events = recorder::read_events(bus, end.previous(), 1, usize::MAX).unwrap_or_default();
-    events.first().map(|event| checksum(event).to_le_bytes().to_vec()).unwrap_or_default()
-}
-
-/// Checks that the log belongs to an event bus with the same earlier events.
-fn check_start(first: &Bytes, bus: &EventBus) -> Result<(), ClusterOpenError> {
-    let (next, setup) = match LogRecord::decode(first).map_err(ClusterOpenError::Start)? {
-        LogRecord::Start { next_command, setup } => (next_command, setup),
-        // The beginning of the log was trimmed.
-        LogRecord::Events(_) => return Ok(()),
-        _ => return Err(ClusterOpenError::NoBus),
-    };
-    let Setup { engine, setup: last } = Setup::decode(setup).map_err(ClusterOpenError::Start)?;
-    if engine != ID {
-        return Err(ClusterOpenError::NoBus);
-    }
-    let own = if bus.events().durable_end() < next { Vec::new() } else { last_event(bus, next) };
-    if !last.is_empty() && !own.is_empty() && last != own {
-        return Err(ClusterOpenError::Differs { what: "event", number: next.previous() });
-    }
-    Ok(())
 }
 
 /// Lets the replica recognise events that are published again.

@@ -1,5 +1,7 @@
 //! An event bus on several nodes in one process, with a log in memory.
 
+mod operating;
+
 use std::time::Duration;
 
 use strandline::bus::{EventBus, SubscribeRequest};
@@ -193,10 +195,7 @@ fn a_bus_with_other_events_is_refused() {
     drop(other);
     let a = nodes.open(0);
     (1..=3).for_each(|id| _ = runtime.block_on(publish(&a, &id.to_string())).unwrap());
-    let b = nodes.open(1);
-    let refused = runtime.block_on(publish(&b, "4"));
-    assert!(refused.is_err(), "{refused:?}");
-    let why = b.stopped().unwrap();
+    let why = nodes.try_open(1).err().unwrap();
     assert!(why.starts_with("event 1 in the journal differs"), "{why}");
     assert_eq!(runtime.block_on(publish(&a, "4")), Ok(Seq::new(4)));
 

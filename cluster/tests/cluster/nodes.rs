@@ -133,3 +133,28 @@ fn a_node_whose_commands_were_replaced_is_refused() {
     assert!(refused.starts_with("command 1 in the journal differs"), "{refused}");
     b.submit_as("bank", 2, b"sell").unwrap().wait().unwrap();
 }
+
+/// Waits for a condition. The limit only ends a test that has failed.
+#[track_caller]
+pub(crate) fn until(mut condition: impl FnMut() -> bool) {
+    let holds = |_| {
+        std::thread::sleep(std::time::Duration::from_millis(5));
+        condition()
+    };
+    assert!((0..12_000).any(holds), "the condition never holds");
+}
+
+#[test]
+fn an_empty_node_does_not_begin_a_deleted_log_while_another_has_commands() {
+    let (log, network) = (ModelLog::default(), MemoryNetwork::default());
+    let directories = ["a", "b"].map(|_| TempDir::new().unwrap());
+    let clusters = ["a", "b"].map(|node| Cluster::new(node, log.clone(), network.clone()).unwrap());
+    let a = open(&clusters[0], &directories[0]);
+    a.submit_as("shop", 1, b"buy").unwrap().wait().unwrap();
+    log.delete();
+    let b = open(&clusters[1], &directories[1]);
+    for (session, number) in [(&b, 2), (&a, 3)] {
+        let answer = session.submit_as("shop", number, b"buy").unwrap().wait().unwrap();
+        assert_eq!(u64::from(answer.events.get(0).unwrap()[0]), number);
+    }
+}

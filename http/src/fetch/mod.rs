@@ -92,8 +92,12 @@ pub(crate) async fn answer<S: Backend>(
     headers: &HeaderMap,
     query: Option<&str>,
 ) -> Result<Response, Problem> {
-    let request = PageRequest::parse(query, now())?.before(backend.last().next());
+    let request = PageRequest::parse(query, now())?;
     let followed = history::followed(headers, query, PARAMETERS)?;
+    if let Some(known) = request.newest_named() {
+        backend.confirm(known).await?;
+    }
+    let request = request.before(backend.last().next());
     let mut query = request.to_query();
     if followed.zip(query.after).is_some_and(|(followed, after)| !backend.shares_history(followed, after)) {
         // The position gets the same gap as one after the last event.

@@ -48,6 +48,11 @@ impl PageRequest {
         })
     }
 
+    /// Returns the newest event that the client may know from another node.
+    pub(crate) fn newest_named(&self) -> Option<Seq> {
+        self.after.max(self.before.map(Seq::previous))
+    }
+
     /// Leaves out event `end` and all later events. The URL of the next page repeats this limit. The client
     /// therefore reaches the last page, even if new events are published faster than it reads.
     pub(crate) fn before(self, end: Seq) -> Self {

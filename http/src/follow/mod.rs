@@ -50,7 +50,7 @@ pub(crate) async fn subscribe<S: Backend>(
     let (mut request, dialect) = parse_request(&headers, uri.query())?;
     let followed = history::followed(&headers, uri.query(), PARAMETERS)?;
     if let Some(known) = request.last_sequence.max(request.received) {
-        shared.backend.catch_up(known).await;
+        shared.backend.confirm(known).await?;
     }
     correct_position(&mut request, &shared.backend);
     answer(&shared.backend, shared.streams.clone(), request, followed, dialect).await

@@ -165,6 +165,10 @@ pub(crate) async fn acknowledge<S: Backend>(
     let body = shared.bodies.read(&headers, body).await?;
     let Acknowledgement { sequence, connection, force } = Acknowledgement::parse(&body.bytes)?;
     let sequence = Seq::new(sequence);
+    if shared.backend.find(&name).is_none() && shared.backend.health().is_some() {
+        // Another node may have created it just now.
+        shared.backend.confirm(Seq::LAST).await?;
+    }
     let Some(subscription) = shared.backend.find(&name) else {
         return Err(EventBusError::UnknownName { name: name.into() }.into());
     };

@@ -19,6 +19,7 @@ use strandline::bus::{BusReport, GapReason, SubscriptionStatus, TrimReason};
 use strandline_core::Verdict;
 use strandline_core::bus::lifecycle::SubscriptionState;
 
+use super::node_metrics::NodeMetrics;
 use crate::backend::{Backend, JournalStatus};
 use crate::server::ServerSettings;
 
@@ -56,6 +57,7 @@ pub(crate) struct Metrics {
     pub(crate) streams_evicted: Counter,
     pub(crate) connections: Gauge,
     commits: CommitMetrics,
+    node: NodeMetrics,
     current: Mutex<CurrentValues>,
 }
 
@@ -104,7 +106,8 @@ impl Metrics {
         registry.register("streams_evicted", help, streams_evicted.clone());
         registry.register("connections", "Open connections", connections.clone());
         current.register(&mut registry);
-        let commits = CommitMetrics::default();
+        let (commits, node) = (CommitMetrics::default(), NodeMetrics::default());
+        registry.register_collector(Box::new(node.clone()));
         registry.register_collector(Box::new(commits.clone()));
         if let Some(opened) = &settings.opened {
             register_recovery(&mut registry, opened);
@@ -124,6 +127,7 @@ impl Metrics {
             streams_evicted,
             connections,
             commits,
+            node,
             current,
         }
     }
@@ -139,6 +143,7 @@ impl Metrics {
             dropped.inner().store(backend.dropped_events(reason), Ordering::Relaxed);
         }
         self.commits.set(backend.commits());
+        self.node.set(backend.health());
         let mut text = String::new();
         if encode(&mut text, &self.registry).is_err() {
             tracing::error!("the metrics could not be written");

@@ -2,6 +2,7 @@
 
 mod measured_disk;
 mod metrics;
+mod node_metrics;
 mod recent_shortage;
 
 use axum::Json;
@@ -26,8 +27,9 @@ pub(crate) async fn journal<S: Backend>(State(shared): SharedState<S>) -> Respon
 pub(crate) async fn ready<S: Backend>(State(shared): SharedState<S>) -> Result<&'static str, Problem> {
     let shutdown = || shared.streams.shutdown.has_begun().then(|| "the server is shutting down".to_string());
     let shortage = || shared.shortage.now().map(|error| error.to_string());
+    let node = || shared.backend.health()?.trouble().map(str::to_string);
     // A failed bus also ends its server. Report the failure first, because it is the cause.
-    match shared.backend.stopped().or_else(shutdown).or_else(shortage) {
+    match shared.backend.stopped().or_else(shutdown).or_else(node).or_else(shortage) {
         None => Ok("ready\n"),
         Some(why) => Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, why)),
     }

@@ -78,7 +78,12 @@ pub(crate) async fn publish<S: Backend>(
     metrics.published.inc_by(are_new);
     metrics.deduplicated.inc_by(sequences.len() as u64 - are_new);
     if let Some(error) = failed {
-        return Err(partial_failure(error, &sequences, accepted, total));
+        let mut problem = partial_failure(error, &sequences, accepted, total);
+        let health = shared.backend.health().filter(|_| error == AppendError::Unconfirmed);
+        if let Some(why) = health.as_ref().and_then(|health| health.trouble()) {
+            problem.detail = format!("{}. Cause: {why}", problem.detail);
+        }
+        return Err(problem);
     }
     let status = if are_new > 0 { StatusCode::CREATED } else { StatusCode::OK };
     let document = match sequences.first() {

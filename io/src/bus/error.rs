@@ -35,6 +35,9 @@ pub enum EventBusError {
     /// The bus was closed.
     #[error("the bus is closed; open it again")]
     Closed,
+    /// A node of a cluster got no confirmation in time, for this reason. A change may still take effect.
+    #[error("the cluster has not confirmed the request, so send it again, to any node: {0}")]
+    Unconfirmed(Box<str>),
 }
 
 impl EventBusError {

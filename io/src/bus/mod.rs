@@ -45,6 +45,7 @@
 
 mod error;
 mod history;
+mod node;
 mod open;
 pub(crate) mod opening;
 mod query;

@@ -11,6 +11,7 @@ pub(crate) mod layer;
 pub(crate) mod listing;
 pub(crate) mod lock;
 pub(crate) mod manifest;
+pub(crate) mod membership;
 pub(crate) mod perform;
 #[cfg(test)]
 mod perform_tests;

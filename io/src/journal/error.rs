@@ -26,8 +26,8 @@ pub enum Poisoned {
 }
 
 /// The error of an append. The record is not in the journal, except perhaps after
-/// [`Poisoned`](AppendError::Poisoned). In that case, only reopening the journal shows whether the record is
-/// there.
+/// [`Unconfirmed`](AppendError::Unconfirmed) or [`Poisoned`](AppendError::Poisoned). After the latter, only
+/// reopening the journal shows whether the record is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
@@ -70,6 +70,11 @@ pub enum AppendError {
     /// The journal was closed.
     #[error("the journal is closed; open it again to append")]
     Closed,
+    /// A node of a cluster got no confirmation in time. The event may still be stored.
+    #[error(
+        "the cluster has not confirmed the event, but may still store it; send it again with the same id, to any node"
+    )]
+    Unconfirmed,
 }
 
 impl From<strandline_core::AppendError> for AppendError {

@@ -9,6 +9,7 @@ use strandline::{Directory, EventJournal, RecordIter};
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, Seq};
 
 use super::line::Imported;
+use crate::input::membership::leave_cluster;
 use crate::outcome::{Failure, first_missing, warn};
 
 /// The approximate size of the events that are appended together, in bytes.
@@ -108,6 +109,7 @@ impl Writer {
         let (journal, _, faults) = EventJournal::open_as_stored(&directory, self.name.as_str(), config)
             .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
         faults.iter().for_each(warn);
+        leave_cluster(&directory, &self.directory, journal.durable_end())?;
         self.next = journal.durable_end();
         self.journal = Some(journal);
         Ok(())

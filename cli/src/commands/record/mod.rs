@@ -19,6 +19,7 @@ use strandline::{Directory, EventJournal, InspectError, Journal};
 use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, SyncPolicy, Verdict};
 
 use crate::input::event_lines::Defaults;
+use crate::input::membership::leave_cluster;
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
 
@@ -168,6 +169,7 @@ fn open(path: &PathBuf, name: &JournalName, config: Config) -> Result<Journal<Ev
         .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
     report_recovery(name, &report);
     faults.iter().for_each(warn);
+    leave_cluster(&directory, path, journal.durable_end())?;
     Ok(journal)
 }
 

@@ -17,6 +17,7 @@ use strandline_http::{ConnectionLimits, DiskMeasures, Guard, OwnSocket, ServerSe
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use crate::input::membership::leave_cluster;
 use crate::input::running_server::{ServerFile, identity, tcp_address, unix_address};
 use crate::input::server_flags::read_token;
 use crate::input::units::{parse_duration, parse_size};
@@ -123,6 +124,9 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         if let strandline_core::Verdict::TornTail(cut) = &report.verdict {
             warn(format_args!("{}: {journal}: {cut}", flags.directory.display()));
         }
+    }
+    if flags.nodes.servers.is_none() {
+        leave_cluster(&directory, &flags.directory, bus.events().durable_end())?;
     }
     let guard = Guard { directory: identity(&flags.directory).ok().map(Into::into), ..guard };
     let settings =

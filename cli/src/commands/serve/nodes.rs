@@ -15,7 +15,7 @@ use crate::outcome::Failure;
 pub(super) struct NodeFlags {
     /// Addresses of the NATS servers, separated by commas; the bus then shares its events with other nodes
     #[arg(long, value_name = "URLS", requires = "node")]
-    servers: Option<String>,
+    pub(super) servers: Option<String>,
     /// Name of this node; each one needs its own
     #[arg(long, value_name = "NAME", requires = "servers", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     node: Option<String>,

@@ -1,0 +1,264 @@
+//! Walks the procedures and failures of `docs/cluster.md`.
+
+use std::fs::{self, File};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use serde_json::Value;
+
+use super::*;
+
+/// Three servers, and a directory with the buses of the nodes.
+struct Site {
+    servers: Servers,
+    root: TempDir,
+}
+
+/// A process of `serve`, which is killed when it is dropped.
+struct Serving {
+    child: Child,
+    url: String,
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        let _ = (self.child.kill(), self.child.wait());
+    }
+}
+
+/// Waits for a condition. The limit only ends a test that has failed.
+#[track_caller]
+fn eventually(mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(90);
+    while !condition() {
+        assert!(Instant::now() < deadline, "the condition never holds");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+fn event(id: &str) -> String {
+    format!(r#"{{"specversion":"1.0","id":"{id}","source":"/shop","type":"order"}}"#)
+}
+
+impl Serving {
+    /// Returns the answer from its status on.
+    fn request(&self, line: &str, accept: &str, body: &str) -> String {
+        let (mut stream, mut answer) =
+            (TcpStream::connect(&self.url["http://".len()..]).unwrap(), String::new());
+        stream.set_read_timeout(Some(Duration::from_secs(90))).unwrap();
+        let head = "Host: localhost\r\nConnection: close\r\nContent-Type: application/cloudevents+json";
+        write!(
+            stream,
+            "{line} HTTP/1.1\r\n{head}\r\nAccept: {accept}\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )
+        .unwrap();
+        stream.read_to_string(&mut answer).unwrap();
+        answer.split_off("HTTP/1.1 ".len())
+    }
+
+    fn get(&self, path: &str) -> String {
+        self.request(&format!("GET {path}"), "application/cloudevents-batch+json", "")
+    }
+}
+
+impl Site {
+    fn new(program: std::path::PathBuf) -> Self {
+        Self { servers: Servers::start(program, "always"), root: TempDir::new().unwrap() }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = strandline(&line.split_whitespace().collect::<Vec<_>>());
+        command
+            .current_dir(self.root.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        command
+    }
+
+    /// Returns the output, or the messages after a failure.
+    fn run(&self, line: &str, input: &str) -> Result<String, String> {
+        let mut child = self.command(line).spawn().unwrap();
+        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+        let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
+        if status.success() {
+            Ok(String::from_utf8(stdout).unwrap())
+        } else {
+            Err(String::from_utf8(stderr).unwrap())
+        }
+    }
+
+    fn log(&self, node: &str) -> String {
+        fs::read_to_string(self.root.path().join(format!("{node}.log"))).unwrap()
+    }
+
+    fn serve(&self, node: &str, flags: &str) -> Result<Serving, String> {
+        let log = File::create(self.root.path().join(format!("{node}.log"))).unwrap();
+        let mut child =
+            self.command(&format!("serve {node} --listen 127.0.0.1:0 {flags}")).stderr(log).spawn().unwrap();
+        let line = BufReader::new(child.stdout.take().unwrap())
+            .lines()
+            .next()
+            .map(Result::unwrap)
+            .unwrap_or_default();
+        let serving = Serving { child, url: line.replace("listening on ", "") };
+        if line.is_empty() { Err(self.log(node)) } else { Ok(serving) }
+    }
+
+    fn try_join(&self, node: &str, cluster: &str) -> Result<Serving, String> {
+        let (servers, monitors) = (self.servers.addresses(), self.servers.monitors().join(","));
+        self.serve(node, &format!("--servers {servers} --monitors {monitors} --node {node} --cluster {cluster} --stream-size 16MiB"))
+    }
+
+    fn join(&self, node: &str) -> Serving {
+        self.try_join(node, "bus").unwrap()
+    }
+
+    fn status(&self) -> Result<String, String> {
+        self.run(&format!("cluster status bus --servers {}", self.servers.addresses()), "")
+    }
+
+    fn publish(&self, node: &Serving, id: &str) -> Value {
+        self.run(&format!("pub {}", node.url), &(event(id) + "\n")).unwrap().parse::<Value>().unwrap()["last"]
+            .take()
+    }
+
+    /// Returns the ids of the events that `sub` receives.
+    fn receive(&self, node: &Serving, flags: &str) -> String {
+        let lines = self.run(&format!("sub {} {flags}", node.url), "").unwrap();
+        lines
+            .lines()
+            .map(|line| line.parse::<Value>().unwrap()["event"]["id"].as_str().unwrap().to_owned())
+            .collect()
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        self.run(&format!("backup {from} --to {to}-copy"), "").unwrap();
+        self.run(&format!("restore {to}-copy --to {to}"), "").unwrap();
+    }
+}
+
+#[test]
+fn an_existing_bus_joins_goes_back_to_one_machine_and_returns() {
+    let site = Site::new(need!(Nats));
+    site.run("record a", &(event("1") + "\n")).unwrap();
+    let a = site.join("a");
+    assert!(site.try_join("empty", "bus").err().unwrap().contains("strandline backup"));
+    site.copy("a", "b");
+    let b = site.join("b");
+    assert_eq!(site.publish(&b, "2"), 2);
+    assert_eq!(site.receive(&a, "--durable old --after 0 --limit 1"), "1");
+    drop(a);
+    let refusals = ["record a", "ack a old 2 --force", "subscriptions a --remove old"]
+        .map(|line| site.run(line, "7\n").err());
+    for refused in refusals.into_iter().chain([site.serve("a", "").err(), site.try_join("a", "typo").err()]) {
+        assert!(refused.as_ref().unwrap().contains("running (b)"), "{refused:?}");
+    }
+    eventually(|| site.status().is_err_and(|problems| problems.contains("--nodes")));
+    assert!(b.get("/metrics").contains("strandline_cluster_nodes_missing 1"));
+    drop(b);
+
+    site.run("subscriptions a --remove old", "").unwrap();
+    let a = site.serve("a", "").unwrap();
+    eventually(|| site.log("a").contains("continues alone from number 3"));
+    assert_eq!(site.publish(&a, "3"), 3);
+    assert_eq!(site.receive(&a, "--durable new --after 0 --limit 1"), "1");
+    drop(a);
+    let [_a, b] = ["a", "b"].map(|node| site.join(node));
+    assert_eq!(site.receive(&b, "--durable new --limit 2"), "23");
+    assert!(!b.get("/v1/subscriptions").contains("old"));
+    eventually(|| site.status().is_ok());
+}
+
+#[test]
+fn the_events_of_a_node_with_another_history_are_saved() {
+    let site = Site::new(need!(Nats));
+    site.publish(&site.join("a"), "1");
+    assert_eq!(site.publish(&site.serve("a", "").unwrap(), "x"), 2);
+    let b = site.join("b");
+    assert_eq!(site.publish(&b, "2"), 2);
+    assert!(site.try_join("a", "bus").err().unwrap().contains("First save the events"));
+    site.run("backup a --to saved", "").unwrap();
+    assert!(site.log("a").contains("ran alone from number 2"));
+    let saved = site.run("export saved --after 1", "").unwrap().parse::<Value>().unwrap();
+    site.run(&format!("pub {}", b.url), &format!("{}\n", saved["data"])).unwrap();
+    site.copy("b", "c");
+    assert_eq!(site.receive(&site.join("c"), "--after 0 --limit 3"), "12x");
+}
+
+#[test]
+fn the_nodes_continue_after_a_replaced_server_and_a_deleted_stream() {
+    let mut site = Site::new(need!(Nats));
+    let [a, b] = ["a", "b"].map(|node| site.join(node));
+    site.publish(&a, "1");
+    site.servers.replace(0);
+    assert_eq!(site.publish(&b, "2"), 2);
+    eventually(|| site.status().is_ok());
+    drop(b);
+    site.publish(&a, "3");
+    assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = async_nats::connect(site.servers.addresses().split(',').next().unwrap()).await.unwrap();
+        jetstream::new(client).delete_stream("bus").await.unwrap();
+    });
+    eventually(|| {
+        [a.get("/readyz"), site.log("a"), site.status().unwrap_err()]
+            .iter()
+            .all(|text| text.contains("restart one node"))
+    });
+    // The node with the shorter journal creates the stream.
+    let b = site.join("b");
+    assert_eq!(site.publish(&b, "4"), 4);
+    assert_eq!(site.receive(&b, "--durable billing --limit 3"), "234");
+    assert_eq!(site.publish(&a, "5"), 5);
+}
+
+#[test]
+fn a_node_without_a_quorum_says_so_and_invents_no_gap() {
+    let mut site = Site::new(need!(Nats));
+    let a = site.join("a");
+    site.publish(&a, "1");
+    assert!(a.get("/v1/events?after=2").contains("past_end"));
+    [0, 1].into_iter().for_each(|server| site.servers.kill(server));
+    std::thread::scope(|scope| {
+        let requests = [
+            scope.spawn(|| a.request("POST /v1/events", "*/*", &event("2"))),
+            scope.spawn(|| a.request("GET /v1/events?last_sequence=2", "*/*", "")),
+            scope.spawn(|| a.request("GET /v1/events?subscription=billing", "*/*", "")),
+            scope.spawn(|| a.get("/v1/events?after=2")),
+            scope.spawn(|| a.get("/v1/events?after=1&before=3")),
+        ];
+        for answer in requests.map(|request| request.join().unwrap()) {
+            assert!(answer.starts_with("503"), "{answer}");
+        }
+    });
+    assert!(a.get("/readyz").starts_with("503") && a.get("/v1/events?after=1").starts_with("200"));
+    assert!(a.get("/metrics").contains("strandline_cluster_condition{condition=\"log_unavailable\"} 1"));
+    assert!(site.log("a").contains("log_unavailable") && site.status().is_err());
+    site.servers.restart(0);
+    eventually(|| a.get("/readyz").starts_with("200"));
+    assert_eq!([site.publish(&a, "2"), site.publish(&a, "3")], [2, 3]);
+}
+
+#[test]
+fn a_node_with_a_full_disk_says_so_and_continues_when_it_has_space() {
+    let (site, prlimit) = (Site::new(need!(Nats)), need!(Prlimit));
+    let [a, b] = ["a", "b"].map(|node| site.join(node));
+    let limit = |bytes| {
+        let flags = [format!("--pid={}", b.child.id()), format!("--fsize={bytes}:")];
+        assert!(Command::new(&prlimit).args(flags).status().unwrap().success());
+    };
+    limit("10000");
+    site.run(&format!("pub {}", a.url), &format!("\"{}\"\n", "x".repeat(2_000)).repeat(60)).unwrap();
+    eventually(|| {
+        [b.get("/readyz"), site.log("b"), format!("{:?}", site.status().err())]
+            .iter()
+            .all(|text| text.contains("free some space"))
+    });
+    assert!(b.request("POST /v1/events", "*/*", &event("1")).starts_with("507"));
+    assert!(!b.get("/metrics").contains("strandline_cluster_lag_events 0"));
+    limit("unlimited");
+    eventually(|| site.status().is_ok());
+    assert_eq!(site.publish(&b, "1"), 61);
+}

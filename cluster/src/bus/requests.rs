@@ -1,0 +1,125 @@
+//! The requests of this node's clients, until they are answered.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use strandline::bus::{AckRequest, EventBus, EventBusError, SubscribeRequest, Subscriber};
+use strandline::{AppendError, Seq};
+use strandline_core::cluster::{BusMember, SubscriptionChange, Token};
+use tokio::sync::oneshot;
+
+/// A request of a client to the task of the node.
+pub(super) enum Request {
+    Publish(Bytes, EventAnswer),
+    Change(Box<ChangeRequest>),
+}
+
+/// A request that needs a change in the log.
+pub(super) struct ChangeRequest {
+    pub(super) change: Change,
+    pub(super) answer: oneshot::Sender<Result<Option<Subscriber>, EventBusError>>,
+}
+
+pub(super) enum Change {
+    /// The connection begins when this node applies the change. So a later one to another node ends it.
+    Connect(SubscribeRequest),
+    Acknowledge(AckRequest),
+    /// The change of an operator.
+    Force(SubscriptionChange),
+    /// The client knows this event.
+    Confirm(Seq),
+}
+
+/// Answers the publisher of an event. The event counts as waiting until this is dropped.
+pub(super) struct EventAnswer {
+    pub(super) sender: Option<oneshot::Sender<Result<Seq, AppendError>>>,
+    pub(super) deadline: Instant,
+    pub(super) len: usize,
+    pub(super) waiting: Arc<AtomicUsize>,
+}
+
+impl EventAnswer {
+    fn send(&mut self, outcome: Result<Seq, AppendError>) {
+        // The publisher may be gone.
+        let _ = self.sender.take().map(|sender| sender.send(outcome));
+    }
+}
+
+impl Drop for EventAnswer {
+    fn drop(&mut self) {
+        self.waiting.fetch_sub(self.len, Ordering::SeqCst);
+    }
+}
+
+/// The clients that wait.
+#[derive(Default)]
+pub(super) struct Requests {
+    events: HashMap<Token, EventAnswer>,
+    pub(super) changes: HashMap<Token, ChangeRequest>,
+    /// The changes that wait until the node has joined.
+    held: VecDeque<ChangeRequest>,
+}
+
+impl Requests {
+    pub(super) fn take(&mut self, request: Request, member: &mut BusMember) {
+        match request {
+            Request::Publish(event, answer) => _ = self.events.insert(member.publish(event), answer),
+            Request::Change(request) => self.held.push_back(*request),
+        }
+    }
+
+    /// Checks the held changes against the bus, and passes them on. Returns whether there were any.
+    pub(super) fn release(&mut self, member: &mut BusMember, bus: &EventBus) -> bool {
+        if self.held.is_empty() || !member.is_joined() {
+            return false;
+        }
+        for request in self.held.drain(..) {
+            match request.change.submit(member, bus) {
+                Ok(Some(token)) => _ = self.changes.insert(token, request),
+                done => _ = request.answer.send(done.map(|_| None)),
+            }
+        }
+        true
+    }
+
+    /// Drops the changes whose clients are gone. They may have connected to another node since.
+    pub(super) fn cancel_abandoned(&mut self, member: &mut BusMember) {
+        self.held.retain(|request| !request.answer.is_closed());
+        self.changes.retain(|token, request| !(request.answer.is_closed() && member.cancel(*token)));
+    }
+
+    pub(super) fn answer(&mut self, token: Token, number: Seq) {
+        if let Some(mut answer) = self.events.remove(&token) {
+            answer.send(Ok(number));
+        }
+    }
+
+    /// Answers the publishers that have waited too long. Their events stay, so that no later one overtakes them.
+    pub(super) fn expire(&mut self, now: Instant) {
+        let late = self.events.values_mut().filter(|answer| now >= answer.deadline);
+        late.for_each(|answer| answer.send(Err(AppendError::Unconfirmed)));
+    }
+}
+
+impl Change {
+    /// Returns the change to wait for, or `None` if the request is done.
+    fn submit(&self, member: &mut BusMember, bus: &EventBus) -> Result<Option<Token>, EventBusError> {
+        let change = match self {
+            Self::Confirm(sequence) => return Ok(member.confirm(*sequence)),
+            Self::Force(change) => change.clone(),
+            Self::Acknowledge(ack) => match bus
+                .with_core(|core, _| core.check_acknowledgement(*ack).map(|name| name.map(Box::from)))?
+            {
+                Some(name) => SubscriptionChange::Acknowledged { name, sequence: ack.sequence },
+                None => return bus.acknowledge_nowait(*ack).map(|()| None),
+            },
+            Self::Connect(request) => {
+                bus.with_core(|core, events| SubscriptionChange::connecting(request, core, events))?
+            }
+        };
+        Ok(Some(member.change(&change)))
+    }
+}

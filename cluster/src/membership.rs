@@ -1,0 +1,49 @@
+//! Keeps a directory from running beside its cluster.
+
+use strandline::tools::{read_membership, write_membership};
+use strandline::{Disk, Seq};
+use strandline_core::cluster::{ClusterAddress, Membership, SharedLog};
+
+use crate::patient::Patient;
+use crate::{Cluster, ClusterOpenError, Network};
+
+fn refused(why: String) -> ClusterOpenError {
+    ClusterOpenError::Membership(why.into())
+}
+
+/// Returns the running nodes of a cluster, or the reason why nobody can be asked. Blocks for some seconds.
+#[doc(hidden)]
+#[cfg(feature = "nats")]
+pub fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
+    let (runtime, address) = (crate::Background::new().map_err(|error| error.to_string())?, address.clone());
+    runtime.run(async move { crate::nats::running_nodes(&address).await }).ok_or("the request ended early")?
+}
+
+#[cfg(not(feature = "nats"))]
+fn running_nodes(_: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
+    Err("this program was built without NATS".into())
+}
+
+impl<L: SharedLog, N: Network> Cluster<L, N> {
+    /// Refuses a directory of another cluster while that one runs. `end` is the end of its journal.
+    pub(crate) fn check_membership(&self, disk: &dyn Disk, end: Seq) -> Result<(), ClusterOpenError> {
+        let Some(mut stored) = read_membership(disk).map_err(refused)? else { return Ok(()) };
+        let log = Patient(self.log.clone());
+        let is_empty = matches!(self.runtime.run(async move { log.last().await }), Some(Ok(Seq::ZERO)));
+        if self.network.address().is_none_or(|joined| stored.is_left_for(&joined, is_empty)) {
+            let warning = stored.leave(running_nodes(&stored.address), end).map_err(refused)?;
+            tracing::warn!("{warning}");
+            return write_membership(disk, &stored).map_err(refused);
+        }
+        if let Some(left_at) = stored.left_at {
+            tracing::info!("the directory ran alone from number {left_at}, and returns to its cluster");
+        }
+        Ok(())
+    }
+
+    /// Stores this cluster in a directory that belongs to its log.
+    pub(crate) fn store_membership(&self, disk: &dyn Disk) -> Result<(), ClusterOpenError> {
+        let Some(address) = self.network.address() else { return Ok(()) };
+        write_membership(disk, &Membership::new(address)).map_err(refused)
+    }
+}

@@ -1,0 +1,111 @@
+//! The state of a node that its threads and handles share, and the log messages about it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use strandline_core::cluster::{Condition, Health, Status};
+
+/// The longest time for which a request waits. It is longer than an election of the log's servers.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
+
+/// A shorter wait for records or a leader is part of each start, and is not logged.
+const USUAL_WAIT: Duration = Duration::from_secs(3);
+
+/// The shortest time between two messages about the same condition.
+const REPEAT_AFTER: Duration = Duration::from_secs(10);
+
+/// The newest reports of a node.
+pub(crate) struct Vitals(Mutex<State>);
+
+struct State {
+    status: Option<Status>,
+    health: Health,
+    was_ready: Instant,
+    full: Option<String>,
+    logged: (Condition, Box<str>, Instant),
+}
+
+impl Vitals {
+    pub(crate) fn new() -> Arc<Self> {
+        let (health, now) =
+            (Health::new(Condition::CatchingUp, "the node is starting; wait"), Instant::now());
+        Arc::new(Self(Mutex::new(State {
+            status: None,
+            health,
+            was_ready: now,
+            full: None,
+            logged: (Condition::Ready, "".into(), now),
+        })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn status(&self) -> Option<Status> {
+        self.lock().status.clone()
+    }
+
+    /// Returns the health. `stopped` is the reason if the node stopped.
+    pub(crate) fn health(&self, stopped: Option<Arc<str>>) -> Health {
+        stopped.map_or_else(|| self.lock().health.clone(), |why| Health::new(Condition::Stopped, &why))
+    }
+
+    /// Returns the reason for a request that has waited too long.
+    pub(crate) fn cause(&self) -> Box<str> {
+        self.lock().health.trouble().unwrap_or("the node is overloaded").into()
+    }
+
+    /// Returns the condition if a new request should not wait at all.
+    pub(crate) fn refusal(&self) -> Option<Condition> {
+        let state = self.lock();
+        match state.health.condition {
+            Condition::DiskFull => Some(Condition::DiskFull),
+            Condition::Ready | Condition::CatchingUp | Condition::NoLeader => None,
+            condition => (state.was_ready.elapsed() > DEADLINE).then_some(condition),
+        }
+    }
+
+    /// Returns the error while the node waits for space.
+    pub(crate) fn full(&self) -> Option<String> {
+        self.lock().full.clone()
+    }
+
+    pub(crate) fn set_full(&self, full: Option<String>) {
+        self.lock().full = full;
+    }
+
+    /// Takes the newest reports, and logs what has changed.
+    pub(crate) fn update(&self, status: Status, health: &Health) {
+        let (mut state, now) = (self.lock(), Instant::now());
+        let Health { condition, reason, warning, missing, .. } = health;
+        let before = std::mem::replace(&mut state.health, health.clone());
+        state.status = Some(status);
+        if *condition == Condition::Ready {
+            state.was_ready = now;
+        }
+        let is_usual = matches!(condition, Condition::CatchingUp | Condition::NoLeader)
+            && now < state.was_ready + USUAL_WAIT;
+        let (logged, logged_reason, at) = &state.logged;
+        let is_news =
+            !is_usual && (logged != condition || logged_reason != reason && now >= *at + REPEAT_AFTER);
+        if is_news {
+            state.logged = (*condition, reason.clone(), now);
+        }
+        drop(state);
+        match health.trouble() {
+            Some(why) if is_news => tracing::warn!("the node is not ready ({}): {why}", condition.label()),
+            None if is_news => tracing::info!("the node is ready"),
+            _ => {}
+        }
+        if let Some(warning) = warning.as_ref().filter(|_| *warning != before.warning) {
+            tracing::warn!("{warning}");
+        }
+        for node in missing.iter().filter(|node| !before.missing.contains(node)) {
+            tracing::warn!(
+                "node `{}` is silent; check that it runs and reaches the log",
+                node.escape_debug()
+            );
+        }
+    }
+}

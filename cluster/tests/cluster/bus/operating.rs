@@ -1,0 +1,263 @@
+//! Restarts, runs without the cluster, and a log that fails.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::Bytes;
+use strandline::bus::{Filter, GapReason};
+use strandline_cluster::core::{
+    AppendFailure, Condition, EventBlock, LogRecord, LogUnavailable, RecordId, SharedLog, SubscriptionChange,
+    checksum,
+};
+use strandline_http::Backend;
+
+use super::*;
+use crate::nodes::until;
+
+/// Returns the subscriptions of a node, after it has read the whole log.
+async fn positions(bus: &ReplicatedBus) -> String {
+    bus.confirm(Seq::LAST).await.unwrap();
+    let mut all: Vec<_> = bus
+        .subscriptions()
+        .iter()
+        .map(|it| format!("{}={}", it.name.as_deref().unwrap(), it.acknowledged))
+        .collect();
+    all.sort();
+    all.join(" ")
+}
+
+async fn publish_all(bus: &ReplicatedBus, ids: std::ops::RangeInclusive<u64>) {
+    for id in ids {
+        assert_eq!(publish(bus, &id.to_string()).await, Ok(Seq::new(id)));
+    }
+}
+
+async fn create(bus: &ReplicatedBus, name: &str, after: u64) {
+    bus.subscribe(SubscribeRequest::durable(name).after(after)).await.unwrap();
+}
+
+impl Nodes {
+    fn alone(&self, node: usize) -> EventBus {
+        EventBus::open(self.directories[node].path()).unwrap()
+    }
+
+    /// Gives a node the files that another one would leave if it were killed now.
+    fn copy(&self, from: usize, to: usize) {
+        for file in std::fs::read_dir(self.directories[from].path()).unwrap().map(Result::unwrap) {
+            if file.path().extension().is_some_and(|it| it == "seg" || it == "manifest") {
+                std::fs::copy(file.path(), self.directories[to].path().join(file.file_name())).unwrap();
+            }
+        }
+    }
+
+    /// Appends unchecked changes, as a node of an earlier release does.
+    fn append(&self, changes: &[SubscriptionChange]) {
+        let (number, last) = self.log.get(self.log.end()).unwrap();
+        let (previous, first) = (checksum(&last), LogRecord::decode(&last).unwrap().next_number());
+        let block = EventBlock {
+            previous,
+            instance: 1,
+            first,
+            events: vec![],
+            changes: changes.iter().map(SubscriptionChange::encode).collect(),
+        };
+        assert!(
+            self.log
+                .try_append(RecordId { number, checksum: previous }, vec![LogRecord::Events(block).encode()])
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_position_past_the_end_stays_refused_when_the_log_is_read_again() {
+    let nodes = Nodes::new(2);
+    let a = nodes.open(0);
+    create(&a, "billing", 0).await;
+    publish_all(&a, 1..=1).await;
+    let sequence = Seq::new(8);
+    assert!(a.force_acknowledge("billing", sequence).await.is_err());
+    nodes.append(&[
+        SubscriptionChange::Acknowledged { name: "billing".into(), sequence },
+        SubscriptionChange::Subscribed {
+            name: "page".into(),
+            filter: Filter::all(),
+            after: Some(sequence),
+            connects: true,
+        },
+    ]);
+    publish_all(&a, 2..=10).await;
+    // Node b has all events, but no subscriptions.
+    a.local().events().backup(nodes.directories[1].path()).unwrap();
+    drop(a);
+    for node in [1, 0] {
+        let bus = &nodes.open(node);
+        assert_eq!(positions(bus).await, "billing=0 page=1");
+        assert_eq!(bus.subscriptions()[1].gap.unwrap().reason, GapReason::PastEnd);
+    }
+}
+
+#[tokio::test]
+async fn each_change_without_the_cluster_is_shared_once() {
+    let nodes = Nodes::new(3);
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    publish_all(&a, 1..=9).await;
+    for name in ["acked", "filtered", "kept", "removed", "reset"] {
+        create(&a, name, 5).await;
+    }
+    drop(a);
+    let alone = nodes.alone(0);
+    alone.force_acknowledge("acked", Seq::new(7)).unwrap();
+    alone.remove("reset").unwrap();
+    alone.subscribe(SubscribeRequest::durable("reset").after(2)).unwrap();
+    alone.subscribe(SubscribeRequest::durable("filtered").filter(Filter::all().source("/x"))).unwrap();
+    let alone = Cluster::alone().unwrap().bus(alone).unwrap();
+    alone.remove("removed").await.unwrap();
+    create(&alone, "new", 3).await;
+    drop(alone);
+    nodes.copy(0, 2);
+    for name in ["kept", "reset"] {
+        b.force_acknowledge(name, Seq::new(8)).await.unwrap();
+    }
+    let a = nodes.open(0);
+    for bus in [&a, &b] {
+        assert_eq!(positions(bus).await, "acked=7 filtered=5 kept=8 new=3 reset=2");
+        assert_eq!(
+            *bus.local().subscription(bus.find("filtered").unwrap()).unwrap().filter,
+            Filter::all().source("/x")
+        );
+    }
+    drop(a);
+    create(&b, "removed", 1).await;
+    b.force_acknowledge("new", Seq::new(9)).await.unwrap();
+    for bus in [&nodes.open(0), &nodes.open(2), &b] {
+        assert_eq!(positions(bus).await, "acked=7 filtered=5 kept=8 new=9 removed=1 reset=2");
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_acknowledgement_does_not_reach_a_new_subscription_of_the_same_name() {
+    let nodes = Nodes::new(1);
+    let a = nodes.open(0);
+    publish_all(&a, 1..=3).await;
+    create(&a, "billing", 0).await;
+    nodes.log.set_down(true);
+    let (refused, ()) = tokio::join!(a.force_acknowledge("billing", Seq::new(3)), async {
+        tokio::task::yield_now().await;
+        until(|| a.health().condition == Condition::LogUnavailable);
+        nodes.append(&[SubscriptionChange::Removed { name: "billing".into() }]);
+        nodes.append(&[SubscriptionChange::Subscribed {
+            name: "billing".into(),
+            filter: Filter::all(),
+            after: Some(Seq::ZERO),
+            connects: true,
+        }]);
+        nodes.log.set_down(false);
+    });
+    assert!(refused.unwrap_err().to_string().contains("`billing`"));
+    assert_eq!(positions(&a).await, "billing=0");
+}
+
+#[tokio::test]
+async fn a_node_that_missed_changes_before_the_log_was_deleted_takes_those_of_the_others() {
+    let nodes = Nodes::new(2);
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    publish_all(&a, 1..=5).await;
+    create(&b, "billing", 5).await;
+    drop(b);
+    a.remove("billing").await.unwrap();
+    create(&a, "billing", 1).await;
+    publish_all(&a, 6..=7).await;
+    drop(a);
+    let a = nodes.open(0);
+    nodes.log.delete();
+    let b = nodes.open(1);
+    publish_all(&b, 8..=8).await;
+    assert_eq!([positions(&b).await, positions(&a).await], ["billing=1"; 2]);
+}
+
+#[tokio::test]
+async fn a_node_that_cannot_continue_the_log_is_refused_before_it_serves() {
+    for (payload, first, why) in [(1, 3, "was dropped"), (1 << 20, 1, "the log accepts")] {
+        let nodes = Nodes::new(1);
+        publish_all(&nodes.open(0), 1..=1).await;
+        let alone = nodes.alone(0);
+        for len in [1, payload] {
+            alone.publish(EventDraft::new("t", "s", &vec![1; len])).unwrap();
+        }
+        alone.trim_to(Seq::new(first)).unwrap();
+        drop(alone);
+        let refused = nodes.try_open(0).err().unwrap();
+        assert!(refused.contains(why) && refused.contains("delete the stream"), "{refused}");
+        nodes.log.delete();
+        publish_all(&nodes.open(0), 4..=4).await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_is_refused_if_the_log_has_dropped_changes_that_it_missed() {
+    let nodes = Nodes::new(2);
+    publish_all(&nodes.open(1), 1..=1).await;
+    let a = nodes.open(0);
+    for name in ["one", "two"] {
+        create(&a, name, 0).await;
+    }
+    nodes.log.trim(nodes.log.end());
+    assert!(nodes.try_open(1).err().unwrap().contains("changes of subscriptions"));
+}
+
+/// Counts the records that a node fetches, or has to read when it begins.
+#[derive(Clone)]
+struct Counting(ModelLog, Arc<AtomicUsize>);
+
+impl SharedLog for Counting {
+    type Reader = <ModelLog as SharedLog>::Reader;
+
+    async fn append(&self, after: RecordId, records: Vec<Bytes>) -> Result<(), AppendFailure> {
+        self.0.append(after, records).await
+    }
+
+    fn read(&self, from: Seq) -> Self::Reader {
+        self.1.fetch_add(from.until(self.0.end().next()).try_into().unwrap(), Ordering::SeqCst);
+        self.0.read(from)
+    }
+
+    async fn last(&self) -> Result<Seq, LogUnavailable> {
+        self.0.last().await
+    }
+
+    async fn fetch(&self, position: Seq) -> Result<(Seq, Bytes), LogUnavailable> {
+        self.1.fetch_add(1, Ordering::SeqCst);
+        self.0.fetch(position).await
+    }
+}
+
+#[tokio::test]
+async fn a_killed_node_that_missed_nothing_reads_few_records() {
+    for acknowledged in [0, 300] {
+        let nodes = Nodes::new(2);
+        let a = nodes.open(0);
+        create(&a, "billing", 0).await;
+        publish_all(&a, 1..=300).await;
+        for sequence in 1..=acknowledged {
+            a.force_acknowledge("billing", Seq::new(sequence)).await.unwrap();
+        }
+        nodes.copy(0, 1);
+        let log = Counting(nodes.log.clone(), Arc::default());
+        let b = Cluster::new("b", log.clone(), nodes.network.clone()).unwrap().bus(nodes.alone(1)).unwrap();
+        assert_eq!(positions(&b).await, format!("billing={acknowledged}"));
+        assert!(log.1.load(Ordering::SeqCst) < 50, "{:?}", log.1);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_lost_its_subscriptions_gets_them_from_the_others() {
+    let nodes = Nodes::new(2);
+    let a = nodes.open(0);
+    create(&a, "billing", 0).await;
+    publish_all(&a, 1..=3).await;
+    nodes.log.trim(nodes.log.end());
+    a.local().events().backup(nodes.directories[1].path()).unwrap();
+    let b = nodes.open(1);
+    until(|| b.find("billing").is_some());
+    assert_eq!(positions(&b).await, "billing=0");
+}

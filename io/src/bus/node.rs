@@ -1,0 +1,39 @@
+//! The access that the node of a cluster has to its bus.
+
+use std::sync::Arc;
+
+use strandline_core::{EventFraming, View};
+
+use super::{Core, EventBus, EventBusError};
+use crate::disk::Disk;
+
+impl EventBus {
+    /// Passes the state machine and the events to `work`, under the locks of both.
+    #[doc(hidden)]
+    pub fn with_core<R>(&self, work: impl FnOnce(&mut Core, &View<EventFraming>) -> R) -> R {
+        let mut state = self.inner.lock();
+        self.inner.events.with_view(|events| work(&mut state.core, events))
+    }
+
+    /// Blocks until all changes of subscriptions are durable.
+    #[doc(hidden)]
+    pub fn record_changes(&self) -> Result<(), EventBusError> {
+        let mut state = self.inner.lock();
+        if state.closing {
+            return Err(EventBusError::Closed);
+        }
+        if state.core.frees_segment() {
+            self.inner.events.wake_retention();
+        }
+        state.core.record_now();
+        self.inner.record(state, None)?;
+        self.inner.await_records()?.then_some(()).ok_or(EventBusError::NoSpace)
+    }
+
+    /// Returns the disk with the directory of the bus.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        self.inner.events.shared().performer.disk()
+    }
+}
