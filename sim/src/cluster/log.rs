@@ -20,6 +20,9 @@ struct State {
     trimmed: usize,
     records: Vec<Bytes>,
     is_down: bool,
+    /// The last record of a server that does not lead, but answers every fifth request for it.
+    stale: Option<Seq>,
+    requests: u64,
     waiting: Vec<Waker>,
 }
 
@@ -72,10 +75,21 @@ impl ModelLog {
     /// Removes all records before `first`.
     pub fn trim(&self, first: Seq) {
         let mut state = self.lock();
-        let end = usize::try_from(first.get()).unwrap_or(usize::MAX).clamp(state.trimmed + 1, state.last());
+        let end = usize::try_from(first.get()).unwrap_or(usize::MAX).min(state.last()).max(state.trimmed + 1);
         let removed = end - state.trimmed - 1;
         state.records.drain(..removed);
         state.trimmed += removed;
+    }
+
+    /// Replaces the log by an empty one.
+    pub fn delete(&self) {
+        let mut state = self.lock();
+        (state.trimmed, state.records) = (0, Vec::new());
+    }
+
+    /// Lets a server that does not lead give some of the answers. `last` is its last record.
+    pub(super) fn set_stale(&self, last: Option<Seq>) {
+        self.lock().stale = last;
     }
 
     /// Decides whether the log answers.
@@ -105,7 +119,12 @@ impl SharedLog for ModelLog {
     }
 
     async fn last(&self) -> Result<Seq, LogUnavailable> {
-        if self.is_down() { Err(LogUnavailable("the log is down".into())) } else { Ok(self.end()) }
+        if self.is_down() {
+            return Err(LogUnavailable("the log is down".into()));
+        }
+        let (end, mut state) = (self.end(), self.lock());
+        state.requests += 1;
+        Ok(state.stale.filter(|_| state.requests.is_multiple_of(5)).map_or(end, |stale| stale.min(end)))
     }
 }
 

@@ -9,12 +9,15 @@
 //! | C3 | all nodes have the same commands with the same digest, and the same events |
 //! | C4 | once all faults have ended, every client gets answers |
 //! | C5 | a subscriber that connects to another node continues after the events that it has acknowledged, and misses none |
+//! | C6 | no record moves a subscription past its own place, and all nodes get the changes that one made alone |
+//! | C7 | a node never says that an answered event does not exist |
+//! | C8 | a node without a log is not ready, and all are ready after the last fault |
 //!
-//! The replica is the code that runs in production. The log is a model. It loses answers, and appends records
-//! after their senders have given up. It can also lose records that it had confirmed.
+//! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a model.
+//! It loses answers, appends records after their senders have given up, and gives stale answers. It can lose
+//! records that it had confirmed, or be deleted. An operator leaves, returns, and replaces or changes nodes.
 
-mod bus_node;
-mod bus_world;
+mod bus;
 mod client;
 mod log;
 mod node;
@@ -36,7 +39,7 @@ use crate::BrokenPromise;
 use crate::journal::explorer::guarded;
 use crate::trace::Trace;
 use crate::violation::Broken;
-use bus_world::BusWorld;
+use bus::BusWorld;
 use world::World;
 
 /// The time that the machines get after the last fault, in milliseconds. Within it, every client must get an
@@ -44,9 +47,9 @@ use world::World;
 const SETTLE: u64 = 15_000;
 
 /// Returns the first record of the log.
-fn start_record() -> Bytes {
+fn start_record(next_command: Seq) -> Bytes {
     let setup = Setup { engine: strandline_core::cluster::Numbered::<node::Book>::ID, setup: b"" }.encode();
-    LogRecord::Start { next_command: Seq::new(1), setup: &setup }.encode()
+    LogRecord::Start { next_command, setup: &setup }.encode()
 }
 
 /// Runs a scenario, and traces everything that happens.

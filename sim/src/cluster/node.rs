@@ -6,7 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    Block, Checked, LogEnd, Numbered, NumberedCommand, PositionError, Replica, find_position,
+    Block, Checked, LogEnd, LogUnavailable, Monitor, Numbered, NumberedCommand, PositionError, Replica,
+    SharedLog as _, Status, begin_log, find_position,
 };
 use strandline_core::{Engine, Events, Monotonic, Part, Seq};
 
@@ -45,6 +46,7 @@ pub(super) struct Node {
     pub(super) name: String,
     /// `None` while the process is not running.
     pub(super) replica: Option<Replica>,
+    pub(super) monitor: Monitor,
     /// Increases when the process starts, so that it gets no answers to earlier requests.
     pub(super) instance: u64,
     /// The durable commands. The first one has the number 1.
@@ -76,6 +78,7 @@ impl Node {
         Self {
             name,
             replica: None,
+            monitor: Monitor::default(),
             instance: 0,
             journal: Vec::new(),
             unsynced: VecDeque::new(),
@@ -95,10 +98,18 @@ impl Node {
         Seq::new(self.journal.len() as u64 + 1)
     }
 
+    /// Returns the report of a process that searches.
+    pub(super) fn waiting_status(&self) -> Status {
+        Replica::new(&self.name, self.instance, LogEnd::default(), self.end(), Monotonic::default()).status()
+    }
+
     /// Starts the process, or finds the position in the log again if the process is running.
     pub(super) fn start(&mut self, now: Monotonic, log: &ModelLog) -> Result<(), PositionError> {
-        let position: Option<LogEnd> = run(find_position(log, self.end()))?;
-        let Some(position) = position else { return Ok(()) };
+        self.monitor.handle_state(now, run(log.state()));
+        run(begin_log(log, || {
+            self.monitor.first_number(now, &self.waiting_status()).map(super::start_record)
+        }))?;
+        let position = run(find_position(log, self.end()))?.ok_or_else(LogUnavailable::empty)?;
         self.instance += 1;
         let mut replica = Replica::new(&self.name, self.instance, position, self.durable_end(), now);
         if self.instance.is_multiple_of(2) {

@@ -36,6 +36,23 @@ pub(super) enum Fault {
     LogLoses { records: u64 },
     /// The log removes its oldest records.
     TrimLog,
+    /// A server that does not lead answers for this time. It is empty, or stays behind.
+    StaleAnswers { is_empty: bool, for_ms: u64 },
+    /// The operator does something to this node, unless another fault lasts.
+    Operator(Operation, usize),
+}
+
+/// A procedure of the guide, or a mistake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    /// The log is deleted. The node is restarted, and creates an empty one.
+    DeleteLog,
+    /// All nodes stop. This one runs alone, and returns first.
+    LeaveAndReturn,
+    /// The node stops, and its subscriptions are changed while the others run.
+    ChangeStopped,
+    /// The node gets an empty directory, or a copy of a running node.
+    Replace,
 }
 
 impl ClusterScenario {
@@ -49,19 +66,25 @@ impl ClusterScenario {
         for _ in 0..count {
             let for_ms = random.random_range(100..8_000);
             let node = random.random_range(0..nodes);
-            let fault = match random.random_range(0..14) {
+            let fault = match random.random_range(0..19) {
                 0..=1 => Fault::Kill { node, for_ms },
                 2..=3 => Fault::Freeze { node, for_ms },
                 4..=6 => Fault::KillLeader { for_ms },
                 7..=9 => Fault::FreezeLeader { for_ms },
                 10..=11 => Fault::LogDown { for_ms },
                 12 => Fault::LogLoses { records: random.random_range(1..20) },
-                _ => Fault::TrimLog,
+                13 => Fault::TrimLog,
+                14 => Fault::StaleAnswers { is_empty: random.random(), for_ms },
+                15 => Fault::Operator(Operation::DeleteLog, node),
+                16 => Fault::Operator(Operation::LeaveAndReturn, node),
+                17 => Fault::Operator(Operation::ChangeStopped, node),
+                _ => Fault::Operator(Operation::Replace, node),
             };
+            at += if matches!(fault, Fault::Operator(..)) { 4_000 } else { 0 };
             faults.push((at, fault));
             // Many faults overlap. But if the log loses confirmed records, the node with the longest journal
             // needs time to append them again.
-            let is_loss = matches!(fault, Fault::LogLoses { .. });
+            let is_loss = matches!(fault, Fault::LogLoses { .. } | Fault::Operator(..));
             at += if is_loss { 8_000 } else { random.random_range(0..8_000) };
         }
         let loss = if random.random_bool(0.5) { 0.0 } else { random.random_range(0.0..0.3) };

@@ -1,19 +1,22 @@
 //! The simulated network, clock and processes.
 
+mod faults;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::cluster::{
-    AppendFailure, NumberedCommand, PositionError, RecordId, ReplicaError, ReplicaStep, Status,
+    AppendFailure, NumberedCommand, PositionError, RecordId, ReplicaError, ReplicaStep, SharedLog as _,
+    Status, reread,
 };
 use strandline_core::{Monotonic, Seq};
 
 use super::ClusterStatistics;
 use super::client::Client;
 use super::log::ModelLog;
-use super::node::Node;
+use super::node::{Node, run};
 use super::scenario::{ClusterScenario, Fault};
 use super::schedule::Schedule;
 use crate::trace::Trace;
@@ -33,6 +36,8 @@ pub(super) struct World<'a> {
     pub(super) clients: Vec<Client>,
     /// Appends without an outcome, by their numbers.
     appends: BTreeMap<u64, (RecordId, Vec<Bytes>)>,
+    /// Whether the operator waits until the log has all commands. No other fault begins meanwhile.
+    is_operating: bool,
     pub(super) statistics: ClusterStatistics,
     trace: &'a mut Trace,
 }
@@ -88,6 +93,9 @@ enum Event {
     },
     Start(usize),
     LogUp,
+    LogFresh,
+    /// The other nodes start once the log has all commands of this one.
+    Follow(usize),
     Fault(Fault),
 }
 
@@ -108,10 +116,11 @@ impl<'a> World<'a> {
             nodes: (0..scenario.nodes).map(|node| Node::new(format!("node {node}"))).collect(),
             clients: (0..scenario.clients).map(|client| Client::new(format!("client {client}"))).collect(),
             appends: BTreeMap::new(),
+            is_operating: false,
             statistics: ClusterStatistics::default(),
             trace,
         };
-        world.log.try_append(RecordId::default(), vec![super::start_record()]);
+        world.log.try_append(RecordId::default(), vec![super::start_record(Seq::new(1))]);
         (0..scenario.nodes).for_each(|node| world.schedule.add(0, Event::Start(node)));
         (0..scenario.clients).for_each(|client| world.schedule.add(1, Event::Send { client, number: 1 }));
         scenario.faults.iter().for_each(|(at, fault)| world.schedule.add(*at, Event::Fault(*fault)));
@@ -167,12 +176,7 @@ impl<'a> World<'a> {
         }
         match event {
             Event::Start(node) => self.start(node)?,
-            Event::Tick(node) => {
-                if self.nodes[node].replica.is_some() {
-                    self.schedule.add(TICK, Event::Tick(node));
-                    self.poll(node)?;
-                }
-            }
+            Event::Tick(node) => self.tick(node)?,
             Event::Append { node, instance, append, after, records } => {
                 let outcome = self.append(after, records);
                 self.send(Event::Appended { node, instance, append, outcome });
@@ -182,6 +186,7 @@ impl<'a> World<'a> {
             }
             Event::Status { to, status } => {
                 let now = self.time();
+                self.nodes[to].monitor.handle_status(now, &status);
                 self.tell(to, |replica| replica.handle_status(now, &status))?;
             }
             Event::Forward { to, command } => self.tell(to, |replica| {
@@ -206,9 +211,23 @@ impl<'a> World<'a> {
                 }
             }
             Event::LogUp => self.log.set_down(false),
+            Event::LogFresh => self.log.set_stale(None),
+            Event::Follow(node) => self.follow(node),
             Event::Fault(fault) => self.inject(fault),
         }
         Ok(())
+    }
+
+    fn tick(&mut self, node: usize) -> Result<(), String> {
+        let now = self.time();
+        let Some(replica) = &mut self.nodes[node].replica else { return Ok(()) };
+        let state = run(self.log.state());
+        if let Ok(state) = &state {
+            replica.handle_last(now, state.last);
+        }
+        self.nodes[node].monitor.handle_state(now, state);
+        self.schedule.add(TICK, Event::Tick(node));
+        self.poll(node)
     }
 
     /// Appends records to the log. If the log is down, it appends them later or never.
@@ -301,6 +320,10 @@ impl<'a> World<'a> {
                 }
                 Ok(())
             }
+            Err(PositionError::Unavailable(_)) => {
+                self.schedule.add(TICK, Event::Start(node));
+                self.perform(node, ReplicaStep::Announce(self.nodes[node].waiting_status()))
+            }
             Err(PositionError::Trimmed { .. }) => {
                 let longest = self.nodes.iter().map(|node| &node.journal).max_by_key(|journal| journal.len());
                 self.nodes[node].journal = longest.cloned().unwrap_or_default();
@@ -366,9 +389,8 @@ impl<'a> World<'a> {
                 }
             }
             ReplicaStep::Reread(position) => {
-                let record = self.log.get(position).filter(|(found, _)| *found == position);
-                if !self.log.is_down() {
-                    self.tell(node, |it| it.handle_reread(position, record.as_ref().map(|(_, it)| it)))?;
+                if let Ok(record) = run(reread(&self.log, position)) {
+                    self.tell(node, |it| it.handle_reread(position, record.as_ref()))?;
                 }
             }
             ReplicaStep::LeaderChanged { node: leader, epoch, .. } => {
@@ -400,49 +422,5 @@ impl<'a> World<'a> {
         replica.submit(now, command);
         self.nodes[node].waiting.insert(name, number);
         self.poll(node)
-    }
-
-    fn inject(&mut self, fault: Fault) {
-        self.trace.line(&format!("{} ms: {fault:?}", self.schedule.now));
-        self.statistics.faults += 1;
-        let leads = |node: &Node| node.replica.as_ref().is_some_and(|replica| replica.leads());
-        let leader = self.nodes.iter().position(leads).unwrap_or_default();
-        match fault {
-            Fault::Kill { node, for_ms } => self.kill(node, for_ms),
-            Fault::KillLeader { for_ms } => self.kill(leader, for_ms),
-            Fault::Freeze { node, for_ms } => self.nodes[node].frozen_until = self.schedule.now + for_ms,
-            Fault::FreezeLeader { for_ms } => self.nodes[leader].frozen_until = self.schedule.now + for_ms,
-            Fault::LogDown { for_ms } => {
-                self.log.set_down(true);
-                self.schedule.add(for_ms, Event::LogUp);
-            }
-            Fault::LogLoses { records } => self.lose_records(records),
-            Fault::TrimLog => {
-                let end = self.log.end().get();
-                self.log.trim(Seq::new(self.random.random_range(0..=end)));
-            }
-        }
-    }
-
-    fn kill(&mut self, node: usize, for_ms: u64) {
-        if self.nodes[node].replica.is_some() {
-            let survive = self.random.random_range(0..=self.nodes[node].unsynced.len());
-            self.nodes[node].crash(survive);
-            self.schedule.add(for_ms, Event::Start(node));
-        }
-    }
-
-    /// Removes confirmed records from the log, unless there is another fault at the same time. The node with
-    /// the longest journal must be there to append them again, and all others must know the newest leader.
-    fn lose_records(&mut self, records: u64) {
-        let epoch = |node: &Node| node.replica.as_ref().map(|replica| replica.log_end().epoch);
-        let newest = self.nodes.iter().map(epoch).max().flatten();
-        let is_well = |node: &Node| {
-            node.replica.is_some() && epoch(node) == newest && node.frozen_until <= self.schedule.now
-        };
-        if !self.log.is_down() && self.nodes.iter().all(is_well) {
-            let last = self.log.end().get().saturating_sub(records).max(1);
-            self.log.lose_after(Seq::new(last));
-        }
     }
 }

@@ -1,0 +1,186 @@
+//! The faults of a simulated bus, and its operator.
+
+use rand::Rng as _;
+use strandline_core::bus::SubscribeRequest;
+use strandline_core::cluster::{ClusterAddress, Membership, encode_event};
+use strandline_core::{EventDraft, Monotonic, Seq};
+
+use super::node::{BusNode, WALL};
+use super::{BusWorld, Event, TICK};
+use crate::cluster::scenario::{Fault, Operation};
+
+/// The fewest records that a trim keeps of those that a node has applied.
+const KEPT: u64 = 100;
+
+impl BusWorld<'_> {
+    pub(super) fn inject(&mut self, fault: Fault) -> Result<(), String> {
+        let now = self.schedule.now;
+        let is_well = !self.log.is_down()
+            && self.nodes.iter_mut().all(|node| node.joined().is_some() && node.frozen_until <= now);
+        self.is_operating &= !is_well;
+        // The nodes that have lost events must be there to append them again.
+        let needs_all = matches!(fault, Fault::LogLoses { .. } | Fault::Operator(..));
+        if self.is_operating || needs_all && !is_well {
+            return Ok(());
+        }
+        self.is_operating = needs_all;
+        self.trace.line(&format!("{now} ms: {fault:?}"));
+        self.statistics.faults += 1;
+        // There is no leader. So these faults hit the node that has an append in flight.
+        let appends = |node: &BusNode| node.member.as_ref().is_some_and(|member| member.replica.appends());
+        let busy = self.nodes.iter().position(appends).unwrap_or_default();
+        match fault {
+            Fault::Kill { node, for_ms } => self.kill(node, for_ms),
+            Fault::KillLeader { for_ms } => self.kill(busy, for_ms),
+            Fault::Freeze { node, for_ms } => self.nodes[node].frozen_until = now + for_ms,
+            Fault::FreezeLeader { for_ms } => self.nodes[busy].frozen_until = now + for_ms,
+            Fault::LogDown { for_ms } => {
+                self.log.set_down(true);
+                self.schedule.add(for_ms, Event::LogUp);
+            }
+            Fault::LogLoses { records } => {
+                self.log.lose_after(Seq::new(self.log.end().get().saturating_sub(records).max(1)));
+                self.restart_servers();
+            }
+            Fault::TrimLog => {
+                let applied =
+                    self.nodes.iter().filter_map(|node| Some(node.bus.log_place()?.position.get())).max();
+                self.log
+                    .trim(Seq::new(self.random.random_range(0..=applied.unwrap_or(0).saturating_sub(KEPT))));
+            }
+            Fault::StaleAnswers { is_empty, for_ms } => {
+                self.log.set_stale(Some(if is_empty { Seq::ZERO } else { self.log.end() }));
+                self.schedule.add(for_ms, Event::LogFresh);
+            }
+            Fault::Operator(operation, node) => return self.operate(operation, node),
+        }
+        Ok(())
+    }
+
+    fn restart_servers(&mut self) {
+        self.schedule.retain(|event| !matches!(event, Event::Append { .. } | Event::LogUp));
+        self.log.set_down(true);
+        self.schedule.add(1_000, Event::LogUp);
+        self.forget_acknowledgements();
+    }
+
+    pub(super) fn kill(&mut self, node: usize, for_ms: u64) {
+        if self.nodes[node].member.is_some() {
+            self.nodes[node].crash(self.random.random_range(0..5));
+            self.schedule.add(for_ms, Event::Start(node));
+        }
+    }
+
+    fn operate(&mut self, operation: Operation, node: usize) -> Result<(), String> {
+        match operation {
+            Operation::DeleteLog => {
+                self.log.delete();
+                self.restart_servers();
+                self.schedule.add(1_000 - TICK, Event::Kill(node));
+            }
+            Operation::LeaveAndReturn => {
+                self.poll(node)?;
+                while !self.nodes[node].work.is_empty() {
+                    self.record(node)?;
+                }
+                if self.nodes[node].searches {
+                    return Ok(());
+                }
+                self.schedule.retain(|event| !matches!(event, Event::Append { .. }));
+                self.nodes.iter_mut().for_each(|node| node.crash(0));
+                self.write_alone(node);
+                self.schedule.add(TICK, Event::Follow(node));
+            }
+            Operation::ChangeStopped | Operation::Replace if self.nodes.len() == 1 => {}
+            Operation::ChangeStopped => {
+                self.nodes[node].crash(0);
+                self.write_alone(node);
+            }
+            Operation::Replace => {
+                self.nodes[node].replace(&[], Vec::new());
+                self.schedule.add(TICK, Event::Start(node));
+                if let older @ 0..3 = self.random.random_range(0..6) {
+                    self.copy_to(node, older);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes a stopped node, and starts it again. It may be killed while it returns.
+    fn write_alone(&mut self, at: usize) {
+        let running = self
+            .nodes
+            .iter()
+            .filter(|node| node.member.is_some())
+            .map(|node| node.name.as_str().into())
+            .collect();
+        let node = &mut self.nodes[at];
+        if Membership::new(ClusterAddress::default()).leave(Ok(running), node.end()).is_ok() {
+            for _ in 0..self.random.random_range(0..3) {
+                let payload = format!("alone {}", node.end());
+                node.append(&[encode_event(EventDraft::new("order", "/shop", payload.as_bytes()), WALL)]);
+            }
+        }
+        // A writer that cannot reach the servers does this even while the others run.
+        for _ in 0..4 {
+            let (name, last) = (
+                format!("o{}", self.random.random_range(0..3)),
+                self.random.random_range(0..node.end().get()),
+            );
+            match node.bus.find(&name) {
+                Some(_) if self.random.random() => {
+                    node.bus.remove(&name);
+                    self.operated.remove(&*name);
+                    continue;
+                }
+                Some(id) => node
+                    .bus
+                    .force_acknowledge(WALL, id, Seq::new(last), node.index.view())
+                    .expect("the event exists"),
+                None => {
+                    let connection = node.bus.subscribe(
+                        WALL,
+                        SubscribeRequest::durable(&name).after(last),
+                        node.index.view(),
+                    );
+                    node.bus.disconnect(
+                        Monotonic::default(),
+                        WALL,
+                        connection.expect("the request is valid"),
+                    );
+                }
+            }
+            let position = self.operated.entry(name.into()).or_default();
+            *position = last.max(*position);
+        }
+        node.flush();
+        node.crash(0);
+        self.schedule.add(500, Event::Start(at));
+        if self.random.random() {
+            self.schedule.add(self.random.random_range(1_100..1_150), Event::Kill(at));
+        }
+    }
+
+    /// Starts all nodes once this one has returned.
+    pub(super) fn follow(&mut self, node: usize) {
+        match self.nodes[node].joined() {
+            Some(_) => (0..self.nodes.len()).for_each(|other| self.start(other)),
+            None => self.schedule.add(TICK, Event::Follow(node)),
+        }
+    }
+
+    /// Gives a node a copy of the one that knows most. Its subscriptions lack the newest `older` records.
+    pub(super) fn copy_to(&mut self, node: usize, older: usize) {
+        let best = self
+            .nodes
+            .iter()
+            .max_by_key(|node| (node.end(), node.bus.log_place().map(|place| place.position)));
+        let (journal, mut records) =
+            best.map(|node| (node.journal.clone(), node.records.clone())).unwrap_or_default();
+        records.truncate(records.len().saturating_sub(older));
+        self.note(node, "gets a copy");
+        self.nodes[node].replace(&journal, records);
+        self.schedule.add(TICK, Event::Start(node));
+    }
+}

@@ -1,0 +1,236 @@
+//! A simulated node of an event bus: its directory, and the state machines of its process.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use strandline_core::bus::{BusConfig, BusRequest, EventBus, Restore};
+use strandline_core::cluster::{
+    BusMember, BusReplica, Condition, Identity, JoinError, LogEnd, LogPlace, Monitor, OwnBus, ReadBlock,
+    Status, Token, compare, decode_event, join_bus,
+};
+use strandline_core::{
+    Answer, Completion, Config, EventFraming, Journal, Listing, Monotonic, Output, ReadError, Recovery,
+    RecoveryStep, Seq, Timestamp,
+};
+
+use crate::cluster::log::ModelLog;
+use crate::cluster::node::run;
+
+/// The wall clock, on which nothing here depends.
+pub(super) const WALL: Timestamp = Timestamp::from_millis(0);
+
+/// The tokens of events with their numbers, and the tokens of changes with whether they took effect.
+type Answered = (Vec<(Token, Seq)>, Vec<(Token, bool)>);
+
+/// A node. `journal` and `records` survive a crash.
+pub(super) struct BusNode {
+    pub(super) name: String,
+    /// `None` while the process is not running.
+    pub(super) member: Option<BusMember>,
+    pub(super) monitor: Monitor,
+    pub(super) condition: Condition,
+    /// Whether the process has to find its position in the log.
+    pub(super) searches: bool,
+    /// Increases when the process starts, so that it gets no answers to earlier requests.
+    pub(super) instance: u64,
+    /// The encoded events. The first one has the number 1.
+    pub(super) journal: Vec<Bytes>,
+    /// The journal `subscriptions`.
+    pub(super) records: Vec<Bytes>,
+    /// The same events for the bus. Nothing reads its files, so they are not stored.
+    pub(super) index: Box<Journal<EventFraming>>,
+    pub(super) bus: EventBus,
+    pub(super) work: VecDeque<ReadBlock>,
+    /// Until when the process does nothing.
+    pub(super) frozen_until: u64,
+}
+
+/// Returns the payload as the identity of an event. The payloads of the simulation are short.
+fn identify(payload: &[u8]) -> Option<Identity> {
+    let mut identity = [0; 16];
+    identity.get_mut(..payload.len())?.copy_from_slice(payload);
+    Some(identity)
+}
+
+fn empty_index() -> Box<Journal<EventFraming>> {
+    let config = Config { preallocate_bytes: 0, index_events: true, ..Config::default() };
+    let mut step = Recovery::start(config, Listing::Segments(Vec::new()));
+    loop {
+        match step {
+            RecoveryStep::Done(journal, _) => return journal,
+            RecoveryStep::Perform(_, recovery) => {
+                step = recovery.resume(Answer::Done).expect("no effect fails")
+            }
+        }
+    }
+}
+
+fn open(records: &[Bytes], index: &Journal<EventFraming>) -> EventBus {
+    let mut restore = Restore::new();
+    for (record, number) in records.iter().zip(0..) {
+        restore.add_record(Seq::new(number), record).expect("the bus wrote the record");
+    }
+    restore.start(BusConfig::default(), Monotonic::default(), WALL, index.view())
+}
+
+impl OwnBus for BusNode {
+    fn retained(&self) -> Range<Seq> {
+        Seq::new(1)..self.end()
+    }
+
+    fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>> {
+        let event = |number| {
+            Some(Ok((Seq::new(number), self.journal.get(usize::try_from(number - 1).ok()?)?.clone())))
+        };
+        (range.start.get().max(1)..range.end.get()).map_while(event)
+    }
+
+    fn place(&self) -> (Option<LogPlace>, Seq) {
+        (self.bus.log_place(), self.bus.lacks_changes_from())
+    }
+}
+
+impl BusNode {
+    pub(super) fn new(node: usize) -> Self {
+        let index = empty_index();
+        Self {
+            name: format!("node {node}"),
+            member: None,
+            monitor: Monitor::default(),
+            condition: Condition::Stopped,
+            searches: false,
+            // No two processes have the same number.
+            instance: (node as u64 + 1) << 32,
+            journal: Vec::new(),
+            records: Vec::new(),
+            bus: open(&[], &index),
+            index,
+            work: VecDeque::new(),
+            frozen_until: 0,
+        }
+    }
+
+    pub(super) fn end(&self) -> Seq {
+        Seq::new(self.journal.len() as u64 + 1)
+    }
+
+    /// Returns the last acknowledged event of each subscription.
+    pub(super) fn positions(&self) -> BTreeMap<Box<str>, u64> {
+        self.bus
+            .statuses(self.index.view())
+            .filter_map(|status| Some((status.name?, status.acknowledged.get())))
+            .collect()
+    }
+
+    /// Returns the process if it reads the log.
+    pub(super) fn reading(&mut self) -> Option<&mut BusMember> {
+        self.member.as_mut().filter(|_| !self.searches)
+    }
+
+    /// Returns the process if it accepts changes.
+    pub(super) fn joined(&mut self) -> Option<&mut BusMember> {
+        self.reading().filter(|member| member.is_joined())
+    }
+
+    pub(super) fn start(&mut self, now: Monotonic) {
+        self.instance += 1;
+        let mut replica =
+            BusReplica::new((&self.name, self.instance), identify, LogEnd::default(), self.end(), now);
+        for (event, number) in self.journal.iter().zip(1..) {
+            replica.remember(Seq::new(number), decode_event(event).map_or(&[][..], |event| event.payload));
+        }
+        (self.member, self.monitor, self.searches) =
+            (Some(BusMember::new(replica)), Monitor::default(), true);
+    }
+
+    /// Returns the report of a process that searches.
+    pub(super) fn waiting_status(&self) -> Option<Status> {
+        Some(Status {
+            position: self.bus.log_place().unwrap_or_default().position,
+            ..self.member.as_ref()?.replica.status()
+        })
+    }
+
+    /// Tries to find the position in the log.
+    pub(super) fn search(
+        &mut self,
+        now: Monotonic,
+        log: &ModelLog,
+        status: &Status,
+    ) -> Result<(), JoinError> {
+        let (joining, end) = (run(join_bus(log, self, self.monitor.first_number(now, status)))?, self.end());
+        self.member.iter_mut().for_each(|member| member.join(now, joining, &mut self.bus, end));
+        self.searches = false;
+        Ok(())
+    }
+
+    /// Ends the process. The first `survive` writes for the oldest unapplied record reach the disk.
+    pub(super) fn crash(&mut self, survive: usize) {
+        if let Some(read) = self.work.pop_front() {
+            let kept = self.records.len() + survive;
+            read.apply(&mut self.bus, WALL, self.index.view()).expect("the changes are valid");
+            self.flush();
+            self.records.truncate(kept);
+            let new = compare(self, &read.block).unwrap_or_default();
+            self.append(&new[..new.len().min(kept - self.records.len())]);
+        }
+        (self.member, self.instance, self.condition) = (None, self.instance + 1, Condition::Stopped);
+        self.work.clear();
+        self.bus = open(&self.records, &self.index);
+    }
+
+    /// Ends the process, and gives the node another directory.
+    pub(super) fn replace(&mut self, journal: &[Bytes], records: Vec<Bytes>) {
+        (self.journal, self.records, self.index, self.work) =
+            (Vec::new(), records, empty_index(), VecDeque::new());
+        self.append(journal);
+        self.crash(0);
+    }
+
+    /// Makes the changes of subscriptions durable.
+    pub(super) fn flush(&mut self) {
+        while let Some(BusRequest::Record { id, payload }) = self.bus.poll_request(Monotonic::default()) {
+            self.records.push(payload);
+            self.bus.handle_recorded(id);
+        }
+    }
+
+    pub(super) fn append(&mut self, events: &[Bytes]) {
+        self.journal.extend_from_slice(events);
+        for event in events {
+            self.index.append(WALL, decode_event(event).expect("the event is valid")).expect("there is room");
+        }
+        while let Some(output) = self.index.poll_output() {
+            if let Output::Effect { id, .. } = output {
+                self.index.handle_completion(Completion { id, result: Ok(()) });
+            }
+        }
+    }
+
+    /// Records the oldest record that the node has read.
+    pub(super) fn record(&mut self, now: Monotonic) -> Result<Answered, String> {
+        let Some(read) = self.work.pop_front() else { return Ok(Default::default()) };
+        let positions =
+            |node: &Self| if read.block.changes.is_empty() { BTreeMap::new() } else { node.positions() };
+        let (before, first) = (positions(self), read.block.first);
+        let applied =
+            read.apply(&mut self.bus, WALL, self.index.view()).map_err(|error| format!("C0: {error}"))?;
+        if let Some((name, to)) =
+            positions(self).iter().find(|(name, to)| **to >= first.get() && before.get(*name) != Some(to))
+        {
+            return Err(format!("C6: at {}, a record before event {first} moves {name} to {to}", self.name));
+        }
+        if applied.must_record {
+            self.flush();
+        }
+        self.append(compare(self, &read.block).map_err(|error| format!("C3: {}: {error:?}", self.name))?);
+        let end = self.end();
+        let member = self.member.as_mut().expect("only a process has work");
+        member.replica.handle_recorded(Seq::new(1), end);
+        Ok((
+            member.handle_applied(now),
+            read.tokens.into_iter().zip(applied.results.iter().map(Result::is_ok)).collect(),
+        ))
+    }
+}
