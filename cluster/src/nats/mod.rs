@@ -62,8 +62,9 @@ pub struct NatsSettings {
     /// Whether to skip the check that the servers sync each record before they confirm it. Default no. If
     /// they do not, a power loss of several servers can remove answered commands from the log.
     pub skip_sync_check: bool,
-    /// The largest size of a new stream in bytes, or -1 for no limit. A full stream refuses commands. Default:
-    /// up to half of the servers' free storage, because a stream that has filled them cannot be trimmed.
+    /// The largest size of a new stream in bytes, or -1 for no limit. A full stream refuses commands.
+    /// Default: up to half of the servers' free storage, because a stream that has filled them cannot be
+    /// trimmed.
     pub max_bytes: Option<i64>,
     /// Whether a full stream drops its oldest records instead. A node that was away for too long then needs a
     /// copy of another node's directory. Meant for event buses. Default no.

@@ -14,12 +14,12 @@ use crate::outcome::{Failure, Outcome};
 
 /// Copy the events of a bus or a session into a stream of NATS JetStream.
 ///
-/// The stream gets each event once and in order, under the number of the event. So the stream itself shows where
-/// to continue after an interruption. The command creates the stream if it does not exist, and then waits for new
-/// events.
+/// The stream gets each event once and in order, under the number of the event. So the stream itself shows
+/// where to continue after an interruption. The command creates the stream if it does not exist, and then
+/// waits for new events.
 ///
-/// Each message has the payload of an event. The headers ce-type, ce-source, ce-id and ce-time describe events of a
-/// bus, as in the CloudEvents binding for NATS.
+/// Each message has the payload of an event. The headers ce-type, ce-source, ce-id and ce-time describe
+/// events of a bus, as in the CloudEvents binding for NATS.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory of a bus, a journal of events or a session
