@@ -135,7 +135,7 @@ impl Consumer {
             StatusCode::IDLE_HEARTBEAT if sent.is_none_or(|sent| sent <= self.received) => {}
             StatusCode::TIMEOUT => self.remaining = (0, 0),
             StatusCode::REQUEST_TERMINATED if is_exhausted && self.remaining.1 < PULL_BYTES_MAX => {
-                self.remaining = (0, 0)
+                self.remaining = (0, 0);
             }
             _ => return Err(ApiError::ConsumerLost),
         }
