@@ -1,4 +1,4 @@
-"""Gives each server and node an address, on loopback or in a network namespace of its own."""
+"""Gives each server and node an address, on loopback or in its own network namespace."""
 
 import os
 import socket

@@ -61,7 +61,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the cause lies in one node, so that another node can do better.
+    /// Whether the cause is in one node, so that another node can do better.
     pub(super) fn is_node_failure(&self) -> bool {
         matches!(self, Self::Connection(_) | Self::Http(_))
             || self.status().is_some_and(|status| matches!(status.as_u16(), 502..=504 | 507))
