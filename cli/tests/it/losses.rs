@@ -207,3 +207,46 @@ fn the_intact_beginning_of_a_damaged_backup_can_be_restored() {
         100
     );
 }
+
+/// Returns a journal of 400 events whose trimmed segments were put back, with the older manifest or without
+/// any.
+fn put_back(has_manifest: bool) -> Place {
+    let place = Place::new();
+    record(&place, "old", 400);
+    let before = place.files();
+    trim(&place.journal, 301);
+    fs::remove_file(place.path("event-journal.manifest")).unwrap();
+    for (name, bytes) in before {
+        if !place.path(&name).exists() && (has_manifest || name.ends_with(".seg")) {
+            fs::write(place.path(&name), bytes).unwrap();
+        }
+    }
+    place
+}
+
+#[test]
+fn no_command_hides_or_removes_segments_that_only_marks_call_trimmed() {
+    for has_manifest in [false, true] {
+        let place = put_back(has_manifest);
+        let count = |place: &Place| place.run("cat", &[]).succeeds().lines().len();
+        assert_eq!(count(&place), 400);
+        assert!(place.run("stat", &[]).succeeds().text().contains("(1..400)"));
+        for command in ["backup", "restore", "salvage"] {
+            let copy = Place::new();
+            place.run(command, &["--to", copy.journal.to_str().unwrap()]).succeeds();
+            copy.record("1\n");
+            assert_eq!(count(&copy), 401, "{command}");
+        }
+        place.run("compact", &["--max-age", "1h"]).succeeds();
+        assert_eq!(count(&place), 400);
+    }
+}
+
+#[test]
+fn segments_that_return_with_their_manifest_are_retained_until_the_next_trim() {
+    let place = put_back(true);
+    place.record("1\n");
+    assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 401);
+    trim(&place.journal, 201);
+    assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 201);
+}

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::Copied;
-use crate::directory::{EVENTS, INPUT, Manifest, STATE, Survey};
+use crate::directory::{EVENTS, INPUT, Manifest, STATE, Survey, confirmed_trim};
 use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
 
 /// The maximum number of consecutive lost records that are replaced. A misplaced file of another journal can
@@ -30,8 +30,8 @@ pub struct Salvage {
     stated_first: Option<Seq>,
     /// The first numbers of the current file and of the next one.
     file: (Seq, Option<Seq>),
-    /// The first number of the first file with a valid frame.
-    oldest: Option<Seq>,
+    /// The first number of each file with a valid frame.
+    starts: Vec<Seq>,
     newest: Option<SegmentId>,
     /// The copied records that a later file may have too.
     fingerprints: BTreeMap<Seq, u64>,
@@ -125,7 +125,7 @@ impl Salvage {
             end: Seq::ZERO,
             stated_first: None,
             file: (manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end), None),
-            oldest: None,
+            starts: Vec::new(),
             newest: None,
             fingerprints: BTreeMap::new(),
             summary: SalvageSummary::default(),
@@ -182,7 +182,7 @@ impl Salvage {
             self.summary.has_unknown_loss |= len > 0;
             return;
         }
-        self.oldest.get_or_insert(self.file.0);
+        self.starts.push(self.file.0);
         self.start();
         if found.marks > 0 {
             self.stated_first = self.stated_first.max(Some(found.journal_first.max(F::FIRST_SEQ)));
@@ -199,13 +199,17 @@ impl Salvage {
         let mut end = self.end.max(self.next);
         if let Some(manifest) = &self.manifest {
             let is_own = self.newest >= manifest.newest;
+            let oldest = self.starts.first().copied().unwrap_or(first);
             self.stated_first =
-                Some(manifest.trimmed_in(self.oldest.unwrap_or(first)..end, self.stated_first, is_own));
+                Some(manifest.trimmed_in(oldest..end, &self.starts, self.stated_first, is_own));
             let is_near = self.next.until(manifest.end) <= LOST_MAX;
             self.summary.has_unknown_loss |= self.newest < manifest.newest || !is_near;
             if is_near {
                 end = end.max(manifest.end);
             }
+        } else {
+            self.stated_first =
+                self.stated_first.map(|stated| confirmed_trim(stated, Seq::ZERO, &self.starts));
         }
         self.lose_until(end)
     }

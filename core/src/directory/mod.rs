@@ -15,6 +15,7 @@ pub use judge::{Fault, FaultKind, judge};
 pub use keeper::{Keeper, ManifestWrite};
 pub use manifest::{Manifest, ManifestError, ManifestFile};
 pub use opening::{Accepts, Intent, Opening};
+pub(crate) use survey::confirmed_trim;
 pub use survey::{Extent, References, Survey, adopted_segment, partners, reading_order};
 
 pub use crate::files::{EVENT_JOURNAL, EVENTS, INPUT, STATE, SUBSCRIPTIONS};

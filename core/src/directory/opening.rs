@@ -99,9 +99,7 @@ impl Opening {
         {
             return Err(fault.clone());
         }
-        let mut manifest = own.current_manifest();
-        let range =
-            own.range().map(|(first, end)| (undo_unconfirmed(own, &mut manifest).unwrap_or(first), end));
+        let (manifest, range) = (own.current_manifest(), own.range());
         let mut opening = Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, fresh: None };
         let is_lost = opening.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NewestMissing(_)));
         let is_unfinished = own.manifest().is_some_and(|old| old.newest.is_none() && old.end > old.trimmed);
@@ -218,19 +216,6 @@ impl Opening {
             report,
         )
     }
-}
-
-/// Undoes a trim of whole segments that only marks state, and returns the new start. Without the current
-/// manifest, a segment that was put back looks like one whose removal was interrupted.
-fn undo_unconfirmed(own: &Survey, manifest: &mut Manifest) -> Option<Seq> {
-    let (oldest, second) = (own.files.first()?.id.0, own.files.get(1)?.id.0);
-    let confirms =
-        |old: &Manifest| second <= old.trimmed || old.newest == manifest.newest && old.copied_from.is_none();
-    if manifest.trimmed < second || own.manifest().is_some_and(confirms) {
-        return None;
-    }
-    (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), oldest);
-    Some(oldest)
 }
 
 fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {

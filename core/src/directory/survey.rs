@@ -97,6 +97,15 @@ pub fn adopted_segment(head: &[u8]) -> SegmentId {
     SegmentId(EventFraming::stated_first(head).unwrap_or_default().clamp(EventFraming::FIRST_SEQ, Seq::LAST))
 }
 
+/// Returns how much counts of a trim up to `stated` that marks state. A manifest confirms the trim up to
+/// `stored`, and `starts` are the first numbers of the files. Marks alone never trim a whole file that exists,
+/// because a segment that was put back looks like one whose removal had not begun.
+pub(crate) fn confirmed_trim(stated: Seq, stored: Seq, starts: &[Seq]) -> Seq {
+    let certain = starts.iter().min().map_or(stored, |oldest| stored.max(*oldest));
+    let trims_file = starts.iter().any(|start| certain < *start && *start <= stated);
+    if trims_file { certain } else { stated.max(stored) }
+}
+
 impl Manifest {
     /// Whether a segment with this salt belongs to another journal.
     pub(crate) fn is_foreign(&self, segment: SegmentId, salt: u64) -> bool {
@@ -109,10 +118,16 @@ impl Manifest {
         self.tagged_from.is_some_and(|from| from <= segment.0) && Some(segment) <= self.newest
     }
 
-    /// Returns the number before which all records are provably trimmed. The files have these records, and
-    /// their marks state the start `stated`. `is_own` is false if the files may be others than the manifest
-    /// describes.
-    pub(crate) fn trimmed_in(&self, records: Range<Seq>, stated: Option<Seq>, is_own: bool) -> Seq {
+    /// Returns the number before which all records are provably trimmed. The files have these records and
+    /// begin at `starts`, and their marks state the start `stated`. `is_own` is false if the files may be
+    /// others than the manifest describes.
+    pub(crate) fn trimmed_in(
+        &self,
+        records: Range<Seq>,
+        starts: &[Seq],
+        stated: Option<Seq>,
+        is_own: bool,
+    ) -> Seq {
         // Nobody has asked to trim files that were put back, or that come from an older copy or another
         // journal.
         if records.start < self.oldest {
@@ -120,7 +135,9 @@ impl Manifest {
         }
         let applies = is_own && self.end.max(self.trimmed) <= records.end;
         let stored = if applies { self.trimmed } else { self.trimmed.min(records.start) };
-        stated.filter(|stated| *stated > self.undone).map_or(stored, |stated| stated.max(stored))
+        stated
+            .filter(|stated| *stated > self.undone)
+            .map_or(stored, |stated| confirmed_trim(stated, stored, starts))
     }
 }
 
@@ -174,10 +191,13 @@ impl Survey {
     #[must_use]
     pub fn trimmed(&self) -> Option<Seq> {
         let extent = self.extent.as_ref()?;
-        let Some(manifest) = self.manifest() else { return extent.stated_first };
+        let starts: Vec<_> = self.files.iter().map(|file| file.id.0).collect();
+        let Some(manifest) = self.manifest() else {
+            return extent.stated_first.map(|stated| confirmed_trim(stated, Seq::ZERO, &starts));
+        };
         let has_newest = self.files.iter().any(|file| Some(file.id) == manifest.newest);
         let is_own = has_newest && self.foreign_segment().is_none();
-        Some(manifest.trimmed_in(extent.oldest..extent.end, extent.stated_first, is_own))
+        Some(manifest.trimmed_in(extent.oldest..extent.end, &starts, extent.stated_first, is_own))
     }
 
     /// The oldest retained record, and the end of the records.
@@ -222,8 +242,10 @@ impl Survey {
         let mut manifest = self.manifest().cloned().unwrap_or_default();
         let Some(extent) = &self.extent else { return manifest };
         manifest.trimmed = self.trimmed().unwrap_or(extent.oldest);
+        if let Some(stated) = extent.stated_first.filter(|stated| *stated > manifest.trimmed) {
+            manifest.undone = manifest.undone.max(stated);
+        }
         if extent.oldest < manifest.oldest {
-            manifest.undone = manifest.undone.max(extent.stated_first.unwrap_or_default());
             manifest.origin = manifest.origin.min(extent.oldest);
         }
         if extent.oldest <= manifest.trimmed {

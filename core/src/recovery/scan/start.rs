@@ -7,7 +7,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::segment::{Head, ValidHead, head_len, read_head};
-use crate::directory::Manifest;
+use crate::directory::{Manifest, confirmed_trim};
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, possible_marks};
 use crate::{Framing, IoFailure, Layout, Listing, Mark, ReadRequest, SegmentFile, SegmentId, Seq, Timestamp};
@@ -42,7 +42,7 @@ impl StartPoint {
         since: Option<Timestamp>,
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
-        Self::search::<F>(listing, (from, since), Seq::ZERO, read)
+        Self::search::<F>(listing, (from, since), (Seq::ZERO, None), read)
     }
 
     /// Works like [`find`](Self::find), but trusts the marks only as far as the manifest confirms them.
@@ -54,25 +54,22 @@ impl StartPoint {
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
         let (Some(manifest), Listing::Segments(files)) = (manifest, listing) else {
-            return Self::find::<F>(listing, from, None, read);
+            return Self::search::<F>(listing, (from, None), (Seq::ZERO, Some(Seq::ZERO)), read);
         };
         let since = since.filter(|since| manifest.marks_find(*since));
         if files.iter().any(|file| file.id.0 < manifest.oldest) {
-            return Self::search::<F>(listing, (from, since), Seq::LAST, read);
+            return Self::search::<F>(listing, (from, since), (Seq::LAST, None), read);
         }
         let has_newest = files.iter().any(|file| Some(file.id) == manifest.newest);
-        Self::search::<F>(
-            listing,
-            (if has_newest { from.max(manifest.trimmed) } else { from }, since),
-            manifest.undone,
-            read,
-        )
+        let stored = if has_newest { manifest.trimmed } else { Seq::ZERO };
+        Self::search::<F>(listing, (from.max(stored), since), (manifest.undone, Some(stored)), read)
     }
 
+    /// `stored` is the trim that a manifest confirms. With `None`, the marks need no confirmation.
     fn search<F: Framing>(
         listing: &Listing,
         (from, since): (Seq, Option<Timestamp>),
-        undone: Seq,
+        (undone, stored): (Seq, Option<Seq>),
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
         let Listing::Segments(files) = listing else {
@@ -84,8 +81,11 @@ impl StartPoint {
         // The newest mark states where the journal starts. The records before that place were trimmed. After a
         // crash, the last file can be empty, so try the file before it too.
         let newest = files.iter().rev().take(2).find_map(|file| search.last_mark(*file, |_| Some(true)));
-        let first =
+        let stated =
             newest.map(|newest| newest.mark.first).filter(|first| *first > undone).unwrap_or_default();
+        let starts: Vec<_> = files.iter().map(|file| file.id.0).collect();
+        let first = stored.map_or(stated, |stored| confirmed_trim(stated, stored, &starts));
+        let undone = if first < stated { stated } else { undone };
         let from = files.first().map_or(from, |oldest| oldest.id.0.max(first).max(from));
         let is_early = |next: Option<Seq>, latest: Option<Timestamp>| {
             next.is_some_and(|next| next <= from)
