@@ -5,10 +5,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use strandline::tools::accept_faults;
-use strandline::{Config, Directory, random_seed, timestamp};
+use strandline::{Config, Directory, OpenError, random_seed, timestamp};
+use strandline_core::RecoveryError;
 
 use super::salvage::{journals_of, open_disk};
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, is_denied};
 
 /// Continue a directory without the files that it has lost.
 ///
@@ -17,7 +18,8 @@ use crate::outcome::{Failure, Outcome};
 /// numbers, and durable subscribers that knew these numbers get a gap. A backup that still has lost records
 /// is never overwritten.
 ///
-/// Prints one line for each loss that it has accepted.
+/// Prints one line for each loss that it has accepted. It refuses corrupt records, and records that are
+/// missing between two segments; use `salvage` for those.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory of a journal, an event bus or a session
@@ -30,7 +32,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     journals_of(&*open_disk(&flags.directory)?, &flags.directory)?;
     let directory = Directory::open(&flags.directory)?;
     let faults = accept_faults(directory.disk(), &Config::new(random_seed(), timestamp()))
-        .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?;
+        .map_err(|error| explain(error).context(flags.directory.display().to_string()))?;
     let mut out = io::stdout().lock();
     for fault in &faults {
         writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
@@ -39,4 +41,17 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         writeln!(out, "no loss to accept; `strandline doctor` also looks for corrupt records")?;
     }
     Ok(Outcome::Sound)
+}
+
+fn explain(error: OpenError) -> Failure {
+    match &error {
+        OpenError::Recovery { journal, source: RecoveryError::Refused { refusal, .. } }
+            if !is_denied(refusal) =>
+        {
+            Failure::problem(anyhow::anyhow!(
+                "journal `{journal}`: {refusal}; nothing was accepted, so run `strandline doctor`, which lists every way out"
+            ))
+        }
+        _ => error.into(),
+    }
 }

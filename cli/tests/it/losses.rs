@@ -250,3 +250,17 @@ fn segments_that_return_with_their_manifest_are_retained_until_the_next_trim() {
     trim(&place.journal, 201);
     assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 201);
 }
+
+#[test]
+fn a_missing_or_corrupt_middle_segment_cannot_be_accepted() {
+    for is_missing in [true, false] {
+        let (place, names) = backed_up();
+        let path = place.path(&names[1]);
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[200..220].fill(7);
+        if is_missing { fs::remove_file(path) } else { fs::write(path, bytes) }.unwrap();
+        let before = place.files();
+        place.run("accept-loss", &[]).fails(1, &["nothing was accepted", "strandline doctor"]);
+        assert_eq!(place.files(), before);
+    }
+}

@@ -20,7 +20,7 @@ use crate::disk::switch::finish_switch;
 use crate::journal::adopt::files_to_open;
 use crate::journal::open::{OpenError, run_recovery};
 use crate::read::inspect::InspectError;
-use crate::read::survey::{faults_of, glance, kind_of, survey};
+use crate::read::survey::{Scanned, faults_of, glance, kind_of, known_journals, survey};
 
 /// A journal that was scanned, and not changed yet.
 pub(crate) struct Examined<F: Framing> {
@@ -75,6 +75,18 @@ pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>
         let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
         let closed = open_journal::<F>(disk, name, config, Intent::new(Accepts::Everything, true))?.close();
         closed.map_err(|Poison { segment, failure }| step_failed(name, "close", segment)(failure))
+    }
+    // The faults of a journal are unknown while its files are refused.
+    for journal in known_journals(&**disk)? {
+        let report = match survey(disk, &journal, ScanOptions::default(), 1)?.1 {
+            Some(Scanned::Records(found)) => found.report,
+            Some(Scanned::Events(found)) => found.report,
+            None => continue,
+        };
+        if let Verdict::Refused(refusal) = report.verdict {
+            let source = RecoveryError::Refused { refusal, report: Box::new(report) };
+            return Err(OpenError::Recovery { journal, source });
+        }
     }
     let mut faults = faults_of(disk)?;
     if let Some(fault) = faults.iter().find(|fault| !fault.kind.can_be_accepted()) {
