@@ -31,6 +31,9 @@ use crate::output::terminal::{print_table, shell_word};
 ///
 /// If `serve` has the bus open, the command sends the request to this server, which removes the files a
 /// little later. If another program has the bus open, the command fails.
+///
+/// The command refuses a directory that has lost files, and so does --dry-run; run `doctor`. If only the
+/// oldest files are lost, it warns and continues.
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("bound").args(["max_size", "max_age"]).required(true).multiple(true))]
 pub(crate) struct Flags {
@@ -129,7 +132,7 @@ fn print(document: &Document, settings: &Settings) -> Result<(), Failure> {
 }
 
 fn plan(settings: &Settings) -> Result<(Outcome, Document), Failure> {
-    let before = OfflineBus::read(&settings.directory)?;
+    let before = OfflineBus::read_to_maintain(&settings.directory)?;
     let request = settings.request();
     let answer = RunningServer::ask(&settings.directory, async |client| client.compact(&request).await)?;
     if let Some(answer) = answer {
@@ -145,13 +148,13 @@ fn compact(settings: &Settings) -> Result<(Outcome, Document), Failure> {
     let directory = match BusAccess::open(&settings.directory)? {
         BusAccess::Files(directory) => directory,
         BusAccess::Server(server) => {
-            let before = OfflineBus::read(&settings.directory)?;
+            let before = OfflineBus::read_to_maintain(&settings.directory)?;
             let (client, request) = (server.client.clone(), settings.request());
             let answer = server.answer(client.compact(&request))?;
             return Ok((Outcome::Sound, Document::from_server(settings, &before, answer)));
         }
     };
-    let before = OfflineBus::read(&settings.directory)?;
+    let before = OfflineBus::read_to_maintain(&settings.directory)?;
     let (outcome, has_subscriptions) = (before.outcome, before.has_subscriptions);
     let mut document = Document::new(settings, before)?;
     drop_events(&directory, has_subscriptions, Seq::new(document.first))?;
@@ -164,7 +167,7 @@ fn compact(settings: &Settings) -> Result<(Outcome, Document), Failure> {
             warn(format_args!("the events are dropped, but some of their space is not free yet: {error}"));
         }
     }
-    document.bytes.after = Some(OfflineBus::read(&settings.directory)?.bytes);
+    document.bytes.after = Some(OfflineBus::read_unjudged(&settings.directory)?.bytes);
     Ok((outcome, document))
 }
 

@@ -4,10 +4,11 @@
 use std::path::Path;
 
 use strandline::Directory;
-use strandline::bus::{BusConfig, BusSettings, SubscriptionStatus};
-use strandline::tools::LimitsFrom;
-use strandline::{Inspection, ReadStep};
+use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
+use strandline::tools::{LimitsFrom, faults_of};
+use strandline::{Inspection, OpenError, ReadStep, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
+use strandline_core::directory::{EVENT_JOURNAL, Fault, SUBSCRIPTIONS};
 use strandline_core::{
     EventFraming, Framing, Listing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Timestamp,
     Verdict, View,
@@ -28,7 +29,23 @@ pub(crate) fn open_to_maintain(directory: &Directory) -> Result<strandline::bus:
     let mut settings = BusSettings::keep_all();
     // A journal writes zeros in advance to make syncs of new events faster. No event is published here.
     settings.events.preallocate_bytes = 0;
-    Ok(strandline::bus::EventBus::open_limited(directory, settings, LimitsFrom::Maintenance)?.0)
+    match strandline::bus::EventBus::open_limited(directory, settings, LimitsFrom::Maintenance) {
+        Err(BusOpenError::Journal(OpenError::Incomplete(fault))) => Err(refusal(&fault)),
+        opened => Ok(opened?.0),
+    }
+}
+
+/// Returns the faults of the journals of a bus.
+fn faults_in(directory: &Path) -> Result<Vec<Fault>, Failure> {
+    let mut faults = faults_of(&open_to_read(directory)?)?;
+    faults.retain(|fault| [EVENT_JOURNAL, SUBSCRIPTIONS].contains(&fault.journal.as_str()));
+    Ok(faults)
+}
+
+fn refusal(Fault { journal, kind, .. }: &Fault) -> Failure {
+    Failure::problem(anyhow::anyhow!(
+        "journal `{journal}`: {kind}; the command is refused, because it would hide this; run `strandline doctor`, then restore the files or run `strandline accept-loss`"
+    ))
 }
 
 /// The contents of both journals.
@@ -42,7 +59,7 @@ pub(crate) struct OfflineBus {
     pub(crate) other_bytes: u64,
     /// Whether the directory has a journal of subscriptions. A plain journal of events has none.
     pub(crate) has_subscriptions: bool,
-    /// [`Outcome::Problem`] if a journal has a torn tail, which is an incomplete write at its end.
+    /// [`Outcome::Problem`] if a journal has a fault, or a torn tail: an incomplete write at its end.
     pub(crate) outcome: Outcome,
     subscriptions: Restore,
 }
@@ -68,8 +85,28 @@ impl OfflineBus {
         }
     }
 
-    /// Reads the bus of a directory.
+    /// Reads the bus of a directory, and warns about its faults.
     pub(crate) fn read(directory: &Path) -> Result<Self, Failure> {
+        Ok(Self::read_unjudged(directory)?.warn_about(&faults_in(directory)?))
+    }
+
+    /// Works like [`read`](Self::read), but fails if the directory must not be maintained.
+    pub(crate) fn read_to_maintain(directory: &Path) -> Result<Self, Failure> {
+        Self::check_exists(directory)?;
+        let faults = faults_in(directory)?;
+        match faults.iter().find(|fault| fault.stops_maintenance()) {
+            Some(fault) => Err(refusal(fault)),
+            None => Ok(Self::read_unjudged(directory)?.warn_about(&faults)),
+        }
+    }
+
+    fn warn_about(self, faults: &[Fault]) -> Self {
+        faults.iter().for_each(warn);
+        Self { outcome: if faults.is_empty() { self.outcome } else { Outcome::Problem }, ..self }
+    }
+
+    /// Reads the bus of a directory, without looking for lost files.
+    pub(crate) fn read_unjudged(directory: &Path) -> Result<Self, Failure> {
         let (events, records) = Self::sources(directory)?;
         let mut before = Records::read(records.as_ref())?;
         for _ in 1..TRIES {

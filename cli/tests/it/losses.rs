@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use strandline::bus::{EventBus, SubscribeRequest};
+
 use crate::program::{Place, Ran, feed, files_of, program, segments_of};
 
 fn record(place: &Place, key: &str, count: usize) {
@@ -263,4 +265,56 @@ fn a_missing_or_corrupt_middle_segment_cannot_be_accepted() {
         place.run("accept-loss", &[]).fails(1, &["nothing was accepted", "strandline doctor"]);
         assert_eq!(place.files(), before);
     }
+}
+
+/// Returns a bus of 400 events whose subscriber `x` has acknowledged 10, and the name of its newest segment.
+fn bus_with_subscriber() -> (Place, String) {
+    let (place, mut names) = backed_up();
+    let bus = EventBus::open(&place.journal).unwrap();
+    bus.subscribe(SubscribeRequest::durable("x").after(10)).unwrap();
+    bus.close().unwrap();
+    (place, names.pop().unwrap())
+}
+
+fn shorten(place: &Place, name: &str) {
+    let bytes = fs::read(place.path(name)).unwrap();
+    fs::write(place.path(name), &bytes[..bytes.len() / 2]).unwrap();
+}
+
+fn assert_refused(place: &Place, command: &str, flags: &[&str]) {
+    let before = place.files();
+    let ran = place.run(command, flags);
+    assert!(ran.code == 1 && ran.err.contains("doctor") && ran.err.contains("accept-loss"), "{ran:?}");
+    assert!(place.files() == before, "{command} has changed the files");
+}
+
+#[test]
+fn maintenance_of_a_bus_accepts_no_loss() {
+    for is_missing in [true, false] {
+        let (place, newest) = bus_with_subscriber();
+        if is_missing {
+            fs::remove_file(place.path(&newest)).unwrap();
+        } else {
+            shorten(&place, &newest);
+        }
+        let commands: [(_, &[_]); 4] = [
+            ("compact", &["--max-age", "1d", "--dry-run"]),
+            ("compact", &["--max-age", "1d"]),
+            ("ack", &["x", "20", "--force"]),
+            ("subscriptions", &["--remove", "x"]),
+        ];
+        commands.iter().for_each(|(command, flags)| assert_refused(&place, command, flags));
+        place.run("accept-loss", &[]).succeeds();
+        commands.iter().for_each(|(command, flags)| _ = place.run(command, flags).succeeds());
+    }
+}
+
+#[test]
+fn compacting_a_journal_keeps_the_evidence_of_a_loss() {
+    let (place, names) = backed_up();
+    fs::remove_file(place.path(&names[0])).unwrap();
+    place.run("compact", &["--max-size", "9MiB"]).fails(1, &["gone without a trim"]);
+    assert_eq!(cause(&place), "oldest_missing");
+    shorten(&place, names.last().unwrap());
+    assert_refused(&place, "compact", &["--max-age", "1d"]);
 }

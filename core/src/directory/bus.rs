@@ -84,7 +84,7 @@ pub enum LimitsFrom {
     Settings,
     /// These limits, and otherwise the stored ones.
     Given(BusLimits),
-    /// The settings, for this opening only. The stored limits stay.
+    /// The settings, for this opening only. The stored limits stay, and no loss is accepted.
     Maintenance,
 }
 
@@ -102,10 +102,9 @@ impl LimitsFrom {
             Self::Given(limits) => limits,
             Self::Maintenance => stored,
         };
-        let intent = Intent {
-            limits: given.or(stored),
-            ..Intent::new(Accepts::LostEvents, !matches!(self, Self::Settings))
-        };
+        let accepts = if matches!(self, Self::Maintenance) { Accepts::Lasting } else { Accepts::LostEvents };
+        let intent =
+            Intent { limits: given.or(stored), ..Intent::new(accepts, !matches!(self, Self::Settings)) };
         (if matches!(self, Self::Maintenance) { BusLimits::of(config) } else { intent.limits }, intent)
     }
 }

@@ -19,6 +19,13 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// Whether maintenance must leave the directory alone. Only the loss of the oldest files can still be
+    /// seen after an opening.
+    #[must_use]
+    pub const fn stops_maintenance(&self) -> bool {
+        !matches!(self.kind, FaultKind::OldestMissing(_))
+    }
+
     /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them
     /// may have no command.
     #[must_use]

@@ -22,6 +22,8 @@ pub enum Accepts {
     LostEvents,
     /// All faults, because an operator has accepted them.
     Everything,
+    /// Only those that can still be seen afterwards, because the caller only maintains the directory.
+    Lasting,
 }
 
 /// The wishes of the caller that opens a journal.
@@ -221,6 +223,7 @@ impl Opening {
 fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {
     let reports_gaps = accepts == Accepts::LostEvents && fault.journal.as_str() == EVENT_JOURNAL;
     match fault.kind {
+        _ if accepts == Accepts::Lasting => !fault.stops_maintenance(),
         FaultKind::OldestMissing(_) | FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => true,
         _ if accepts == Accepts::Everything => fault.kind.can_be_accepted(),
         FaultKind::NewestMissing(_) => reports_gaps || is_expendable,

@@ -47,7 +47,7 @@ pub fn free_trimmed(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), OpenErr
     let name = JournalName::parse(EVENT_JOURNAL)?;
     let config = Config { index_events: true, preallocate_bytes: 0, ..config.clone() };
     let open =
-        || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Nothing, true));
+        || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Lasting, true));
     let mut journal = open()?;
     let first = journal.core.view().first();
     let mut splits = Split::plan(journal.core.view(), config.segment_bytes, first);
