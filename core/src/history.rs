@@ -37,6 +37,8 @@ impl FromStr for HistoryId {
 pub struct History {
     /// Each history, oldest first, with the first number that it does not share with the one before.
     pub(crate) branches: Vec<(HistoryId, Seq)>,
+    /// Whether durable events were lost at a branch, and the bus has not recorded the gaps for them yet.
+    pub(crate) has_new_loss: bool,
 }
 
 impl History {

@@ -1,8 +1,9 @@
 //! Directories that have lost files, and their backups.
 
 use std::fs;
+use std::time::Duration;
 
-use strandline::bus::{EventBus, SubscribeRequest};
+use strandline::bus::{EventBus, GapReason, Received, SubscribeRequest};
 
 use crate::program::{Place, Ran, feed, files_of, program, segments_of};
 
@@ -317,4 +318,63 @@ fn compacting_a_journal_keeps_the_evidence_of_a_loss() {
     assert_eq!(cause(&place), "oldest_missing");
     shorten(&place, names.last().unwrap());
     assert_refused(&place, "compact", &["--max-age", "1d"]);
+}
+
+/// Publishes an event and connects `x`. If it gets a gap, acknowledges it and returns its start and reason.
+fn gap_of_subscriber(bus: &EventBus) -> Option<(u64, GapReason)> {
+    bus.publish(strandline::EventDraft::new("t", "s", b"1")).unwrap();
+    let mut subscriber = bus.subscribe(SubscribeRequest::durable("x")).unwrap();
+    match subscriber.recv(Some(Duration::from_secs(60))).unwrap() {
+        Received::Gap(gap) => {
+            subscriber.acknowledge(gap.resume_after).unwrap();
+            Some((gap.from.get(), gap.reason))
+        }
+        Received::Events(_) => None,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_subscriber_that_had_not_reached_the_lost_events_gets_one_gap() {
+    for (is_missing, is_accepted) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (place, newest) = bus_with_subscriber();
+        if is_missing {
+            fs::remove_file(place.path(&newest)).unwrap();
+        } else {
+            shorten(&place, &newest);
+        }
+        if is_accepted {
+            place.run("accept-loss", &[]).succeeds();
+            record(&place, "new", 200);
+        }
+        for expected in [Some((11, GapReason::PastEnd)), None] {
+            assert_eq!(gap_of_subscriber(&EventBus::open(&place.journal).unwrap()), expected);
+        }
+    }
+}
+
+#[test]
+fn a_salvage_that_does_not_know_the_lost_numbers_still_causes_a_gap() {
+    let ((place, newest), copy) = (bus_with_subscriber(), Place::new());
+    // After a kill, the stored end is the start of the newest segment.
+    let path = place.path("event-journal.manifest");
+    let mut manifest =
+        strandline_core::directory::ManifestFile::decode(&fs::read(&path).unwrap()).unwrap().manifest;
+    manifest.end = manifest.newest.unwrap().0;
+    fs::write(path, manifest.encode_file()).unwrap();
+    fs::remove_file(place.path(&newest)).unwrap();
+    assert_eq!(place.run("salvage", &["--to", copy.journal.to_str().unwrap()]).code, 1);
+    assert_eq!(gap_of_subscriber(&EventBus::open(&copy.journal).unwrap()), Some((11, GapReason::PastEnd)));
+}
+
+#[test]
+fn a_subscriber_that_is_behind_gets_no_gap_after_a_restore_or_on_a_node() {
+    let ((place, newest), copy) = (bus_with_subscriber(), Place::new());
+    place.run("restore", &["--to", copy.journal.to_str().unwrap(), "--until", "200"]).succeeds();
+    assert_eq!(gap_of_subscriber(&EventBus::open(&copy.journal).unwrap()), None);
+
+    fs::remove_file(place.path(&newest)).unwrap();
+    let node = EventBus::open(&place.journal).unwrap();
+    node.ignore_history();
+    assert_eq!(gap_of_subscriber(&node), None);
 }

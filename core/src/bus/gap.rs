@@ -15,7 +15,8 @@ pub enum GapReason {
     /// Retention dropped the events because of the limit on size or age.
     Expired,
     /// The subscriber is ahead of the journal, which was emptied or restored from a copy. New events may have
-    /// reached the subscriber's number since.
+    /// reached the subscriber's number since. Every durable subscriber also gets this reason if the journal
+    /// has lost its newest events.
     PastEnd,
     /// The events cannot be read, because their bytes changed or their file is missing.
     Corrupt,
@@ -40,9 +41,7 @@ impl fmt::Display for GapReason {
             Self::TooMany => "more events were missed than a replay delivers",
             Self::Expired => "retention dropped them",
             Self::Corrupt => "they are corrupt; the log names the file",
-            Self::PastEnd => {
-                "the subscriber is ahead of the journal, which was emptied or restored from a copy"
-            }
+            Self::PastEnd => "the journal has lost its newest events, or was emptied or restored from a copy",
         })
     }
 }

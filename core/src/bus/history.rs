@@ -22,10 +22,20 @@ impl EventBus {
     }
 
     /// Stops reporting and checking histories. The nodes of a cluster have the same events in different
-    /// directories.
+    /// directories. A node gets lost events back from the log, so those who had not reached them need no gap.
     #[doc(hidden)]
     pub fn ignore_history(&mut self) {
-        self.history = History::default();
+        if !core::mem::take(&mut self.history).has_new_loss {
+            return;
+        }
+        for subscription in self.subscriptions.values_mut().filter(|found| found.connection.is_none()) {
+            let from = subscription.resume_from;
+            if subscription.gap.take_if(|gap| gap.reason == GapReason::PastEnd && gap.from == from).is_some()
+            {
+                subscription.touch(Unrecorded::Everything);
+                self.urgent = true;
+            }
+        }
     }
 
     /// Returns whether the position in a request belongs to another history.
@@ -67,7 +77,13 @@ impl Subscription {
         }
     }
 
-    /// Compares a restored subscription with the history, and adds a gap if it reaches past `reused_from`.
+    /// Returns whether no gap tells the subscriber that events are gone. `first` is the oldest retained one.
+    fn expects_all_events(&self, first: Seq) -> bool {
+        self.resume_from >= first && self.gap.is_none_or(|gap| gap.reason == GapReason::TooMany)
+    }
+
+    /// Compares a restored subscription with the history, and adds a gap if it reaches past `reused_from`,
+    /// or if events were lost that it had not reached.
     pub(super) fn fit_to_history(
         &mut self,
         history: &History,
@@ -83,6 +99,11 @@ impl Subscription {
             self.resume_from = self.resume_from.min(reused.max(first));
             self.acknowledged = self.acknowledged.min(reused.previous());
             self.delivered = self.acknowledged;
+            self.touch(Unrecorded::Everything);
+        } else if history.has_new_loss && !is_current && self.expects_all_events(first) {
+            // New events take the lost numbers, so the gap cannot wait until the subscriber reaches them.
+            self.gap =
+                Some(RecordedGap { from: self.resume_from, end, count: None, reason: GapReason::PastEnd });
             self.touch(Unrecorded::Everything);
         }
         // Deliveries are not recorded. So the subscriber may have any event of the history that it followed.

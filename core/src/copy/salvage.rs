@@ -248,7 +248,10 @@ impl Salvage {
             lost.extend(summary.lost.iter().filter(|lost| summary.range.contains(&lost.start)).cloned());
             lost.sort_by_key(|lost| lost.start);
         }
-        let history = if old.history.current().is_some() { old.history } else { written.history.clone() };
+        let mut history = if old.history.current().is_some() { old.history } else { written.history.clone() };
+        // Without a placeholder at the end, nothing else shows subscribers that the newest files were lost.
+        let has_placeholder = summary.lost.last().is_some_and(|lost| lost.end == summary.range.end);
+        history.has_new_loss |= old.has_events && self.newest < old.newest && !has_placeholder;
         Manifest {
             origin: if self.stated_first < Some(first) { first } else { old.origin.min(first) },
             reused_from: old.reused_from,

@@ -83,6 +83,7 @@ impl Keeper {
     /// Notes that each subscription that knew reused numbers has a durable gap.
     pub const fn note_gaps_recorded(&mut self) {
         self.manifest.reused_from = None;
+        self.manifest.history.has_new_loss = false;
     }
 
     /// Whether the file has all changes.

@@ -124,6 +124,7 @@ impl Manifest {
             replay_events_max.is_some(),
             self.has_events,
             self.is_session,
+            self.history.has_new_loss,
         ];
         let mut out = Vec::from(MAGIC);
         out.put_u16_le(VERSION);
@@ -193,7 +194,10 @@ impl Manifest {
                 age_ms_max: flag(4).then_some((age != NULL).then_some(age)),
                 replay_events_max: flag(5).then_some(replay),
             },
-            history: History { branches: pairs(fields, |[id, at]| (HistoryId(id), Seq::new(at)))? },
+            history: History {
+                branches: pairs(fields, |[id, at]| (HistoryId(id), Seq::new(at)))?,
+                has_new_loss: flag(8),
+            },
             lost: pairs(fields, |[start, end]| Seq::new(start)..Seq::new(end))?,
         };
         Ok((generation, manifest))

@@ -199,6 +199,7 @@ impl Opening {
             manifest.history.branch(random(), at);
             if own.name.as_str() == EVENT_JOURNAL {
                 manifest.reused_from = Some(manifest.reused_from.map_or(at, |earlier| earlier.min(at)));
+                manifest.history.has_new_loss |= self.faults.iter().any(loses_unseen);
             }
             self.needs_manifest = true;
         }
@@ -218,6 +219,11 @@ impl Opening {
             report,
         )
     }
+}
+
+/// Whether events may be lost without a hole in the numbers, so that no subscriber would miss them.
+const fn loses_unseen(fault: &Fault) -> bool {
+    matches!(fault.kind, FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::ForeignSegment(_))
 }
 
 fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {
