@@ -378,3 +378,19 @@ fn a_subscriber_that_is_behind_gets_no_gap_after_a_restore_or_on_a_node() {
     node.ignore_history();
     assert_eq!(gap_of_subscriber(&node), None);
 }
+
+#[test]
+fn a_bus_without_any_file_of_its_subscriptions_is_reported() {
+    let ((place, _), events) = (bus_with_subscriber(), Place::new());
+    EventBus::open(&place.journal).unwrap().events().backup(&events.journal).unwrap();
+    events.run("verify", &[]).succeeds();
+
+    for name in place.files().keys().filter(|name| name.starts_with("subscriptions")) {
+        fs::remove_file(place.path(name)).unwrap();
+    }
+    place.run("verify", &[]).fails(1, &["`subscriptions`", "missing"]);
+    assert_eq!(place.run("doctor", &[]).code, 1);
+    assert_refused(&place, "compact", &["--max-age", "1d"]);
+    place.run("accept-loss", &[]).succeeds();
+    place.run("doctor", &[]).succeeds();
+}

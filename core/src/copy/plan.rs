@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::directory::{EVENT_JOURNAL, Fault, FaultKind, Manifest, Survey, judge};
+use crate::directory::{EVENT_JOURNAL, Fault, FaultKind, Manifest, SUBSCRIPTIONS, Survey, judge};
 use crate::journal::push_mark;
 use crate::{BackupPlan, Framing, JournalName, Mark, Report, SegmentView, Seq, Timestamp, View};
 
@@ -57,6 +57,9 @@ impl CopyPlan {
             (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), needed.max(oldest));
         }
         (manifest.newest, manifest.end) = (kept.last().map(|segment| segment.id()), end);
+        // A copy of the events alone is a plain journal.
+        manifest.has_subscriptions &=
+            Survey::find(earlier, SUBSCRIPTIONS).is_some_and(|found| found.extent.is_some());
         manifest.copied_from = Some(oldest);
         manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
         let latest = report.latest.unwrap_or(Timestamp::from_millis(0));

@@ -165,7 +165,10 @@ fn lost_end(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
     let last = survey.files.last();
     let is_emptied =
         last.is_some_and(|last| last.len == 0 && (manifest.is_tagged(last.id) || manifest.end > end));
-    if last.map(|last| last.id) < manifest.newest || is_emptied || known_end > end && !is_handled {
+    let is_demanded = survey.name.as_str() == SUBSCRIPTIONS
+        && Survey::find(surveys, EVENT_JOURNAL).is_some_and(Survey::has_subscriptions);
+    let lacks_newest = last.map(|last| last.id) < manifest.newest || last.is_none() && is_demanded;
+    if lacks_newest || is_emptied || known_end > end && !is_handled {
         return Some(FaultKind::NewestMissing(end..manifest.end.max(known_end)));
     }
     if end < manifest.end && last.is_some() {

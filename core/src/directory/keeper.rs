@@ -86,6 +86,11 @@ impl Keeper {
         self.manifest.history.has_new_loss = false;
     }
 
+    /// Notes that the first segment of the subscriptions to these events is durable.
+    pub const fn note_subscriptions(&mut self) {
+        self.manifest.has_subscriptions = true;
+    }
+
     /// Whether the file has all changes.
     #[must_use]
     pub fn is_stored(&self) -> bool {

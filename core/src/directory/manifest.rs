@@ -54,6 +54,8 @@ pub struct Manifest {
     pub has_events: bool,
     /// Whether a session has opened the journal.
     pub is_session: bool,
+    /// Whether the journal has the events of a bus whose journal of subscriptions was durably created.
+    pub has_subscriptions: bool,
     /// Whether the last program that opened the journal kept its trimmed segments.
     pub keeps_old: bool,
     /// The limits that the bus was given.
@@ -125,6 +127,7 @@ impl Manifest {
             self.has_events,
             self.is_session,
             self.history.has_new_loss,
+            self.has_subscriptions,
         ];
         let mut out = Vec::from(MAGIC);
         out.put_u16_le(VERSION);
@@ -189,6 +192,7 @@ impl Manifest {
             keeps_old: flag(2),
             has_events: flag(6),
             is_session: flag(7),
+            has_subscriptions: flag(9),
             limits: BusLimits {
                 size: flag(3).then_some((compact_above, bytes_max)),
                 age_ms_max: flag(4).then_some((age != NULL).then_some(age)),

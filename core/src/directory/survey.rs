@@ -227,6 +227,12 @@ impl Survey {
         self.manifest().is_some_and(|manifest| manifest.is_session)
     }
 
+    /// Whether the journal has the events of a bus, which must also have a journal of subscriptions.
+    #[must_use]
+    pub fn has_subscriptions(&self) -> bool {
+        self.manifest().is_some_and(|manifest| manifest.has_subscriptions)
+    }
+
     /// Whether no file has any bytes.
     pub(crate) fn is_empty(&self) -> bool {
         self.files.iter().all(|file| file.len == 0)

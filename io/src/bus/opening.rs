@@ -5,19 +5,19 @@ use std::sync::Arc;
 use strandline_core::bus::Restore;
 use strandline_core::copy::Split;
 use strandline_core::directory::{
-    Budget, BusRefusal, EVENT_JOURNAL, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus,
+    Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus,
 };
-use strandline_core::{EventFraming, JournalName, RecordFraming};
+use strandline_core::{EventFraming, JournalName, RecordFraming, SegmentId};
 
 use super::settings::budget;
 use super::{BusOpenError, BusSettings};
 use crate::copy::split::split_segments;
 use crate::disk::Disk;
 use crate::disk::listing::ListingError;
-use crate::disk::manifest::read_manifest;
+use crate::disk::manifest::{read_manifest, unless_short};
 use crate::disk::switch::finish_switch;
 use crate::journal::open::OpenError;
-use crate::journal::opening::{Examined, Opened, open_journal};
+use crate::journal::opening::{Examined, Opened, open_journal, step_failed};
 use crate::read::offline::OfflineReader;
 use crate::read::reader::ReadStep;
 
@@ -85,6 +85,11 @@ pub fn open_bus(
     let records_opening = records.decide(intent)?;
     let records = records.recover(records_opening)?;
     let mut events = events.recover(opening)?;
+    unless_short(events.performer.note(Keeper::note_subscriptions)).map_err(step_failed(
+        &name,
+        "write the manifest for",
+        SegmentId(events.report.end),
+    ))?;
 
     let splits = Split::for_bus(events.core.view(), &budget);
     split_segments(&events, &splits, config.salt_seed).map_err(BusOpenError::Split)?;

@@ -119,7 +119,9 @@ pub(crate) fn survey_all(
 ) -> Result<Vec<(Survey, Option<Scanned>)>, InspectError> {
     let mut all =
         names.iter().map(|name| survey(disk, name, options, tries)).collect::<Result<Vec<_>, _>>()?;
-    let referring = all.iter().filter(|(survey, _)| survey.references.is_some() || survey.is_session());
+    let referring = all.iter().filter(|(survey, _)| {
+        survey.references.is_some() || survey.is_session() || survey.has_subscriptions()
+    });
     let missing: Vec<_> = referring.flat_map(|(survey, _)| partners(&survey.name)).collect();
     for name in missing
         .iter()
