@@ -7,16 +7,21 @@ use clap::Args;
 use strandline::tools::accept_faults;
 use strandline::{Config, Directory, OpenError, random_seed, timestamp};
 use strandline_core::RecoveryError;
+use strandline_core::directory::Fault;
 
 use super::salvage::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};
+
+/// The step that replaces the events of a session.
+pub(super) const REBUILD: &str =
+    "move the files events-*.seg away and open the session with `rebuild_events`";
 
 /// Continue a directory without the files that it has lost.
 ///
 /// Run `doctor` first, which shows what is lost, and stop the writer. The command deletes no record.
 /// Afterwards, the directory is sound and opens. If its newest records are lost, new records may get their
 /// numbers, and durable subscribers that knew these numbers get a gap. A backup that still has lost records
-/// is never overwritten.
+/// is never overwritten. A session that has lost its newest commands must also rebuild its events.
 ///
 /// Prints one line for each loss that it has accepted. It refuses corrupt records, and records that are
 /// missing between two segments; use `salvage` for those.
@@ -36,6 +41,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let mut out = io::stdout().lock();
     for fault in &faults {
         writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
+    }
+    if faults.iter().any(Fault::outdates_events) {
+        writeln!(
+            out,
+            "next: {REBUILD}; it does not open with events of lost commands, which `doctor` cannot see"
+        )?;
     }
     if faults.is_empty() {
         writeln!(out, "no loss to accept; `strandline doctor` also looks for corrupt records")?;

@@ -394,3 +394,17 @@ fn a_bus_without_any_file_of_its_subscriptions_is_reported() {
     place.run("accept-loss", &[]).succeeds();
     place.run("doctor", &[]).succeeds();
 }
+
+#[test]
+fn the_ways_out_of_lost_commands_name_the_steps_of_the_session() {
+    let place = Place::new();
+    let directory = strandline::Directory::open(&place.journal).unwrap();
+    let (input, _) =
+        strandline::RecordJournal::open_with(&directory, "input", strandline::Config::default()).unwrap();
+    input.append_all([&b"command"[..]; 50]).unwrap();
+    drop((input, directory));
+    shorten(&place, "input-00000000000000000000.seg");
+    let doctor = place.run("doctor", &[]);
+    assert!(doctor.lines().iter().any(|way| way.contains("salvage") && way.contains("`skip`")), "{doctor:?}");
+    assert!(place.run("accept-loss", &[]).succeeds().text().contains("`rebuild_events`"));
+}

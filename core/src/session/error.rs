@@ -213,10 +213,14 @@ impl fmt::Display for Difference {
             Some(command) => {
                 let role = if self.replayed.is_some() { "caused by command" } else { "the last command is" };
                 let bytes = Shown { bytes: &self.command_bytes, from: None, text: &self.described.command };
-                write!(f, "; {role} {command}, {bytes}")
+                write!(f, "; {role} {command}, {bytes}")?;
             }
-            None => write!(f, "; the session has no commands"),
+            None => write!(f, "; the session has no commands")?,
         }
+        if self.recorded.is_some() && self.replayed.is_none() {
+            f.write_str("; if `input` has lost its newest commands, restore a backup, or move the files of `events` away and set `rebuild_events`")?;
+        }
+        Ok(())
     }
 }
 

@@ -5,8 +5,9 @@ use std::path::Path;
 use strandline_core::Seq;
 use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, Manifest};
 
-use super::ways_out::{WayOut, salvage_command};
+use super::ways_out::{WayOut, salvage_command, with_skip};
 use super::{Diagnosis, Explanation, Positions, Records};
+use crate::commands::accept_loss::REBUILD;
 use crate::commands::salvage::describe_records;
 use crate::output::terminal::shell_word;
 
@@ -78,24 +79,23 @@ impl Diagnosis {
             if !lacks_setup {
                 self.add_way(
                     &salvage_command(directory),
-                    "the records that are gone or invalid; it lists them",
+                    &with_skip(journal, "the records that are gone or invalid; it lists them"),
                 );
             }
         }
         self.add_way("put the original files back", "nothing");
         self.add_way("restore a backup", "the records that are newer than the backup");
-        let rebuild = "move the files events-*.seg away and open the session with `rebuild_events`";
         if all.iter().all(|fault| fault.kind.can_be_accepted()) {
             let accept = format!("strandline accept-loss {}", shell_word(&directory.display().to_string()));
             self.add_way(
-                &if fault.outdates_events() { format!("{accept}, then {rebuild}") } else { accept },
+                &if fault.outdates_events() { format!("{accept}, then {REBUILD}") } else { accept },
                 &loses,
             );
         } else if !lacks_commands
             && journal.as_str() == EVENTS
             && matches!(fault.kind, FaultKind::SessionNeeds(_))
         {
-            self.add_way(rebuild, "the events of trimmed commands");
+            self.add_way(REBUILD, "the events of trimmed commands");
         } else if matches!(&fault.kind, FaultKind::SessionNeeds(lost) if lost.start > Seq::ZERO)
             && journal.as_str() == INPUT
         {

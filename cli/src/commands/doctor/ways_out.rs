@@ -36,7 +36,8 @@ pub(super) fn ways_out(
         add("open the journal, which truncates the file".to_string(), loses);
     }
     add("restore a backup".to_string(), "the records that are newer than the backup".to_string());
-    add(salvage_command(directory), describe_lost(problems));
+    let (lost, is_whole) = (describe_lost(problems), problems.iter().all(|problem| problem.lost.is_empty()));
+    add(salvage_command(directory), if is_whole { lost } else { with_skip(name, &lost) });
     if name.as_str() == SUBSCRIPTIONS {
         let action = format!("move the files {name}-* out of the directory");
         add(action, "all durable subscriptions, but no event".to_string());
@@ -106,6 +107,16 @@ fn describe_lost(problems: &[Problem]) -> String {
         true => "unknown; `strandline salvage` lists the lost records".to_string(),
         false => lost.join(", "),
     }
+}
+
+/// Adds the steps that a session needs to the description of the records that a salvage loses.
+pub(super) fn with_skip(journal: &JournalName, loses: &str) -> String {
+    if journal.as_str() != INPUT {
+        return loses.to_string();
+    }
+    format!(
+        "{loses}; a session that needs lost commands opens only with `skip`, and perhaps `rebuild_events`"
+    )
 }
 
 pub(super) fn salvage_command(directory: &Path) -> String {

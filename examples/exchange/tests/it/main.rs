@@ -5,6 +5,7 @@ mod determinism; // Events depend only on the setup and the commands.
 mod floor; // Helpers that run an exchange and describe its events as text.
 mod generated_codec; // The exchange's codec agrees with a generated one.
 mod golden; // Messages encode to known bytes.
+mod losses; // The ways out for a session that has lost commands.
 mod material; // Generators of random messages.
 mod model; // A simple model of the exchange.
 mod program; // The program: sessions that are repeated, killed and continued.

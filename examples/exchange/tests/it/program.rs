@@ -59,7 +59,7 @@ impl Ran {
     }
 
     /// Asserts the exit code, and that standard error is one line from the program with these words.
-    fn fails(&self, code: i32, words: &[&str]) {
+    pub(crate) fn fails(&self, code: i32, words: &[&str]) {
         assert_eq!(self.code, Some(code), "{self:?}");
         assert!(self.err.starts_with("strandline-exchange: "), "{self:?}");
         assert_eq!(self.err.lines().count(), 1, "{self:?}");

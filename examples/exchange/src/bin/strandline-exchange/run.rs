@@ -47,6 +47,13 @@ pub(crate) struct Flags {
     /// Print the number of each answered command on its own line
     #[arg(long)]
     answered: bool,
+    /// Make the events again after the files events-*.seg were moved away; submits no commands
+    #[arg(long)]
+    rebuild_events: bool,
+    /// Skip this recorded command for good, and if a salvage has lost it, the earlier lost ones; submits no
+    /// commands
+    #[arg(long, value_name = "COMMAND")]
+    skip: Option<u64>,
 }
 
 /// The largest number of commands. It limits the memory for the schedule of the clock.
@@ -62,12 +69,22 @@ fn settings(flags: &Flags) -> SessionSettings {
         let segment_bytes = small.unwrap_or(Config::default().segment_bytes);
         Config { keeps_old: flags.trim, segment_bytes, ..Config::default() }
     };
-    let snapshot_every = flags.snapshot_every;
-    SessionSettings { input: config(), events: config(), snapshot_every, ..SessionSettings::default() }
+    SessionSettings {
+        input: config(),
+        events: config(),
+        snapshot_every: flags.snapshot_every,
+        rebuild_events: flags.rebuild_events,
+        skip: flags.skip.map(Seq::new),
+        ..SessionSettings::default()
+    }
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<ExitCode, Box<dyn Error>> {
     let directory = Directory::open(&flags.directory)?;
+    if flags.rebuild_events || flags.skip.is_some() {
+        // Any session can be repaired, but a workload continues only a deterministic and complete one.
+        return finish(&Session::open(&directory, settings(flags))?.0);
+    }
     let setup = Workload::setup().to_bytes();
     let (session, _) = Session::<Exchange>::open_or_create_with(&directory, &setup, settings(flags))?;
     let Flags { commands, seed, deterministic, .. } = *flags;
@@ -88,6 +105,11 @@ pub(crate) fn run(flags: &Flags) -> Result<ExitCode, Box<dyn Error>> {
     });
     progress.finish_and_clear();
     result?;
+    finish(&session)
+}
+
+/// Closes the session, and prints its size.
+fn finish(session: &Session<Exchange>) -> Result<ExitCode, Box<dyn Error>> {
     let [commands, events] = [SessionJournal::Input, SessionJournal::Events]
         .map(|journal| Seq::new(1).until(session.durable_end(journal)));
     session.close()?;
