@@ -8,7 +8,7 @@ use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
 use strandline::tools::{LimitsFrom, faults_of};
 use strandline::{Inspection, OpenError, ReadStep, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
-use strandline_core::directory::{EVENT_JOURNAL, Fault, SUBSCRIPTIONS};
+use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
 use strandline_core::{
     EventFraming, Framing, Listing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Timestamp,
     Verdict, View,
@@ -87,7 +87,10 @@ impl OfflineBus {
 
     /// Reads the bus of a directory, and warns about its faults.
     pub(crate) fn read(directory: &Path) -> Result<Self, Failure> {
-        Ok(Self::read_unjudged(directory)?.warn_about(&faults_in(directory)?))
+        let (bus, mut faults) = (Self::read_unjudged(directory)?, faults_in(directory)?);
+        // The gaps of these subscribers show this fault.
+        faults.retain(|fault| !matches!(fault.kind, FaultKind::SubscribersAhead(_)));
+        Ok(bus.warn_about(&faults))
     }
 
     /// Works like [`read`](Self::read), but fails if the directory must not be maintained.
