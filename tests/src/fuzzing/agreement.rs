@@ -150,6 +150,15 @@ fn kept(expected: &Expected) -> Vec<Owned> {
     expected.records.iter().filter(|record| record.seq >= expected.first).cloned().collect()
 }
 
+/// Returns the start of a directory without a manifest. Its marks state `stated`, but trim no whole file.
+pub(super) fn start_without_manifest(files: &BTreeMap<u64, Vec<u8>>, stated: u64) -> u64 {
+    let mut starts = files.keys().copied();
+    match (starts.next(), starts.next()) {
+        (Some(oldest), Some(second)) if second <= stated => oldest,
+        _ => stated,
+    }
+}
+
 pub(super) fn name() -> JournalName {
     JournalName::parse(JOURNAL).expect("a valid journal name")
 }
@@ -191,7 +200,8 @@ fn bounded<T>(disk: &WatchedDisk, files: &BTreeMap<u64, Vec<u8>>, pass: impl FnO
     result
 }
 
-/// Compares the results of `verify`, `cat` and `tail` with those of the second implementation.
+/// Compares the results of `verify`, `cat` and `tail` with those of the second implementation. Returns the
+/// report that a recovery must give, which knows no manifests and follows the marks.
 fn inspect<F: Known>(
     disk: &Arc<WatchedDisk>,
     files: &BTreeMap<u64, Vec<u8>>,
@@ -203,6 +213,9 @@ fn inspect<F: Known>(
     let found = bounded(disk, files, || {
         inspect_at_rest::<F>(disk.clone(), target, options).expect("the journal exists")
     });
+    let (stated, is_refused) = (expected.first, matches!(expected.verdict, PlainVerdict::Refused { .. }));
+    let first = if is_refused { stated } else { start_without_manifest(files, stated) };
+    let expected = &Expected { first, ..expected.clone() };
     check_report(&found.report, expected);
     let records = kept(expected);
     for (until, end) in [(ReadUpTo::Written, expected.end), (ReadUpTo::Durable, expected.proven_end)] {
@@ -224,7 +237,9 @@ fn inspect<F: Known>(
         let wanted: Vec<Owned> = records.iter().filter(|record| record.seq < end).cloned().collect();
         assert_eq!(printed, wanted, "{until:?}");
     }
-    found.report
+    let mut report = found.report;
+    report.first = Seq::new(stated);
+    report
 }
 
 fn check_report(report: &Report, expected: &Expected) {

@@ -14,7 +14,7 @@ use strandline::core::{
 };
 use strandline::{JournalSalvage, Problem, ReadStep, Target, VerifyingReader};
 
-use super::agreement::{CheckSettings, Known, disk_of, name};
+use super::agreement::{CheckSettings, Known, disk_of, name, start_without_manifest};
 use super::journal_bytes::{Control, split_into_files};
 use super::journal_pieces::build_files;
 use super::plain::{Owned, Plain, Sum, frame, stated_len};
@@ -85,7 +85,8 @@ fn check<F: Known>(files: &Files, written: Option<&WrittenJournal>, needed: Need
         assert_eq!(Some(record), written.records.get(&record.seq).map(|it| &it.record), "never written");
     }
     if written.files == written.sound {
-        let retained = written.records.range(needed.from.max(written.first)..).map(|(_, it)| &it.record);
+        let first = start_without_manifest(files, written.first);
+        let retained = written.records.range(needed.from.max(first)..).map(|(_, it)| &it.record);
         let number = |record: &Owned| (Some(record.timestamp) >= needed.since).then_some(record.seq);
         let wanted: Vec<_> = retained.filter_map(number).collect();
         assert_eq!(
