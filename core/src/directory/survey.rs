@@ -98,8 +98,8 @@ pub fn adopted_segment(head: &[u8]) -> SegmentId {
 }
 
 /// Returns how much counts of a trim up to `stated` that marks state. A manifest confirms the trim up to
-/// `stored`, and `starts` are the first numbers of the files. Marks alone never trim a whole file that exists,
-/// because a segment that was put back looks like one whose removal had not begun.
+/// `stored`, and `starts` are the first numbers of the files. Marks alone never trim a whole file that
+/// exists, because a segment that was put back looks like one whose removal had not begun.
 pub(crate) fn confirmed_trim(stated: Seq, stored: Seq, starts: &[Seq]) -> Seq {
     let certain = starts.iter().min().map_or(stored, |oldest| stored.max(*oldest));
     let trims_file = starts.iter().any(|start| certain < *start && *start <= stated);
