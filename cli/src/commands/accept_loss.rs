@@ -5,19 +5,26 @@ use std::path::PathBuf;
 
 use clap::Args;
 use strandline::tools::accept_faults;
-use strandline::{Config, Directory, random_seed, timestamp};
+use strandline::{Config, Directory, OpenError, random_seed, timestamp};
+use strandline_core::RecoveryError;
+use strandline_core::directory::Fault;
 
 use super::salvage::{journals_of, open_disk};
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, is_denied};
+
+/// The step that replaces the events of a session.
+pub(super) const REBUILD: &str =
+    "move the files events-*.seg away and open the session with `rebuild_events`";
 
 /// Continue a directory without the files that it has lost.
 ///
 /// Run `doctor` first, which shows what is lost, and stop the writer. The command deletes no record.
 /// Afterwards, the directory is sound and opens. If its newest records are lost, new records may get their
 /// numbers, and durable subscribers that knew these numbers get a gap. A backup that still has lost records
-/// is never overwritten.
+/// is never overwritten. A session that has lost its newest commands must also rebuild its events.
 ///
-/// Prints one line for each loss that it has accepted.
+/// Prints one line for each loss that it has accepted. It refuses corrupt records, and records that are
+/// missing between two segments; use `salvage` for those.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory of a journal, an event bus or a session
@@ -30,13 +37,32 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     journals_of(&*open_disk(&flags.directory)?, &flags.directory)?;
     let directory = Directory::open(&flags.directory)?;
     let faults = accept_faults(directory.disk(), &Config::new(random_seed(), timestamp()))
-        .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?;
+        .map_err(|error| explain(error).context(flags.directory.display().to_string()))?;
     let mut out = io::stdout().lock();
     for fault in &faults {
         writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
+    }
+    if faults.iter().any(Fault::outdates_events) {
+        writeln!(
+            out,
+            "next: {REBUILD}; it does not open with events of lost commands, which `doctor` cannot see"
+        )?;
     }
     if faults.is_empty() {
         writeln!(out, "no loss to accept; `strandline doctor` also looks for corrupt records")?;
     }
     Ok(Outcome::Sound)
+}
+
+fn explain(error: OpenError) -> Failure {
+    match &error {
+        OpenError::Recovery { journal, source: RecoveryError::Refused { refusal, .. } }
+            if !is_denied(refusal) =>
+        {
+            Failure::problem(anyhow::anyhow!(
+                "journal `{journal}`: {refusal}; nothing was accepted, so run `strandline doctor`, which lists every way out"
+            ))
+        }
+        _ => error.into(),
+    }
 }

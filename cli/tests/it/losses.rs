@@ -1,6 +1,9 @@
 //! Directories that have lost files, and their backups.
 
 use std::fs;
+use std::time::Duration;
+
+use strandline::bus::{EventBus, GapReason, Received, SubscribeRequest};
 
 use crate::program::{Place, Ran, feed, files_of, program, segments_of};
 
@@ -206,4 +209,202 @@ fn the_intact_beginning_of_a_damaged_backup_can_be_restored() {
         place.run("restore", &["--to", new.to_str().unwrap(), "--until", "100"]).succeeds().json()[0]["last"],
         100
     );
+}
+
+/// Returns a journal of 400 events whose trimmed segments were put back, with the older manifest or without
+/// any.
+fn put_back(has_manifest: bool) -> Place {
+    let place = Place::new();
+    record(&place, "old", 400);
+    let before = place.files();
+    trim(&place.journal, 301);
+    fs::remove_file(place.path("event-journal.manifest")).unwrap();
+    for (name, bytes) in before {
+        if !place.path(&name).exists() && (has_manifest || name.ends_with(".seg")) {
+            fs::write(place.path(&name), bytes).unwrap();
+        }
+    }
+    place
+}
+
+#[test]
+fn no_command_hides_or_removes_segments_that_only_marks_call_trimmed() {
+    for has_manifest in [false, true] {
+        let place = put_back(has_manifest);
+        let count = |place: &Place| place.run("cat", &[]).succeeds().lines().len();
+        assert_eq!(count(&place), 400);
+        assert!(place.run("stat", &[]).succeeds().text().contains("(1..400)"));
+        for command in ["backup", "restore", "salvage"] {
+            let copy = Place::new();
+            place.run(command, &["--to", copy.journal.to_str().unwrap()]).succeeds();
+            copy.record("1\n");
+            assert_eq!(count(&copy), 401, "{command}");
+        }
+        place.run("compact", &["--max-age", "1h"]).succeeds();
+        assert_eq!(count(&place), 400);
+    }
+}
+
+#[test]
+fn segments_that_return_with_their_manifest_are_retained_until_the_next_trim() {
+    let place = put_back(true);
+    place.record("1\n");
+    assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 401);
+    trim(&place.journal, 201);
+    assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 201);
+}
+
+#[test]
+fn a_missing_or_corrupt_middle_segment_cannot_be_accepted() {
+    for is_missing in [true, false] {
+        let (place, names) = backed_up();
+        let path = place.path(&names[1]);
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[200..220].fill(7);
+        if is_missing { fs::remove_file(path) } else { fs::write(path, bytes) }.unwrap();
+        let before = place.files();
+        place.run("accept-loss", &[]).fails(1, &["nothing was accepted", "strandline doctor"]);
+        assert_eq!(place.files(), before);
+    }
+}
+
+/// Returns a bus of 400 events whose subscriber `x` has acknowledged 10, and the name of its newest segment.
+fn bus_with_subscriber() -> (Place, String) {
+    let (place, mut names) = backed_up();
+    let bus = EventBus::open(&place.journal).unwrap();
+    bus.subscribe(SubscribeRequest::durable("x").after(10)).unwrap();
+    bus.close().unwrap();
+    (place, names.pop().unwrap())
+}
+
+fn shorten(place: &Place, name: &str) {
+    let bytes = fs::read(place.path(name)).unwrap();
+    fs::write(place.path(name), &bytes[..bytes.len() / 2]).unwrap();
+}
+
+fn assert_refused(place: &Place, command: &str, flags: &[&str]) {
+    let before = place.files();
+    let ran = place.run(command, flags);
+    assert!(ran.code == 1 && ran.err.contains("doctor") && ran.err.contains("accept-loss"), "{ran:?}");
+    assert!(place.files() == before, "{command} has changed the files");
+}
+
+#[test]
+fn maintenance_of_a_bus_accepts_no_loss() {
+    for is_missing in [true, false] {
+        let (place, newest) = bus_with_subscriber();
+        if is_missing {
+            fs::remove_file(place.path(&newest)).unwrap();
+        } else {
+            shorten(&place, &newest);
+        }
+        let commands: [(_, &[_]); 4] = [
+            ("compact", &["--max-age", "1d", "--dry-run"]),
+            ("compact", &["--max-age", "1d"]),
+            ("ack", &["x", "20", "--force"]),
+            ("subscriptions", &["--remove", "x"]),
+        ];
+        commands.iter().for_each(|(command, flags)| assert_refused(&place, command, flags));
+        place.run("accept-loss", &[]).succeeds();
+        commands.iter().for_each(|(command, flags)| _ = place.run(command, flags).succeeds());
+    }
+}
+
+#[test]
+fn compacting_a_journal_keeps_the_evidence_of_a_loss() {
+    let (place, names) = backed_up();
+    fs::remove_file(place.path(&names[0])).unwrap();
+    place.run("compact", &["--max-size", "9MiB"]).fails(1, &["gone without a trim"]);
+    assert_eq!(cause(&place), "oldest_missing");
+    shorten(&place, names.last().unwrap());
+    assert_refused(&place, "compact", &["--max-age", "1d"]);
+}
+
+/// Publishes an event and connects `x`. If it gets a gap, acknowledges it and returns its start and reason.
+fn gap_of_subscriber(bus: &EventBus) -> Option<(u64, GapReason)> {
+    bus.publish(strandline::EventDraft::new("t", "s", b"1")).unwrap();
+    let mut subscriber = bus.subscribe(SubscribeRequest::durable("x")).unwrap();
+    match subscriber.recv(Some(Duration::from_secs(60))).unwrap() {
+        Received::Gap(gap) => {
+            subscriber.acknowledge(gap.resume_after).unwrap();
+            Some((gap.from.get(), gap.reason))
+        }
+        Received::Events(_) => None,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_subscriber_that_had_not_reached_the_lost_events_gets_one_gap() {
+    for (is_missing, is_accepted) in [(true, true), (true, false), (false, true), (false, false)] {
+        let (place, newest) = bus_with_subscriber();
+        if is_missing {
+            fs::remove_file(place.path(&newest)).unwrap();
+        } else {
+            shorten(&place, &newest);
+        }
+        if is_accepted {
+            place.run("accept-loss", &[]).succeeds();
+            record(&place, "new", 200);
+        }
+        for expected in [Some((11, GapReason::PastEnd)), None] {
+            assert_eq!(gap_of_subscriber(&EventBus::open(&place.journal).unwrap()), expected);
+        }
+    }
+}
+
+#[test]
+fn a_salvage_that_does_not_know_the_lost_numbers_still_causes_a_gap() {
+    let ((place, newest), copy) = (bus_with_subscriber(), Place::new());
+    // After a kill, the stored end is the start of the newest segment.
+    let path = place.path("event-journal.manifest");
+    let mut manifest =
+        strandline_core::directory::ManifestFile::decode(&fs::read(&path).unwrap()).unwrap().manifest;
+    manifest.end = manifest.newest.unwrap().0;
+    fs::write(path, manifest.encode_file()).unwrap();
+    fs::remove_file(place.path(&newest)).unwrap();
+    assert_eq!(place.run("salvage", &["--to", copy.journal.to_str().unwrap()]).code, 1);
+    assert_eq!(gap_of_subscriber(&EventBus::open(&copy.journal).unwrap()), Some((11, GapReason::PastEnd)));
+}
+
+#[test]
+fn a_subscriber_that_is_behind_gets_no_gap_after_a_restore_or_on_a_node() {
+    let ((place, newest), copy) = (bus_with_subscriber(), Place::new());
+    place.run("restore", &["--to", copy.journal.to_str().unwrap(), "--until", "200"]).succeeds();
+    assert_eq!(gap_of_subscriber(&EventBus::open(&copy.journal).unwrap()), None);
+
+    fs::remove_file(place.path(&newest)).unwrap();
+    let node = EventBus::open(&place.journal).unwrap();
+    node.ignore_history();
+    assert_eq!(gap_of_subscriber(&node), None);
+}
+
+#[test]
+fn a_bus_without_any_file_of_its_subscriptions_is_reported() {
+    let ((place, _), events) = (bus_with_subscriber(), Place::new());
+    EventBus::open(&place.journal).unwrap().events().backup(&events.journal).unwrap();
+    events.run("verify", &[]).succeeds();
+
+    for name in place.files().keys().filter(|name| name.starts_with("subscriptions")) {
+        fs::remove_file(place.path(name)).unwrap();
+    }
+    place.run("verify", &[]).fails(1, &["`subscriptions`", "missing"]);
+    assert_eq!(place.run("doctor", &[]).code, 1);
+    assert_refused(&place, "compact", &["--max-age", "1d"]);
+    place.run("accept-loss", &[]).succeeds();
+    place.run("doctor", &[]).succeeds();
+}
+
+#[test]
+fn the_ways_out_of_lost_commands_name_the_steps_of_the_session() {
+    let place = Place::new();
+    let directory = strandline::Directory::open(&place.journal).unwrap();
+    let (input, _) =
+        strandline::RecordJournal::open_with(&directory, "input", strandline::Config::default()).unwrap();
+    input.append_all([&b"command"[..]; 50]).unwrap();
+    drop((input, directory));
+    shorten(&place, "input-00000000000000000000.seg");
+    let doctor = place.run("doctor", &[]);
+    assert!(doctor.lines().iter().any(|way| way.contains("salvage") && way.contains("`skip`")), "{doctor:?}");
+    assert!(place.run("accept-loss", &[]).succeeds().text().contains("`rebuild_events`"));
 }

@@ -19,6 +19,13 @@ pub struct Fault {
 }
 
 impl Fault {
+    /// Whether maintenance must leave the directory alone. Only the loss of the oldest files can still be
+    /// seen after an opening.
+    #[must_use]
+    pub const fn stops_maintenance(&self) -> bool {
+        !matches!(self.kind, FaultKind::OldestMissing(_))
+    }
+
     /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them
     /// may have no command.
     #[must_use]
@@ -158,7 +165,10 @@ fn lost_end(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
     let last = survey.files.last();
     let is_emptied =
         last.is_some_and(|last| last.len == 0 && (manifest.is_tagged(last.id) || manifest.end > end));
-    if last.map(|last| last.id) < manifest.newest || is_emptied || known_end > end && !is_handled {
+    let is_demanded = survey.name.as_str() == SUBSCRIPTIONS
+        && Survey::find(surveys, EVENT_JOURNAL).is_some_and(Survey::has_subscriptions);
+    let lacks_newest = last.map(|last| last.id) < manifest.newest || last.is_none() && is_demanded;
+    if lacks_newest || is_emptied || known_end > end && !is_handled {
         return Some(FaultKind::NewestMissing(end..manifest.end.max(known_end)));
     }
     if end < manifest.end && last.is_some() {

@@ -83,6 +83,12 @@ impl Keeper {
     /// Notes that each subscription that knew reused numbers has a durable gap.
     pub const fn note_gaps_recorded(&mut self) {
         self.manifest.reused_from = None;
+        self.manifest.history.has_new_loss = false;
+    }
+
+    /// Notes that the first segment of the subscriptions to these events is durable.
+    pub const fn note_subscriptions(&mut self) {
+        self.manifest.has_subscriptions = true;
     }
 
     /// Whether the file has all changes.

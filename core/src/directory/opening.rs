@@ -22,6 +22,8 @@ pub enum Accepts {
     LostEvents,
     /// All faults, because an operator has accepted them.
     Everything,
+    /// Only those that can still be seen afterwards, because the caller only maintains the directory.
+    Lasting,
 }
 
 /// The wishes of the caller that opens a journal.
@@ -99,9 +101,7 @@ impl Opening {
         {
             return Err(fault.clone());
         }
-        let mut manifest = own.current_manifest();
-        let range =
-            own.range().map(|(first, end)| (undo_unconfirmed(own, &mut manifest).unwrap_or(first), end));
+        let (manifest, range) = (own.current_manifest(), own.range());
         let mut opening = Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, fresh: None };
         let is_lost = opening.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NewestMissing(_)));
         let is_unfinished = own.manifest().is_some_and(|old| old.newest.is_none() && old.end > old.trimmed);
@@ -199,6 +199,7 @@ impl Opening {
             manifest.history.branch(random(), at);
             if own.name.as_str() == EVENT_JOURNAL {
                 manifest.reused_from = Some(manifest.reused_from.map_or(at, |earlier| earlier.min(at)));
+                manifest.history.has_new_loss |= self.faults.iter().any(loses_unseen);
             }
             self.needs_manifest = true;
         }
@@ -220,22 +221,15 @@ impl Opening {
     }
 }
 
-/// Undoes a trim of whole segments that only marks state, and returns the new start. Without the current
-/// manifest, a segment that was put back looks like one whose removal was interrupted.
-fn undo_unconfirmed(own: &Survey, manifest: &mut Manifest) -> Option<Seq> {
-    let (oldest, second) = (own.files.first()?.id.0, own.files.get(1)?.id.0);
-    let confirms =
-        |old: &Manifest| second <= old.trimmed || old.newest == manifest.newest && old.copied_from.is_none();
-    if manifest.trimmed < second || own.manifest().is_some_and(confirms) {
-        return None;
-    }
-    (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), oldest);
-    Some(oldest)
+/// Whether events may be lost without a hole in the numbers, so that no subscriber would miss them.
+const fn loses_unseen(fault: &Fault) -> bool {
+    matches!(fault.kind, FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::ForeignSegment(_))
 }
 
 fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {
     let reports_gaps = accepts == Accepts::LostEvents && fault.journal.as_str() == EVENT_JOURNAL;
     match fault.kind {
+        _ if accepts == Accepts::Lasting => !fault.stops_maintenance(),
         FaultKind::OldestMissing(_) | FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => true,
         _ if accepts == Accepts::Everything => fault.kind.can_be_accepted(),
         FaultKind::NewestMissing(_) => reports_gaps || is_expendable,
