@@ -20,6 +20,9 @@ const REPORT_AGE_MAX: Duration = SILENCE_MAX.saturating_add(Duration::from_secs(
 /// The time in which a new leader hears all running servers.
 const FIRST_CONTACT: Duration = Duration::from_millis(1_500);
 
+/// The time without an answer after which a node tries another server. Most elections are shorter.
+const MOVE_AFTER: Duration = Duration::from_secs(6);
+
 /// The checks of one log.
 pub(super) struct Guard {
     api: StreamApi,
@@ -36,6 +39,8 @@ struct Known {
     /// The newest state that a leader has reported.
     info: Option<Info>,
     refusal: Option<String>,
+    /// Since when the current server has brought no answer of the leader.
+    unanswered_since: Option<Instant>,
 }
 
 impl Guard {
@@ -76,6 +81,7 @@ impl Guard {
     /// Repeats all checks, and updates the [refusal](Self::refusal).
     pub(super) async fn state(&self) -> Result<LogState, ApiError> {
         let (info, ()) = tokio::join!(self.api.info(), self.ask_servers());
+        self.leave_cut_off_server(!matches!(info, Err(ApiError::NoLeader))).await;
         let mut known = self.known();
         if let Ok(info) = &info {
             known.info = Some(info.clone());
@@ -93,6 +99,20 @@ impl Guard {
         state.refusal = known.refusal.as_deref().map(Into::into);
         state.warning = (!warnings.is_empty()).then(|| warnings.join(". ").into());
         Ok(state)
+    }
+
+    /// A server that has lost its peers still answers pings, so the client would stay there.
+    async fn leave_cut_off_server(&self, is_answered: bool) {
+        let is_due = {
+            let since = &mut self.known().unanswered_since;
+            *since = (!is_answered).then(|| since.unwrap_or_else(Instant::now));
+            since.take_if(|since| since.elapsed() > MOVE_AFTER).is_some()
+        };
+        let client = self.api.client();
+        if is_due && client.connection_state() == async_nats::connection::State::Connected {
+            // This fails only if the client is closed.
+            let _ = client.force_reconnect().await;
+        }
     }
 
     /// The reason why no record may be appended.
