@@ -12,7 +12,7 @@ const REASONS = {
   too_many: 'more events were missed than a replay delivers',
   expired: 'retention has dropped them',
   corrupt: 'they cannot be read, because their file was changed or removed',
-  past_end: 'the journal ends before the last received event, because it was emptied or restored from a backup',
+  past_end: 'the journal has lost its newest events, or was emptied or restored from a backup',
 };
 
 export class EventList {
