@@ -1,7 +1,8 @@
 //! Version 1 has no marks, so later records have to distinguish corruption from a torn write.
 
 use strandline_core::{
-    EventFraming, Listing, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Verdict,
+    EventDraft, EventFraming, Framing as _, Listing, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile,
+    SegmentId, Seq, Timestamp, Verdict,
 };
 
 use crate::salvage::{Sample, frames, segment};
@@ -13,7 +14,8 @@ fn verdict<F: Sample>(file: &[u8], block_bytes: u64) -> Verdict {
     loop {
         match step {
             ScanStep::Read(read, scan) => {
-                step = scan.resume(Ok(&file[usize::try_from(read.offset).unwrap()..]));
+                let rest = &file[usize::try_from(read.offset).unwrap()..];
+                step = scan.resume(Ok(&rest[..read.len.min(rest.len())]));
             }
             ScanStep::Done(_, report) => return report.verdict,
         }
@@ -71,4 +73,34 @@ fn unwritten_bytes_before_valid_records_prove_no_corruption() {
     }
     check::<RecordFraming>();
     check::<EventFraming>();
+}
+
+#[test]
+fn a_changed_text_is_found_although_the_payload_may_be_unwritten() {
+    let (mut file, text) = (bytes::BytesMut::new(), " ".repeat(40));
+    // The zeros reach the end of the first block.
+    let payload = [[0; 300], [7; 300]].concat();
+    for (number, payload) in [(1, &[7; 150][..]), (2, &payload), (3, b"last")] {
+        let draft = EventDraft::new(&text, "s", payload);
+        EventFraming::encode(
+            EventFraming::layout(1),
+            Seq::new(number),
+            Timestamp::from_millis(1),
+            draft,
+            &mut file,
+        );
+    }
+    let start = frames::<EventFraming>(&file)[1].start + EventFraming::FRAME_LEN_MIN;
+    for (at, mask) in (start..start + text.len()).flat_map(|at| [(at, 0x20), (at, 0x80)]) {
+        file[at] ^= mask;
+        assert!(matches!(verdict::<EventFraming>(&file, 512), Verdict::Refused(_)), "byte {at} ^ {mask}");
+        file[at] ^= mask;
+    }
+}
+
+#[test]
+fn a_changed_byte_is_found_before_the_longest_record() {
+    let mut file = segment::<RecordFraming>(1, &[vec![7; 16 << 20], vec![7; 16 << 20]]);
+    file[1_000] = 9;
+    assert!(matches!(verdict::<RecordFraming>(&file, 512), Verdict::Refused(_)));
 }
