@@ -161,7 +161,7 @@ impl Node {
                     }
                 }
                 MemberStep::Reread(position) => link.reread(position),
-                MemberStep::Share => self.bus.with_core(|core, events| self.member.share(core, events)),
+                MemberStep::Share => self.bus.with_core(|core, _| self.member.share(core)),
             }
         }
     }

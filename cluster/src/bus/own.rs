@@ -21,6 +21,10 @@ impl OwnBus for Own<'_> {
         })
     }
 
+    fn left_at(&self) -> Option<Seq> {
+        strandline::tools::read_membership(&**self.0.disk()).ok()??.left_at
+    }
+
     fn place(&self) -> (Option<LogPlace>, Seq) {
         self.0.with_core(|core, _| (core.log_place(), core.lacks_changes_from()))
     }

@@ -117,7 +117,7 @@ impl Change {
                 None => return bus.acknowledge_nowait(*ack).map(|()| None),
             },
             Self::Connect(request) => {
-                bus.with_core(|core, events| SubscriptionChange::connecting(request, core, events))?
+                return Ok(Some(bus.with_core(|core, events| member.connect(request, core, events))?));
             }
         };
         Ok(Some(member.change(&change)))

@@ -140,24 +140,35 @@ impl EventBus {
     }
 
     /// Returns the steps that give the other nodes what this bus knows.
-    pub(crate) fn steps_to_share(&mut self, events: &View<EventFraming>) -> Vec<(Box<str>, Step)> {
+    pub(crate) fn steps_to_share(&mut self) -> Vec<(Box<str>, Step)> {
         self.shared.doubts = None;
         let names: BTreeSet<_> = self.names.keys().chain(self.shared.outside.keys()).collect();
-        names.into_iter().map(|name| (name.clone(), self.step_to_share(name, events))).collect()
+        names.into_iter().map(|name| (name.clone(), self.step_to_share(name))).collect()
     }
 
-    fn step_to_share(&self, name: &str, events: &View<EventFraming>) -> Step {
+    /// Returns whether a subscription has a [`GapReason::PastEnd`] gap.
+    pub(crate) fn is_past_end(&self, name: &str) -> bool {
+        let gap = self.find(name).and_then(|id| self.subscriptions.get(&id)?.gap);
+        gap.is_some_and(|gap| gap.reason == GapReason::PastEnd)
+    }
+
+    fn step_to_share(&self, name: &str) -> Step {
         let Some(own) = self.find(name).and_then(|id| self.subscriptions.get(&id)) else {
             return Step::Remove;
         };
-        let after = match own.gap {
-            Some(gap) if gap.reason == GapReason::PastEnd => PAST_END,
-            // The dropped events do not match the filter, so they must not become a gap.
-            None if own.acknowledged.next() < events.first() => own.resume_from.previous(),
-            _ => own.acknowledged,
-        };
+        // The resume position depends on the retention of this node, so it is not shared.
+        let after = if self.is_past_end(name) { PAST_END } else { own.acknowledged };
         let step = if self.shared.outside.contains_key(name) { Step::Replace } else { Step::Merge };
         step(Filter::clone(&own.filter), after)
+    }
+
+    /// Notes a connection, if it can change more than an acknowledgement does. `end` is the end of the events.
+    pub(super) fn note_connection(&mut self, request: &SubscribeRequest, end: Seq) {
+        let Some(name) = &request.name else { return };
+        let is_new = self.named(name).is_none_or(|own| *own.filter != request.filter);
+        if is_new || self.is_past_end(name) || request.last_sequence >= Some(end) {
+            self.note_outside(name);
+        }
     }
 
     /// Notes that a subscription is about to change, unless the change comes from the log.
@@ -234,7 +245,7 @@ impl EventBus {
     /// Ignores a step for a subscription that was changed without the cluster.
     fn keep_own_version(&mut self, name: &str, step: &Step, at: Applying<'_>) {
         // A copy of the directory has the same version, and must not share it again.
-        if at.is_own && matches!(step, Step::Replace(..)) || *step == self.step_to_share(name, at.events) {
+        if at.is_own && matches!(step, Step::Replace(..)) || *step == self.step_to_share(name) {
             self.shared.outside.remove(name);
         } else {
             self.record_outside(name, true);
@@ -298,6 +309,7 @@ impl EventBus {
     ) -> Result<(), ChangeRefused> {
         let request = SubscribeRequest::durable(name).filter(filter);
         self.create_at(&request, after, at)?;
+        self.note_connection(&request, at.place.first);
         let Some(own) = self.names.get(name).and_then(|id| self.subscriptions.get_mut(id)) else {
             return Ok(());
         };

@@ -101,7 +101,7 @@ impl EventBus {
         events: &View<EventFraming>,
     ) -> Result<ConnectionId, SubscribeError> {
         let known = self.check(&request)?;
-        request.name.iter().for_each(|name| self.note_outside(name));
+        self.note_connection(&request, events.durable_end());
         let is_foreign = self.is_foreign(&request, known, followed);
         if is_foreign {
             // The position must acknowledge nothing.

@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 
 use super::bus_record::{EventBlock, SubscriptionChange};
 use super::outbox::Token;
+use crate::bus::EventBus;
 use crate::bus::record::LogPlace;
 use crate::bus::shared::{Applying, ChangeRefused, Step};
-use crate::bus::{EventBus, SubscribeError, SubscribeRequest};
 use crate::sbe::SbeError;
-use crate::{EventFraming, Seq, Timestamp, View};
+use crate::{EventFraming, Timestamp, View};
 
 /// A record that a node has read. The node [applies](Self::apply) its changes, makes them durable, and then
 /// records its events.
@@ -49,13 +49,15 @@ impl ReadBlock {
             return Ok(AppliedChanges { results, must_record: false });
         }
         let at = Applying { place: self.place, is_own: !self.tokens.is_empty(), wall, events };
-        for (index, name, step) in steps(&self.block)? {
+        let steps = steps(&self.block)?;
+        let has_changes = steps.iter().any(|(_, name, _)| !name.is_empty());
+        for (index, name, step) in steps {
             if let Some(result) = results.get_mut(index) {
                 *result = bus.apply_step(&name, step, at);
             }
         }
         let bytes = self.block.events.iter().map(bytes::Bytes::len).sum();
-        let must_record = bus.note_applied(self.place, !results.is_empty(), bytes);
+        let must_record = bus.note_applied(self.place, has_changes, bytes);
         Ok(AppliedChanges { results, must_record })
     }
 }
@@ -104,27 +106,5 @@ pub(super) fn changes_of(name: Box<str>, step: Step) -> Vec<SubscriptionChange> 
             vec![SubscriptionChange::Removed { name: name.clone() }, subscribed(filter, after, false)]
         }
         Step::Remove => vec![SubscriptionChange::Removed { name }],
-    }
-}
-
-impl SubscriptionChange {
-    /// Returns the change with which a durable subscriber connects to the node of this bus.
-    #[doc(hidden)]
-    pub fn connecting(
-        request: &SubscribeRequest,
-        bus: &EventBus,
-        events: &View<EventFraming>,
-    ) -> Result<Self, SubscribeError> {
-        bus.check(request)?;
-        // 0 stands for all events that this node retains. Other nodes may retain more or fewer.
-        let after = request
-            .last_sequence
-            .map(|last| if last == Seq::ZERO { events.first().previous() } else { last });
-        Ok(Self::Subscribed {
-            name: request.name.clone().unwrap_or_default(),
-            filter: request.filter.clone(),
-            after,
-            connects: true,
-        })
     }
 }

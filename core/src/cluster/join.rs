@@ -32,6 +32,11 @@ pub trait OwnBus {
 
     /// Returns the place of the subscriptions in the log, and the number from which they need it otherwise.
     fn place(&self) -> (Option<LogPlace>, Seq);
+
+    /// Returns the first number that the bus may have given out without the cluster.
+    fn left_at(&self) -> Option<Seq> {
+        None
+    }
 }
 
 /// The reason why a bus cannot follow a log.
@@ -94,6 +99,12 @@ pub async fn join_bus<L: SharedLog>(
         if let Ok(LogRecord::Events(block)) = LogRecord::decode(&record) {
             compare(own, &block)?;
         }
+    }
+    // Both have given out these numbers, and the journal no longer has an event to compare.
+    let is_unproven =
+        |left_at: &Seq| (*left_at).max(log_first) < common_end && common_end <= own.retained().start;
+    if let Some(left_at) = own.left_at().filter(is_unproven) {
+        return Err(JoinError::Differs(left_at));
     }
     check_appendable(own, log_end)?;
 

@@ -17,8 +17,9 @@ use super::log::RecordId;
 use super::monitor::Activity;
 use super::outbox::{Token, Tokens};
 use super::record::Status;
-use crate::bus::EventBus;
 use crate::bus::record::LogPlace;
+use crate::bus::shared::Step;
+use crate::bus::{EventBus, SubscribeError, SubscribeRequest};
 use crate::{EventFraming, Monotonic, Seq, View};
 
 /// The time for which a node with doubts lets the others share their subscriptions first, in milliseconds.
@@ -124,6 +125,33 @@ impl BusMember {
         self.change_together(core::slice::from_ref(change))
     }
 
+    /// Announces that a durable subscriber connects to this node. Subscribe when the change is applied.
+    ///
+    /// # Errors
+    /// Returns the error with which the bus would refuse the request.
+    pub fn connect(
+        &mut self,
+        request: &SubscribeRequest,
+        bus: &EventBus,
+        events: &View<EventFraming>,
+    ) -> Result<Token, SubscribeError> {
+        bus.check(request)?;
+        let (name, filter) = (request.name.clone().unwrap_or_default(), request.filter.clone());
+        // 0 stands for all events that this node retains. Other nodes may retain more or fewer.
+        let start = (request.last_sequence == Some(Seq::ZERO)).then(|| events.first().previous());
+        // Starting over after such a gap moves the position back.
+        let restart = start.filter(|_| bus.is_past_end(&name));
+        let mut changes = restart
+            .map_or_else(Vec::new, |after| changes_of(name.clone(), Step::Replace(filter.clone(), after)));
+        changes.push(SubscriptionChange::Subscribed {
+            name,
+            filter,
+            after: start.or(request.last_sequence),
+            connects: true,
+        });
+        Ok(self.change_together(&changes))
+    }
+
     fn change_together(&mut self, changes: &[SubscriptionChange]) -> Token {
         let is_removed = |name| self.unapplied.iter().any(|record| record.removed.contains(name));
         if matches!(changes, [change] if change.is_position() && is_removed(change.name())) {
@@ -149,9 +177,9 @@ impl BusMember {
     }
 
     /// Gives the other nodes the subscriptions of this one.
-    pub fn share(&mut self, bus: &mut EventBus, events: &View<EventFraming>) {
+    pub fn share(&mut self, bus: &mut EventBus) {
         let mut last = None;
-        for (name, step) in bus.steps_to_share(events) {
+        for (name, step) in bus.steps_to_share() {
             last = Some(self.change_together(&changes_of(name, step)));
         }
         self.replica.has_newcomer = false;

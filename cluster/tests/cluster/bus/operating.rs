@@ -107,6 +107,7 @@ async fn each_change_without_the_cluster_is_shared_once() {
     drop(a);
     let alone = nodes.alone(0);
     alone.force_acknowledge("acked", Seq::new(7)).unwrap();
+    alone.subscribe(SubscribeRequest::durable("kept")).unwrap();
     alone.remove("reset").unwrap();
     alone.subscribe(SubscribeRequest::durable("reset").after(2)).unwrap();
     alone.subscribe(SubscribeRequest::durable("filtered").filter(Filter::all().source("/x"))).unwrap();
@@ -260,4 +261,44 @@ async fn a_node_that_lost_its_subscriptions_gets_them_from_the_others() {
     let b = nodes.open(1);
     until(|| b.find("billing").is_some());
     assert_eq!(positions(&b).await, "billing=0");
+}
+
+#[tokio::test]
+async fn the_retention_of_one_node_acknowledges_nothing_on_the_others() {
+    let nodes = Nodes::new(2);
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    b.subscribe(SubscribeRequest::durable("billing").filter(Filter::all().source("/x"))).await.unwrap();
+    publish_all(&a, 1..=5).await;
+    a.local().trim_to(Seq::new(4)).unwrap();
+    b.subscribe(SubscribeRequest::durable("billing")).await.unwrap();
+    drop(a);
+    assert_eq!([positions(&nodes.open(0)).await, positions(&b).await], ["billing=0"; 2]);
+}
+
+#[tokio::test]
+async fn a_subscriber_that_starts_over_does_so_on_all_nodes() {
+    let nodes = Nodes::new(2);
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    publish_all(&a, 1..=3).await;
+    for after in [99, 0] {
+        create(&a, "billing", after).await;
+    }
+    assert_eq!((&*positions(&b).await, b.subscriptions()[0].gap), ("billing=0", None));
+}
+
+#[tokio::test]
+async fn a_node_that_has_dropped_its_other_events_is_refused() {
+    use strandline_cluster::core::{ClusterAddress, Membership};
+
+    let nodes = Nodes::new(2);
+    publish_all(&nodes.open(0), 1..=1).await;
+    let alone = nodes.alone(0);
+    strandline::tools::write_membership(&**alone.disk(), &Membership::new(ClusterAddress::default()))
+        .unwrap();
+    let alone = Cluster::alone().unwrap().bus(alone).unwrap();
+    publish(&alone, "other").await.unwrap();
+    alone.local().trim_to(Seq::new(3)).unwrap();
+    drop(alone);
+    publish_all(&nodes.open(1), 2..=3).await;
+    assert!(nodes.try_open(0).err().unwrap().starts_with("event 2 in the journal differs"));
 }

@@ -355,7 +355,7 @@ impl<'a> BusWorld<'a> {
                     self.tell(node, |replica, _| replica.handle_reread(position, record.as_ref()))?;
                 }
             }
-            MemberStep::Share => member.share(&mut own.bus, own.index.view()),
+            MemberStep::Share => member.share(&mut own.bus),
         }
         Ok(())
     }
