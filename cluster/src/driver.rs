@@ -23,7 +23,7 @@ use crate::network::Network;
 
 /// The longest time between two polls of the replica.
 const TICK: Duration = Duration::from_millis(50);
-/// The time after which a node that waits for its session says so.
+/// The time after which a node that waits for its session reports that.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 
 /// The largest number of commands that the task takes at once.
@@ -100,8 +100,8 @@ impl<E: Engine + Send + 'static> Driver<E> {
         self.clients.stop(&why.to_string());
     }
 
-    /// Ends the requests that have waited too long, and returns the status of a node that cannot lead now. Returns
-    /// `None` if the node stops.
+    /// Ends the requests that have waited too long, and returns the status of a node that cannot lead now.
+    /// Returns `None` if the node stops.
     fn while_waiting(&self, replica: &Replica) -> Option<Status> {
         self.clients.expire(Instant::now());
         self.clients.stopped().is_none().then(|| Status {
@@ -129,7 +129,7 @@ impl<E: Engine + Send + 'static> Driver<E> {
         link.search(find, || self.while_waiting(replica)).await.map_err(|error| self.stop(&error)).ok()
     }
 
-    /// Gives a block to the session. If that takes long, another node leads.
+    /// Passes a block to the session. If that takes long, another node leads.
     async fn execute<L: SharedLog, N: Network>(
         &self,
         block: Block,

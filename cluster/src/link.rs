@@ -144,8 +144,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         self.send(message).await;
     }
 
-    /// Waits for `work`. Meanwhile, reports the result of `status`, and drops forwarded commands, which are sent
-    /// again. Returns `None` if `status` does, because the node stops.
+    /// Waits for `work`. Meanwhile, reports the result of `status`, and drops forwarded commands, which are
+    /// sent again. Returns `None` if `status` does, because the node stops.
     pub(crate) async fn meanwhile<T>(
         &mut self,
         work: impl Future<Output = T>,
@@ -169,8 +169,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         }
     }
 
-    /// Repeats a search for the position until the log answers. `attempt` gets the number with which to begin an
-    /// empty log, or the reason to wait.
+    /// Repeats a search for the position until the log answers. `attempt` gets the number with which to begin
+    /// an empty log, or the reason to wait.
     pub(crate) async fn search<T, F: Future<Output = Result<T, ClusterOpenError>>>(
         &mut self,
         attempt: impl Fn(Result<Seq, LogUnavailable>) -> F,

@@ -100,8 +100,8 @@ pub(crate) fn recall<E: Engine + Send + 'static>(
     Ok(commands)
 }
 
-/// Begins an empty log with the command `first`, or after the journal if that one was trimmed. Returns whether it
-/// did, and the oldest record.
+/// Begins an empty log with the command `first`, or after the journal if that one was trimmed. Returns
+/// whether it did, and the oldest record.
 pub(crate) async fn begin<E: Engine + Send + 'static, L: SharedLog>(
     log: &L,
     session: Option<&Session<Numbered<E>>>,

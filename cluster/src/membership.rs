@@ -1,4 +1,4 @@
-//! Keeps a directory from running beside its cluster.
+//! Refuses to run a directory alone while its cluster runs.
 
 use strandline::tools::{read_membership, write_membership};
 use strandline::{Disk, Seq};
@@ -11,7 +11,7 @@ fn refused(why: String) -> ClusterOpenError {
     ClusterOpenError::Membership(why.into())
 }
 
-/// Returns the running nodes of a cluster, or the reason why nobody can be asked. Blocks for some seconds.
+/// Returns the running nodes of a cluster, or the reason why they are unknown. Blocks for some seconds.
 #[doc(hidden)]
 #[cfg(feature = "nats")]
 pub fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {

@@ -75,7 +75,7 @@ impl Vitals {
         self.lock().full = full;
     }
 
-    /// Takes the newest reports, and logs what has changed.
+    /// Takes the newest reports, and logs the changes.
     pub(crate) fn update(&self, status: Status, health: &Health) {
         let (mut state, now) = (self.lock(), Instant::now());
         let Health { condition, reason, warning, missing, .. } = health;

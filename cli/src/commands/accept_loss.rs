@@ -18,7 +18,7 @@ pub(super) const REBUILD: &str =
 
 /// Continue a directory without the files that it has lost.
 ///
-/// Run `doctor` first, which shows what is lost, and stop the writer. The command deletes no record.
+/// Run `doctor` first, which shows the losses, and stop the writer. The command deletes no record.
 /// Afterwards, the directory is sound and opens. If its newest records are lost, new records may get their
 /// numbers, and durable subscribers that knew these numbers get a gap. A backup that still has lost records
 /// is never overwritten. A session that has lost its newest commands must also rebuild its events.

@@ -78,7 +78,7 @@ impl<'a> Summary<'a> {
     }
 }
 
-/// Copies the journals and prints what was lost.
+/// Copies the journals and prints the losses.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let progress = CopyProgress::new(&flags.directory, 1);
     let disk = progress.watch(open_disk(&flags.directory)?);

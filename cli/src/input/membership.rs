@@ -1,4 +1,4 @@
-//! Keeps a command from writing to the directory of a node beside its cluster.
+//! Keeps a command from writing to the directory of a node while its cluster runs.
 
 use std::path::Path;
 
@@ -14,8 +14,8 @@ fn running_nodes(_: &strandline_core::cluster::ClusterAddress) -> Result<Vec<Box
     Err("this program was built without NATS".into())
 }
 
-/// Refuses the directory of a node while others are seen running. Otherwise, warns and records that the numbers
-/// from `end` on are given out without the cluster.
+/// Refuses the directory of a node while others are seen running. Otherwise, warns and records that the
+/// numbers from `end` on are given out without the cluster.
 pub(crate) fn leave_cluster(directory: &Directory, path: &Path, end: Seq) -> Result<(), Failure> {
     let refused = |why| Failure::cannot_run(anyhow::anyhow!("{}: {why}", path.display()));
     let Some(mut stored) = read_membership(&**directory.disk()).map_err(refused)? else { return Ok(()) };

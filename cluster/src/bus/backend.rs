@@ -77,7 +77,8 @@ impl Backend for ReplicatedBus {
     }
 
     async fn force_acknowledge(&self, name: &str, sequence: Seq) -> Result<(), EventBusError> {
-        // A node of an earlier release could apply a refused acknowledgement later, so it stays out of the log.
+        // A node of an earlier release could apply a refused acknowledgement later, so it stays out of the
+        // log.
         self.confirm(sequence).await?;
         let (unknown, end) = (|| EventBusError::UnknownName { name: name.into() }, self.last().next());
         if sequence >= end {

@@ -25,7 +25,7 @@ const TICK: Duration = Duration::from_millis(10);
 /// The largest number of requests that the task takes at once.
 const REQUESTS_MAX: usize = 4_096;
 
-/// The node stops reading while so many records wait for its disk.
+/// The node stops reading while this number of records waits for its disk.
 const WORK_MAX: usize = 16;
 
 /// Everything that the task of a node uses, besides its link.
@@ -120,7 +120,7 @@ impl Node {
         let replica = &mut self.member.replica;
         match event {
             LinkEvent::Appended(after, records, outcome) => {
-                replica.handle_appended(now, (after, &records), &outcome)?
+                replica.handle_appended(now, (after, &records), &outcome)?;
             }
             LinkEvent::Record(position, record) => replica.handle_record(now, position, &record)?,
             LinkEvent::Unavailable => replica.handle_unavailable(now),

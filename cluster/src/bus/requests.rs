@@ -97,7 +97,8 @@ impl Requests {
         }
     }
 
-    /// Answers the publishers that have waited too long. Their events stay, so that no later one overtakes them.
+    /// Answers the publishers that have waited too long. Their events stay, so that no later one overtakes
+    /// them.
     pub(super) fn expire(&mut self, now: Instant) {
         let late = self.events.values_mut().filter(|answer| now >= answer.deadline);
         late.for_each(|answer| answer.send(Err(AppendError::Unconfirmed)));

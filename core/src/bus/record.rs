@@ -79,8 +79,8 @@ pub(crate) enum Record {
     Removed(SubscriptionId),
     /// The exclusive end of the durable events.
     EventsEnd(Seq),
-    /// The same, from a bus that has the changes of its cluster up to `place`. Earlier `Outside` records count
-    /// only if `has_outside`.
+    /// The same, from a bus that has the changes of its cluster up to `place`. Earlier `Outside` records
+    /// count only if `has_outside`.
     Applied {
         end: Seq,
         place: LogPlace,

@@ -1,8 +1,8 @@
 //! The subscriptions of a bus that is a node of a cluster.
 //!
 //! The bus records which record of the log it has applied, so that it applies no change twice. While it runs
-//! without the cluster, it records the names of the subscriptions that it changes. When it returns, it ignores
-//! what the log says about these names, until the log has its own version of them.
+//! without the cluster, it records the names of the subscriptions that it changes. When it returns, it
+//! ignores what the log says about these names, until the log has its own version of them.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use super::subscribe::{check_request, record_bytes};
 use super::{AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription, Unrecorded};
 use crate::{EventFraming, Filter, Seq, Timestamp, View};
 
-/// The place is recorded at least after so many records or bytes. A killed node reads these again.
+/// The place is recorded at least after this number of records or bytes. A killed node reads these again.
 const UNRECORDED_MAX: (usize, usize) = (32, 4 << 20);
 
 /// A position that gives a subscriber a [`GapReason::PastEnd`] gap on each node.
@@ -110,8 +110,8 @@ impl EventBus {
         self.shared.place
     }
 
-    /// Returns the event number from which a bus without a place must read the changes. One without subscriptions
-    /// may have lost their files.
+    /// Returns the event number from which a bus without a place must read the changes. One without
+    /// subscriptions may have lost their files.
     #[doc(hidden)]
     #[must_use]
     pub fn lacks_changes_from(&self) -> Seq {
@@ -124,9 +124,9 @@ impl EventBus {
         self.shared.is_attached = false;
     }
 
-    /// Notes that later changes come from the log. If it lacks the place, `resumes_at` is the event number from
-    /// which its changes count, and the versions of other nodes replace the subscriptions unless `is_newest`.
-    /// Returns whether the bus should wait for these versions.
+    /// Notes that later changes come from the log. If it lacks the place, `resumes_at` is the event number
+    /// from which its changes count, and the versions of other nodes replace the subscriptions unless
+    /// `is_newest`. Returns whether the bus should wait for these versions.
     pub(crate) fn attach(&mut self, resumes_at: Option<Seq>, is_newest: bool) -> bool {
         let shared = &mut self.shared;
         let has_doubts =
@@ -162,7 +162,8 @@ impl EventBus {
         step(Filter::clone(&own.filter), after)
     }
 
-    /// Notes a connection, if it can change more than an acknowledgement does. `end` is the end of the events.
+    /// Notes a connection, if it can change more than an acknowledgement does. `end` is the end of the
+    /// events.
     pub(super) fn note_connection(&mut self, request: &SubscribeRequest, end: Seq) {
         let Some(name) = &request.name else { return };
         let is_new = self.named(name).is_none_or(|own| *own.filter != request.filter);

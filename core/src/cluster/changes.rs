@@ -1,4 +1,4 @@
-//! What a record of the log does to the subscriptions. That depends only on the record and those before it.
+//! The effect of a record on the subscriptions. It depends only on the record and those before it.
 
 use alloc::boxed::Box;
 use alloc::vec;

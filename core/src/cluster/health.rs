@@ -66,7 +66,7 @@ pub struct Health {
     pub condition: Condition,
     /// The cause of the condition, and what to do. Empty if the node is ready.
     pub reason: Box<str>,
-    /// What needs attention in the log although it works.
+    /// A problem of the log that does not stop it.
     pub warning: Option<Box<str>>,
     /// How many known events or commands the node has not recorded yet.
     pub behind: u64,

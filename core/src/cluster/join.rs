@@ -74,8 +74,8 @@ pub struct Joining {
     pub(super) has_begun: bool,
 }
 
-/// Finds out where a node continues. If the log is empty, `first` is the number with which it should begin, or
-/// the reason to wait.
+/// Finds out where a node continues. If the log is empty, `first` is the number with which it should begin,
+/// or the reason to wait.
 ///
 /// # Errors
 /// Returns a [`JoinError`] if the bus does not belong to the log, or the log does not answer.
@@ -155,8 +155,8 @@ fn checksum_before(own: &impl OwnBus, end: Seq) -> Vec<u8> {
     event.map(|(_, event)| checksum(&event).to_le_bytes().to_vec()).unwrap_or_default()
 }
 
-/// Checks that the log belongs to a bus with the same earlier events. Returns its first number, and whether it
-/// was trimmed.
+/// Checks that the log belongs to a bus with the same earlier events. Returns its first number, and whether
+/// it was trimmed.
 fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<(Seq, bool), JoinError> {
     let (next, setup) = match LogRecord::decode(oldest).map_err(JoinError::Start)? {
         LogRecord::Start { next_command, setup } => (next_command, setup),

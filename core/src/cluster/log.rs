@@ -32,8 +32,8 @@ pub trait SharedLog: Clone + Send + Sync + 'static {
     /// Returns the number of the last record, or 0 if there is none.
     fn last(&self) -> impl Future<Output = Result<Seq, LogUnavailable>> + Send;
 
-    /// Returns one record, or the first later one if the log no longer has it. The caller knows that the log has
-    /// reached `position`. Implement this if a reader costs more than one record.
+    /// Returns one record, or the first later one if the log no longer has it. The caller knows that the log
+    /// has reached `position`. Implement this if a reader costs more than one record.
     fn fetch(&self, position: Seq) -> impl Future<Output = Result<(Seq, Bytes), LogUnavailable>> + Send {
         async move { self.read(position).next().await }
     }
@@ -52,7 +52,7 @@ pub struct LogState {
     pub last: Seq,
     /// Why the log accepts no records, and what to do.
     pub refusal: Option<Box<str>>,
-    /// What needs attention although the log works, and what to do.
+    /// A problem that does not stop the log, and its remedy.
     pub warning: Option<Box<str>>,
 }
 

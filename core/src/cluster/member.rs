@@ -1,6 +1,6 @@
 //! A node of a bus together with its subscriptions. To join, it reads the whole log, and then shares them.
 //!
-//! A node knows that it has read the whole log only when an append of its own succeeds, because any other
+//! A node knows that it has read the whole log only when its own append succeeds, because any other
 //! answer can be stale. So it appends a change without an effect.
 
 use alloc::boxed::Box;
@@ -169,14 +169,14 @@ impl BusMember {
         self.replica.outbox.cancel(token)
     }
 
-    /// Decides when a request may be answered that names the event `sequence`. Returns the change to wait for,
-    /// unless the journal has the event. Afterwards, the journal has it, or no node had.
+    /// Decides when a request may be answered that names the event `sequence`. Returns the change to wait
+    /// for, unless the journal has the event. Afterwards, the journal has it, or no node had.
     pub fn confirm(&mut self, sequence: Seq) -> Option<Token> {
         let is_known = sequence < self.replica.status().journal_end;
         (!is_known).then(|| self.change(&SubscriptionChange::nothing()))
     }
 
-    /// Gives the other nodes the subscriptions of this one.
+    /// Sends the subscriptions of this node to the others.
     pub fn share(&mut self, bus: &mut EventBus) {
         let mut last = None;
         for (name, step) in bus.steps_to_share() {
@@ -187,7 +187,8 @@ impl BusMember {
             last.filter(|_| !self.is_joined()).map_or(Phase::Joined, |until| Phase::Sharing { until });
     }
 
-    /// Notes that the oldest unapplied record is applied and durable. Returns the numbers of this node's events.
+    /// Notes that the oldest unapplied record is applied and durable. Returns the numbers of this node's
+    /// events.
     pub fn handle_applied(&mut self, now: Monotonic) -> Vec<(Token, Seq)> {
         let Some(Unapplied { first, tokens, .. }) = self.unapplied.pop_front() else { return Vec::new() };
         match self.phase {

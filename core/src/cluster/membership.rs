@@ -14,7 +14,7 @@ use crate::sbe::{Template, put_data};
 
 pub(super) const MEMBERSHIP: Template = Template { id: 13, block_len: 8 };
 
-/// Where the nodes of a cluster can be asked for. It is stored, so it must contain no secret.
+/// The address of a cluster. It is stored, so it must contain no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClusterAddress {
@@ -54,8 +54,8 @@ impl Membership {
         joined.name != self.address.name || is_empty && !shares_server
     }
 
-    /// Decides whether a writer may use the directory without the cluster, and notes the branch. `running` has
-    /// the nodes that are seen, or the reason why nobody could be asked. `end` is the end of the journal.
+    /// Decides whether a writer may use the directory without the cluster, and notes the branch. `running`
+    /// has the nodes that are seen, or the reason why they are unknown. `end` is the end of the journal.
     /// Returns the warning.
     ///
     /// # Errors

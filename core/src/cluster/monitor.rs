@@ -1,4 +1,4 @@
-//! What a node concludes from the answers of the log and the reports of the others: its health, and whether it
+//! A node's conclusions from the answers of the log and the reports of the others: its health, and whether it
 //! may begin an empty log.
 
 use alloc::boxed::Box;
@@ -38,7 +38,7 @@ pub struct Monitor {
     recording: Goal,
 }
 
-/// What a node is doing, besides its [`Status`].
+/// The state of a node that is not in its [`Status`].
 #[derive(Clone, Debug, Default)]
 pub struct Activity {
     /// The number after the last event or command that it has read.
@@ -87,14 +87,14 @@ impl Monitor {
         match outcome {
             Ok(()) | Err(AppendFailure::NotNext) => self.answered = now,
             Err(error @ AppendFailure::Refused(_)) => {
-                self.failing = Some((now, Condition::LogRefuses, error.to_string()))
+                self.failing = Some((now, Condition::LogRefuses, error.to_string()));
             }
             Err(error) => {
                 self.failing = Some((
                     due,
                     Condition::LogUnavailable,
                     format!("{error}; check its servers, and that this node may publish there"),
-                ))
+                ));
             }
         }
     }
@@ -131,7 +131,8 @@ impl Monitor {
         self.empty_since.is_some()
     }
 
-    /// Returns the number with which this node begins an empty log. Only the node that knows most may begin it.
+    /// Returns the number with which this node begins an empty log. Only the node that knows most may begin
+    /// it.
     ///
     /// # Errors
     /// Returns the reason to wait.

@@ -147,8 +147,8 @@ impl Outbox {
         };
         let (skips_changes, mut names) = (mem::take(&mut self.needs_own_record), BTreeMap::new());
         while let Some(Change { parts, decoded, .. }) = self.changes.front().filter(|_| !skips_changes) {
-            // Only acknowledgements of a subscription share a record. So a record that a crash has interrupted
-            // can be applied again.
+            // Only acknowledgements of a subscription share a record. So a record that a crash has
+            // interrupted can be applied again.
             let is_ack = matches!(decoded, SubscriptionChange::Acknowledged { .. });
             let earlier = names.insert(Box::<str>::from(decoded.name()), is_ack);
             if earlier.is_some_and(|was_ack| !(was_ack && is_ack)) || !fits(parts, changes.len()) {

@@ -152,8 +152,8 @@ pub async fn reread<L: SharedLog>(log: &L, position: Seq) -> Result<Option<Bytes
     if found == position { Ok(Some(record)) } else { Err(LogUnavailable::new(&"it was trimmed meanwhile")) }
 }
 
-/// Appends the first record if the log is empty. `start` returns it, or the reason to wait. Returns whether this
-/// call has appended it, and the oldest record of the log.
+/// Appends the first record if the log is empty. `start` returns it, or the reason to wait. Returns whether
+/// this call has appended it, and the oldest record of the log.
 ///
 /// # Errors
 /// Returns an error if the caller has to try again.

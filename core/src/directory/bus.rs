@@ -4,7 +4,7 @@ use super::{Accepts, Budget, Intent, Manifest, Survey};
 use crate::bus::BusConfig;
 use crate::{EventFraming, Seq, View};
 
-/// The limits that a bus was given. `None` stands for a limit that nobody has chosen.
+/// The limits that a bus was given. `None` stands for a limit that was never chosen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BusLimits {
@@ -128,7 +128,7 @@ pub enum BusRefusal {
 /// Decides whether a bus may open. `limits` are the given and the stored ones.
 ///
 /// # Errors
-/// Returns a [`BusRefusal`] if the bus would lose all subscriptions, or drop events that nobody agreed to
+/// Returns a [`BusRefusal`] if the bus would lose all subscriptions, or drop events that no caller agreed to
 /// drop.
 pub fn check_bus(
     events: &View<EventFraming>,
@@ -138,7 +138,7 @@ pub fn check_bus(
 ) -> Result<(), BusRefusal> {
     let is_plain = subscriptions.files.is_empty() && subscriptions.manifest.is_none();
     let retention = budget.config.retention;
-    // Nobody has set a limit for a plain journal, so a default must not take effect with the next event.
+    // A plain journal has no limit, so a default must not take effect with the next event.
     let limit = match is_plain && limits.size.is_none() {
         true => {
             let soft = retention.compact_above.saturating_sub(retention.bytes_max - budget.events);

@@ -32,7 +32,7 @@ pub struct Manifest {
     pub origin: Seq,
     /// The records from `origin` to this number (exclusive) were trimmed.
     pub trimmed: Seq,
-    /// The journal had no segment before this number. So somebody has put such a file back.
+    /// The journal had no segment before this number. So such a file was put back.
     pub oldest: Seq,
     /// Marks that state this start or an earlier one do not count, because their trim was undone.
     pub undone: Seq,
@@ -83,7 +83,7 @@ impl Manifest {
     pub const FILE_BYTES_MAX: u64 = 4 << 20;
     /// The largest number of ranges in `lost`.
     pub(crate) const LOST_MAX: usize = 100_000;
-    /// The value of `understated` while nobody has compared the marks with the events.
+    /// The value of `understated` until the marks are compared with the events.
     pub(crate) const UNCHECKED: Timestamp = Timestamp::from_millis(i64::MAX);
 
     /// Returns the name of a journal's manifest.

@@ -128,7 +128,7 @@ impl Manifest {
         stated: Option<Seq>,
         is_own: bool,
     ) -> Seq {
-        // Nobody has asked to trim files that were put back, or that come from an older copy or another
+        // No trim was requested for files that were put back, or that come from an older copy or another
         // journal.
         if records.start < self.oldest {
             return records.start;

@@ -1,4 +1,4 @@
-//! The lock of a writer. It covers the directory, which nobody can delete without its journals. It also
+//! The lock of a writer. It covers the directory, which cannot be deleted without its journals. It also
 //! covers a file, because a network file system shares only the locks of files between machines.
 
 use std::fs::{File, TryLockError};

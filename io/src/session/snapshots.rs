@@ -27,7 +27,7 @@ struct SnapshotThread<'a> {
 /// The reason why the snapshots end.
 struct Failed {
     why: String,
-    /// Whether the recorded snapshot cannot be trusted any more.
+    /// Whether the recorded snapshot can no longer be trusted.
     withdraws: bool,
 }
 

@@ -13,9 +13,10 @@
 //! | C7 | a node never says that an answered event does not exist |
 //! | C8 | a node without a log is not ready, and all are ready after the last fault |
 //!
-//! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a model.
-//! It loses answers, appends records after their senders have given up, and gives stale answers. It can lose
-//! records that it had confirmed, or be deleted. An operator leaves, returns, and replaces or changes nodes.
+//! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a
+//! model. It loses answers, appends records after their senders have given up, and gives stale answers. It
+//! can lose records that it had confirmed, or be deleted. An operator leaves, returns, and replaces or
+//! changes nodes.
 
 mod bus;
 mod client;

@@ -31,13 +31,13 @@ pub(super) enum Waiting {
 }
 
 impl BusWorld<'_> {
-    /// Answers the client that waits for this token. `outcome` is the number of an event, or `None` for a change
-    /// without an effect.
+    /// Answers the client that waits for this token. `outcome` is the number of an event, or `None` for a
+    /// change without an effect.
     pub(super) fn answer(&mut self, node: usize, token: Token, outcome: Option<u64>) -> Result<(), String> {
         match (self.waiting.remove(&(self.nodes[node].instance, token)), outcome) {
             (Some(Waiting::Reader { event }), _) => return self.check_known(node, event),
             (Some(Waiting::Publisher { publisher, number }), Some(event)) => {
-                self.send(Event::Published { publisher, number, event })
+                self.send(Event::Published { publisher, number, event });
             }
             (Some(Waiting::Connection { subscriber, connection }), Some(_)) => {
                 return self.receive(subscriber, connection);
@@ -94,7 +94,7 @@ impl BusWorld<'_> {
             ),
             2..6 => match self.nodes[node].joined().map(|member| member.confirm(Seq::new(event))) {
                 Some(Some(token)) => {
-                    _ = self.waiting.insert((self.nodes[node].instance, token), Waiting::Reader { event })
+                    _ = self.waiting.insert((self.nodes[node].instance, token), Waiting::Reader { event });
                 }
                 Some(None) => self.check_known(node, event)?,
                 None => {}

@@ -271,7 +271,7 @@ impl<'a> BusWorld<'a> {
             ),
             Err(JoinError::Position(PositionError::Unavailable(_))) => self.announce(node, &status),
             Err(JoinError::Position(PositionError::Trimmed { .. }) | JoinError::ChangesTrimmed) => {
-                self.copy_to(node, 0)
+                self.copy_to(node, 0);
             }
             Err(error @ JoinError::Differs(_)) => return Err(format!("C3: {}: {error:?}", status.node)),
             Err(error) => return Err(format!("C0: {}: {error:?}", status.node)),

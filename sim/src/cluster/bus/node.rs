@@ -60,7 +60,7 @@ fn empty_index() -> Box<Journal<EventFraming>> {
         match step {
             RecoveryStep::Done(journal, _) => return journal,
             RecoveryStep::Perform(_, recovery) => {
-                step = recovery.resume(Answer::Done).expect("no effect fails")
+                step = recovery.resume(Answer::Done).expect("no effect fails");
             }
         }
     }

@@ -30,7 +30,7 @@ impl World<'_> {
                 self.schedule.add(for_ms, Event::LogUp);
             }
             Fault::LogLoses { records } => {
-                self.log.lose_after(Seq::new(self.log.end().get().saturating_sub(records).max(1)))
+                self.log.lose_after(Seq::new(self.log.end().get().saturating_sub(records).max(1)));
             }
             Fault::StaleAnswers { is_empty, for_ms } => {
                 self.log.set_stale(Some(if is_empty { Seq::ZERO } else { self.log.end() }));
@@ -57,8 +57,8 @@ impl World<'_> {
         Some(LogRecord::decode(&self.log.get(self.log.end())?.1).ok()?.next_number())
     }
 
-    /// Whether the log may lose records now. The node with the longest journal must be there to append them again,
-    /// and all others must know the newest leader.
+    /// Whether the log may lose records now. The node with the longest journal must be there to append them
+    /// again, and all others must know the newest leader.
     fn is_well(&self) -> bool {
         let epoch = |node: &Node| node.replica.as_ref().map(|replica| replica.log_end().epoch);
         let (newest, end) = (self.nodes.iter().map(epoch).max().flatten(), self.log_end());
