@@ -101,10 +101,11 @@ impl SharedLog for JetStreamLog {
         let headers = self.expect(after, after.number > Seq::ZERO);
         let outcome = self.publish(headers, records.clone()).await;
         if matches!(outcome, Err(AppendFailure::NotNext)) && after.number > Seq::ZERO {
-            // If somebody purged the whole stream, it has no last message with a subject.
-            let state = self.api.info().await.map(|info| info.state);
-            if state.is_ok_and(|state| state.messages == 0 && state.last_sequence == after.number.get()) {
-                return self.publish(self.expect(after, false), records).await;
+            // A server can still count an append as in progress after it has confirmed it. And a purged stream has no
+            // last message with a subject.
+            let state = self.api.info().await.ok().map(|info| info.state);
+            if let Some(state) = state.filter(|state| state.last_sequence == after.number.get()) {
+                return self.publish(self.expect(after, state.messages > 0), records).await;
             }
         }
         outcome
