@@ -21,10 +21,16 @@ const GUESSED_BYTES: i64 = 1 << 40;
 pub(super) async fn retry<T, F: Future<Output = Result<T, ApiError>>>(
     request: impl Fn() -> F,
 ) -> Result<T, ApiError> {
-    let deadline = Instant::now() + ELECTION_TIMEOUT;
+    let (deadline, mut log_at) =
+        (Instant::now() + ELECTION_TIMEOUT, Some(Instant::now() + super::TIMEOUT * 2));
     loop {
         match request().await {
-            Err(error) if is_transient(&error) && Instant::now() < deadline => sleep(RETRY).await,
+            Err(error) if is_transient(&error) && Instant::now() < deadline => {
+                if log_at.take_if(|at| Instant::now() >= *at).is_some() {
+                    tracing::warn!("waiting for the stream: {error}");
+                }
+                sleep(RETRY).await;
+            }
             outcome => return outcome,
         }
     }

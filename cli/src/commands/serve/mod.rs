@@ -1,5 +1,6 @@
 //! `serve`: serves an event bus over HTTP.
 
+mod joining;
 mod nodes;
 
 use std::fmt::Display;
@@ -17,7 +18,6 @@ use strandline_http::{ConnectionLimits, DiskMeasures, Guard, OwnSocket, ServerSe
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::input::membership::leave_cluster;
 use crate::input::running_server::{ServerFile, identity, tcp_address, unix_address};
 use crate::input::server_flags::read_token;
 use crate::input::units::{parse_duration, parse_size};
@@ -125,9 +125,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
             warn(format_args!("{}: {journal}: {cut}", flags.directory.display()));
         }
     }
-    if flags.nodes.servers.is_none() {
-        leave_cluster(&directory, &flags.directory, bus.events().durable_end())?;
-    }
+    flags.nodes.check_directory(&directory, &flags.directory, &bus)?;
     let guard = Guard { directory: identity(&flags.directory).ok().map(Into::into), ..guard };
     let settings =
         ServerSettings { guard, disk: Some(measures), opened: Some(report), ..ServerSettings::default() };
@@ -229,7 +227,7 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 async fn serve(
     bus: &EventBus,
     settings: ServerSettings,
-    listening: Listening,
+    mut listening: Listening,
     disk: &Arc<dyn Disk>,
     flags: &Flags,
 ) -> Result<Outcome, Failure> {
@@ -240,7 +238,14 @@ async fn serve(
         return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
     };
     let mut end = Box::pin(wait_for_either(terminate, interrupt));
+    let waiting = async {
+        match &mut listening {
+            Listening::Tcp(listener) => joining::refuse_clients(listener).await,
+            Listening::Unix(listener) => joining::refuse_clients(listener).await,
+        }
+    };
     let server = tokio::select! {
+        never = waiting, if flags.nodes.servers.is_some() => match never {},
         server = nodes::server(bus.clone(), settings, &flags.nodes) => server?,
         () = &mut end => return Ok(Outcome::Sound),
     };

@@ -1,12 +1,17 @@
 //! The flags of `serve` for a bus on several machines.
 
+use std::path::Path;
+
 use clap::Args;
+use strandline::Directory;
 use strandline::bus::EventBus;
+use strandline::tools::read_membership;
 use strandline_http::{Server, ServerSettings};
 
 use crate::commands::relay::NatsFlags;
+use crate::input::membership::leave_cluster;
 use crate::input::units::parse_size;
-use crate::outcome::Failure;
+use crate::outcome::{Failure, warn};
 
 /// The nodes that share the bus.
 #[derive(Args)]
@@ -33,6 +38,25 @@ pub(super) struct NodeFlags {
 }
 
 impl NodeFlags {
+    /// Refuses the directory of a running cluster unless the flags name it, before any stream is created.
+    pub(super) fn check_directory(
+        &self,
+        directory: &Directory,
+        path: &Path,
+        bus: &EventBus,
+    ) -> Result<(), Failure> {
+        self.check()?;
+        match (&self.servers, read_membership(&**directory.disk())) {
+            (Some(_), Ok(Some(stored))) if stored.address.name == self.cluster => {}
+            (None, Ok(None)) if bus.with_core(|core, _| core.log_place().is_some()) => warn(format_args!(
+                "{}: the bus comes from a node of a cluster, and runs alone now; to make it a node, stop it before the first event, and add `--servers` and `--node`",
+                path.display()
+            )),
+            _ => leave_cluster(directory, path, bus.events().durable_end())?,
+        }
+        Ok(())
+    }
+
     /// Refuses the flags for NATS without `--servers`, because a user could expect them to protect HTTP.
     fn check(&self) -> Result<(), Failure> {
         match self.nats.first_set() {
@@ -64,7 +88,6 @@ pub(super) async fn server(
 ) -> Result<Server, Failure> {
     use strandline_cluster::nats::{NatsSettings, connect};
 
-    flags.check()?;
     let (Some(servers), Some(node)) = (flags.servers.clone(), flags.node.clone()) else {
         return Server::new(bus, settings).await.map_err(Failure::problem);
     };
@@ -93,7 +116,6 @@ pub(super) async fn server(
     settings: ServerSettings,
     flags: &NodeFlags,
 ) -> Result<Server, Failure> {
-    flags.check()?;
     if flags.servers.is_some() {
         return Err(crate::commands::relay::missing());
     }
