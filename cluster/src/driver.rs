@@ -118,12 +118,13 @@ impl<E: Engine + Send + 'static> Driver<E> {
         replica: &Replica,
     ) -> Option<LogEnd> {
         let (log, session) = (&link.log.clone(), &self.session);
-        let find = |first| async move {
+        let find = |first: Result<Seq, _>| async move {
             // The commands that were read are final.
             while self.journal_end() < replica.log_end().next_command {
                 sleep(TICK).await;
             }
-            local::begin(log, Some(session), &local::setup_of(session)?, first).await?;
+            local::begin(log, Some(session), &local::setup_of(session)?, first.map(local::with_overlap))
+                .await?;
             local::find(log, session).await
         };
         link.search(find, || self.while_waiting(replica)).await.map_err(|error| self.stop(&error)).ok()

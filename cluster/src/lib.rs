@@ -154,12 +154,17 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         Ok(Self { node: node.into(), log, network, runtime: Background::new()? })
     }
 
+    /// Whether no other node can use the log.
+    fn is_alone() -> bool {
+        std::any::TypeId::of::<L>() == std::any::TypeId::of::<LocalLog>()
+    }
+
     /// Connects a node to the log and the others.
     fn link(&self) -> Result<link::Link<L, N>, ClusterOpenError> {
         let (node, log, network) = (Arc::clone(&self.node), self.log.clone(), self.network.clone());
-        let is_alone = std::any::TypeId::of::<L>() == std::any::TypeId::of::<LocalLog>();
+
         self.runtime
-            .run(async move { link::Link::new(node, log, network, is_alone) })
+            .run(async move { link::Link::new(node, log, network, Self::is_alone()) })
             .ok_or(ClusterOpenError::Closed)
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use strandline_core::cluster::{
     Activity, AppendFailure, LogReader as _, LogState, LogUnavailable, Monitor, PositionError, RecordId,
-    SharedLog, Status, reread,
+    SharedLog, Status, find_position, reread,
 };
 use strandline_core::{Monotonic, Seq};
 use tokio::time::{sleep, sleep_until};
@@ -193,6 +193,23 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 logged = error.0;
             }
             self.meanwhile(sleep(RETRY), &mut status).await;
+        }
+    }
+
+    /// Waits without a report until a node may return that ran alone from `left_at` on.
+    pub(crate) async fn await_return(mut self, left_at: Seq) {
+        loop {
+            // The requests for the state set the pace.
+            let (LinkEvent::Last(_) | LinkEvent::Unavailable) = self.next(false).await else { continue };
+            let Some(needed) = self.monitor.end_before_return(self.now(), left_at) else { continue };
+            match find_position(&self.log, Seq::new(u64::MAX)).await {
+                Ok(end) if end.unwrap_or_default().next_command < needed => {
+                    tracing::warn!("waiting until the running nodes have appended their records");
+                }
+                Err(PositionError::Unavailable(error)) => tracing::warn!("waiting for the log: {}", error.0),
+                // The search reports the other errors.
+                _ => return,
+            }
         }
     }
 

@@ -123,3 +123,9 @@ pub(crate) fn setup_of<E: Engine + Send + 'static>(
     let first = read_records(session, SessionJournal::Input, Seq::ZERO, 1);
     Ok(first.map_err(|error| ClusterOpenError::Session(Box::new(error)))?.pop().unwrap_or_default())
 }
+
+/// Returns the first command of a log that replaces another. It repeats a command that all nodes have, so
+/// that each can compare it.
+pub(crate) fn with_overlap(first: Seq) -> Seq {
+    first.previous().max(Seq::new(1))
+}

@@ -37,6 +37,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         }
         if let Some(left_at) = stored.left_at {
             tracing::info!("the directory ran alone from number {left_at}, and returns to its cluster");
+            if left_at < end {
+                self.runtime.run(self.link()?.await_return(left_at));
+            }
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use strandline::session::{Session, SessionJournal, SessionOpenError, SessionSettings, Setup};
+use strandline::tools::read_membership;
 use strandline::{Directory, Engine, Seq};
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
@@ -20,7 +21,7 @@ use crate::driver::Driver;
 use crate::error::{ClusterOpenError, SubmitError};
 use crate::executor::Executor;
 use crate::link::Link;
-use crate::local::{begin, find, setup_of};
+use crate::local::{begin, find, setup_of, with_overlap};
 use crate::network::Network;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
@@ -173,6 +174,9 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         None => Setup { engine: Numbered::<E>::ID, setup }.encode(),
     };
     cluster.check_membership(&**directory.disk(), next_command)?;
+    let was_node =
+        !Cluster::<L, N>::is_alone() && matches!(read_membership(&**directory.disk()), Ok(Some(_)));
+    let overlap = move |first| if was_node { with_overlap(first) } else { first };
     let status =
         Replica::new(&cluster.node, instance(), LogEnd::default(), next_command, Monotonic::default())
             .status();
@@ -180,8 +184,12 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         (cluster.link()?, existing.clone(), own_setup.clone(), status.clone());
     let begun = cluster.runtime.run(async move {
         let log = link.log.clone();
-        let begun =
-            link.search(|first| begin(&log, opened.as_ref(), &setup, first), || Some(waiting.clone())).await;
+        let begun = link
+            .search(
+                |first| begin(&log, opened.as_ref(), &setup, first.map(overlap)),
+                || Some(waiting.clone()),
+            )
+            .await;
         begun.map(|begun| (link, begun))
     });
     let (link, (is_first, first)) = begun.ok_or(ClusterOpenError::Closed)??;

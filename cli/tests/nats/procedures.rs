@@ -133,6 +133,21 @@ impl Site {
             .collect()
     }
 
+    fn delete_stream(&self, name: &str) {
+        let (runtime, addresses) = (tokio::runtime::Runtime::new().unwrap(), self.servers.addresses());
+        // The servers ignore the request while they elect a leader.
+        eventually(|| {
+            runtime.block_on(async {
+                let client = async_nats::connect(addresses.split(',').next().unwrap()).await.unwrap();
+                jetstream::new(client)
+                    .delete_stream(name)
+                    .await
+                    .err()
+                    .is_none_or(|error| error.to_string().contains("not found"))
+            })
+        });
+    }
+
     fn copy(&self, from: &str, to: &str) {
         self.run(&format!("backup {from} --to {to}-copy"), "").unwrap();
         self.run(&format!("restore {to}-copy --to {to}"), "").unwrap();
@@ -176,15 +191,24 @@ fn the_events_of_a_node_with_another_history_are_saved() {
     let site = Site::new(need!(Nats));
     site.publish(&site.join("a"), "1");
     assert_eq!(site.publish(&site.serve("a", "").unwrap(), "x"), 2);
+    site.run("record a", &(event("y") + "\n")).unwrap();
     let b = site.join("b");
     assert_eq!(site.publish(&b, "2"), 2);
     assert!(site.try_join("a", "bus").err().unwrap().contains("First save the events"));
+    // The longer journal does not win in a new stream either.
+    site.delete_stream("bus");
+    assert!(site.try_join("a", "bus").err().unwrap().contains("First save the events"));
     site.run("backup a --to saved", "").unwrap();
     assert!(site.log("a").contains("ran alone from number 2"));
-    let saved = site.run("export saved --after 1", "").unwrap().parse::<Value>().unwrap();
-    site.run(&format!("pub {}", b.url), &format!("{}\n", saved["data"])).unwrap();
+    for line in site.run("export saved --after 1", "").unwrap().lines() {
+        site.run(&format!("pub {}", b.url), &format!("{}\n", line.parse::<Value>().unwrap()["data"]))
+            .unwrap();
+    }
     site.copy("b", "c");
-    assert_eq!(site.receive(&site.join("c"), "--after 0 --limit 3"), "12x");
+    let alone = site.serve("c", "").unwrap();
+    eventually(|| site.log("c").contains("comes from a node of a cluster"));
+    drop(alone);
+    assert_eq!(site.receive(&site.join("c"), "--after 0 --limit 4"), "12xy");
 }
 
 #[test]
@@ -198,10 +222,7 @@ fn the_nodes_continue_after_a_replaced_server_and_a_deleted_stream() {
     drop(b);
     site.publish(&a, "3");
     assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
-    tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let client = async_nats::connect(site.servers.addresses().split(',').next().unwrap()).await.unwrap();
-        jetstream::new(client).delete_stream("bus").await.unwrap();
-    });
+    site.delete_stream("bus");
     eventually(|| {
         [a.get("/readyz"), site.log("a"), site.status().unwrap_err()]
             .iter()
@@ -221,12 +242,21 @@ fn a_node_without_a_quorum_says_so_and_invents_no_gap() {
     site.publish(&a, "1");
     assert!(a.get("/v1/events?after=2").contains("past_end"));
     [0, 1].into_iter().for_each(|server| site.servers.kill(server));
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let flags =
+        format!("--servers {} --monitors {}", site.servers.addresses(), site.servers.monitors().join(","));
+    let starting = Serving {
+        child: site.command(&format!("serve b --listen {address} --node b {flags}")).spawn().unwrap(),
+        url: format!("http://{address}"),
+    };
+    eventually(|| TcpStream::connect(address).is_ok());
     std::thread::scope(|scope| {
         let requests = [
             scope.spawn(|| a.request("POST /v1/events", "*/*", &event("2"))),
             scope.spawn(|| a.request("GET /v1/events?last_sequence=2", "*/*", "")),
             scope.spawn(|| a.request("GET /v1/events?subscription=billing", "*/*", "")),
             scope.spawn(|| a.get("/v1/events?after=2")),
+            scope.spawn(|| starting.get("/readyz")),
             scope.spawn(|| a.get("/v1/events?after=1&before=3")),
         ];
         for answer in requests.map(|request| request.join().unwrap()) {
@@ -261,4 +291,36 @@ fn a_node_with_a_full_disk_says_so_and_continues_when_it_has_space() {
     limit("unlimited");
     eventually(|| site.status().is_ok());
     assert_eq!(site.publish(&b, "1"), 61);
+}
+
+#[test]
+fn a_session_that_ran_alone_does_not_take_over_a_new_stream() {
+    let site = Site::new(need!(Nats));
+    let directory = |node| Directory::open(site.root.path().join(node)).unwrap();
+    let alone = || {
+        strandline_cluster::Cluster::alone().unwrap().session::<Echo>(
+            &directory("a"),
+            b"",
+            SessionSettings::default(),
+        )
+    };
+    let join = |node| {
+        let settings = NatsSettings { monitors: site.servers.monitors(), ..NatsSettings::default() };
+        connect(&site.servers.addresses(), connect_options(), ("echo", node), settings)
+            .unwrap()
+            .session::<Echo>(&directory(node), b"", SessionSettings::default())
+    };
+    let submit = |session: &strandline_cluster::ReplicatedSession<Echo>| {
+        session.submit(b"x").unwrap().wait().unwrap().first_event
+    };
+    let first = submit(&join("a").unwrap());
+    let a = alone().unwrap();
+    (0..9).for_each(|_| _ = submit(&a));
+    drop(a);
+    let b = join("b").unwrap();
+    assert_eq!(first.until(submit(&b)), 1);
+    assert!(alone().err().unwrap().to_string().contains("running (b)"));
+    site.delete_stream("echo");
+    assert!(join("a").err().unwrap().to_string().contains("First save the commands"));
+    assert_eq!(first.until(submit(&b)), 2);
 }

@@ -76,7 +76,7 @@ impl Requests {
         if self.held.is_empty() || !member.is_joined() {
             return false;
         }
-        for request in self.held.drain(..) {
+        for mut request in self.held.drain(..) {
             match request.change.submit(member, bus) {
                 Ok(Some(token)) => _ = self.changes.insert(token, request),
                 done => _ = request.answer.send(done.map(|_| None)),
@@ -107,7 +107,7 @@ impl Requests {
 
 impl Change {
     /// Returns the change to wait for, or `None` if the request is done.
-    fn submit(&self, member: &mut BusMember, bus: &EventBus) -> Result<Option<Token>, EventBusError> {
+    fn submit(&mut self, member: &mut BusMember, bus: &EventBus) -> Result<Option<Token>, EventBusError> {
         let change = match self {
             Self::Confirm(sequence) => return Ok(member.confirm(*sequence)),
             Self::Force(change) => change.clone(),

@@ -14,7 +14,7 @@ use super::lifecycle::Trigger;
 use super::record::{LogPlace, Record};
 use super::subscribe::{check_request, record_bytes};
 use super::{AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription, Unrecorded};
-use crate::{EventFraming, Filter, Seq, Timestamp, View};
+use crate::{EventFraming, Filter, History, HistoryId, Seq, Timestamp, View};
 
 /// The place is recorded at least after this number of records or bytes. A killed node reads these again.
 const UNRECORDED_MAX: (usize, usize) = (32, 4 << 20);
@@ -68,6 +68,11 @@ pub(super) struct Shared {
     /// If the log lacks the place: the subscriptions that may have missed changes, and that no other node has
     /// shared yet.
     doubts: Option<BTreeSet<Box<str>>>,
+    /// The identity and the first number of the log, unless it was trimmed. A subscriber that connects
+    /// through the log has that identity as its history.
+    pub(super) log: Option<(HistoryId, Seq)>,
+    /// The history of the directory, which a node does not report.
+    history: History,
     is_attached: bool,
     is_due: bool,
     /// The records and bytes since the place was recorded.
@@ -127,8 +132,17 @@ impl EventBus {
     /// Notes that later changes come from the log. If it lacks the place, `resumes_at` is the event number
     /// from which its changes count, and the versions of other nodes replace the subscriptions unless
     /// `is_newest`. Returns whether the bus should wait for these versions.
-    pub(crate) fn attach(&mut self, resumes_at: Option<Seq>, is_newest: bool) -> bool {
+    pub(crate) fn attach(
+        &mut self,
+        resumes_at: Option<Seq>,
+        is_newest: bool,
+        log: Option<(HistoryId, Seq)>,
+    ) -> bool {
         let shared = &mut self.shared;
+        shared.log = log;
+        if self.history.current().is_some() {
+            shared.history = self.history.clone();
+        }
         let has_doubts =
             resumes_at.is_some() && shared.place.is_some() && !is_newest && !self.names.is_empty();
         (shared.is_attached, shared.doubts) =
@@ -144,6 +158,22 @@ impl EventBus {
         self.shared.doubts = None;
         let names: BTreeSet<_> = self.names.keys().chain(self.shared.outside.keys()).collect();
         names.into_iter().map(|name| (name.clone(), self.step_to_share(name))).collect()
+    }
+
+    /// Lets a subscriber get a gap if its number was reused: the directory was restored before the log began,
+    /// and the subscriber has not connected since.
+    pub(crate) fn check_reused(&self, request: &mut SubscribeRequest) {
+        let own = request.name.as_deref().and_then(|name| self.subscriptions.get(&self.find(name)?));
+        let (Some(own), Shared { log: Some((id, first)), history, .. }) = (own, &self.shared) else { return };
+        let left_at = own.history.and_then(|followed| history.shared_end(followed));
+        let left_at = left_at.or_else(|| history.branch_points().filter(|at| own.acknowledged < *at).min());
+        let position = request.last_sequence.max(request.received).unwrap_or(Seq::ZERO);
+        if own.history != Some(*id)
+            && position > own.acknowledged
+            && left_at.is_some_and(|at| at <= position.min(*first))
+        {
+            request.last_sequence = Some(PAST_END);
+        }
     }
 
     /// Returns whether a subscription has a [`GapReason::PastEnd`] gap.
@@ -320,6 +350,9 @@ impl EventBus {
             own.filter = Arc::new(request.filter);
             own.given.note_new_filter();
             own.touch(Unrecorded::Everything);
+        }
+        if let Some((id, _)) = self.shared.log {
+            own.enter_history(Some(id), false);
         }
         let was_connected = own.connection.take().is_some();
         if was_connected {

@@ -80,7 +80,7 @@ impl BusMember {
             // Another node may have events that the log lacks.
             self.replica.handle_unavailable(now);
         }
-        let has_doubts = bus.attach(joining.resumes_at, joining.has_begun);
+        let has_doubts = bus.attach(joining.resumes_at, joining.has_begun, joining.origin);
         self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), has_doubts };
     }
 
@@ -131,11 +131,12 @@ impl BusMember {
     /// Returns the error with which the bus would refuse the request.
     pub fn connect(
         &mut self,
-        request: &SubscribeRequest,
+        request: &mut SubscribeRequest,
         bus: &EventBus,
         events: &View<EventFraming>,
     ) -> Result<Token, SubscribeError> {
         bus.check(request)?;
+        bus.check_reused(request);
         let (name, filter) = (request.name.clone().unwrap_or_default(), request.filter.clone());
         // 0 stands for all events that this node retains. Other nodes may retain more or fewer.
         let start = (request.last_sequence == Some(Seq::ZERO)).then(|| events.first().previous());

@@ -33,6 +33,7 @@ pub struct Monitor {
     /// From when failing appends count, with their condition and reason.
     failing: Option<(Monotonic, Condition, String)>,
     empty_since: Option<Monotonic>,
+    answering_since: Option<Monotonic>,
     others: BTreeMap<Box<str>, (Status, Monotonic)>,
     reading: Goal,
     recording: Goal,
@@ -69,6 +70,7 @@ impl Monitor {
     /// Takes the result of [`SharedLog::state`](super::SharedLog::state).
     pub fn handle_state(&mut self, now: Monotonic, state: Result<LogState, LogUnavailable>) {
         let is_empty = state.as_ref().is_ok_and(|state| state.last == Seq::ZERO);
+        self.answering_since = state.is_ok().then(|| self.answering_since.unwrap_or(now));
         self.empty_since = is_empty.then(|| self.empty_since.unwrap_or(now));
         match state {
             Ok(state) => (self.state, self.answered, self.unanswered) = (Some(state), now, None),
@@ -153,6 +155,21 @@ impl Monitor {
         }
         let ends = self.running(now).map(|other| other.journal_end);
         Ok(ends.filter(|end| end.until(own.journal_end) <= REPEATED_MAX).min().unwrap_or(own.journal_end))
+    }
+
+    /// Returns the end that the log must reach before a node returns that has given out the numbers from
+    /// `left_at` on alone. So the running nodes append their versions first. `None` while it has to listen to
+    /// them.
+    #[must_use]
+    pub fn end_before_return(&self, now: Monotonic, left_at: Seq) -> Option<Seq> {
+        self.answering_since.filter(|since| now >= since.after(LISTEN_FOR))?;
+        Some(
+            self.running(now)
+                .map(|other| other.journal_end)
+                .filter(|end| *end > left_at)
+                .max()
+                .unwrap_or(Seq::ZERO),
+        )
     }
 
     /// Returns the health of the node. Call this several times a second.

@@ -47,7 +47,7 @@ pub enum PositionError {
     },
     /// The log no longer has commands that this node needs.
     #[error(
-        "the log begins with number {first}, but this node needs number {needed}; stop the node and copy the directory of another node (`strandline backup`)"
+        "the log begins with number {first}, but this node needs number {needed}; move its directory aside, because it may have other events if any node ran alone, and copy the directory of another node (`strandline backup`)"
     )]
     Trimmed {
         /// The first command in the log.

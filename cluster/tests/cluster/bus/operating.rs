@@ -302,3 +302,31 @@ async fn a_node_that_has_dropped_its_other_events_is_refused() {
     publish_all(&nodes.open(1), 2..=3).await;
     assert!(nodes.try_open(0).err().unwrap().starts_with("event 2 in the journal differs"));
 }
+
+#[tokio::test]
+async fn a_reused_number_gets_a_gap_if_the_cluster_begins_with_a_restored_directory() {
+    for (is_new_cluster, expected) in
+        [(true, ("page=0", Some(GapReason::PastEnd))), (false, ("page=4", None))]
+    {
+        let nodes = Nodes::new(3);
+        let request = SubscribeRequest {
+            ack_mode: strandline::bus::AckMode::OnReconnect,
+            ..SubscribeRequest::durable("page")
+        };
+        let a = nodes.open(0);
+        a.subscribe(request.clone()).await.unwrap();
+        publish_all(&a, 1..=5).await;
+        drop(a);
+        for copy in &nodes.directories[1..] {
+            strandline::restore_directory(nodes.directories[0].path(), copy.path(), Some(Seq::new(3)))
+                .unwrap();
+        }
+        if is_new_cluster {
+            nodes.log.delete();
+        }
+        let [b, c] = [1, 2].map(|node| nodes.open(node));
+        publish_all(&b, 3..=6).await;
+        c.subscribe(request.after(4)).await.unwrap();
+        assert_eq!((&*positions(&b).await, b.subscriptions()[0].gap.map(|gap| gap.reason)), expected);
+    }
+}
