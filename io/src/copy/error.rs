@@ -77,8 +77,9 @@ pub enum BackupError {
     },
     /// The journal is corrupt, so the next attempt to open it will fail too.
     #[error(
-        "segment {segment}: corrupt at offset {offset}, so nothing was copied; keep your earlier backups, and run \
-         `strandline verify` on the journal"
+        "segment {segment}: corrupt at offset {offset}{or}, so nothing was copied; keep your earlier backups, and run \
+         `strandline verify` on the journal",
+        or = if *.offset == 0 { ", or a segment next to it is missing" } else { "" }
     )]
     Corrupt {
         /// The segment.
