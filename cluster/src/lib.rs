@@ -182,5 +182,6 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         settings: SessionSettings,
     ) -> Result<ReplicatedSession<E>, ClusterOpenError> {
         session::open(self, directory, setup, settings)
+            .inspect_err(|error| self.note_refusal(&**directory.disk(), false, error))
     }
 }

@@ -75,7 +75,7 @@
   </sbe:message>
   <!-- Every event before end was durable, so that its number is never given out again in the same history.
        The newest message counts. -->
-  <sbe:message name="EventsEnd" id="5" blockLength="29">
+  <sbe:message name="EventsEnd" id="5" blockLength="37">
     <field name="end" id="1" type="uint64" offset="0"/>
     <!-- A node of a cluster has all changes up to the record of the log with this position, first event number
          and checksum. With position 0, it has those of all records with a lower first number. A message of an
@@ -85,6 +85,8 @@
     <field name="checksum" id="4" type="uint32" offset="24" sinceVersion="2"/>
     <!-- 0 if the earlier Outside messages no longer count. -->
     <field name="hasOutside" id="5" type="uint8" offset="28" sinceVersion="2"/>
+    <!-- The history of the directory when the node last joined. -->
+    <field name="joinedIn" id="6" type="uint64" offset="29" presence="optional" sinceVersion="2"/>
   </sbe:message>
   <!-- A node changes this subscription without its cluster, and has to share it when it returns. -->
   <sbe:message name="Outside" id="6" blockLength="1" sinceVersion="2">

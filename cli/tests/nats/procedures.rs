@@ -195,8 +195,11 @@ fn the_events_of_a_node_with_another_history_are_saved() {
     let b = site.join("b");
     assert_eq!(site.publish(&b, "2"), 2);
     assert!(site.try_join("a", "bus").err().unwrap().contains("First save the events"));
-    // The longer journal does not win in a new stream either.
+    // The longer journal does not win in a new stream either, nor does its copy.
+    site.copy("a", "d");
+    assert!(site.try_join("d", "bus").is_err());
     site.delete_stream("bus");
+    assert!(site.try_join("d", "bus").err().unwrap().contains("First save the events"));
     assert!(site.try_join("a", "bus").err().unwrap().contains("First save the events"));
     site.run("backup a --to saved", "").unwrap();
     assert!(site.log("a").contains("ran alone from number 2"));

@@ -249,7 +249,10 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             stop: Arc::clone(&stop),
         };
         let joined = self.runtime.run(async move { node.join(&mut link).await.map(|()| (node, link)) });
-        let (node, link) = joined.ok_or(ClusterOpenError::Closed)??;
+        let was_node = bus.with_core(|core, _| core.log_place().is_some());
+        let (node, link) = joined
+            .ok_or(ClusterOpenError::Closed)?
+            .inspect_err(|error| self.note_refusal(&**bus.disk(), was_node, error))?;
         self.store_membership(&**bus.disk())?;
         bus.ignore_history();
         let thread = thread::Builder::new().name("strandline-node".into());

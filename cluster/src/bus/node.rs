@@ -87,7 +87,7 @@ impl Node {
         let find = |first| async move { Ok(join_bus(log, &Own(bus), first).await?) };
         let joining = link.search(find, || self.while_waiting()).await?;
         bus.with_core(|core, events| match link.is_alone {
-            true => self.member.run_alone(joining, events.durable_end()),
+            true => self.member.run_alone(joining, core, events.durable_end()),
             false => self.member.join(link.now(), joining, core, events.durable_end()),
         });
         Ok(())

@@ -101,8 +101,8 @@ impl SharedLog for JetStreamLog {
         let headers = self.expect(after, after.number > Seq::ZERO);
         let outcome = self.publish(headers, records.clone()).await;
         if matches!(outcome, Err(AppendFailure::NotNext)) && after.number > Seq::ZERO {
-            // A server can still count an append as in progress after it has confirmed it. And a purged stream has no
-            // last message with a subject.
+            // A server can still count an append as in progress after it has confirmed it. And a purged
+            // stream has no last message with a subject.
             let state = self.api.info().await.ok().map(|info| info.state);
             if let Some(state) = state.filter(|state| state.last_sequence == after.number.get()) {
                 return self.publish(self.expect(after, state.messages > 0), records).await;

@@ -26,7 +26,7 @@ const SUBSCRIPTION_1: Template = Template { block_len: 66, ..SUBSCRIPTION };
 pub(crate) const POSITION: Template = Template { id: 3, block_len: 24 };
 pub(crate) const REMOVED: Template = Template { id: 4, block_len: 8 };
 pub(crate) const EVENTS_END: Template = Template { id: 5, block_len: 8 };
-const EVENTS_END_2: Template = Template { block_len: 29, ..EVENTS_END };
+const EVENTS_END_2: Template = Template { block_len: 37, ..EVENTS_END };
 const OUTSIDE: Template = Template { id: 6, block_len: 1 };
 
 /// A record in the log of a cluster.
@@ -84,6 +84,7 @@ pub(crate) enum Record {
     Applied {
         end: Seq,
         place: LogPlace,
+        joined_in: Option<HistoryId>,
         has_outside: bool,
     },
     /// A subscription changes without the cluster, which may know it or not.
@@ -116,11 +117,12 @@ impl Record {
                 SCHEMA.put_header(EVENTS_END, &mut out);
                 out.put_u64_le(end.get());
             }
-            Self::Applied { end, place, has_outside } => {
+            Self::Applied { end, place, joined_in, has_outside } => {
                 SCHEMA_2.put_header(EVENTS_END_2, &mut out);
                 [*end, place.position, place.first].iter().for_each(|number| out.put_u64_le(number.get()));
                 out.put_u32_le(place.checksum);
                 out.put_u8((*has_outside).into());
+                out.put_u64_le(joined_in.map_or(NULL, |history| history.0));
             }
             Self::Outside { name, is_known } => {
                 SCHEMA_2.put_header(OUTSIDE, &mut out);
@@ -147,7 +149,9 @@ impl Record {
                 let mut applied = || {
                     let (position, first) = (seq(&mut block, "position")?, seq(&mut block, "first")?);
                     let place = LogPlace { position, first, checksum: block.u32("checksum")? };
-                    Ok::<_, SbeError>(Self::Applied { end, place, has_outside: block.u8("hasOutside")? != 0 })
+                    let has_outside = block.u8("hasOutside")? != 0;
+                    let joined_in = Some(block.u64("joinedIn")?).filter(|id| *id != NULL).map(HistoryId);
+                    Ok::<_, SbeError>(Self::Applied { end, place, joined_in, has_outside })
                 };
                 Ok(applied().unwrap_or(Self::EventsEnd(end)))
             }

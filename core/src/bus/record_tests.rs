@@ -50,6 +50,7 @@ fn records() -> Vec<Record> {
         Record::Applied {
             end: Seq::new(601),
             place: LogPlace { position: Seq::new(9), checksum: 8, first: Seq::new(7) },
+            joined_in: Some(HistoryId(6)),
             has_outside: true,
         },
         Record::Outside { name: "context".into(), is_known: true },
@@ -81,13 +82,14 @@ fn fields(record: &Record) -> (&'static str, BTreeMap<&'static str, Vec<u8>>) {
         }
         Record::Removed(id) => ("Removed", BTreeMap::from([("id", le(id.get()))])),
         Record::EventsEnd(end) => ("EventsEnd", BTreeMap::from([("end", le(end.get()))])),
-        Record::Applied { end, place, has_outside } => (
+        Record::Applied { end, place, joined_in, has_outside } => (
             "EventsEnd",
             BTreeMap::from([
                 ("end", le(end.get())),
                 ("position", le(place.position.get())),
                 ("first", le(place.first.get())),
                 ("checksum", place.checksum.to_le_bytes().to_vec()),
+                ("joinedIn", le(joined_in.unwrap().0)),
                 ("hasOutside", vec![(*has_outside).into()]),
             ]),
         ),

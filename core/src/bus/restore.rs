@@ -23,7 +23,7 @@ pub struct Restore {
     end: Seq,
     history: History,
     reused_from: Option<Seq>,
-    shared: Shared,
+    shared: Box<Shared>,
 }
 
 /// Keeps the connection numbers of different openings apart. After an opening, the numbers start at this
@@ -70,8 +70,8 @@ impl Restore {
                 self.subscriptions.remove(&id);
             }
             Record::EventsEnd(end) => self.events_end = end,
-            Record::Applied { end, place, has_outside } => {
-                (self.events_end, self.shared.place) = (end, Some(place));
+            Record::Applied { end, place, joined_in, has_outside } => {
+                (self.events_end, self.shared.place, self.shared.joined_in) = (end, Some(place), joined_in);
                 self.shared.outside.retain(|_, _| has_outside);
             }
             Record::Outside { name, is_known } => _ = self.shared.outside.insert(name, is_known),
@@ -160,7 +160,7 @@ impl Restore {
             compacts_from: None,
             frees_segment: false,
             snapshot: SnapshotProgress::default(),
-            shared: self.shared,
+            shared: *self.shared,
         };
         bus.forget_unshared();
         bus

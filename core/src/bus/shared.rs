@@ -68,11 +68,10 @@ pub(super) struct Shared {
     /// If the log lacks the place: the subscriptions that may have missed changes, and that no other node has
     /// shared yet.
     doubts: Option<BTreeSet<Box<str>>>,
-    /// The identity and the first number of the log, unless it was trimmed. A subscriber that connects
-    /// through the log has that identity as its history.
-    pub(super) log: Option<(HistoryId, Seq)>,
+    /// The history in which the bus last joined.
+    pub(super) joined_in: Option<HistoryId>,
     /// The history of the directory, which a node does not report.
-    history: History,
+    pub(super) history: History,
     is_attached: bool,
     is_due: bool,
     /// The records and bytes since the place was recorded.
@@ -84,7 +83,7 @@ impl Shared {
     pub(super) fn next_record(&mut self, end: Seq) -> Option<Record> {
         let place = self.place.filter(|_| self.is_due)?;
         (self.is_due, self.unrecorded) = (false, (0, 0));
-        Some(Record::Applied { end, place, has_outside: !self.outside.is_empty() })
+        Some(Record::Applied { end, place, joined_in: self.joined_in, has_outside: !self.outside.is_empty() })
     }
 
     /// Makes the place due if it has moved. Returns whether it is due.
@@ -132,17 +131,9 @@ impl EventBus {
     /// Notes that later changes come from the log. If it lacks the place, `resumes_at` is the event number
     /// from which its changes count, and the versions of other nodes replace the subscriptions unless
     /// `is_newest`. Returns whether the bus should wait for these versions.
-    pub(crate) fn attach(
-        &mut self,
-        resumes_at: Option<Seq>,
-        is_newest: bool,
-        log: Option<(HistoryId, Seq)>,
-    ) -> bool {
+    pub(crate) fn attach(&mut self, resumes_at: Option<Seq>, is_newest: bool) -> bool {
+        self.adopt_history(resumes_at.is_none());
         let shared = &mut self.shared;
-        shared.log = log;
-        if self.history.current().is_some() {
-            shared.history = self.history.clone();
-        }
         let has_doubts =
             resumes_at.is_some() && shared.place.is_some() && !is_newest && !self.names.is_empty();
         (shared.is_attached, shared.doubts) =
@@ -160,18 +151,33 @@ impl EventBus {
         names.into_iter().map(|name| (name.clone(), self.step_to_share(name))).collect()
     }
 
-    /// Lets a subscriber get a gap if its number was reused: the directory was restored before the log began,
-    /// and the subscriber has not connected since.
+    /// Notes the current history. If the directory is a copy that `continues` the log of its original, its
+    /// branch has reused no number.
+    fn adopt_history(&mut self, continues: bool) {
+        let Some(current) = self.history.current() else { return };
+        let before = self.shared.joined_in.replace(current);
+        self.shared.is_due |= before != Some(current);
+        self.shared.history = self.history.clone();
+        for own in self
+            .subscriptions
+            .values_mut()
+            .filter(|own| own.history.is_none() || continues && own.history == before)
+        {
+            own.enter_history(Some(current), false);
+        }
+    }
+
+    /// Keeps the gaps for lost events, because no log returns them.
+    pub(crate) const fn confirm_loss(&mut self) {
+        self.history.has_new_loss = false;
+    }
+
+    /// Lets a subscriber get a gap if a restore has reused its number since it last connected to any node.
     pub(crate) fn check_reused(&self, request: &mut SubscribeRequest) {
         let own = request.name.as_deref().and_then(|name| self.subscriptions.get(&self.find(name)?));
-        let (Some(own), Shared { log: Some((id, first)), history, .. }) = (own, &self.shared) else { return };
-        let left_at = own.history.and_then(|followed| history.shared_end(followed));
-        let left_at = left_at.or_else(|| history.branch_points().filter(|at| own.acknowledged < *at).min());
-        let position = request.last_sequence.max(request.received).unwrap_or(Seq::ZERO);
-        if own.history != Some(*id)
-            && position > own.acknowledged
-            && left_at.is_some_and(|at| at <= position.min(*first))
-        {
+        let left_at = own.and_then(|own| self.shared.history.shared_end(own.history?));
+        let position = request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO);
+        if left_at.is_some() && position >= left_at {
             request.last_sequence = Some(PAST_END);
         }
     }
@@ -322,6 +328,8 @@ impl EventBus {
         if self.find(name).is_none() {
             self.create_suspended(at.wall, request, after.min(end.previous()), at.events);
         }
+        let current = self.shared.history.current();
+        self.named(name).into_iter().for_each(|own| own.enter_history(current, false));
         if let Some(own) = self.named(name).filter(|_| after >= end) {
             let from = at.events.first().min(own.gap.map_or(end, |gap| gap.from));
             (own.gap, own.reported_gap) =
@@ -351,9 +359,7 @@ impl EventBus {
             own.given.note_new_filter();
             own.touch(Unrecorded::Everything);
         }
-        if let Some((id, _)) = self.shared.log {
-            own.enter_history(Some(id), false);
-        }
+
         let was_connected = own.connection.take().is_some();
         if was_connected {
             own.change(Trigger::Leave, at.wall);

@@ -130,7 +130,7 @@ impl EventBus {
         }
         let before = subscription.resume_from;
         subscription
-            .enter_history(self.shared.log.map(|(id, _)| id).or_else(|| self.history.current()), is_foreign);
+            .enter_history(self.history.current().or_else(|| self.shared.history.current()), is_foreign);
         let from = match request.last_sequence {
             _ if is_foreign => None,
             Some(last) => subscription.start_position(wall, last, window),

@@ -14,7 +14,7 @@ use super::tail::BLOCK_BYTES;
 use crate::bus::record::LogPlace;
 use crate::sbe::SbeError;
 use crate::session::Setup;
-use crate::{HistoryId, ReadError, Seq};
+use crate::{ReadError, Seq};
 
 /// The name in the first record of the log, in place of the engine of a session.
 const ID: &str = "event bus/1";
@@ -72,8 +72,8 @@ pub struct Joining {
     /// If the log lacks the place of the bus: the event number from which its changes count.
     pub(super) resumes_at: Option<Seq>,
     pub(super) has_begun: bool,
-    /// The identity and the first number of the log, unless it was trimmed.
-    pub(super) origin: Option<(HistoryId, Seq)>,
+    /// The number after the last event in the log.
+    pub(super) log_end: Seq,
 }
 
 /// Finds out where a node continues. If the log is empty, `first` is the number with which it should begin,
@@ -89,7 +89,6 @@ pub async fn join_bus<L: SharedLog>(
     let (journal_end, (place, recorded_end)) = (own.retained().end, own.place());
     let (has_begun, oldest) = begin_log(log, || first.map(|first| start_record(own, first))).await?;
     let (log_first, is_trimmed) = check_oldest(&oldest, own)?;
-    let origin = (!is_trimmed).then(|| (HistoryId(checksum(&oldest).into()), log_first));
     let find =
         async |end| Ok::<_, JoinError>(find_bus_position(log, end).await?.ok_or_else(LogUnavailable::empty)?);
 
@@ -113,7 +112,7 @@ pub async fn join_bus<L: SharedLog>(
 
     if let Some(end) = find_place(log, place.unwrap_or_default()).await? {
         let after = if end.next_command <= journal_end { end } else { by_events };
-        return Ok(Joining { after, resumes_at: None, has_begun, origin });
+        return Ok(Joining { after, resumes_at: None, has_begun, log_end });
     }
     // In a copy of a running bus, the subscriptions are older than the events.
     let resumes_at = place.map_or(recorded_end, |place| place.first).min(journal_end);
@@ -126,7 +125,7 @@ pub async fn join_bus<L: SharedLog>(
         return Err(JoinError::ChangesTrimmed);
     }
     let resumes_at = resumes_at.max(log_first);
-    Ok(Joining { after: find(resumes_at).await?, resumes_at: Some(resumes_at), has_begun, origin })
+    Ok(Joining { after: find(resumes_at).await?, resumes_at: Some(resumes_at), has_begun, log_end })
 }
 
 /// Returns the state of the log after a place, if the log has that record or the next one.

@@ -80,12 +80,16 @@ impl BusMember {
             // Another node may have events that the log lacks.
             self.replica.handle_unavailable(now);
         }
-        let has_doubts = bus.attach(joining.resumes_at, joining.has_begun, joining.origin);
+        if joining.log_end <= journal_end {
+            bus.confirm_loss();
+        }
+        let has_doubts = bus.attach(joining.resumes_at, joining.has_begun);
         self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), has_doubts };
     }
 
     /// Continues on a log that no other node reads. All changes count as made without the cluster.
-    pub fn run_alone(&mut self, joining: Joining, journal_end: Seq) {
+    pub fn run_alone(&mut self, joining: Joining, bus: &mut EventBus, journal_end: Seq) {
+        bus.confirm_loss();
         self.replica.restart(joining.after, journal_end);
         self.phase = Phase::Joined;
     }

@@ -326,7 +326,44 @@ async fn a_reused_number_gets_a_gap_if_the_cluster_begins_with_a_restored_direct
         }
         let [b, c] = [1, 2].map(|node| nodes.open(node));
         publish_all(&b, 3..=6).await;
+        // Neither a restart nor another log changes the verdict.
+        positions(&c).await;
+        drop(c);
+        nodes.log.delete();
+        let c = nodes.open(2);
         c.subscribe(request.after(4)).await.unwrap();
         assert_eq!((&*positions(&b).await, b.subscriptions()[0].gap.map(|gap| gap.reason)), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_was_a_node_gives_no_false_gap_alone() {
+    let nodes = Nodes::new(2);
+    let a = nodes.open(0);
+    publish_all(&a, 1..=1).await;
+    create(&a, "billing", 1).await;
+    strandline::restore_directory(nodes.directories[0].path(), nodes.directories[1].path(), None).unwrap();
+    publish_all(&nodes.open(1), 2..=4).await;
+    let alone = nodes.alone(1);
+    alone.subscribe(SubscribeRequest::durable("billing").after(3)).unwrap();
+    assert_eq!(alone.subscriptions()[0].gap, None);
+}
+
+#[tokio::test]
+async fn lost_events_are_a_gap_unless_the_log_returns_them() {
+    for is_deleted in [false, true] {
+        let nodes = Nodes::new(1);
+        let a = nodes.open(0);
+        create(&a, "billing", 0).await;
+        publish_all(&a, 1..=1).await;
+        let segment = nodes.directories[0].path().join("event-journal-00000000000000000001.seg");
+        let shorter = std::fs::read(&segment).unwrap();
+        publish_all(&a, 2..=3).await;
+        drop(a);
+        std::fs::write(segment, shorter).unwrap();
+        if is_deleted {
+            nodes.log.delete();
+        }
+        assert_eq!(nodes.open(0).subscriptions()[0].gap.is_some(), is_deleted);
     }
 }
