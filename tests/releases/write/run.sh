@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a release from the history, and lets it write tests/releases/data/RELEASE.
 #
-#   tests/releases/write/run.sh 249e39d|25d379c      the second needs nats-server, and the ports 24001 to 24009
+#   tests/releases/write/run.sh COMMIT      all but 249e39d need nats-server, and the ports 24001 to 24009
 set -euo pipefail
 release=$1
 here=$(cd "$(dirname "$0")" && pwd)
@@ -20,7 +20,7 @@ build() (
     cp "$here/$release.rs" cli/src/bin/write-release.rs
     cargo build -q --locked -p strandline-cli
   else
-    install -D "$here/$release.rs" examples/src/bin/write-release.rs
+    install -D "$here/25d379c.rs" examples/src/bin/write-release.rs
     sed -i '/^\[dependencies]/a strandline-exchange.workspace = true\ntokio.workspace = true' examples/Cargo.toml
     cargo build -q --package=strandline-{cli,examples,exchange,sim} --features strandline-cli/nats,strandline-examples/nats
   fi
@@ -86,6 +86,10 @@ END
   subscribe removed 1
   strandline subscriptions node-bus --remove removed
   stop -TERM
+  if [ -e node-bus/cluster-membership ]; then
+    cp -r node-bus alone-bus
+    strandline subscriptions alone-bus --remove even
+  fi
   start votes serve node-votes "${node[@]}"
   exec 3<>"/dev/tcp/${address/://}"
   printf 'a 1 tea\nb 1 tea\na 2 milk\n' >&3
@@ -112,7 +116,7 @@ describe() {
   done
   [[ $1 != *bus* ]] || show strandline subscriptions "$1" --json
   [[ $1 != session* ]] || show "$exchange" replay-check "$1" --json
-  [ "$release/$1" != 25d379c/session ] || show "$exchange" replay-check "$1" --json --archive "$1"
+  [[ $release = 249e39d || $1 != session ]] || show "$exchange" replay-check "$1" --json --archive "$1"
 }
 
 build
@@ -130,6 +134,7 @@ cd "$work/data"
   fi
 } >/dev/null
 for directory in */; do describe "${directory%/}" >"${directory%/}.txt"; done
+find . -name .lock -delete
 find . -type f -printf '%P\n' | sort | xargs sha256sum >../SHA256SUMS
 mv ../SHA256SUMS .
 mkdir -p "$data"

@@ -1,4 +1,4 @@
-//! The records that nodes of 25d379c appended to their streams serve an old node and a new one.
+//! The records that nodes of releases appended to their streams serve an old node and a new one.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -43,8 +43,13 @@ fn join(place: &Place, node: &str, stream: &str) -> Cluster<ModelLog, NoNetwork>
 
 #[test]
 fn a_replicated_session_continues_and_knows_its_clients() {
-    for (node, directory) in [("a", "node-votes"), ("b", "new")] {
-        let place = Place::with_data("25d379c");
+    for (release, node, directory) in [
+        ("25d379c", "a", "node-votes"),
+        ("25d379c", "b", "new"),
+        ("6e8fa46", "a", "node-votes"),
+        ("6e8fa46", "b", "new"),
+    ] {
+        let place = Place::with_data(release);
         let (cluster, directory) =
             (join(&place, node, "node-votes.log"), Directory::open(place.path(directory)).unwrap());
         let session = cluster.session::<Votes>(&directory, b"", SessionSettings::default()).unwrap();
@@ -59,8 +64,13 @@ fn a_replicated_session_continues_and_knows_its_clients() {
 
 #[tokio::test]
 async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
-    for (node, directory) in [("a", "node-bus"), ("b", "new")] {
-        let place = Place::with_data("25d379c");
+    for (release, node, directory) in [
+        ("25d379c", "a", "node-bus"),
+        ("25d379c", "b", "new"),
+        ("6e8fa46", "a", "node-bus"),
+        ("6e8fa46", "b", "new"),
+    ] {
+        let place = Place::with_data(release);
         let expected = place.run("strandline cat node-bus");
         let bus =
             join(&place, node, "node-bus.log").bus(EventBus::open(place.path(directory)).unwrap()).unwrap();
@@ -72,5 +82,19 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
         assert_eq!(place.run(&format!("strandline cat {directory} --limit 6")), expected);
         let [even] = &bus.local().subscriptions()[..] else { panic!("one subscription was removed") };
         assert_eq!((even.acknowledged.get(), &*even.filter), (4, &Filter::all().event_type("t0")));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_ran_alone_knows_where_it_left_and_shares_its_removal() {
+    let place = Place::with_data("6e8fa46");
+    let (cluster, alone) =
+        (join(&place, "a", "node-bus.log"), EventBus::open(place.path("alone-bus")).unwrap());
+    let stored = strandline::tools::read_membership(&**alone.disk()).unwrap().unwrap();
+    assert_eq!((&*stored.address.name, stored.left_at), ("bus", Some(7.into())));
+    for bus in [alone, EventBus::open(place.path("node-bus")).unwrap()] {
+        let bus = cluster.bus(bus).unwrap();
+        bus.confirm(strandline::Seq::LAST).await.unwrap();
+        assert_eq!(bus.subscriptions(), []);
     }
 }

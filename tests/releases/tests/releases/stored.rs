@@ -8,7 +8,10 @@ use strandline::session::{Session, SessionSettings};
 use strandline::{Config, Directory, RecordJournal, Seq, Verdict};
 use strandline_exchange::Exchange;
 
-use crate::place::{Place, RELEASES, files, json_lines, source};
+use crate::place::{Place, files, json_lines, source};
+
+/// The commits whose data is tested.
+const WRITERS: [&str; 3] = ["249e39d", "25d379c", "6e8fa46"];
 
 /// Returns whether `found` is `expected`, perhaps with more members.
 fn extends(found: &Value, expected: &Value) -> bool {
@@ -53,7 +56,7 @@ fn directories(release: &str) -> Vec<String> {
 
 #[test]
 fn no_byte_that_a_release_wrote_has_changed() {
-    for release in RELEASES {
+    for release in WRITERS {
         let data = source("data").join(release);
         let sums = fs::read_to_string(data.join("SHA256SUMS")).unwrap();
         assert_eq!(sums.lines().count() + 1, files(&data).len());
@@ -67,7 +70,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
 
 #[test]
 fn every_directory_has_the_contents_that_its_release_read() {
-    for (release, count) in RELEASES.into_iter().zip([7, 11]) {
+    for (release, count) in WRITERS.into_iter().zip([7, 11, 12]) {
         let (place, directories) = (Place::with_data(release), directories(release));
         assert_eq!(directories.len(), count);
         directories.iter().for_each(|directory| assert_whole(&place, directory));
@@ -76,7 +79,7 @@ fn every_directory_has_the_contents_that_its_release_read() {
 
 #[test]
 fn journals_of_both_framings_and_versions_continue() {
-    for place in RELEASES.map(Place::with_data) {
+    for place in WRITERS.map(Place::with_data) {
         for (directory, next) in [("version-1", 41), ("version-2", 41), ("recorded", 61)] {
             let before = place.run(&format!("strandline cat {directory} --journal event-journal"));
             place.feed(&format!("strandline record {directory}"), "\"new\"\n");
@@ -99,7 +102,7 @@ fn journals_of_both_framings_and_versions_continue() {
 
 #[test]
 fn a_search_by_time_finds_what_a_full_scan_finds() {
-    for place in RELEASES.map(Place::with_data) {
+    for place in WRITERS.map(Place::with_data) {
         for directory in ["version-1", "version-2", "version-2-backup"] {
             let cat = format!("strandline cat {directory} --journal event-journal");
             let all = json_lines(&place.run(&cat));
@@ -132,14 +135,14 @@ fn assert_bus_continues(place: &Place, directory: &str, last: u64) {
 
 #[test]
 fn a_killed_bus_continues_with_its_positions_and_its_gap() {
-    for place in RELEASES.map(Place::with_data) {
+    for place in WRITERS.map(Place::with_data) {
         assert_bus_continues(&place, "bus", 24);
     }
 }
 
 #[test]
 fn every_backup_is_restored_whole() {
-    for release in RELEASES {
+    for release in WRITERS {
         let place = Place::with_data(release);
         for backup in directories(release).iter().filter(|name| name.ends_with("-backup")) {
             fs::rename(place.path(backup), place.path("moved")).unwrap();
@@ -160,7 +163,9 @@ fn every_backup_is_restored_whole() {
 
 #[test]
 fn a_backup_is_updated_with_new_events() {
-    for (release, directory) in [("249e39d", "version-2"), ("25d379c", "version-2"), ("25d379c", "bus")] {
+    for (release, directory) in
+        [("249e39d", "version-2"), ("25d379c", "version-2"), ("25d379c", "bus"), ("6e8fa46", "bus")]
+    {
         let place = Place::with_data(release);
         place.feed(&format!("strandline record {directory}"), "\"new\"\n");
         place.run(&format!("strandline backup {directory} --to {directory}-backup"));
