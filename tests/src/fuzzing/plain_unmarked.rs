@@ -60,13 +60,22 @@ impl Unmarked<'_> {
 
     fn has_flipped_bit(&self, bytes: &[u8]) -> bool {
         let mut blocks = (1..bytes.len()).filter(|at| (self.at + at).is_multiple_of(BLOCK));
+        // Trying each bit of a long frame would take hours. Its payload repeats one byte, so a flipped one
+        // stands out.
+        let may_be_flipped = |at: usize| {
+            bytes.len() <= 4_096 || !(64..bytes.len() - 4).contains(&at) || bytes[at] != bytes[at - 1]
+        };
         blocks.all(|at| self.is_written(at))
             && (0..bytes.len() * 8)
+                .filter(|bit| may_be_flipped(bit / 8))
                 .any(|bit| self.is_written(bit / 8) && self.is_expected(&flipped(bytes, bit)))
     }
 
     fn has_changed_fields(&self, bytes: &[u8], fields: usize) -> bool {
-        let mut repairs: Vec<_> = (0..fields * 8).map(|bit| flipped(bytes, bit)).collect();
+        let mut repairs: Vec<_> = (0..fields * 8)
+            .map(|bit| flipped(bytes, bit))
+            .filter(|repaired| self.is_expected(repaired))
+            .collect();
         let lengths =
             if self.kind == FramingKind::Event { &[(6, 2), (8, 2), (10, 4)][..] } else { &[(0, 4)] };
         for &(at, width) in lengths {

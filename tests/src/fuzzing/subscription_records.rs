@@ -44,9 +44,11 @@ impl<'a> Plain<'a> {
     fn add(&mut self, mut record: &'a [u8]) -> Option<()> {
         let rest = &mut record;
         let [block_len, template, schema, _] = [short(rest)?, short(rest)?, short(rest)?, short(rest)?];
-        let block = rest.split_off(..block_len).filter(|block| schema == 7301 && block.len() >= 8)?;
+        let block = rest.split_off(..block_len).filter(|_| schema == 7301)?;
         let field = |at| number::<8>(block, at);
         match (template, block_len) {
+            (6, 1..) => _ = str::from_utf8(data(rest)?).ok()?,
+            (_, ..8) => return None,
             (1 | 2, _) if field(0) >= 1 << 63 => return None,
             (1, _) => {}
             (2, 58..) if (1..=3).contains(&block[32]) && block[33] <= 4 => {
