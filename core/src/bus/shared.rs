@@ -132,7 +132,6 @@ impl EventBus {
     /// from which its changes count, and the versions of other nodes replace the subscriptions unless
     /// `is_newest`. Returns whether the bus should wait for these versions.
     pub(crate) fn attach(&mut self, resumes_at: Option<Seq>, is_newest: bool) -> bool {
-        self.adopt_history(resumes_at.is_none());
         let shared = &mut self.shared;
         let has_doubts =
             resumes_at.is_some() && shared.place.is_some() && !is_newest && !self.names.is_empty();
@@ -152,17 +151,17 @@ impl EventBus {
     }
 
     /// Notes the current history. If the directory is a copy that `continues` the log of its original, its
-    /// branch has reused no number.
-    fn adopt_history(&mut self, continues: bool) {
+    /// branch has reused no number. `log_start` is the number with which the log began, or 0 if it is
+    /// unknown.
+    pub(crate) fn adopt_history(&mut self, continues: bool, log_start: Seq) {
         let Some(current) = self.history.current() else { return };
         let before = self.shared.joined_in.replace(current);
+        // A copy from an earlier release has no place. It continues the log if it is newer.
+        let continues =
+            continues || before.is_none() && self.history.branch_points().all(|at| at > log_start);
         self.shared.is_due |= before != Some(current);
         self.shared.history = self.history.clone();
-        for own in self
-            .subscriptions
-            .values_mut()
-            .filter(|own| own.history.is_none() || continues && own.history == before)
-        {
+        for own in self.subscriptions.values_mut().filter(|own| continues && own.history == before) {
             own.enter_history(Some(current), false);
         }
     }
@@ -175,7 +174,10 @@ impl EventBus {
     /// Lets a subscriber get a gap if a restore has reused its number since it last connected to any node.
     pub(crate) fn check_reused(&self, request: &mut SubscribeRequest) {
         let own = request.name.as_deref().and_then(|name| self.subscriptions.get(&self.find(name)?));
-        let left_at = own.and_then(|own| self.shared.history.shared_end(own.history?));
+        let left_at = own.and_then(|own| match own.history {
+            Some(followed) => self.shared.history.shared_end(followed),
+            None => self.shared.history.branch_points().filter(|at| own.acknowledged < *at).min(),
+        });
         let position = request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO);
         if left_at.is_some() && position >= left_at {
             request.last_sequence = Some(PAST_END);

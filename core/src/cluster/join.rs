@@ -74,6 +74,8 @@ pub struct Joining {
     pub(super) has_begun: bool,
     /// The number after the last event in the log.
     pub(super) log_end: Seq,
+    /// The number with which the log began, or 0 if it was trimmed.
+    pub(super) log_start: Seq,
 }
 
 /// Finds out where a node continues. If the log is empty, `first` is the number with which it should begin,
@@ -110,9 +112,10 @@ pub async fn join_bus<L: SharedLog>(
     }
     check_appendable(own, log_end)?;
 
+    let log_start = if is_trimmed { Seq::ZERO } else { log_first };
     if let Some(end) = find_place(log, place.unwrap_or_default()).await? {
         let after = if end.next_command <= journal_end { end } else { by_events };
-        return Ok(Joining { after, resumes_at: None, has_begun, log_end });
+        return Ok(Joining { after, resumes_at: None, has_begun, log_end, log_start });
     }
     // In a copy of a running bus, the subscriptions are older than the events.
     let resumes_at = place.map_or(recorded_end, |place| place.first).min(journal_end);
@@ -125,7 +128,13 @@ pub async fn join_bus<L: SharedLog>(
         return Err(JoinError::ChangesTrimmed);
     }
     let resumes_at = resumes_at.max(log_first);
-    Ok(Joining { after: find(resumes_at).await?, resumes_at: Some(resumes_at), has_begun, log_end })
+    Ok(Joining {
+        after: find(resumes_at).await?,
+        resumes_at: Some(resumes_at),
+        has_begun,
+        log_end,
+        log_start,
+    })
 }
 
 /// Returns the state of the log after a place, if the log has that record or the next one.

@@ -83,6 +83,7 @@ impl BusMember {
         if joining.log_end <= journal_end {
             bus.confirm_loss();
         }
+        bus.adopt_history(joining.resumes_at.is_none(), joining.log_start);
         let has_doubts = bus.attach(joining.resumes_at, joining.has_begun);
         self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), has_doubts };
     }
@@ -233,5 +234,62 @@ impl BusMember {
             BusStep::Announce(status) => MemberStep::Announce(status),
             BusStep::Reread(position) => MemberStep::Reread(position),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::super::{EventBlock, LogEnd, LogRecord};
+    use super::*;
+
+    const START: Monotonic = Monotonic::from_millis(0);
+
+    fn member(journal_end: u64) -> BusMember {
+        let log = LogEnd { next_command: Seq::new(1), ..LogEnd::default() };
+        BusMember::new(BusReplica::new(("a", 1), |_| None, log, Seq::new(journal_end), START))
+    }
+
+    fn steps(member: &mut BusMember, now: Monotonic) -> Vec<MemberStep> {
+        core::iter::from_fn(|| member.poll(now)).take(9).collect()
+    }
+
+    fn read_removal(member: &mut BusMember) {
+        let changes = vec![SubscriptionChange::Removed { name: "x".into() }.encode()];
+        let block = EventBlock { previous: 0, instance: 2, first: Seq::new(1), events: vec![], changes };
+        member.replica.handle_record(START, Seq::new(1), &LogRecord::Events(block).encode()).unwrap();
+        steps(member, START);
+    }
+
+    fn ack() -> SubscriptionChange {
+        SubscriptionChange::Acknowledged { name: "x".into(), sequence: Seq::ZERO }
+    }
+
+    #[test]
+    fn an_acknowledgement_has_no_effect_after_an_unapplied_removal() {
+        let mut member = member(1);
+        read_removal(&mut member);
+        member.change(&ack());
+        assert_eq!(member.replica.outbox.take().changes, [SubscriptionChange::nothing().encode()]);
+    }
+
+    #[test]
+    fn only_acknowledgements_of_a_subscription_share_a_record() {
+        let (mut member, removed) = (member(1), SubscriptionChange::Removed { name: "x".into() });
+        let [.., abandoned] = [ack(), ack(), removed, ack(), ack()].map(|change| member.change(&change));
+        assert!(member.cancel(abandoned));
+        assert_eq!([(); 3].map(|()| member.replica.outbox.take().changes.len()), [2, 1, 1]);
+    }
+
+    #[test]
+    fn events_are_appended_again_only_after_all_records_were_compared() {
+        let (mut member, later) = (member(5), START.after(1_000));
+        let recalls =
+            |member: &mut _| steps(member, later).iter().any(|step| matches!(step, MemberStep::Recall(_)));
+        read_removal(&mut member);
+        assert!(!recalls(&mut member));
+        member.handle_applied(later);
+        assert!(recalls(&mut member));
     }
 }

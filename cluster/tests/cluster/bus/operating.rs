@@ -111,6 +111,14 @@ async fn each_change_without_the_cluster_is_shared_once() {
     alone.remove("reset").unwrap();
     alone.subscribe(SubscribeRequest::durable("reset").after(2)).unwrap();
     alone.subscribe(SubscribeRequest::durable("filtered").filter(Filter::all().source("/x"))).unwrap();
+    // The notes of these changes have to survive a snapshot of the subscriptions.
+    until(|| {
+        alone
+            .subscribe(SubscribeRequest::durable("brief").filter(Filter::all().source(&"x".repeat(8_000))))
+            .unwrap();
+        alone.remove("brief").unwrap();
+        !nodes.directories[0].path().join("subscriptions-00000000000000000000.seg").exists()
+    });
     let alone = Cluster::alone().unwrap().bus(alone).unwrap();
     alone.remove("removed").await.unwrap();
     create(&alone, "new", 3).await;

@@ -98,3 +98,20 @@ async fn a_node_that_ran_alone_knows_where_it_left_and_shares_its_removal() {
         assert_eq!(bus.subscriptions(), []);
     }
 }
+
+#[tokio::test]
+async fn a_restored_directory_reuses_numbers_only_in_a_new_log() {
+    for is_new in [false, true] {
+        let place = Place::with_data("25d379c");
+        place.run("strandline restore node-bus --to copy");
+        let cluster = if is_new {
+            Cluster::new("b", ModelLog::default(), NoNetwork).unwrap()
+        } else {
+            join(&place, "b", "node-bus.log")
+        };
+        let bus = cluster.bus(EventBus::open(place.path("copy")).unwrap()).unwrap();
+        bus.publish(EventDraft::new("t0", "/shop", b"7")).unwrap().await.unwrap();
+        bus.subscribe(strandline::bus::SubscribeRequest::durable("even").after(7)).await.unwrap();
+        assert_eq!(bus.subscriptions()[0].gap.is_some(), is_new);
+    }
+}
