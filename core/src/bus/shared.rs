@@ -260,8 +260,11 @@ impl EventBus {
             self.keep_own_version(name, &step, at);
             return Ok(());
         }
+        let is_doubted = self.shared.doubts.as_ref().is_some_and(|doubts| doubts.contains(name));
         let unknown = || ChangeRefused::UnknownName(name.into());
         match step {
+            // These may be for an earlier subscription, if the log has lost the creation of this one.
+            Step::Acknowledge(_) | Step::Remove if is_doubted && !at.is_own => Ok(()),
             Step::Acknowledge(sequence) => {
                 let id = self.find(name).ok_or_else(unknown)?;
                 self.force_acknowledge(at.wall, id, sequence, at.events).map_err(ChangeRefused::Acknowledge)
@@ -273,7 +276,7 @@ impl EventBus {
             Step::Remove => self.remove(name).then_some(()).ok_or_else(unknown),
             Step::Connect(filter, after) => self.connect_at(name, filter, after, at),
             Step::Merge(filter, after) => {
-                let is_doubted = self.shared.doubts.as_mut().is_some_and(|doubts| doubts.remove(name));
+                self.shared.doubts.iter_mut().for_each(|doubts| _ = doubts.remove(name));
                 let replaces = is_doubted && self.named(name).is_some_and(|own| own.connection.is_none());
                 self.merge(name, (filter, after), replaces, at)
             }

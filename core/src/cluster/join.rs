@@ -95,7 +95,7 @@ pub async fn join_bus<L: SharedLog>(
         async |end| Ok::<_, JoinError>(find_bus_position(log, end).await?.ok_or_else(LogUnavailable::empty)?);
 
     // The last event that both have tells whether they have the same history.
-    let log_end = find(Seq::new(u64::MAX)).await?.next_command;
+    let LogEnd { next_command: log_end, position: last, .. } = find(Seq::new(u64::MAX)).await?;
     let common_end = log_end.min(journal_end);
     let by_events = find(common_end).await?;
     if by_events.next_command < common_end {
@@ -113,14 +113,16 @@ pub async fn join_bus<L: SharedLog>(
     check_appendable(own, log_end)?;
 
     let log_start = if is_trimmed { Seq::ZERO } else { log_first };
-    if let Some(end) = find_place(log, place.unwrap_or_default()).await? {
+    // A stale answer must not hide a record that was just read.
+    let last = last.max(log.last().await?);
+    if let Some(end) = find_place(log, last, place.unwrap_or_default()).await? {
         let after = if end.next_command <= journal_end { end } else { by_events };
         return Ok(Joining { after, resumes_at: None, has_begun, log_end, log_start });
     }
     // In a copy of a running bus, the subscriptions are older than the events.
     let resumes_at = place.map_or(recorded_end, |place| place.first).min(journal_end);
     let was_passed = match place {
-        Some(place) => place.position < log.last().await?,
+        Some(place) => place.position < last,
         // A bus of an earlier release may know much more than its recorded end.
         None => journal_end <= Seq::new(1),
     };
@@ -138,9 +140,13 @@ pub async fn join_bus<L: SharedLog>(
 }
 
 /// Returns the state of the log after a place, if the log has that record or the next one.
-async fn find_place<L: SharedLog>(log: &L, place: LogPlace) -> Result<Option<LogEnd>, PositionError> {
+async fn find_place<L: SharedLog>(
+    log: &L,
+    last: Seq,
+    place: LogPlace,
+) -> Result<Option<LogEnd>, PositionError> {
     let LogPlace { position, checksum, .. } = place;
-    if position == Seq::ZERO || log.last().await? < position {
+    if position == Seq::ZERO || last < position {
         return Ok(None);
     }
     let (found, record) = log.fetch(position).await?;

@@ -375,3 +375,19 @@ async fn lost_events_are_a_gap_unless_the_log_returns_them() {
         assert_eq!(nodes.open(0).subscriptions()[0].gap.is_some(), is_deleted);
     }
 }
+
+#[tokio::test]
+async fn old_changes_do_not_reach_a_subscription_whose_creation_the_log_has_lost() {
+    for lost in [1, 2] {
+        let nodes = Nodes::new(1);
+        let a = nodes.open(0);
+        create(&a, "billing", 0).await;
+        publish_all(&a, 1..=3).await;
+        a.force_acknowledge("billing", Seq::new(3)).await.unwrap();
+        a.remove("billing").await.unwrap();
+        create(&a, "billing", 1).await;
+        drop(a);
+        nodes.log.lose_after(Seq::new(nodes.log.end().get() - lost));
+        assert_eq!(positions(&nodes.open(0)).await, "billing=1");
+    }
+}
