@@ -345,12 +345,10 @@ impl Subscription {
         if let Some(gap) = self.gap {
             // An earlier connection can have received events of the gap, and they can be acknowledged since.
             let first = from.min(self.resume_from);
-            if gap.reason == GapReason::TooMany
-                && first > gap.from
-                && (window.first..gap.end).contains(&first)
-            {
-                let count = Some(events.count_matches(&self.filter, first, gap.end));
-                return MissedEvents::Gap(RecordedGap { from: first, count, ..gap });
+            let is_retained =
+                self.state != SubscriptionState::Expired && (window.first..gap.end).contains(&first);
+            if gap.reason == GapReason::TooMany && first > gap.from && is_retained {
+                return window.decide(events, &self.filter, first, unacknowledged);
             }
             // If the subscriber also requests events that are older than its gap, they become part of the
             // gap.
@@ -374,6 +372,11 @@ impl Subscription {
                 (Phase::GapDue, Some(Undelivered { from: gap.from, lost: gap.count, reported: None }))
             }
         };
+        if undelivered.is_none() && self.gap.take().is_some() {
+            // The rest of the gap fits into a replay.
+            self.reported_gap = None;
+            self.touch(Unrecorded::Everything);
+        }
         let cursor = EventCursor::new(from);
         self.latest_connection = number;
         self.given.note_connection(self.connection.is_some(), undelivered.is_none().then(|| from.previous()));

@@ -548,4 +548,9 @@ fn a_gap_does_not_name_events_that_were_acknowledged_since() {
     let mut harness = harness.close_and_restart();
     let third = harness.subscribe(SubscribeRequest::durable("context"));
     assert_eq!(harness.receive(third)[0], gap(31, 1_200, Some(1_170), GapReason::TooMany));
+    let fourth = harness.subscribe(SubscribeRequest {
+        ack_mode: AckMode::OnReconnect,
+        ..SubscribeRequest::durable("context").after(1_198)
+    });
+    assert_eq!(harness.receive(fourth), events_then(1_199..=1_200, Seen::CaughtUp));
 }
