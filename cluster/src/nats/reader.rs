@@ -76,8 +76,9 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_reader_asks_again_if_a_record_is_lost_on_the_way() {
-        let servers = Servers::start(need!(Nats), "always");
-        let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
+        // In a cluster, the first pull can overtake the news of its consumer, and then fails.
+        let servers = Servers::start_with(need!(Nats), 1, &[]);
+        let settings = NatsSettings { replicas: 1, monitors: servers.monitors(), ..NatsSettings::default() };
         let (log, _) = open(&servers.addresses(), connect_options(), "orders", &settings).await.unwrap();
         log.append(RecordId::default(), vec!["one".into(), "two".into()]).await.unwrap();
 

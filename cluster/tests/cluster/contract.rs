@@ -6,12 +6,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use strandline::Seq;
 use strandline_cluster::LocalLog;
-use strandline_cluster::core::{AppendFailure, LogReader as _, RecordId, SharedLog, checksum};
+use strandline_cluster::core::{AppendFailure, LogReader, RecordId, SharedLog, checksum};
 use strandline_sim::cluster::ModelLog;
 use tokio::time::timeout;
 
 fn id(number: u64, record: &Bytes) -> RecordId {
     RecordId { number: Seq::new(number), checksum: checksum(record) }
+}
+
+/// A read may fail at any time. The next one continues at the same record.
+async fn next(reader: &mut impl LogReader) -> (Seq, Bytes) {
+    for _ in 0..20 {
+        if let Ok(record) = reader.next().await {
+            return record;
+        }
+    }
+    reader.next().await.unwrap()
 }
 
 /// Checks an empty log.
@@ -53,18 +63,18 @@ pub(crate) async fn check<L: SharedLog>(log: L) {
 
     let mut reader = log.read(Seq::new(1));
     for (expected, number) in records.iter().zip(1..) {
-        assert_eq!(reader.next().await.unwrap(), (Seq::new(number), expected.clone()));
+        assert_eq!(next(&mut reader).await, (Seq::new(number), expected.clone()));
     }
     let twelfth = Bytes::from(vec![winners[0]; 20]);
-    assert_eq!(reader.next().await.unwrap(), (Seq::new(11), Bytes::from(vec![winners[0]; 10])));
-    assert_eq!(reader.next().await.unwrap(), (Seq::new(12), twelfth.clone()));
+    assert_eq!(next(&mut reader).await, (Seq::new(11), Bytes::from(vec![winners[0]; 10])));
+    assert_eq!(next(&mut reader).await, (Seq::new(12), twelfth.clone()));
 
     // The reader waits for new records. A dropped wait loses none.
-    assert!(timeout(Duration::from_millis(50), reader.next()).await.is_err());
+    assert!(timeout(Duration::from_millis(50), next(&mut reader)).await.is_err());
     let longest: Vec<Bytes> = (0..4_u8).map(|n| vec![n; 1_000_000].into()).collect();
     log.append(id(12, &twelfth), longest.clone()).await.unwrap();
     for (record, number) in longest.into_iter().zip(13..) {
-        assert_eq!(reader.next().await.unwrap(), (Seq::new(number), record));
+        assert_eq!(next(&mut reader).await, (Seq::new(number), record));
     }
 }
 

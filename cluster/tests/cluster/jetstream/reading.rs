@@ -2,11 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use async_nats::Event;
 use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 use strandline::Seq;
 use strandline_cluster::core::{LogReader as _, RecordId, SharedLog as _};
-use strandline_cluster::nats::{Relay, RelayedEvent, connect_options};
+use strandline_cluster::nats::{self, Relay, RelayedEvent, connect_options};
 use strandline_testkit::need;
 
 use super::fixture::{Fixture, assert_has, until};
@@ -17,7 +18,7 @@ async fn a_server_with_an_empty_disk_does_not_empty_the_log() {
     it.append("one").await.unwrap();
     it.state_when(|state| state.warning.is_none()).await;
     let mut reader = it.log.read(Seq::new(1));
-    reader.next().await.unwrap();
+    until(async || reader.next().await.ok()).await;
     it.servers.replace(it.leader().await);
     until(async || {
         let state = it.log.state().await;
@@ -155,4 +156,25 @@ async fn a_relay_ends_if_its_stream_refuses_an_event_for_good_or_is_deleted() {
     assert_has(until(async || relay.copy(&events).await.err()).await, "it refuses event 1");
     it.request("STREAM.DELETE.copy", json!({})).await;
     assert_has(until(async || relay.copy(&events).await.err()).await, "start the relay again");
+}
+
+#[tokio::test]
+async fn a_node_leaves_a_server_that_answers_pings_but_has_lost_its_peers() {
+    let mut it = Fixture::start(need!(Nats), 3, &[]).await;
+    let (events, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let options = connect_options().event_callback(move |event| {
+        let _ = events.send(event);
+        async {}
+    });
+    let addresses = it.servers.addresses();
+    let (log, _) =
+        nats::open(addresses.split(',').next().unwrap(), options, "orders", &it.settings).await.unwrap();
+    while received.recv().await.unwrap() != Event::Connected {}
+    it.servers.kill(1);
+    it.servers.kill(2);
+    until(async || {
+        log.state().await.err()?;
+        received.try_recv().ok().filter(|event| *event == Event::Connected)
+    })
+    .await;
 }
