@@ -130,17 +130,18 @@ impl EventBus {
 
     /// Notes that later changes come from the log. If it lacks the place, `resumes_at` is the event number
     /// from which its changes count, and the versions of other nodes replace the subscriptions unless
-    /// `is_newest`. Returns whether the bus should wait for these versions.
+    /// `is_newest`. Returns whether the bus should wait for these versions. Even a bus without subscriptions
+    /// should: it would take a known subscriber for a new one, which starts at the end.
     pub(crate) fn attach(&mut self, resumes_at: Option<Seq>, is_newest: bool) -> bool {
         let shared = &mut self.shared;
-        let has_doubts =
-            resumes_at.is_some() && shared.place.is_some() && !is_newest && !self.names.is_empty();
+        let may_lack = resumes_at.is_some() && !is_newest;
+        let has_doubts = may_lack && shared.place.is_some() && !self.names.is_empty();
         (shared.is_attached, shared.doubts) =
             (true, has_doubts.then(|| self.names.keys().cloned().collect()));
         if let Some(first) = resumes_at {
             (shared.place, shared.is_due) = (Some(LogPlace { first, ..LogPlace::default() }), true);
         }
-        has_doubts
+        may_lack
     }
 
     /// Returns the steps that give the other nodes what this bus knows.

@@ -110,10 +110,7 @@ impl EventBus {
         let end = events.durable_end();
         let first = events.first().max(self.trim.as_ref().map_or(Seq::ZERO, |trim| trim.to));
         let window = ReplayWindow { first, end, events_max: self.config.replay_events_max };
-        let id = match known {
-            Some(id) => id,
-            None => self.create(wall, &request, first, end),
-        };
+        let id = known.unwrap_or_else(|| self.create(wall, &request, first, end));
         self.newest_connection += 1;
         let number = self.newest_connection;
         let awaits_acks = request.name.is_some() && request.ack_mode == AckMode::Explicit;

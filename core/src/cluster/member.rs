@@ -22,8 +22,9 @@ use crate::bus::shared::Step;
 use crate::bus::{EventBus, SubscribeError, SubscribeRequest};
 use crate::{EventFraming, Monotonic, Seq, View};
 
-/// The time for which a node with doubts lets the others share their subscriptions first, in milliseconds.
-const DOUBTS_FOR: u64 = 1_500;
+/// The time for which a node that may lack changes lets the others share their subscriptions first, in
+/// milliseconds.
+const OTHERS_SHARE_FOR: u64 = 1_500;
 
 /// The decisions of a node of a bus.
 #[derive(Debug)]
@@ -37,7 +38,7 @@ pub struct BusMember {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    Reading { until: Token, has_doubts: bool },
+    Reading { until: Token, may_lack: bool },
     SharesAt(Monotonic),
     Sharing { until: Token },
     Joined,
@@ -84,8 +85,8 @@ impl BusMember {
             bus.confirm_loss();
         }
         bus.adopt_history(joining.resumes_at.is_none(), joining.log_start);
-        let has_doubts = bus.attach(joining.resumes_at, joining.has_begun);
-        self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), has_doubts };
+        let may_lack = bus.attach(joining.resumes_at, joining.has_begun);
+        self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), may_lack };
     }
 
     /// Continues on a log that no other node reads. All changes count as made without the cluster.
@@ -198,8 +199,8 @@ impl BusMember {
     pub fn handle_applied(&mut self, now: Monotonic) -> Vec<(Token, Seq)> {
         let Some(Unapplied { first, tokens, .. }) = self.unapplied.pop_front() else { return Vec::new() };
         match self.phase {
-            Phase::Reading { until, has_doubts } if tokens.changes.contains(&until) => {
-                self.phase = Phase::SharesAt(now.after(if has_doubts { DOUBTS_FOR } else { 0 }));
+            Phase::Reading { until, may_lack } if tokens.changes.contains(&until) => {
+                self.phase = Phase::SharesAt(now.after(if may_lack { OTHERS_SHARE_FOR } else { 0 }));
             }
             Phase::Sharing { until } if tokens.changes.contains(&until) => self.phase = Phase::Joined,
             _ => {}
@@ -241,8 +242,10 @@ impl BusMember {
 mod tests {
     use alloc::vec;
 
-    use super::super::{EventBlock, LogEnd, LogRecord};
+    use super::super::{EventBlock, LogEnd, LogRecord, encode_event};
     use super::*;
+    use crate::bus::{BusConfig, Restore};
+    use crate::{EventDraft, Timestamp};
 
     const START: Monotonic = Monotonic::from_millis(0);
 
@@ -272,6 +275,44 @@ mod tests {
         read_removal(&mut member);
         member.change(&ack());
         assert_eq!(member.replica.outbox.take().changes, [SubscriptionChange::nothing().encode()]);
+    }
+
+    #[test]
+    fn a_waiting_event_is_not_appended_although_retention_has_dropped_its_equal() {
+        let log = LogEnd { next_command: Seq::new(1), ..LogEnd::default() };
+        let identify = |payload: &[u8]| Some([payload.first().copied()?; 16]);
+        let mut member = BusMember::new(BusReplica::new(("a", 1), identify, log, Seq::new(1), START));
+        let event = encode_event(EventDraft::new("t", "s", b"1"), Timestamp::from_millis(0));
+        let token = member.publish(event.clone());
+        let (first, events) = (Seq::new(1), vec![event.clone()]);
+        let block = EventBlock { previous: 0, instance: 2, first, events, changes: vec![] };
+        member.replica.handle_record(START, first, &LogRecord::Events(block).encode()).unwrap();
+        member.replica.handle_recorded(Seq::new(2), Seq::new(2));
+        member.publish(event);
+        let taken = member.replica.outbox.take();
+        assert_eq!((taken.repeated, taken.events.len()), (vec![(token, first)], 1));
+    }
+
+    #[test]
+    fn a_node_without_subscriptions_lets_the_others_share_theirs_before_it_serves() {
+        for has_begun in [false, true] {
+            let (mut member, first, later) = (member(1), Seq::new(1), START.after(1_000));
+            let (wall, events) = (Timestamp::from_millis(0), View::empty(first));
+            let mut bus = Restore::new().start(BusConfig::default(), START, wall, &events);
+            let (after, resumes_at) = (member.replica.log_end(), Some(first));
+            let joining = Joining { after, resumes_at, has_begun, log_end: first, log_start: first };
+            member.join(START, joining, &mut bus, first);
+            for step in steps(&mut member, later) {
+                if let MemberStep::Append(after, records) = step {
+                    member.replica.handle_appended(later, (after, &records), &Ok(())).unwrap();
+                }
+            }
+            steps(&mut member, later);
+            member.handle_applied(later);
+            let mut shares =
+                |now| steps(&mut member, now).iter().any(|step| matches!(step, MemberStep::Share));
+            assert_eq!([shares(later), shares(later.after(OTHERS_SHARE_FOR))], [has_begun, true]);
+        }
     }
 
     #[test]

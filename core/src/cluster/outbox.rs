@@ -58,6 +58,15 @@ struct Waiting {
     token: Token,
     bytes: Bytes,
     identity: Option<Identity>,
+    /// The number of an equal event that the journal has dropped while this one waited.
+    dropped_as: Option<Seq>,
+}
+
+impl Waiting {
+    /// Returns the number of an equal event that was published before.
+    fn number_in(&self, known: &BTreeMap<Identity, Seq>) -> Option<Seq> {
+        self.dropped_as.or_else(|| known.get(&self.identity?).copied())
+    }
 }
 
 /// Changes of one subscription that must be in the same record.
@@ -96,7 +105,7 @@ impl Outbox {
 
     pub(super) fn push_event(&mut self, token: Token, bytes: Bytes) {
         let identity = decode_event(&bytes).ok().and_then(|event| (self.identify)(event.payload));
-        self.events.push_back(Waiting { token, bytes, identity });
+        self.events.push_back(Waiting { token, bytes, identity, dropped_as: None });
     }
 
     pub(super) fn push_change(&mut self, token: Token, parts: Vec<Bytes>) {
@@ -128,8 +137,14 @@ impl Outbox {
         }
     }
 
-    /// Forgets the events before `first`, which the journal no longer retains.
+    /// Forgets the events before `first`, which the journal no longer retains. A waiting event keeps the
+    /// number of its equal, because its client may have published it through another node meanwhile.
     pub(super) fn forget_before(&mut self, first: Seq) {
+        if self.by_number.front().is_some_and(|(oldest, _)| *oldest < first) {
+            for event in self.events.iter_mut().filter(|event| event.dropped_as.is_none()) {
+                event.dropped_as = event.number_in(&self.known).filter(|number| *number < first);
+            }
+        }
         while let Some((_, identity)) = self.by_number.front().filter(|(number, _)| *number < first) {
             self.known.remove(identity);
             self.by_number.pop_front();
@@ -157,8 +172,8 @@ impl Outbox {
             changes.extend(self.changes.pop_front());
         }
         while let Some(event) = self.events.front() {
-            if let Some(number) = event.identity.and_then(|identity| self.known.get(&identity)) {
-                repeated.push((event.token, *number));
+            if let Some(number) = event.number_in(&self.known) {
+                repeated.push((event.token, number));
                 self.events.pop_front();
                 continue;
             }
