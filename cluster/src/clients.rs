@@ -125,11 +125,10 @@ impl Clients {
     }
 
     /// Waits until there is room for another command.
-    fn wait_for_room(&self, deadline: Option<Instant>) -> Result<MutexGuard<'_, State>, SubmitError> {
+    fn wait_for_room(&self, deadline: Instant) -> Result<MutexGuard<'_, State>, SubmitError> {
         let mut state = self.lock();
         while state.stopped.is_none() && state.waiting.len() >= self.waiting_max {
-            let rest =
-                deadline.map_or(Some(DEADLINE), |deadline| deadline.checked_duration_since(Instant::now()));
+            let rest = deadline.checked_duration_since(Instant::now());
             let rest = rest.ok_or_else(|| SubmitError::Unconfirmed(self.vitals.cause()))?;
             (state, _) = self.answered.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner);
         }
@@ -145,21 +144,22 @@ impl Clients {
         if self.vitals.refusal().is_some() && self.stopped().is_none() {
             return Err(SubmitError::Unconfirmed(self.vitals.cause()));
         }
-        let deadline = Some(Instant::now() + DEADLINE);
-        let mut state = self.wait_for_room(deadline)?;
-        if let Some(replaced) = state.waiting.insert(client.into(), Waiting { number, deadline, sender }) {
+        let deadline = Instant::now() + DEADLINE;
+        let waiting = Waiting { number, deadline: Some(deadline), sender };
+        if let Some(replaced) = self.wait_for_room(deadline)?.waiting.insert(client.into(), waiting) {
             // The receiver may be gone, because the client's connection was lost.
             let _ = replaced.sender.send(Err(SubmitError::Replaced));
         }
         Ok(Ticket(receiver))
     }
 
-    /// Adds a command of the program itself. Returns the name and the number that it gets.
+    /// Adds a command of the program itself, if there is room by `deadline`. Returns the name and the number
+    /// that it gets.
     ///
     /// A name has one command at a time. So the order in which the commands reach the leader does not matter.
-    pub(crate) fn add_own(&self) -> Result<(Arc<str>, u64, Ticket), SubmitError> {
+    pub(crate) fn add_own(&self, deadline: Instant) -> Result<(Arc<str>, u64, Ticket), SubmitError> {
         let (sender, receiver) = oneshot::channel();
-        let mut state = self.wait_for_room(None)?;
+        let mut state = self.wait_for_room(deadline)?;
         let (name, last) = state.free.pop().unwrap_or_else(|| {
             state.created += 1;
             // The beginning differs, because that is faster to compare.
@@ -249,11 +249,19 @@ mod tests {
     fn only_a_command_that_its_client_can_repeat_expires() {
         let clients = Clients::new(String::new(), 2, Vitals::new());
         let (before, numbered, (.., own)) =
-            (Instant::now(), clients.add("shop", 1).unwrap(), clients.add_own().unwrap());
+            (Instant::now(), clients.add("shop", 1).unwrap(), clients.add_own(Instant::now()).unwrap());
         clients.expire(before);
         let numbered = numbered.wait_timeout(Duration::ZERO).unwrap_err();
         clients.expire(Instant::now() + DEADLINE);
         assert!(matches!(numbered.wait_timeout(Duration::ZERO), Ok(Err(SubmitError::Unconfirmed(_)))));
         assert!(own.wait_timeout(Duration::ZERO).is_err());
+    }
+
+    #[test]
+    fn a_command_of_the_program_waits_for_room_only_until_its_deadline() {
+        let clients = Clients::new(String::new(), 1, Vitals::new());
+        let _waiting = clients.add_own(Instant::now()).unwrap();
+        assert!(matches!(clients.add_own(Instant::now()), Err(SubmitError::Unconfirmed(_))));
+        assert_eq!(clients.lock().waiting.len(), 1);
     }
 }

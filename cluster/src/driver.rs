@@ -123,8 +123,7 @@ impl<E: Engine + Send + 'static> Driver<E> {
             while self.journal_end() < replica.log_end().next_command {
                 sleep(TICK).await;
             }
-            local::begin(log, Some(session), &local::setup_of(session)?, first.map(local::with_overlap))
-                .await?;
+            local::begin(log, (Some(session), &local::setup_of(session)?), first, true).await?;
             local::find(log, session).await
         };
         link.search(find, || self.while_waiting(replica)).await.map_err(|error| self.stop(&error)).ok()

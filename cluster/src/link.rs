@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    Activity, AppendFailure, LogReader as _, LogState, LogUnavailable, Monitor, PositionError, RecordId,
-    SharedLog, Status, find_position, reread,
+    Activity, AppendFailure, Health, LogReader as _, LogState, LogUnavailable, Monitor, PositionError,
+    RecordId, SharedLog, Status, find_position, reread,
 };
 use strandline_core::{Monotonic, Seq};
 use tokio::time::{sleep, sleep_until};
@@ -223,6 +223,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         let Ok(status) = Status::decode(&message) else { return LinkEvent::Message(message) };
         if *status.node != *self.node {
             self.monitor.handle_status(self.now(), &status);
+            if let Ok(health) = Health::decode_after_status(&message) {
+                self.monitor.handle_health(&status, &health);
+            }
         }
         LinkEvent::Status(status)
     }

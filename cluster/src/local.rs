@@ -1,4 +1,4 @@
-//! The position of this node: its own journals, compared with the log.
+//! The journals of this node's session, for the rules that compare them with the log.
 
 use std::time::Duration;
 
@@ -6,10 +6,30 @@ use bytes::Bytes;
 use strandline::session::{Session, SessionJournal};
 use strandline::{Engine, ReadError, ReadStep, Seq};
 use strandline_core::cluster::{
-    LogEnd, LogRecord, LogUnavailable, Numbered, PositionError, SharedLog, begin_log, find_position, reread,
+    JoinError, LogEnd, LogUnavailable, Numbered, OwnCommands, PositionError, SharedLog, begin_session_log,
+    compare_commands, join_session, recall_commands,
 };
 
 use crate::error::ClusterOpenError;
+
+struct Own<'a, E: Engine>(&'a Session<Numbered<E>>);
+
+impl<E: Engine + Send + 'static> OwnCommands for Own<'_, E> {
+    fn end(&self) -> Seq {
+        self.0.durable_end(SessionJournal::Input)
+    }
+
+    fn read(&self, from: Seq, count: usize) -> Result<Vec<Bytes>, ReadError> {
+        read_records(self.0, SessionJournal::Input, from, count)
+    }
+}
+
+fn about_commands(error: JoinError) -> ClusterOpenError {
+    match error {
+        JoinError::Differs(number) => ClusterOpenError::Differs { what: "command", number },
+        error => error.into(),
+    }
+}
 
 /// Reads up to `count` records of a journal. Returns fewer if the journal ends before, or if they were
 /// trimmed.
@@ -34,52 +54,15 @@ pub(crate) fn compare<E: Engine + Send + 'static>(
     first: Seq,
     commands: &[Bytes],
 ) -> Result<(), ClusterOpenError> {
-    let own = read_records(session, SessionJournal::Input, first, commands.len());
-    let own = own.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
-    match own.iter().zip(commands).position(|(own, command)| own != command) {
-        Some(at) => {
-            Err(ClusterOpenError::Differs { what: "command", number: Seq::new(first.get() + at as u64) })
-        }
-        None => Ok(()),
-    }
+    compare_commands(&Own(session), first, commands).map_err(about_commands)
 }
 
-/// Finds the last record of the log whose commands are all in the journal. Checks that the journal has the
-/// same commands there. Otherwise, the log has lost commands and got others since.
+/// Finds the position of the session in the log.
 pub(crate) async fn find<E: Engine + Send + 'static, L: SharedLog>(
     log: &L,
     session: &Session<Numbered<E>>,
 ) -> Result<LogEnd, ClusterOpenError> {
-    let journal_end = session.durable_end(SessionJournal::Input);
-    let end =
-        find_position(log, journal_end).await?.ok_or_else(|| PositionError::from(LogUnavailable::empty()))?;
-    if end.next_command < journal_end {
-        // The record after the position may hold the end of the journal.
-        match reread(log, end.position.next()).await.map_err(PositionError::from)? {
-            None => _ = recall(session, end.next_command, end.next_command.next())?,
-            Some(record) => {
-                if let Ok(LogRecord::Block(block)) = LogRecord::decode(&record) {
-                    compare(session, block.first, &block.commands)?;
-                }
-            }
-        }
-    }
-    let mut position = end.position;
-    loop {
-        let (found, record) = log.fetch(position).await.map_err(PositionError::from)?;
-        let decoded = LogRecord::decode(&record);
-        match decoded.map_err(|error| PositionError::Foreign { position: found, error })? {
-            LogRecord::Block(block) => {
-                compare(session, block.first, &block.commands)?;
-                return Ok(end);
-            }
-            // A record without commands.
-            LogRecord::Lead { .. } if found == position && position > Seq::new(1) => {
-                position = position.previous();
-            }
-            _ => return Ok(end),
-        }
-    }
+    join_session(log, &Own(session)).await.map_err(about_commands)
 }
 
 /// Reads commands that the log lacks.
@@ -88,32 +71,18 @@ pub(crate) fn recall<E: Engine + Send + 'static>(
     from: Seq,
     end: Seq,
 ) -> Result<Vec<Bytes>, ClusterOpenError> {
-    let count = usize::try_from(from.until(end)).unwrap_or(usize::MAX);
-    let commands = read_records(session, SessionJournal::Input, from, count);
-    let commands = commands.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
-    if commands.len() < count {
-        return Err(ClusterOpenError::CannotAppend {
-            number: from,
-            why: "it was trimmed from the journal".into(),
-        });
-    }
-    Ok(commands)
+    recall_commands(&Own(session), from..end).map_err(about_commands)
 }
 
-/// Begins an empty log with the command `first`, or after the journal if that one was trimmed. Returns
-/// whether it did, and the oldest record.
+/// Begins an empty log, which `replaces` another or not. Returns whether it did, and the oldest record.
 pub(crate) async fn begin<E: Engine + Send + 'static, L: SharedLog>(
     log: &L,
-    session: Option<&Session<Numbered<E>>>,
-    setup: &[u8],
+    (session, setup): (Option<&Session<Numbered<E>>>, &[u8]),
     first: Result<Seq, LogUnavailable>,
+    replaces: bool,
 ) -> Result<(bool, Bytes), ClusterOpenError> {
-    let start = |first: Seq| {
-        let trimmed = session.filter(|session| recall(session, first, first.next()).is_err());
-        let next_command = trimmed.map_or(first, |session| session.durable_end(SessionJournal::Input));
-        LogRecord::Start { next_command, setup }.encode()
-    };
-    Ok(begin_log(log, || first.map(start)).await.map_err(PositionError::from)?)
+    let own = session.map(Own);
+    Ok(begin_session_log(log, (own.as_ref(), setup), first, replaces).await.map_err(PositionError::from)?)
 }
 
 /// Returns the first record of the journal `input`. It is empty if it was trimmed.
@@ -122,10 +91,4 @@ pub(crate) fn setup_of<E: Engine + Send + 'static>(
 ) -> Result<Bytes, ClusterOpenError> {
     let first = read_records(session, SessionJournal::Input, Seq::ZERO, 1);
     Ok(first.map_err(|error| ClusterOpenError::Session(Box::new(error)))?.pop().unwrap_or_default())
-}
-
-/// Returns the first command of a log that replaces another. It repeats a command that all nodes have, so
-/// that each can compare it.
-pub(crate) fn with_overlap(first: Seq) -> Seq {
-    first.previous().max(Seq::new(1))
 }

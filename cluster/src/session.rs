@@ -3,7 +3,7 @@
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
 use strandline::session::{Session, SessionJournal, SessionOpenError, SessionSettings, Setup};
@@ -21,8 +21,9 @@ use crate::driver::Driver;
 use crate::error::{ClusterOpenError, SubmitError};
 use crate::executor::Executor;
 use crate::link::Link;
-use crate::local::{begin, find, setup_of, with_overlap};
+use crate::local::{begin, find, setup_of};
 use crate::network::Network;
+use crate::vitals::DEADLINE;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
 /// The maximum length of a command in bytes. A log such as JetStream accepts messages of 1 MiB by default.
@@ -83,10 +84,11 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     /// [`Ticket::wait_timeout`], and keep the ticket.
     ///
     /// # Errors
-    /// Returns a [`SubmitError`] if the node stopped or the command is too long.
+    /// Returns a [`SubmitError`] if the node stopped, the command is too long, or there was no room for 20
+    /// seconds. The command was then not sent.
     pub fn submit(&self, command: &[u8]) -> Result<Ticket, SubmitError> {
         check_len("command", command.len(), COMMAND_BYTES_MAX)?;
-        let (client, number, ticket) = self.shared.clients.add_own()?;
+        let (client, number, ticket) = self.shared.clients.add_own(Instant::now() + DEADLINE)?;
         self.send(NumberedCommand { client: &client, number, command });
         Ok(ticket)
     }
@@ -176,7 +178,6 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     cluster.check_membership(&**directory.disk(), next_command)?;
     let was_node =
         !Cluster::<L, N>::is_alone() && matches!(read_membership(&**directory.disk()), Ok(Some(_)));
-    let overlap = move |first| if was_node { with_overlap(first) } else { first };
     let status =
         Replica::new(&cluster.node, instance(), LogEnd::default(), next_command, Monotonic::default())
             .status();
@@ -185,10 +186,7 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let begun = cluster.runtime.run(async move {
         let log = link.log.clone();
         let begun = link
-            .search(
-                |first| begin(&log, opened.as_ref(), &setup, first.map(overlap)),
-                || Some(waiting.clone()),
-            )
+            .search(|first| begin(&log, (opened.as_ref(), &setup), first, was_node), || Some(waiting.clone()))
             .await;
         begun.map(|begun| (link, begun))
     });

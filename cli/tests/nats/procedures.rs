@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use serde_json::Value;
+use strandline_cluster::{Cluster, ClusterOpenError, ReplicatedSession};
 
 use super::*;
 
@@ -146,6 +147,19 @@ impl Site {
                     .is_none_or(|error| error.to_string().contains("not found"))
             })
         });
+    }
+
+    /// Opens the session of a node without the cluster.
+    fn session_alone(&self, node: &str) -> Result<ReplicatedSession<Echo>, ClusterOpenError> {
+        let directory = Directory::open(self.root.path().join(node)).unwrap();
+        Cluster::alone().unwrap().session(&directory, b"", SessionSettings::default())
+    }
+
+    fn join_session(&self, node: &str) -> Result<ReplicatedSession<Echo>, ClusterOpenError> {
+        let directory = Directory::open(self.root.path().join(node)).unwrap();
+        let settings = NatsSettings { monitors: self.servers.monitors(), ..NatsSettings::default() };
+        let cluster = connect(&self.servers.addresses(), connect_options(), ("echo", node), settings);
+        cluster.unwrap().session(&directory, b"", SessionSettings::default())
     }
 
     fn copy(&self, from: &str, to: &str) {
@@ -296,26 +310,61 @@ fn a_node_with_a_full_disk_says_so_and_continues_when_it_has_space() {
     assert_eq!(site.publish(&b, "1"), 61);
 }
 
+/// Returns the number of the event of a new command.
+fn submit(session: &ReplicatedSession<Echo>) -> Seq {
+    session.submit(b"x").unwrap().wait().unwrap().first_event
+}
+
+#[test]
+fn an_existing_session_joins_goes_back_to_one_machine_and_returns() {
+    let site = Site::new(need!(Nats));
+    let first = submit(&site.session_alone("a").unwrap());
+    site.copy("a", "b");
+    let [a, b] = ["a", "b"].map(|node| site.join_session(node).unwrap());
+    assert_eq!([submit(&b), submit(&a)].map(|event| first.until(event)), [1, 2]);
+    drop((a, b));
+    eventually(|| site.session_alone("a").is_ok());
+    assert_eq!(first.until(submit(&site.session_alone("a").unwrap())), 3);
+    let [a, b] = ["a", "b"].map(|node| site.join_session(node).unwrap());
+    assert_eq!([submit(&b), submit(&a)].map(|event| first.until(event)), [4, 5]);
+}
+
+#[test]
+fn stopped_nodes_continue_after_a_deleted_stream_if_the_longest_starts_first() {
+    let site = Site::new(need!(Nats));
+    let [a, b] = ["a", "b"].map(|node| site.join(node));
+    site.publish(&b, "1");
+    drop(b);
+    site.publish(&a, "2");
+    assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
+    drop(a);
+    site.delete_stream("bus");
+    let _a = site.join("a");
+    assert!(site.try_join("b", "bus").err().unwrap().contains("strandline backup"));
+    site.copy("a", "c");
+    let c = site.join("c");
+    assert_eq!(site.publish(&c, "3"), 3);
+    assert_eq!(site.receive(&c, "--durable billing --limit 2"), "23");
+}
+
+#[test]
+fn a_node_that_has_dropped_its_new_events_returns_in_a_new_cluster() {
+    let site = Site::new(need!(Nats));
+    site.publish(&site.join("a"), "1");
+    site.run("record a", &(event("2") + "\n" + &event("3") + "\n")).unwrap();
+    EventBus::open(site.root.path().join("a")).unwrap().trim_to(Seq::new(3)).unwrap();
+    assert!(site.try_join("a", "bus").err().unwrap().contains("--cluster"));
+    let _a = site.try_join("a", "new").unwrap();
+    site.copy("a", "b");
+    let b = site.try_join("b", "new").unwrap();
+    assert_eq!(site.publish(&b, "4"), 4);
+    assert_eq!(site.receive(&b, "--after 2 --limit 2"), "34");
+}
+
 #[test]
 fn a_session_that_ran_alone_does_not_take_over_a_new_stream() {
     let site = Site::new(need!(Nats));
-    let directory = |node| Directory::open(site.root.path().join(node)).unwrap();
-    let alone = || {
-        strandline_cluster::Cluster::alone().unwrap().session::<Echo>(
-            &directory("a"),
-            b"",
-            SessionSettings::default(),
-        )
-    };
-    let join = |node| {
-        let settings = NatsSettings { monitors: site.servers.monitors(), ..NatsSettings::default() };
-        connect(&site.servers.addresses(), connect_options(), ("echo", node), settings)
-            .unwrap()
-            .session::<Echo>(&directory(node), b"", SessionSettings::default())
-    };
-    let submit = |session: &strandline_cluster::ReplicatedSession<Echo>| {
-        session.submit(b"x").unwrap().wait().unwrap().first_event
-    };
+    let (alone, join) = (|| site.session_alone("a"), |node| site.join_session(node));
     let first = submit(&join("a").unwrap());
     let a = alone().unwrap();
     (0..9).for_each(|_| _ = submit(&a));

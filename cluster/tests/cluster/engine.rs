@@ -1,11 +1,15 @@
-//! The engine of the tests, and a network in memory.
+//! The engine of the tests, and a network and a log in memory.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use strandline::{Engine, Events, Seq};
+use strandline_cluster::core::{AppendFailure, LogUnavailable, RecordId, SharedLog};
 use strandline_cluster::{Network, Receiver};
+use strandline_sim::cluster::ModelLog;
 use tokio::sync::broadcast;
 
 /// Counts how often it got each command.
@@ -58,5 +62,31 @@ impl Receiver for MemoryReceiver {
                 return message;
             }
         }
+    }
+}
+
+/// Counts the records that a node fetches, or has to read when it begins.
+#[derive(Clone)]
+pub(crate) struct Counting(pub(crate) ModelLog, pub(crate) Arc<AtomicUsize>);
+
+impl SharedLog for Counting {
+    type Reader = <ModelLog as SharedLog>::Reader;
+
+    async fn append(&self, after: RecordId, records: Vec<Bytes>) -> Result<(), AppendFailure> {
+        self.0.append(after, records).await
+    }
+
+    fn read(&self, from: Seq) -> Self::Reader {
+        self.1.fetch_add(from.until(self.0.end().next()).try_into().unwrap(), Ordering::SeqCst);
+        self.0.read(from)
+    }
+
+    async fn last(&self) -> Result<Seq, LogUnavailable> {
+        self.0.last().await
+    }
+
+    async fn fetch(&self, position: Seq) -> Result<(Seq, Bytes), LogUnavailable> {
+        self.1.fetch_add(1, Ordering::SeqCst);
+        self.0.fetch(position).await
     }
 }

@@ -1,13 +1,16 @@
 //! Several nodes in one process, with a log in memory.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use strandline::session::{SessionJournal, SessionSettings, replay_check};
 use strandline::{Directory, Seq};
-use strandline_cluster::core::{Numbered, SharedLog};
+use strandline_cluster::core::{LogRecord, Numbered, RecordId, SharedLog, checksum};
 use strandline_cluster::{Cluster, ReplicatedSession, SubmitError};
 use strandline_sim::cluster::ModelLog;
 use tempfile::TempDir;
 
-use crate::engine::{MemoryNetwork, Tally};
+use crate::engine::{Counting, MemoryNetwork, Tally};
 
 /// Opens a session in a directory.
 pub(crate) fn open<L: SharedLog, N: strandline_cluster::Network>(
@@ -132,6 +135,30 @@ fn a_node_whose_commands_were_replaced_is_refused() {
     let refused = refused.err().unwrap().to_string();
     assert!(refused.starts_with("command 1 in the journal differs"), "{refused}");
     b.submit_as("bank", 2, b"sell").unwrap().wait().unwrap();
+}
+
+#[test]
+fn a_node_finds_its_last_command_behind_many_elections_with_few_records() {
+    let (logs, directories) =
+        ([(); 2].map(|()| ModelLog::default()), [(); 2].map(|()| TempDir::new().unwrap()));
+    for ((log, directory), command) in logs.iter().zip(&directories).zip([b"own", b"not"]) {
+        let cluster = Cluster::new("a", log.clone(), MemoryNetwork::default()).unwrap();
+        open(&cluster, directory).submit_as("shop", 1, command).unwrap().wait().unwrap();
+    }
+    for epoch in 10..4_096 {
+        let (number, last) = logs[0].get(logs[0].end()).unwrap();
+        let (previous, next_command) = (checksum(&last), Seq::new(2));
+        let lead = LogRecord::Lead { previous, epoch, next_command, instance: 1, node: "b" };
+        assert!(logs[0].try_append(RecordId { number, checksum: previous }, vec![lead.encode()]));
+    }
+    let log = Counting(logs[0].clone(), Arc::default());
+    let cluster = Cluster::new("a", log.clone(), MemoryNetwork::default()).unwrap();
+    let other = Directory::open(directories[1].path()).unwrap();
+    let refused = cluster.session::<Tally>(&other, b"", SessionSettings::default()).err().unwrap();
+    assert!(refused.to_string().starts_with("command 1 in the journal differs"), "{refused}");
+    assert!(log.1.load(Ordering::SeqCst) < 24, "{:?}", log.1);
+    let answer = open(&cluster, &directories[0]).submit(b"next").unwrap().wait().unwrap();
+    assert_eq!(answer.command.get(), 2);
 }
 
 /// Waits for a condition. The limit only ends a test that has failed.

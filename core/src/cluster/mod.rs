@@ -23,6 +23,7 @@
 //! | `bus_replica.rs` | the decisions of a node of an event bus |
 //! | `outbox.rs` | what a node of an event bus has to append, and which events were published before |
 //! | `join.rs`, `member.rs` | whether a bus belongs to a log, and how its node joins |
+//! | `join_session.rs` | whether a session belongs to a log |
 //! | `changes.rs` | what a record does to the subscriptions |
 //! | `health.rs`, `monitor.rs` | the health of a node, and which node begins an empty log |
 //! | `membership.rs` | whether a directory may be written without its cluster |
@@ -33,6 +34,7 @@ mod by_client;
 mod changes;
 mod health;
 mod join;
+mod join_session;
 mod log;
 mod member;
 mod membership;
@@ -63,6 +65,7 @@ pub use {
     crate::bus::shared::ChangeRefused,
     changes::{AppliedChanges, ReadBlock},
     join::{JoinError, Joining, OwnBus, compare, join_bus, recall},
+    join_session::{OwnCommands, begin_session_log, compare_commands, join_session, recall_commands},
     member::{BusMember, MemberStep},
     membership::{ClusterAddress, Membership},
     monitor::{Activity, Monitor},

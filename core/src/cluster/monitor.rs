@@ -35,6 +35,8 @@ pub struct Monitor {
     empty_since: Option<Monotonic>,
     answering_since: Option<Monotonic>,
     others: BTreeMap<Box<str>, (Status, Monotonic)>,
+    /// The leader whose appends fail, with its condition and reason.
+    failing_leader: Option<(Box<str>, Condition, Box<str>)>,
     reading: Goal,
     recording: Goal,
 }
@@ -116,6 +118,16 @@ impl Monitor {
         self.others.insert(status.node.clone(), (newest, now));
     }
 
+    /// Takes the health that another node reports with its status. Only the leader of a session appends, so
+    /// only it learns that the log refuses.
+    pub fn handle_health(&mut self, status: &Status, health: &Health) {
+        self.failing_leader.take_if(|(node, ..)| *node == status.node);
+        let is_failing = matches!(health.condition, Condition::LogRefuses | Condition::LogUnavailable);
+        if is_failing && status.role == Role::Leader {
+            self.failing_leader = Some((status.node.clone(), health.condition, health.reason.clone()));
+        }
+    }
+
     fn running(&self, now: Monotonic) -> impl Iterator<Item = &Status> {
         self.others.values().filter(move |(_, heard)| now < heard.after(ALIVE_FOR)).map(|(status, _)| status)
     }
@@ -179,7 +191,7 @@ impl Monitor {
         let is_late = self.reading.is_late(now, own.position, last)
             | self.recording.is_late(now, own.journal_end.min(activity.read_end), end.max(own.journal_end));
         self.failing.take_if(|_| !activity.appends);
-        let (condition, reason) = self.blocked(now, activity).unwrap_or_else(|| {
+        let (condition, reason) = self.blocked(now, own.role, activity).unwrap_or_else(|| {
             if is_late || !activity.is_joined {
                 let why = self.unread.as_deref().unwrap_or("wait, or use another node");
                 let what = if own.position < last || !activity.is_joined {
@@ -211,7 +223,7 @@ impl Monitor {
     }
 
     /// Returns the trouble that the nodes cannot end by themselves.
-    fn blocked(&self, now: Monotonic, activity: &Activity) -> Option<(Condition, String)> {
+    fn blocked(&self, now: Monotonic, role: Role, activity: &Activity) -> Option<(Condition, String)> {
         if let Some(full) = &activity.full {
             return Some((
                 Condition::DiskFull,
@@ -227,6 +239,13 @@ impl Monitor {
         if let Some(refusal) = self.state.as_ref().and_then(|state| state.refusal.as_deref()) {
             return Some((Condition::LogRefuses, refusal.into()));
         }
-        self.failing.clone().filter(|(due, ..)| now >= *due).map(|(_, condition, why)| (condition, why))
+        if let Some((_, condition, why)) = self.failing.clone().filter(|(due, ..)| now >= *due) {
+            return Some((condition, why));
+        }
+        let (node, condition, why) = self.failing_leader.as_ref().filter(|_| role == Role::Follower)?;
+        let leader =
+            self.running(now).filter(|other| other.role == Role::Leader).max_by_key(|it| it.epoch)?;
+        (leader.node == *node)
+            .then(|| (*condition, format!("at the leader `{}`: {why}", node.escape_debug())))
     }
 }

@@ -78,6 +78,28 @@ fn each_trouble_has_its_condition_until_it_ends() {
 }
 
 #[test]
+fn a_follower_shares_the_trouble_of_its_leader_with_the_log() {
+    let follows = |it: &mut Observed| (it.own.role, it.other.role) = (Role::Follower, Role::Leader);
+    let leader = Status { role: Role::Leader, ..status("b", 5, 9) };
+    let mut monitor = Monitor::default();
+    for (reported, expected) in [
+        (Condition::LogRefuses, Condition::LogRefuses),
+        (Condition::DiskFull, Condition::Ready),
+        (Condition::LogUnavailable, Condition::LogUnavailable),
+    ] {
+        monitor.handle_health(&leader, &Health::new(reported, "why"));
+        let health = observe(&mut monitor, 0..1, follows);
+        assert_eq!(health.condition, expected);
+        assert!(health.trouble().is_none_or(|why| why == "at the leader `b`: why"));
+    }
+    let newer_leader = |it: &mut Observed| {
+        (it.own.role, it.other) =
+            (Role::Follower, Status { role: Role::Leader, epoch: 1, ..status("c", 5, 9) });
+    };
+    assert_eq!(observe(&mut monitor, 1..2, newer_leader).trouble(), None);
+}
+
+#[test]
 fn a_silent_node_is_missing_until_another_replaces_it() {
     let mut monitor = Monitor::default();
     observe(&mut monitor, 0..1, |_| {});

@@ -49,8 +49,11 @@ const SETTLE: u64 = 15_000;
 
 /// Returns the first record of the log.
 fn start_record(next_command: Seq) -> Bytes {
-    let setup = Setup { engine: strandline_core::cluster::Numbered::<node::Book>::ID, setup: b"" }.encode();
-    LogRecord::Start { next_command, setup: &setup }.encode()
+    LogRecord::Start { next_command, setup: &setup() }.encode()
+}
+
+fn setup() -> Bytes {
+    Setup { engine: strandline_core::cluster::Numbered::<node::Book>::ID, setup: b"" }.encode()
 }
 
 /// Runs a scenario, and traces everything that happens.

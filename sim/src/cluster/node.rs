@@ -6,10 +6,10 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    Block, Checked, LogEnd, LogUnavailable, Monitor, Numbered, NumberedCommand, PositionError, Replica,
-    SharedLog as _, Status, begin_log, find_position,
+    Block, Checked, JoinError, LogEnd, Monitor, Numbered, NumberedCommand, OwnCommands, Replica,
+    SharedLog as _, Status, begin_session_log, compare_commands, join_session,
 };
-use strandline_core::{Engine, Events, Monotonic, Part, Seq};
+use strandline_core::{Engine, Events, Monotonic, Part, ReadError, Seq};
 
 use super::log::ModelLog;
 
@@ -73,6 +73,18 @@ pub(super) fn run<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
+/// The journal, including commands that are not synced yet.
+impl OwnCommands for Node {
+    fn end(&self) -> Seq {
+        Seq::new((self.journal.len() + self.unsynced.len() + 1) as u64)
+    }
+
+    fn read(&self, from: Seq, count: usize) -> Result<Vec<Bytes>, ReadError> {
+        let index = usize::try_from(from.previous().get()).unwrap_or(usize::MAX);
+        Ok(self.journal.iter().chain(&self.unsynced).skip(index).take(count).cloned().collect())
+    }
+}
+
 impl Node {
     pub(super) fn new(name: String) -> Self {
         Self {
@@ -88,11 +100,6 @@ impl Node {
         }
     }
 
-    /// The end of the journal, including commands that are not synced yet.
-    pub(super) fn end(&self) -> Seq {
-        Seq::new((self.journal.len() + self.unsynced.len() + 1) as u64)
-    }
-
     /// The end of the durable commands. All of them are executed.
     pub(super) fn durable_end(&self) -> Seq {
         Seq::new(self.journal.len() as u64 + 1)
@@ -104,12 +111,11 @@ impl Node {
     }
 
     /// Starts the process, or finds the position in the log again if the process is running.
-    pub(super) fn start(&mut self, now: Monotonic, log: &ModelLog) -> Result<(), PositionError> {
+    pub(super) fn start(&mut self, now: Monotonic, log: &ModelLog) -> Result<(), JoinError> {
         self.monitor.handle_state(now, run(log.state()));
-        run(begin_log(log, || {
-            self.monitor.first_number(now, &self.waiting_status()).map(super::start_record)
-        }))?;
-        let position = run(find_position(log, self.end()))?.ok_or_else(LogUnavailable::empty)?;
+        let first = self.monitor.first_number(now, &self.waiting_status());
+        run(begin_session_log(log, (Some(&*self), &super::setup()), first, true))?;
+        let position = run(join_session(log, self))?;
         self.instance += 1;
         let mut replica = Replica::new(&self.name, self.instance, position, self.durable_end(), now);
         if self.instance.is_multiple_of(2) {
@@ -140,18 +146,10 @@ impl Node {
         if self.engine.digest_after(command).is_some_and(|own| own != digest) {
             return Err(format!("C3: node {} has another digest after command {command}", self.name));
         }
-        for (command, seq) in block.commands.iter().zip(block.first.get()..) {
-            let index = usize::try_from(seq).unwrap_or(usize::MAX) - 1;
-            let own = match index.checked_sub(self.journal.len()) {
-                None => self.journal.get(index),
-                Some(index) => self.unsynced.get(index),
-            };
-            match own {
-                Some(own) if own == command => {}
-                Some(_) => return Err(format!("C3: node {} has another command {seq}", self.name)),
-                None => self.unsynced.push_back(command.clone()),
-            }
-        }
+        compare_commands(self, block.first, &block.commands)
+            .map_err(|error| format!("C3: node {}: {error:?}", self.name))?;
+        let known = usize::try_from(block.first.until(self.end())).unwrap_or(usize::MAX);
+        self.unsynced.extend(block.commands.iter().skip(known).cloned());
         Ok(())
     }
 

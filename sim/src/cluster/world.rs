@@ -8,8 +8,8 @@ use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::cluster::{
-    AppendFailure, NumberedCommand, PositionError, RecordId, ReplicaError, ReplicaStep, SharedLog as _,
-    Status, reread,
+    AppendFailure, JoinError, NumberedCommand, PositionError, RecordId, ReplicaError, ReplicaStep,
+    SharedLog as _, Status, recall_commands, reread,
 };
 use strandline_core::{Monotonic, Seq};
 
@@ -320,18 +320,19 @@ impl<'a> World<'a> {
                 }
                 Ok(())
             }
-            Err(PositionError::Unavailable(_)) => {
+            Err(JoinError::Position(PositionError::Unavailable(_))) => {
                 self.schedule.add(TICK, Event::Start(node));
                 self.perform(node, ReplicaStep::Announce(self.nodes[node].waiting_status()))
             }
-            Err(PositionError::Trimmed { .. }) => {
+            Err(JoinError::Position(PositionError::Trimmed { .. })) => {
                 let longest = self.nodes.iter().map(|node| &node.journal).max_by_key(|journal| journal.len());
                 self.nodes[node].journal = longest.cloned().unwrap_or_default();
                 self.nodes[node].crash(0);
                 self.schedule.add(TICK, Event::Start(node));
                 Ok(())
             }
-            Err(error) => Err(format!("C0: {error}")),
+            Err(error @ JoinError::Differs(_)) => Err(format!("C3: {}: {error:?}", self.nodes[node].name)),
+            Err(error) => Err(format!("C0: {error:?}")),
         }
     }
 
@@ -381,8 +382,8 @@ impl<'a> World<'a> {
                 }
             }
             ReplicaStep::Recall { from, end } => {
-                let at = |seq: Seq| usize::try_from(seq.get()).unwrap_or(usize::MAX) - 1;
-                let commands = self.nodes[node].journal[at(from)..at(end)].to_vec();
+                let commands = recall_commands(&self.nodes[node], from..end)
+                    .map_err(|error| format!("C0: {error:?}"))?;
                 self.statistics.recalled += commands.len() as u64;
                 if let Some(replica) = &mut self.nodes[node].replica {
                     replica.handle_recalled(commands);

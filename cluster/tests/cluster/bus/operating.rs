@@ -1,17 +1,14 @@
 //! Restarts, runs without the cluster, and a log that fails.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use strandline::bus::{Filter, GapReason};
-use strandline_cluster::core::{
-    AppendFailure, Condition, EventBlock, LogRecord, LogUnavailable, RecordId, SharedLog, SubscriptionChange,
-    checksum,
-};
+use strandline_cluster::core::{Condition, EventBlock, LogRecord, RecordId, SubscriptionChange, checksum};
 use strandline_http::Backend;
 
 use super::*;
+use crate::engine::Counting;
 use crate::nodes::until;
 
 /// Returns the subscriptions of a node, after it has read the whole log.
@@ -212,32 +209,6 @@ async fn a_node_is_refused_if_the_log_has_dropped_changes_that_it_missed() {
     }
     nodes.log.trim(nodes.log.end());
     assert!(nodes.try_open(1).err().unwrap().contains("changes of subscriptions"));
-}
-
-/// Counts the records that a node fetches, or has to read when it begins.
-#[derive(Clone)]
-struct Counting(ModelLog, Arc<AtomicUsize>);
-
-impl SharedLog for Counting {
-    type Reader = <ModelLog as SharedLog>::Reader;
-
-    async fn append(&self, after: RecordId, records: Vec<Bytes>) -> Result<(), AppendFailure> {
-        self.0.append(after, records).await
-    }
-
-    fn read(&self, from: Seq) -> Self::Reader {
-        self.1.fetch_add(from.until(self.0.end().next()).try_into().unwrap(), Ordering::SeqCst);
-        self.0.read(from)
-    }
-
-    async fn last(&self) -> Result<Seq, LogUnavailable> {
-        self.0.last().await
-    }
-
-    async fn fetch(&self, position: Seq) -> Result<(Seq, Bytes), LogUnavailable> {
-        self.1.fetch_add(1, Ordering::SeqCst);
-        self.0.fetch(position).await
-    }
 }
 
 #[tokio::test]

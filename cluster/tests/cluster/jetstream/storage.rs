@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use serde_json::json;
 use strandline::Seq;
-use strandline_cluster::core::{Checked, LogRecord, Role, SharedLog as _, Status};
+use strandline_cluster::core::{Checked, Condition, LogRecord, Role, SharedLog as _, Status};
 use strandline_cluster::nats::{self, connect_options};
 use strandline_testkit::need;
+use tempfile::TempDir;
 
 use super::fixture::{Fixture, assert_has};
+use crate::nodes::{open, until};
 
 const SMALL: (&str, &str) = ("always", "always, max_file_store: 16MB");
 
@@ -59,4 +61,23 @@ async fn a_stream_without_a_limit_works_and_warns_before_it_fills_a_server() {
         it.append(vec![0; 1_000_000]).await.unwrap();
     }
     assert_has(it.log.state().await.unwrap().warning.unwrap(), "server n0: its storage is over 80% full");
+}
+
+#[test]
+fn all_nodes_of_a_session_report_a_full_stream_and_continue_when_it_is_larger() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let it = runtime.block_on(Fixture::start(need!(Nats), 3, &[]));
+    let directories = ["a", "b"].map(|_| TempDir::new().unwrap());
+    let nodes = ["a", "b"].map(|node| super::connect(&it.servers, node).unwrap());
+    let sessions = [0, 1].map(|node| open(&nodes[node], &directories[node]));
+    runtime.block_on(it.set("max_bytes", 1_200_000.into()));
+    sessions[1].submit(&vec![1; 800_000]).unwrap().wait().unwrap();
+    let waiting = sessions[1].submit(&vec![2; 800_000]).unwrap();
+    until(|| sessions.iter().all(|session| session.health().condition == Condition::LogRefuses));
+    for health in sessions.iter().map(|session| session.health()) {
+        assert_has(health.reason, "strandline cluster trim orders");
+    }
+    runtime.block_on(it.set("max_bytes", 8_000_000.into()));
+    assert_eq!(waiting.wait().unwrap().command.get(), 2);
+    until(|| sessions.iter().all(|session| session.health().condition == Condition::Ready));
 }

@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 use strandline_core::Seq;
-use strandline_core::cluster::{LogRecord, NumberedCommand};
+use strandline_core::cluster::{LogRecord, NumberedCommand, OwnCommands as _};
 
 use super::{Event, TICK, World};
 use crate::cluster::node::Node;

@@ -1,0 +1,102 @@
+//! Decides whether the commands of a session belong to a log, and where its node continues.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::join::JoinError;
+use super::log::{LogUnavailable, SharedLog};
+use super::position::{LogEnd, PositionError, begin_log, find_bus_position, find_position, reread};
+use super::record::LogRecord;
+use crate::{ReadError, Seq};
+
+/// The journal `input` of a node.
+pub trait OwnCommands {
+    /// Returns the number after the last command.
+    fn end(&self) -> Seq;
+
+    /// Returns up to `count` commands. Returns fewer if the journal ends before, or if they were trimmed.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if the journal cannot be read.
+    fn read(&self, from: Seq, count: usize) -> Result<Vec<Bytes>, ReadError>;
+}
+
+/// Finds the last record of the log whose commands are all in the journal. Checks that the journal has the
+/// same commands there. Otherwise, the log has lost commands and got others since.
+///
+/// # Errors
+/// Returns a [`JoinError`] if the session does not belong to the log, or the log does not answer.
+pub async fn join_session<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Result<LogEnd, JoinError> {
+    let journal_end = own.end();
+    let end = find_position(log, journal_end).await?.ok_or_else(LogUnavailable::empty)?;
+    if end.next_command < journal_end {
+        // The record after the position may hold the end of the journal.
+        match reread(log, end.position.next()).await? {
+            None => _ = recall_commands(own, end.next_command..end.next_command.next())?,
+            Some(record) => _ = compare_record(own, (end.position.next(), record))?,
+        }
+    }
+    if !compare_record(own, log.fetch(end.position).await?)? {
+        // Any number of elections can follow the last command.
+        let before = find_bus_position(log, end.next_command).await?.ok_or_else(LogUnavailable::empty)?;
+        let position =
+            if before.next_command < end.next_command { before.position.next() } else { before.position };
+        compare_record(own, log.fetch(position).await?)?;
+    }
+    Ok(end)
+}
+
+/// Compares a record with the journal. Returns whether it has commands.
+fn compare_record(own: &impl OwnCommands, (position, record): (Seq, Bytes)) -> Result<bool, JoinError> {
+    match LogRecord::decode(&record).map_err(|error| PositionError::Foreign { position, error })? {
+        LogRecord::Block(block) => {
+            compare_commands(own, block.first, &block.commands).map(|()| !block.commands.is_empty())
+        }
+        _ => Ok(false),
+    }
+}
+
+/// Compares commands of the log with those in the journal. Ignores commands that the journal lacks.
+///
+/// # Errors
+/// Returns a [`JoinError`] if a command differs or cannot be read.
+pub fn compare_commands(own: &impl OwnCommands, first: Seq, commands: &[Bytes]) -> Result<(), JoinError> {
+    let own = own.read(first, commands.len()).map_err(JoinError::Read)?;
+    let differs = own.iter().zip(commands).zip(first.get()..).find(|((own, command), _)| own != command);
+    differs.map_or(Ok(()), |(_, number)| Err(JoinError::Differs(Seq::new(number))))
+}
+
+/// Reads commands that the log lacks.
+///
+/// # Errors
+/// Returns a [`JoinError`] if the journal no longer has them.
+pub fn recall_commands(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<Bytes>, JoinError> {
+    let count = usize::try_from(range.start.until(range.end)).unwrap_or(usize::MAX);
+    let commands = own.read(range.start, count).map_err(JoinError::Read)?;
+    if commands.len() < count {
+        return Err(JoinError::CannotAppend(range.start, "it was trimmed from the journal".into()));
+    }
+    Ok(commands)
+}
+
+/// Begins an empty log with the command `first`, or after the journal if that one was trimmed. If the log
+/// `replaces` another, it repeats one more command, so that each node has one to compare. Returns whether
+/// this call has begun the log, and the oldest record.
+///
+/// # Errors
+/// Returns an error if the caller has to try again.
+pub async fn begin_session_log<L: SharedLog>(
+    log: &L,
+    (own, setup): (Option<&impl OwnCommands>, &[u8]),
+    first: Result<Seq, LogUnavailable>,
+    replaces: bool,
+) -> Result<(bool, Bytes), LogUnavailable> {
+    let start = |first: Seq| {
+        let first = if replaces { first.previous().max(Seq::new(1)) } else { first };
+        let trimmed = own.filter(|own| recall_commands(*own, first..first.next()).is_err());
+        LogRecord::Start { next_command: trimmed.map_or(first, OwnCommands::end), setup }.encode()
+    };
+    begin_log(log, || first.map(start)).await
+}
