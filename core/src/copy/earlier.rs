@@ -35,6 +35,25 @@ pub struct EarlierFile {
     pub has_equal: bool,
     /// Whether one of its valid records differs from the journal's record with that number.
     pub has_different: bool,
+    /// Whether some of its bytes were not compared, because they are unreadable or no valid frames.
+    pub has_unknown: bool,
+}
+
+impl Earlier {
+    /// Returns the files, each with the end of the records that it may have.
+    fn files_at_most(&self) -> Vec<EarlierFile> {
+        let starts = self.files.iter().skip(1).map(|next| next.id.0);
+        let ends = starts.chain([self.manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end)]);
+        let widen = |(file, end): (&EarlierFile, Seq)| match file.has_unknown {
+            true => EarlierFile { end: file.end.max(end), ..*file },
+            false => *file,
+        };
+        self.files.iter().zip(ends).map(widen).collect()
+    }
+
+    fn has_identity(&self) -> bool {
+        self.manifest.as_ref().is_some_and(|manifest| manifest.history.current().is_some())
+    }
 }
 
 /// The change of a segment of an earlier backup that the new copy does not replace.
@@ -75,7 +94,8 @@ impl CopyPlan {
     /// # Errors
     /// Returns a [`Conflict`] if the backup would lose a record that was not trimmed.
     pub fn update(&mut self, source: &Survey, earlier: &Earlier) -> Result<Update, Conflict> {
-        let Some(end) = earlier.files.iter().map(|file| file.end).max() else { return Ok(Update::default()) };
+        let files = earlier.files_at_most();
+        let Some(end) = files.iter().map(|file| file.end).max() else { return Ok(Update::default()) };
         let end = earlier.manifest.as_ref().map_or(end, |manifest| manifest.end.max(end));
         if end > self.parts.end || earlier.files.iter().any(|file| file.has_different) {
             return Err(Conflict::OtherHistory);
@@ -85,7 +105,10 @@ impl CopyPlan {
         }
         let oldest = self.parts.segments.first().map_or(self.parts.end, |(id, _)| id.0);
         let (older, covered): (Vec<&EarlierFile>, Vec<_>) =
-            earlier.files.iter().partition(|file| file.id.0 < oldest.min(file.end));
+            files.iter().partition(|file| file.id.0 < oldest.min(file.end));
+        if covered.iter().any(|file| file.has_unknown && !self.is_copy_of(source, earlier, file.end)) {
+            return Err(Conflict::OtherHistory);
+        }
         let is_planned = |id: &SegmentId| self.parts.segments.binary_search_by_key(id, |(id, _)| *id).is_ok();
         let replaced = covered.iter().map(|file| file.id).filter(|id| !is_planned(id));
         let mut update = Update { leaving: replaced.map(|id| (id, Fate::Remove)).collect(), rescued: None };
@@ -97,9 +120,8 @@ impl CopyPlan {
         let (gone, rescued): (Vec<&EarlierFile>, Vec<_>) = older.iter().partition(|file| is_trimmed(file));
         if trimmed.is_none() {
             // Releases without manifests leave no proof, and their backups must continue.
-            let is_unknown = earlier.manifest.as_ref().is_none_or(|old| old.history.current().is_none());
             let is_likely = earlier.has_same_path || earlier.files.iter().any(|file| file.has_equal);
-            if !is_unknown || !is_likely || self.manifest.is_original {
+            if earlier.has_identity() || !is_likely || self.manifest.is_original {
                 return Err(Conflict::OtherHistory);
             }
             update.leaving.extend(older.iter().map(|file| (file.id, Fate::SetAside)));
@@ -124,6 +146,13 @@ impl CopyPlan {
             gone.iter().map(|file| (file.id, if is_put_back(file.id) { Fate::SetAside } else { fate })),
         );
         Ok(update)
+    }
+
+    /// Whether the source has the records of the backup before `end`, although some cannot be compared. Equal
+    /// records count only if one side has no identity: two sessions can begin alike.
+    fn is_copy_of(&self, source: &Survey, earlier: &Earlier, end: Seq) -> bool {
+        let are_known = earlier.has_identity() && self.manifest.history.current().is_some();
+        self.continues(source, earlier, end) || !are_known && earlier.files.iter().any(|file| file.has_equal)
     }
 
     /// Whether the records of the backup before `end` provably belong to the history of the source.
@@ -153,7 +182,8 @@ impl KeptFile {
     /// that this file takes their place.
     #[must_use]
     pub fn fate_of(self, copies: &[EarlierFile]) -> Fate {
-        let replaces = |copy: &EarlierFile| self.is_sound && !copy.has_different && copy.end <= self.end;
+        let is_same = |copy: &EarlierFile| !copy.has_different && (copy.has_equal || !copy.has_unknown);
+        let replaces = |copy: &EarlierFile| self.is_sound && is_same(copy) && copy.end <= self.end;
         if copies.iter().all(replaces) { Fate::Remove } else { Fate::Archive }
     }
 }

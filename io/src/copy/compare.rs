@@ -64,8 +64,13 @@ pub(super) fn compare_records<F: Copied>(
 ) -> Result<EarlierFile, BackupError> {
     let reader = source.reader(file.id.0.max(source.view.first()), ReadUpTo::Written);
     let mut ours = Fingerprints { reader, known: VecDeque::new() };
-    let (mut has_equal, mut has_different) = (false, false);
-    let (found, _) = read_segment::<F, BackupError>((to, name), file, next, |found| {
+    let (mut has_equal, mut has_different, mut has_unknown) = (false, false, false);
+    let (found, left_out) = read_segment::<F, BackupError>((to, name), file, next, |found| {
+        has_unknown |= match &found {
+            Salvaged::Unreadable { .. } => true,
+            Salvaged::Invalid(range) => !range.is_zero,
+            Salvaged::Record(_) | Salvaged::Corrected(_) => false,
+        };
         if let Salvaged::Record(record) = found {
             let known = ours.of(F::seq(record)).map_err(|error| match error {
                 ReadError::Failed { failure, .. } => BackupError::Copy { segment: file.id, failure },
@@ -77,8 +82,8 @@ pub(super) fn compare_records<F: Copied>(
         }
         Ok(())
     })?;
-    let salt = salt_of::<F>(to, name);
-    Ok(EarlierFile { id: file.id, salt, end: found.end, is_current: false, has_equal, has_different })
+    let (id, salt, has_unknown) = (file.id, salt_of::<F>(to, name), has_unknown || left_out > 0);
+    Ok(EarlierFile { id, salt, end: found.end, is_current: false, has_equal, has_different, has_unknown })
 }
 
 /// The fingerprints of a journal's records, in order.

@@ -1,6 +1,7 @@
 //! Writes the new files of one journal's copy, and adds the other changes of its backup to the switch.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use strandline_core::copy::{
@@ -13,12 +14,12 @@ use crate::copy::backup::BackupReport;
 use crate::copy::compare::{compare_records, each_chunk, is_equal, salt_of};
 use crate::copy::destination::Destination;
 use crate::copy::error::BackupError;
-use crate::disk::Disk;
 use crate::disk::failure::failed;
 use crate::disk::listing::{ListingError, entries, files_of_backup};
-use crate::disk::manifest::manifest_of;
+use crate::disk::manifest::read_manifest;
 use crate::disk::perform::write_all;
 use crate::disk::whole_file::{create_anew, read_whole, write_synced};
+use crate::disk::{Access, Disk};
 use crate::read::inspect::{Inspection, inspect_at_rest};
 use crate::read::segment_reader::Target;
 
@@ -137,7 +138,15 @@ impl Stage<'_> {
                     if is_current(len).map_err(|failure| BackupError::Copy { segment: id, failure })? =>
                 {
                     let salt = salt_of::<F>(to, &file_name);
-                    EarlierFile { id, salt, end, is_current: true, has_equal: true, has_different: false }
+                    EarlierFile {
+                        id,
+                        salt,
+                        end,
+                        is_current: true,
+                        has_equal: true,
+                        has_different: false,
+                        has_unknown: false,
+                    }
                 }
                 _ => compare_records(
                     source,
@@ -147,7 +156,8 @@ impl Stage<'_> {
                 )?,
             });
         }
-        Ok(Earlier { manifest: manifest_of(to, name), files, has_same_path: self.has_same_path() })
+        let manifest = read_manifest(to, name).map_err(self.to.failed())?.and_then(Result::ok);
+        Ok(Earlier { manifest, files, has_same_path: self.has_same_path() })
     }
 
     /// Copies the trimmed segments that the journal has kept. Returns the number of written bytes.
@@ -171,8 +181,12 @@ impl Stage<'_> {
             let ours = KeptFile { is_sound: source.is_sound(), end: source.report.end };
             let mut copies = Vec::new();
             for copy in [&kept].into_iter().chain(leaving.contains_key(&id).then_some(&segment)) {
-                if let Ok(len) = to.open(copy, crate::disk::Access::Read).and_then(|file| to.len(&file)) {
-                    copies.push(compare_records(&source, (to, copy), SegmentFile { id, len }, None)?);
+                match to.open(copy, Access::Read).and_then(|file| to.len(&file)) {
+                    Ok(len) => {
+                        copies.push(compare_records(&source, (to, copy), SegmentFile { id, len }, None)?)
+                    }
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) => return Err(self.to.failed()(failed(IoOperation::Open)(error))),
                 }
             }
             let fate = ours.fate_of(&copies);

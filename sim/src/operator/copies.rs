@@ -1,6 +1,8 @@
 //! Backups, restores and salvages.
 
 use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use rand::Rng as _;
@@ -18,10 +20,30 @@ use super::work::{Run, SEGMENT_BYTES};
 use super::{Checked, SECTOR_BYTES, World, first_lost};
 use crate::disk::{DiskState, SimDisk};
 
-fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: &SimDisk) -> Checked<CopyOutcome> {
+fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: Arc<dyn Disk>) -> Checked<CopyOutcome> {
     let mut request = CopyRequest::new(kind);
     request.waits_for_writer = false;
-    request.run(from, &Destination::on(shared(to), "live")).map_err(text)
+    request.run(from, &Destination::on(to, "live")).map_err(text)
+}
+
+/// A backup whose disk fails a range of its reads.
+struct Unreliable {
+    disk: SimDisk,
+    reads: AtomicU32,
+    failing: Range<u32>,
+}
+
+impl DiskLayer for Unreliable {
+    fn below(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.failing.contains(&self.reads.fetch_add(1, Ordering::Relaxed)) {
+            return Err(io::Error::other("a sector cannot be read"));
+        }
+        self.disk.read_at(file, offset, buffer)
+    }
 }
 
 /// The live directory, whose program writes and trims after a number of files were opened.
@@ -49,7 +71,7 @@ impl World<'_> {
     /// Restores a backup, starts the program on the result, and returns its records.
     fn try_backup(&self, backup: &DiskState) -> Checked<Records> {
         let to = SimDisk::new(SECTOR_BYTES);
-        copy(CopyKind::Restore(None), &shared(&SimDisk::from_state(backup.clone())), &to)?;
+        copy(CopyKind::Restore(None), &shared(&SimDisk::from_state(backup.clone())), shared(&to))?;
         self.start(&to.state())
     }
 
@@ -58,12 +80,16 @@ impl World<'_> {
             (self.records(&self.live).unwrap_or_default(), SimDisk::from_state(self.live.clone()));
         let busy = Arc::new(Busy { program: Mutex::new((during, self.new_run(&live))), disk: live.clone() });
         let (disk, is_full) = self.recording(self.backup.clone());
-        let copied = copy(CopyKind::Backup, &(Arc::clone(&busy) as _), &disk);
+        let (from, count) = (self.choice.random_range(0..12), self.choice.random_range(1..24));
+        let failing = if self.choice.random_bool(0.25) { from..from + count } else { 0..0 };
+        let may_fail = is_full || !failing.is_empty();
+        let to = Arc::new(Unreliable { disk: disk.clone(), reads: AtomicU32::new(0), failing });
+        let copied = copy(CopyKind::Backup, &(Arc::clone(&busy) as _), to);
         self.allow_drops(&before, &busy.program.lock().map_err(text)?.1);
         self.live = live.state();
         if let Err(why) = &copied
             && self.backup_fits
-            && !is_full
+            && !may_fail
             && !before.is_empty()
         {
             return Err(format!("D2: an ordinary backup is refused: {why}"));
@@ -71,7 +97,7 @@ impl World<'_> {
         let (backup, is_done) = self.crash(&disk, |world, state, step| {
             world.check_backup(state, (copied.is_ok() && step == u64::MAX).then_some(&before))
         })?;
-        if copied.is_err() && !is_full && self.choice.random_bool(0.3) {
+        if copied.is_err() && !may_fail && self.choice.random_bool(0.3) {
             // The operator keeps this backup elsewhere, and begins a new one.
             (self.backup, self.saved, self.is_backup_sound) = (DiskState::new(SECTOR_BYTES), None, true);
             return Ok(());
@@ -122,11 +148,12 @@ impl World<'_> {
         let until = expected.keys().choose(&mut self.choice).filter(|_| is_partial).map(|last| last + 1);
         expected.retain(|seq, _| until.is_none_or(|end| *seq < end));
         let from = shared(&SimDisk::from_state(self.backup.clone()));
-        let restored =
-            match self.fill(|to| copy(CopyKind::Restore(until.map(Seq::new)), &from, to).map(drop))? {
-                Err(_) if !self.is_backup_sound => return Ok(false),
-                restored => restored.map_err(|why| format!("D2: the backup cannot be restored: {why}"))?,
-            };
+        let restored = match self
+            .fill(|to| copy(CopyKind::Restore(until.map(Seq::new)), &from, shared(to)).map(drop))?
+        {
+            Err(_) if !self.is_backup_sound => return Ok(false),
+            restored => restored.map_err(|why| format!("D2: the backup cannot be restored: {why}"))?,
+        };
         let found = self
             .start(&restored)
             .map_err(|why| format!("D3: the restored directory does not open: {why}"))?;
