@@ -3,6 +3,7 @@
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::time::Duration;
 
 use rustix::fs::OFlags;
@@ -10,7 +11,7 @@ use rustix::fs::OFlags;
 use crate::disk::Disk as _;
 use crate::disk::std_disk::StdDisk;
 
-/// The name of the locked file. It stays empty, and is never removed.
+/// The name of the locked file. It holds the inode number of its directory.
 const LOCK_FILE: &str = ".lock";
 /// The number of attempts to take the lock while another writer seems to hold it.
 const LOCK_TRIES: u32 = 10;
@@ -105,14 +106,23 @@ impl StdDisk {
             Err(error) => return Err(error),
         };
         let file = crate::disk::DiskFile::new(file);
-        // A copy that was made with hard links must not share the lock of its original.
-        let file = match self.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
+        let (own, mut stored) = (lock.directory.metadata()?.ino().to_le_bytes(), [0; 8]);
+        let is_own = file.get::<File>().read_exact_at(&mut stored, 0).is_ok() && stored == own;
+        // A copy that was made with hard links must not share the lock of its original. The original keeps the
+        // file, because a writer on another machine may have locked it.
+        let file = match !is_own && self.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
             true => self.remove(LOCK_FILE).and_then(|()| self.create(LOCK_FILE))?,
             false => file,
         };
         let file = file.get::<File>().try_clone()?;
         match file.try_lock() {
-            Ok(()) => lock.file = Some(file),
+            Ok(()) => {
+                if !is_own {
+                    // A full disk must not keep the directory closed.
+                    let _ = file.write_all_at(&own, 0);
+                }
+                lock.file = Some(file);
+            }
             Err(TryLockError::WouldBlock) => return Err(ErrorKind::WouldBlock.into()),
             Err(error) => tracing::warn!(
                 "{LOCK_FILE} cannot be locked: {error}; the lock excludes only writers on this machine"

@@ -118,3 +118,16 @@ fn a_kept_segment_that_is_copied_back_after_a_kill_is_retained_until_the_next_tr
         disk.write_at(&disk.create(&segment).expect("the segment was removed"), 0, &kept).unwrap();
     }
 }
+
+#[test]
+fn a_copy_of_hard_links_gets_its_own_lock_and_leaves_that_of_the_original() {
+    let root = tempfile::tempdir().unwrap();
+    let [original, copy] = ["original", "copy"].map(|name| root.path().join(name));
+    drop(Directory::open(&original).unwrap());
+    let other_machine = File::open(original.join(".lock")).unwrap();
+    other_machine.lock().unwrap();
+    std::fs::create_dir(&copy).unwrap();
+    std::fs::hard_link(original.join(".lock"), copy.join(".lock")).unwrap();
+    assert!(matches!(Directory::open(&original), Err(DirectoryError::Locked { .. })));
+    Directory::open(&copy).unwrap();
+}
