@@ -32,25 +32,18 @@ impl BusLimits {
     #[must_use]
     pub fn chosen(config: &BusConfig, stored: Self) -> Self {
         fn pick<T: Copy + Eq>(
-            given: Option<T>,
-            default: Option<T>,
-            stored: Option<T>,
-            rank: fn(T) -> u64,
+            [given, default, stored]: [Option<T>; 3],
+            retains_all: fn(T, T) -> bool,
         ) -> Option<T> {
-            given.filter(|value| given != default || stored.is_some_and(|stored| rank(stored) < rank(*value)))
+            given.filter(|value| given != default || stored.is_some_and(|stored| retains_all(*value, stored)))
         }
-        let (given, default) = (Self::of(config), Self::of(&BusConfig::default()));
+        let all = [Self::of(config), Self::of(&BusConfig::default()), stored];
         Self {
-            size: pick(given.size, default.size, stored.size, |(_, bytes_max)| bytes_max),
-            age_ms_max: pick(given.age_ms_max, default.age_ms_max, stored.age_ms_max, |age| {
-                age.unwrap_or(u64::MAX)
+            size: pick(all.map(|limits| limits.size), |new, old| new.0 >= old.0 && new.1 >= old.1),
+            age_ms_max: pick(all.map(|limits| limits.age_ms_max), |new, old| {
+                new.unwrap_or(u64::MAX) >= old.unwrap_or(u64::MAX)
             }),
-            replay_events_max: pick(
-                given.replay_events_max,
-                default.replay_events_max,
-                stored.replay_events_max,
-                |events| events,
-            ),
+            replay_events_max: pick(all.map(|limits| limits.replay_events_max), |new, old| new >= old),
         }
     }
 
@@ -156,4 +149,19 @@ pub fn check_bus(
     }
     let is_emptied = !subscriptions.files.is_empty() && subscriptions.is_empty();
     if is_emptied && events.bytes() > 0 { Err(BusRefusal::Emptied) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_sizes_replace_stored_ones_only_if_neither_is_lower() {
+        let (config, mib) = (BusConfig::default(), 1 << 20);
+        for (stored, expected) in [((48, 48), (48, 48)), ((8, 60), (8, 60)), ((8, 10), (40, 50))] {
+            let stored = BusLimits { size: Some((stored.0 * mib, stored.1 * mib)), ..BusLimits::default() };
+            let size = BusLimits::chosen(&config, stored).or(stored).size;
+            assert_eq!(size, Some((expected.0 * mib, expected.1 * mib)));
+        }
+    }
 }
