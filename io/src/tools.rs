@@ -13,5 +13,5 @@ pub use crate::disk::manifest::manifest_of;
 pub use crate::disk::membership::{read_membership, write_membership};
 pub use crate::journal::opening::{Opened, accept_faults, open_journal};
 pub use crate::read::as_opened::as_opened;
-pub use crate::read::survey::{faults_of, kind_of, known_journals, missing_files};
-pub use crate::session::provenance::provenance;
+pub use crate::read::survey::{faults_after, faults_of, kind_of, known_journals};
+pub use crate::session::provenance::{open_request, provenance};

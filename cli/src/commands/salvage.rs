@@ -89,6 +89,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     // Opens all journals first, so that a wrong name creates no directory.
     let source = SalvageSource::new(disk, names)
         .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?;
+    if flags.to.canonicalize().is_ok_and(|to| flags.directory.canonicalize().is_ok_and(|from| from == to)) {
+        let to = flags.to.display();
+        return Err(Failure::cannot_run(anyhow::anyhow!(
+            "{to} already contains a journal: it is the directory to salvage; choose a new directory"
+        )));
+    }
     let to = Destination::open(&flags.to, None)
         .map_err(|error| not_copied(error.or_exists(&flags.to), &flags.to))?;
     let mut summaries = Vec::new();

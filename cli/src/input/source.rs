@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
-use strandline::tools::{faults_of, manifest_of, missing_files};
+use strandline::tools::{faults_of, manifest_of};
 use strandline::{
     Access, Disk, InspectError, Inspection, JournalFiles, StdDisk, Target, VerifyingReader, detect,
     detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
@@ -181,12 +181,6 @@ impl Source {
     /// The format of the records.
     pub(crate) const fn kind(&self) -> FramingKind {
         self.kind
-    }
-
-    /// Returns the faults of the journal if it lacks files.
-    pub(crate) fn missing_files(&self) -> Vec<Fault> {
-        let Target::Journal(name) = &self.target else { return Vec::new() };
-        missing_files(&(Arc::clone(&self.disk) as _), name)
     }
 
     /// Returns the manifest of the journal, if it has a valid one.

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use strandline::Inspection;
+use strandline::tools::faults_after;
 use strandline_core::directory::Fault;
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{Framing, Refusal, Report, Verdict};
@@ -111,9 +112,9 @@ pub(crate) fn report_verdict<F: Framing>(source: &Source, inspection: &Inspectio
     if let Some(message) = &finding.message {
         warn(format_args!("{}: stopped before record {}: {message}", source.name(), report.end));
     }
-    let missing = source.missing_files();
-    missing.iter().for_each(warn);
-    if missing.is_empty() { finding.outcome() } else { Outcome::Problem }
+    let faults = faults_after(inspection);
+    faults.iter().for_each(warn);
+    if faults.is_empty() { finding.outcome() } else { Outcome::Problem }
 }
 
 /// Describes the last records if no mark covers them yet. The writer adds marks to the file, which state

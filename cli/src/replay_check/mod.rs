@@ -29,10 +29,12 @@ use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Parser};
 use serde::Serialize;
 use strandline::session::{
-    CheckOptions, Checked, Coverage, Difference, ReplayCheckError, open_with_archive, replay_check_with,
+    CheckOptions, Checked, Coverage, Difference, ReplayCheckError, replay_check_with, with_archive,
     withdraw_snapshot,
 };
-use strandline::{Directory, Disk, Engine, InspectError, Seq, StdDisk};
+use strandline::tools::faults_of;
+use strandline::{Directory, Disk, Engine, InspectError, Seq, open_to_read};
+use strandline_core::directory::Fault;
 
 use crate::outcome::{Failure, Outcome, exit_code};
 use crate::output::progress::Progress;
@@ -171,11 +173,14 @@ fn withdraw(flags: &Flags) -> Result<Outcome, Failure> {
 
 /// Opens the directory of the session, together with its archive.
 fn open(flags: &Flags) -> Result<Arc<dyn Disk>, Failure> {
-    let opened = match &flags.archive {
-        Some(archive) => open_with_archive(&flags.directory, archive),
-        None => StdDisk::open(&flags.directory).map(|disk| -> Arc<dyn Disk> { Arc::new(disk) }),
-    };
-    opened.map_err(|error| Failure::cannot_run(error).context(flags.directory.display().to_string()))
+    let place = flags.directory.display().to_string();
+    let read = |path| open_to_read(path).map_err(|error| Failure::cannot_run(error).context(place.clone()));
+    let disk = read(&flags.directory)?;
+    // The states report a directory that cannot be read.
+    if let Some(fault) = faults_of(&disk).into_iter().flatten().find(Fault::stops_session) {
+        return Err(Failure::problem(fault).context(place));
+    }
+    flags.archive.as_ref().map_or(Ok(Arc::clone(&disk)), |archive| Ok(with_archive(disk, read(archive)?)))
 }
 
 fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
@@ -250,6 +255,7 @@ fn cannot_check<E: std::error::Error + Send + Sync + 'static>(error: ReplayCheck
         ReplayCheckError::Inspect(InspectError::NoJournal(name)) => Failure::cannot_run(anyhow::anyhow!(
             "there is no complete session: its journal `{name}` is missing; open the session to see how to recover it"
         )),
+        other @ ReplayCheckError::Incomplete(_) => Failure::problem(other),
         other if other.wrong_snapshot().is_some() => Failure::problem(other),
         other => Failure::cannot_run(other),
     }

@@ -83,6 +83,7 @@ fn a_segment_of_another_journal_is_refused_although_its_numbers_fit() {
     other.record("2\n");
     fs::copy(other.segment(), place.segment()).unwrap();
     assert_eq!(cause(&place), "foreign_segment");
+    place.run("export", &[]).fails(1, &["belongs to another journal"]);
     place.feed("record", &[], b"1\n").fails(1, &["belongs to another journal"]);
 }
 
@@ -94,6 +95,9 @@ fn a_shortened_segment_of_a_closed_journal_is_reported_as_a_loss() {
     place.record("2\n3\n");
     fs::write(place.segment(), shorter).unwrap();
     assert_eq!(cause(&place), "shortened");
+    for command in ["cat", "export", "tail"] {
+        place.run(command, &[]).fails(1, &["records 2 to 3 were durable"]);
+    }
     place.feed("record", &[], b"4\n").fails(0, &["records 2 to 3 were durable"]);
 }
 
@@ -125,6 +129,46 @@ fn the_next_backup_repairs_a_corrupt_copy() {
     fs::write(copy.join("event-journal.manifest"), "corrupt").unwrap();
     back_up(&place).succeeds();
     assert_eq!(segments_of(&copy), sound);
+}
+
+#[test]
+fn another_journal_does_not_replace_a_backup_that_cannot_be_compared() {
+    let place = Place::new();
+    strandline::RecordJournal::open(&place.journal).unwrap().append_all([&b"old"[..]; 9]).unwrap();
+    back_up(&place).succeeds();
+    let before = files_of(&place.sibling("copy"));
+    fs::remove_dir_all(&place.journal).unwrap();
+    place.feed("record", &["--journal", "records"], "1\n".repeat(20).as_bytes()).succeeds();
+    back_up(&place).fails(2, &["different history"]);
+    assert_eq!(files_of(&place.sibling("copy")), before);
+}
+
+#[test]
+fn a_corrupt_last_copy_stays_in_the_backup() {
+    let (place, names) = backed_up();
+    fs::remove_file(place.path(&names[0])).unwrap();
+    let copy = place.sibling("copy").join(&names[0]);
+    fs::write(&copy, [7; 4_000]).unwrap();
+    assert_eq!(back_up(&place).code, 1);
+    assert_eq!(fs::read(copy).unwrap(), [7; 4_000]);
+}
+
+#[test]
+fn a_salvage_leaves_its_source_alone_although_only_the_manifest_is_left() {
+    let (place, names) = backed_up();
+    names.iter().for_each(|name| fs::remove_file(place.path(name)).unwrap());
+    let before = place.files();
+    place.run("salvage", &["--to", place.journal.to_str().unwrap()]).fails(2, &["the directory to salvage"]);
+    assert_eq!(place.files(), before);
+}
+
+#[test]
+fn a_salvage_reports_a_bus_that_has_lost_all_files_of_its_events() {
+    let (place, _) = bus_with_subscriber();
+    for name in place.files().into_keys().filter(|name| name.starts_with("event-journal")) {
+        fs::remove_file(place.path(&name)).unwrap();
+    }
+    place.run("salvage", &["--to", place.sibling("new").to_str().unwrap()]).fails(1, &["are gone"]);
 }
 
 fn trim(directory: &std::path::Path, first: u64) {

@@ -4,7 +4,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, SUBSCRIPTIONS, Survey, partners};
+use super::{EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS, Survey, partners};
 use crate::{JournalName, SegmentId, Seq};
 
 /// A problem of a directory whose files may all be valid.
@@ -24,6 +24,26 @@ impl Fault {
     #[must_use]
     pub const fn stops_maintenance(&self) -> bool {
         !matches!(self.kind, FaultKind::OldestMissing(_))
+    }
+
+    /// Whether the files of a session are not those that it has recorded. It does not open then, even if its
+    /// commands lead to its events.
+    #[must_use]
+    pub fn disowns_session(&self) -> bool {
+        [INPUT, EVENTS, STATE].contains(&self.journal.as_str())
+            && matches!(
+                self.kind,
+                FaultKind::Manifest(_) | FaultKind::ForeignSegment(_) | FaultKind::OtherDirectory(_)
+            )
+    }
+
+    /// Whether a session does not open, even if its remaining commands lead to its remaining events.
+    #[must_use]
+    pub fn stops_session(&self) -> bool {
+        let is_own = [INPUT, EVENTS, STATE].contains(&self.journal.as_str());
+        self.disowns_session()
+            || self.outdates_events()
+            || is_own && matches!(self.kind, FaultKind::CorruptEnd(_))
     }
 
     /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them

@@ -211,9 +211,20 @@ impl Survey {
         extent.salts.iter().find(|(id, salt)| manifest.is_foreign(*id, *salt)).map(|(id, _)| *id)
     }
 
-    /// Whether the names and lengths of the files suggest that some are missing.
+    /// Whether the names of the files, or a scan up to their end, suggest that [`judge`](super::judge) finds a
+    /// fault.
     #[must_use]
-    pub fn may_lack_files(&self) -> bool {
+    pub fn may_have_fault<F: Framing>(&self, view: &View<F>) -> bool {
+        let contradicts = |manifest: &Manifest| {
+            view.written_end() < manifest.end
+                || view.segments().any(|it| it.salt.is_some_and(|salt| manifest.is_foreign(it.id(), salt)))
+        };
+        self.may_lack_files()
+            || self.manifest.as_ref().is_some_and(|found| found.as_ref().map_or(true, contradicts))
+    }
+
+    /// Whether the names and lengths of the files suggest that some are missing.
+    fn may_lack_files(&self) -> bool {
         let newest = self.files.iter().rfind(|file| file.len > 0).map(|file| file.id);
         self.manifest().is_some_and(|manifest| {
             newest < manifest.newest

@@ -21,7 +21,7 @@ use crate::journal::opening::{Opened, open_journal};
 use crate::read::inspect::InspectError;
 use crate::read::reader::ReadStep;
 use crate::read::salvage::{JournalSalvage, SalvageFile, Salvaged};
-use crate::read::survey::{Scanned, faults_of, kind_of, survey};
+use crate::read::survey::{Scanned, faults_of, kind_of, known_journals, survey};
 
 /// A finding of a salvage in one journal.
 #[derive(Debug)]
@@ -112,7 +112,10 @@ impl SalvageSource {
             }
         }
         let (mut faults, mut switch) = (faults_of(&staging)?, Switch::default());
-        faults.retain(|fault| self.journals.iter().any(|(name, _)| *name == fault.journal));
+        // The caller may have left out a journal on purpose, unless the source has lost it too.
+        let mut left_out = known_journals(&*self.disk)?;
+        left_out.retain(|known| self.journals.iter().all(|(name, _)| name != known));
+        faults.retain(|fault| !left_out.contains(&fault.journal));
         to.complete(&mut switch, &[])?;
         to.staging().commit(&switch).map_err(BackupError::Name)?;
         Ok(faults)

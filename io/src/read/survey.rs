@@ -167,9 +167,11 @@ pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
     Ok(faults)
 }
 
-/// Returns the faults of a journal whose files do not match its manifest. Otherwise, it reads no segment.
-pub fn missing_files(disk: &Arc<dyn Disk>, name: &JournalName) -> Vec<Fault> {
-    if !glance(&**disk, name).is_ok_and(|survey| survey.may_lack_files()) {
+/// Returns the faults of a journal that was read to its end, if its files do not match its manifest. Otherwise,
+/// it reads no segment.
+pub fn faults_after<F: Framing>(inspection: &Inspection<F>) -> Vec<Fault> {
+    let (disk, Target::Journal(name)) = (&inspection.disk, &inspection.target) else { return Vec::new() };
+    if !glance(&**disk, name).is_ok_and(|survey| survey.may_have_fault(&inspection.view)) {
         return Vec::new();
     }
     faults_of(disk).into_iter().flatten().filter(|fault| fault.journal == *name).collect()

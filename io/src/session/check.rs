@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use strandline_core::directory::Fault;
 use strandline_core::session::{
     CheckError, CheckStep, Checked, Coverage, Found, ReplayCheck, ScanningCheck, SessionJournal,
 };
@@ -26,10 +27,12 @@ use super::files::SessionFiles;
 use super::{EVENTS, ExecutionError, INPUT, with_archive};
 use crate::disk::Disk;
 use crate::disk::std_disk::StdDisk;
+use crate::read::as_opened::{as_opened, open_to_read};
 use crate::read::inspect::{
     InspectError, Inspection, TRIES, inspect_after, inspect_within, list, open_directory,
 };
 use crate::read::segment_reader::Target;
+use crate::read::survey::faults_of;
 use digest::DigestThread;
 use start::find_start;
 
@@ -79,6 +82,9 @@ pub enum ReplayCheckError<E> {
     /// A read failed during the check.
     #[error(transparent)]
     Read(#[from] ReadError),
+    /// The directory has lost commands or has foreign files, so the session does not open.
+    #[error("the session does not open: {0}")]
+    Incomplete(Fault),
 }
 
 impl<E> From<ExecutionError<E>> for ReplayCheckError<E> {
@@ -175,12 +181,32 @@ pub fn replay_check_with<E: Engine>(
     progress: impl FnMut(u64, u64),
 ) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let directory = Arc::new(open_directory(path.as_ref())?);
-    let disk: Arc<dyn Disk> = match &options.archive {
-        Some(archive) => with_archive(directory.clone(), Arc::new(open_directory(archive)?)),
-        None => directory.clone(),
+    let own = as_opened(directory.clone())?;
+    let disk = match &options.archive {
+        Some(archive) => with_archive(Arc::clone(&own), open_to_read(archive)?),
+        None => Arc::clone(&own),
     };
-    let (checked, coverage) = check_session::<E>(&disk, options, &directory, progress)?;
-    require_commands_of_snapshot(&disk, coverage).map(|()| (checked, coverage))
+    judged(&own, || {
+        let (checked, coverage) = check_session::<E>(&disk, options, &directory, progress)?;
+        require_commands_of_snapshot(&disk, coverage).map(|()| (checked, coverage))
+    })
+}
+
+/// Runs a check, unless the directory has foreign files. A lost end fails only a check that has passed,
+/// because a difference says more.
+fn judged<T, X>(
+    disk: &Arc<dyn Disk>,
+    check: impl FnOnce() -> Result<T, ReplayCheckError<X>>,
+) -> Result<T, ReplayCheckError<X>> {
+    let faults = faults_of(disk);
+    let refuse = |stops: fn(&Fault) -> bool| match faults.iter().flatten().find(|fault| stops(fault)) {
+        Some(fault) => Err(ReplayCheckError::Incomplete(fault.clone())),
+        None => Ok(()),
+    };
+    refuse(Fault::disowns_session)?;
+    let checked = check()?;
+    refuse(Fault::stops_session)?;
+    Ok(faults.map(|_| checked)?)
 }
 
 /// Returns an error if the check did not reach the snapshot because commands are missing, and not because a
@@ -253,8 +279,10 @@ pub fn replay_check_on<E: Engine>(
     disk: Arc<dyn Disk>,
     progress: impl FnMut(u64, u64),
 ) -> Result<Checked, ReplayCheckError<E::Error>> {
-    let (checked, coverage) = check_both::<E>(&disk, &CheckOptions::default(), progress)?;
-    require_commands_of_snapshot(&disk, coverage).map(|()| checked)
+    judged(&disk, || {
+        let (checked, coverage) = check_both::<E>(&disk, &CheckOptions::default(), progress)?;
+        require_commands_of_snapshot(&disk, coverage).map(|()| checked)
+    })
 }
 
 /// Checks both journals in one pass. If one of them cannot be listed, the check in two passes reports the

@@ -10,18 +10,17 @@ use std::sync::Arc;
 use strandline_core::session::{
     FIRST_EVENT, OpenRequest, Opening, Origin, Position, Setup, StoredState, TrimLimit,
 };
-use strandline_core::{Engine, JournalName, Listing, RecordFraming, Report, ScanOptions, Seq};
+use strandline_core::{Engine, JournalName, RecordFraming, Report, ScanOptions, Seq};
 
 use super::engine_thread::{EngineThread, Stop};
 use super::error::guard;
-use super::provenance::provenance;
+use super::provenance::open_request;
 use super::settings::{ENGINE_ID_BYTES_MAX, SessionSettings, session_config};
 use super::shared_engine::SharedEngine;
 use super::snapshots::make_snapshots;
 use super::state::State;
-use super::{Closer, EVENTS, INPUT, Inner, Queue, STATE, Session, SessionOpenError, SessionStopped};
+use super::{Closer, EVENTS, INPUT, Inner, Queue, Session, SessionOpenError, SessionStopped};
 use crate::disk::directory::Directory;
-use crate::disk::listing::files_of;
 use crate::disk::manifest::manifest_of;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
@@ -268,27 +267,11 @@ fn execute<E: Engine>(
 }
 
 fn request<X>(directory: &Directory, settings: &SessionSettings) -> Result<OpenRequest, SessionOpenError<X>> {
-    Ok(OpenRequest {
-        has_input: exists(directory, INPUT)?,
-        has_events: exists(directory, EVENTS)?,
-        has_state: exists(directory, STATE)?,
-        provenance: provenance(&**directory.disk())?,
-        rebuild_events: settings.rebuild_events,
-        skip: settings.skip,
-    })
+    Ok(open_request(&**directory.disk(), settings.rebuild_events, settings.skip)?)
 }
 
 fn retained(journal: &Journal<RecordFraming>) -> Range<Seq> {
     journal.first()..journal.durable_end()
-}
-
-/// Returns whether a journal has any data. Empty files count as missing.
-fn exists<X>(directory: &Directory, name: &str) -> Result<bool, SessionOpenError<X>> {
-    let name = JournalName::parse(name).map_err(OpenError::from)?;
-    let files = files_of(&**directory.disk(), &name)?;
-    Ok(
-        !matches!(files.listing, Listing::Segments(segments) if segments.iter().all(|segment| segment.len == 0)),
-    )
 }
 
 type Input = (Journal<RecordFraming>, Report);

@@ -1,12 +1,36 @@
-//! Reads the origin of a session's directory.
+//! Reads what the core must know about a session's directory before any journal is opened.
 
-use strandline_core::JournalName;
-use strandline_core::directory::INPUT;
-use strandline_core::session::Provenance;
+use strandline_core::directory::{EVENTS, INPUT, STATE};
+use strandline_core::session::{OpenRequest, Provenance};
+use strandline_core::{JournalName, Listing, Seq};
 
 use crate::disk::Disk;
-use crate::disk::listing::ListingError;
+use crate::disk::listing::{ListingError, files_of};
 use crate::disk::manifest::read_manifest;
+
+/// Returns the request to open the session.
+///
+/// # Errors
+/// Returns a [`ListingError`] if the directory or the manifest of the commands cannot be read.
+pub fn open_request(
+    disk: &dyn Disk,
+    rebuild_events: bool,
+    skip: Option<Seq>,
+) -> Result<OpenRequest, ListingError> {
+    let exists = |name| {
+        let listing = files_of(disk, &JournalName::parse(name).expect("the name is valid"))?.listing;
+        let is_empty = matches!(listing, Listing::Segments(files) if files.iter().all(|file| file.len == 0));
+        Ok::<_, ListingError>(!is_empty)
+    };
+    Ok(OpenRequest {
+        has_input: exists(INPUT)?,
+        has_events: exists(EVENTS)?,
+        has_state: exists(STATE)?,
+        provenance: provenance(disk)?,
+        rebuild_events,
+        skip,
+    })
+}
 
 /// Returns the origin of the directory. Call this before any journal is opened.
 ///

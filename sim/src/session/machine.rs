@@ -9,13 +9,13 @@ use bytes::Bytes;
 use rand::SeedableRng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
-use strandline::files_of;
+use strandline::tools::open_request;
 use strandline_core::session::{
     Answered, CheckStep, Checked, EventDigest, ExecutionError, OpenRefusal, OpenRequest, Opening, Origin,
     ReplayCheck, Restorer, SavedState, Session, SessionJournal, SessionStep, Setup, Snapshot, SnapshotMaker,
     SnapshotStep, StateRecord, StoredState, TrimLimit,
 };
-use strandline_core::{Config, Engine, JournalName, Listing, Output, RecordFraming, Seq, Timestamp, View};
+use strandline_core::{Config, Engine, Output, RecordFraming, Seq, Timestamp, View};
 
 use super::scenario::{Limits, Teller, command, is_bad};
 use crate::disk::SimDisk;
@@ -87,20 +87,7 @@ impl Machine {
 
 /// Returns the request to open the session in a directory that is not a copy.
 pub(crate) fn request(disk: &SimDisk, skip: Option<Seq>) -> Result<OpenRequest, Stopped> {
-    let exists = |name| {
-        let listing = files_of(disk, &JournalName::parse(name).map_err(stopped)?).map_err(stopped)?.listing;
-        Ok::<_, Stopped>(
-            !matches!(listing, Listing::Segments(files) if files.iter().all(|file| file.len == 0)),
-        )
-    };
-    Ok(OpenRequest {
-        has_input: exists("input")?,
-        has_events: exists("events")?,
-        has_state: exists("state")?,
-        provenance: strandline::tools::provenance(disk).map_err(stopped)?,
-        rebuild_events: false,
-        skip,
-    })
+    open_request(disk, false, skip).map_err(stopped)
 }
 
 impl<const OMITS_FEE: bool> Machine<Teller<OMITS_FEE>> {

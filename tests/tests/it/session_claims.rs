@@ -115,3 +115,21 @@ fn a_session_that_cannot_start_is_not_sound_even_after_an_attempt() {
         assert!(strandline::backup_directory(session.path(), tempfile::tempdir().unwrap().path()).is_err());
     }
 }
+
+#[test]
+fn no_mode_passes_a_session_that_does_not_open() {
+    let (mixed, other, corrupt) = (record(|_| 1, false), record(|_| 1, false), record(|_| 1, false));
+    for file in std::fs::read_dir(other.path()).unwrap().map(Result::unwrap) {
+        if file.file_name().to_str().unwrap().starts_with("input") {
+            std::fs::copy(file.path(), mixed.path().join(file.file_name())).unwrap();
+        }
+    }
+    std::fs::write(corrupt.path().join("input.manifest"), [0; 300]).unwrap();
+    for (session, words) in [(&mixed, "comes from another directory"), (&corrupt, "manifest")] {
+        let directory = Directory::open(session.path()).unwrap();
+        assert!(Session::<engine::Fees>::open(&directory, SessionSettings::default()).is_err());
+        for flags in [&[][..], &["--states", "7"], &["--restore-every", "7"]] {
+            assert_prints(check(session, "none").args(flags), 1, words);
+        }
+    }
+}
