@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use strandline_core::directory::Fault;
+use strandline_core::directory::{Fault, FaultKind};
 use strandline_core::session::{
     CheckError, CheckStep, Checked, Coverage, Found, ReplayCheck, ScanningCheck, SessionJournal,
 };
@@ -192,8 +192,8 @@ pub fn replay_check_with<E: Engine>(
     })
 }
 
-/// Runs a check, unless the directory has foreign files. A lost end fails only a check that has passed,
-/// because a difference says more.
+/// Runs a check, unless a manifest is unusable, which would name the lost commands. Other faults fail only a
+/// check that has passed, because a difference says more.
 fn judged<T, X>(
     disk: &Arc<dyn Disk>,
     check: impl FnOnce() -> Result<T, ReplayCheckError<X>>,
@@ -203,7 +203,7 @@ fn judged<T, X>(
         Some(fault) => Err(ReplayCheckError::Incomplete(fault.clone())),
         None => Ok(()),
     };
-    refuse(Fault::disowns_session)?;
+    refuse(|fault| fault.stops_session() && matches!(fault.kind, FaultKind::Manifest(_)))?;
     let checked = check()?;
     refuse(Fault::stops_session)?;
     Ok(faults.map(|_| checked)?)
