@@ -65,6 +65,12 @@ impl Subscription {
             || is_unknown && history.branch_points().any(|at| self.acknowledged < at && at <= position)
     }
 
+    /// Returns the first number that was reused since the subscriber last connected, unless a gap reports it.
+    pub(super) fn unreported_branch(&self, history: &History) -> Option<Seq> {
+        let left_at = self.history.map_or_else(|| history.branch_points().min(), |id| history.shared_end(id));
+        left_at.filter(|_| self.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd))
+    }
+
     /// Notes that a subscriber connects in the history `current`.
     pub(super) fn enter_history(&mut self, current: Option<HistoryId>, is_foreign: bool) {
         if self.history != current {

@@ -23,6 +23,10 @@ pub struct Restore {
     end: Seq,
     history: History,
     reused_from: Option<Seq>,
+    /// The number of the newest complete record of each subscription.
+    complete_at: BTreeMap<SubscriptionId, Seq>,
+    /// The newest place at which records may be lost.
+    lost_at: Seq,
     shared: Box<Shared>,
 }
 
@@ -49,6 +53,7 @@ impl Restore {
     pub fn add_record(&mut self, seq: Seq, payload: &[u8]) -> Result<(), RestoreError> {
         self.end = seq.next();
         if payload.is_empty() {
+            self.lost_at = self.lost_at.max(seq);
             return Ok(());
         }
         let too_high = Err(RestoreError { seq, cause: SbeError::TooHigh("id of a subscription") });
@@ -58,6 +63,7 @@ impl Restore {
             Record::NextId(next) => self.next_id = self.next_id.max(next),
             Record::Subscription(recorded) => {
                 self.next_id = self.next_id.max(recorded.id.get() + 1);
+                self.complete_at.insert(recorded.id, seq);
                 self.subscriptions.insert(recorded.id, recorded);
             }
             Record::Position { id, acknowledged, resume_from } => {
@@ -68,6 +74,7 @@ impl Restore {
             }
             Record::Removed(id) => {
                 self.subscriptions.remove(&id);
+                self.complete_at.remove(&id);
             }
             Record::EventsEnd(end) => self.events_end = end,
             Record::Applied { end, place, joined_in, has_outside } => {
@@ -85,6 +92,13 @@ impl Restore {
     #[doc(hidden)]
     pub fn set_history(&mut self, history: History, reused_from: Option<Seq>) {
         (self.history, self.reused_from) = (history, reused_from);
+    }
+
+    /// Takes the history of the journal `subscriptions`, which branches where it has lost its end. A lost
+    /// record may have had the gap for reused numbers.
+    #[doc(hidden)]
+    pub fn set_own_history(&mut self, history: &History) {
+        self.lost_at = self.lost_at.max(history.branch_points().last().unwrap_or_default());
     }
 
     /// Returns the name of each durable subscription, and the first event that its subscriber still needs.
@@ -131,7 +145,14 @@ impl Restore {
         for (id, recorded) in self.subscriptions {
             names.insert(recorded.name.clone(), id);
             let mut subscription = Subscription::restored(recorded, RecordId::default());
-            subscription.fit_to_history(&self.history, self.reused_from, events);
+            let mut reused_from = self.reused_from;
+            if self.complete_at.get(&id).is_some_and(|at| *at < self.lost_at) {
+                reused_from =
+                    reused_from.into_iter().chain(subscription.unreported_branch(&self.history)).min();
+                // A new complete record ends the doubt, before an operator can move the position.
+                subscription.touch(Unrecorded::Everything);
+            }
+            subscription.fit_to_history(&self.history, reused_from, events);
             subscription.fit_to_journal(wall, events);
             recorded_bytes += subscription.record_bytes();
             subscriptions.insert(id, subscription);

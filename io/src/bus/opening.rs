@@ -83,6 +83,7 @@ pub fn open_bus(
     // The limits are stored before the subscriptions turn a plain journal into a bus.
     let opening = events.decide(intent)?;
     let records_opening = records.decide(intent)?;
+    restore.set_own_history(&records_opening.manifest.history);
     let records = records.recover(records_opening)?;
     let mut events = events.recover(opening)?;
     unless_short(events.performer.note(Keeper::note_subscriptions)).map_err(step_failed(

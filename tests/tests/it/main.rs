@@ -13,4 +13,5 @@ mod long_running_session;
 mod long_session;
 mod real_disk;
 mod replaced_directory;
+mod restored;
 mod session_claims;
