@@ -32,6 +32,10 @@ pub struct Monitor {
     unread: Option<String>,
     /// From when failing appends count, with their condition and reason.
     failing: Option<(Monotonic, Condition, String)>,
+    /// Whether the log has refused the last append because it has another record.
+    was_overtaken: bool,
+    /// The last record that the node had read at the previous assessment.
+    position: Seq,
     empty_since: Option<Monotonic>,
     answering_since: Option<Monotonic>,
     others: BTreeMap<Box<str>, (Status, Monotonic)>,
@@ -87,9 +91,13 @@ impl Monitor {
 
     /// Takes the outcome of an append.
     pub fn handle_appended(&mut self, now: Monotonic, outcome: &Result<(), AppendFailure>) {
-        let due = self.failing.take().map_or(now.after(PATIENCE), |(due, ..)| due);
+        let due = self.failing.as_ref().map_or(now.after(PATIENCE), |(due, ..)| *due);
+        self.was_overtaken = matches!(outcome, Err(AppendFailure::NotNext));
         match outcome {
-            Ok(()) | Err(AppendFailure::NotNext) => self.answered = now,
+            Ok(()) => (self.answered, self.failing) = (now, None),
+            // A server without a quorum says this too, while it still holds an earlier attempt. So only the
+            // record of the faster node shows that the log works.
+            Err(AppendFailure::NotNext) => {}
             Err(error @ AppendFailure::Refused(_)) => {
                 self.failing = Some((now, Condition::LogRefuses, error.to_string()));
             }
@@ -190,6 +198,9 @@ impl Monitor {
         let last = self.state.as_ref().map_or(Seq::ZERO, |state| state.last);
         let is_late = self.reading.is_late(now, own.position, last)
             | self.recording.is_late(now, own.journal_end.min(activity.read_end), end.max(own.journal_end));
+        if core::mem::replace(&mut self.position, own.position) < own.position && self.was_overtaken {
+            (self.answered, self.failing) = (now, None);
+        }
         self.failing.take_if(|_| !activity.appends);
         let (condition, reason) = self.blocked(now, own.role, activity).unwrap_or_else(|| {
             if is_late || !activity.is_joined {

@@ -78,6 +78,17 @@ fn each_trouble_has_its_condition_until_it_ends() {
 }
 
 #[test]
+fn a_refused_append_shows_a_working_log_only_together_with_a_new_record() {
+    let mut monitor = Monitor::default();
+    observe(&mut monitor, 0..4, |it| it.appended = Some(Err(AppendFailure::Unknown("late".into()))));
+    let health = observe(&mut monitor, 4..5, |it| it.appended = Some(Err(AppendFailure::NotNext)));
+    assert_eq!(health.condition, Condition::LogUnavailable);
+    let overtaken =
+        |it: &mut Observed| (it.appended, it.own.position) = (Some(Err(AppendFailure::NotNext)), 6.into());
+    assert_eq!(observe(&mut monitor, 5..6, overtaken).trouble(), None);
+}
+
+#[test]
 fn a_follower_shares_the_trouble_of_its_leader_with_the_log() {
     let follows = |it: &mut Observed| (it.own.role, it.other.role) = (Role::Follower, Role::Leader);
     let leader = Status { role: Role::Leader, ..status("b", 5, 9) };
