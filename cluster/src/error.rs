@@ -30,7 +30,7 @@ pub enum ClusterOpenError {
     Start(SbeError),
     /// The journal of this node has other commands or events than the log.
     #[error(
-        "{what} {number} in the journal differs from the one in the log, and earlier ones may differ too. First save the {what}s of this directory, because clients may have answers for them: `strandline backup DIR --to SAVED`. Then give the node a copy of the directory of another node, and send the saved {what}s again. The cause is a wrong directory, a run without the cluster, or a log that has lost records"
+        "{what} {number} in the journal differs from the one in the log; earlier ones are equal as far as both still have them. First save the {what}s of this directory, because clients may have answers for them: `strandline backup DIR --to SAVED`. Then give the node a copy of the directory of another node, and send the saved {what}s again. The cause is a wrong directory, a run without the cluster, or a log that has lost records"
     )]
     Differs {
         /// `command` for a session, `event` for an event bus.
@@ -66,6 +66,15 @@ pub enum ClusterOpenError {
         "the log no longer has the changes of subscriptions that this node has missed; copy the directory of another node (`strandline backup`)"
     )]
     ChangesTrimmed,
+    /// A salvage has lost an event that the cluster still has.
+    #[error(
+        "a salvage has lost event {number}, which the cluster still has; move this directory aside, and start the node with an empty one or with a copy of another node (`strandline backup`)"
+    )]
+    #[non_exhaustive]
+    Salvaged {
+        /// The number of the event.
+        number: Seq,
+    },
 }
 
 #[doc(hidden)]
@@ -77,6 +86,7 @@ impl From<JoinError> for ClusterOpenError {
             JoinError::Start(error) => Self::Start(error),
             JoinError::Differs(number) => Self::Differs { what: "event", number },
             JoinError::CannotAppend(number, why) => Self::CannotAppend { number, why },
+            JoinError::Salvaged(number) => Self::Salvaged { number },
             JoinError::ChangesTrimmed => Self::ChangesTrimmed,
             JoinError::Read(error) => Self::Session(Box::new(error)),
         }

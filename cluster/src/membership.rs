@@ -47,14 +47,14 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// Records a branch that only a refusal has shown, so that the directory takes over no new log.
     /// `was_node` is true for the copy of a node.
     pub(crate) fn note_refusal(&self, disk: &dyn Disk, was_node: bool, refusal: &ClusterOpenError) {
-        let (ClusterOpenError::Differs { .. }, Some(address), Ok(stored)) =
+        let (ClusterOpenError::Differs { number, .. }, Some(address), Ok(stored)) =
             (refusal, self.network.address(), read_membership(disk))
         else {
             return;
         };
         let stored = stored.or_else(|| was_node.then(|| Membership::new(address.clone())));
         if let Some(mut stored) = stored.filter(|stored| !stored.is_left_for(&address, true)) {
-            stored.left_at.get_or_insert(Seq::new(1));
+            stored.left_at.get_or_insert(*number);
             // The refusal is the more important error.
             let _ = write_membership(disk, &stored);
         }

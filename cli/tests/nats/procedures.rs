@@ -229,6 +229,27 @@ fn the_events_of_a_node_with_another_history_are_saved() {
 }
 
 #[test]
+fn a_subscriber_that_comes_from_a_lone_node_gets_the_events_of_the_cluster() {
+    let site = Site::new(need!(Nats));
+    let a = site.join("a");
+    site.publish(&a, "1");
+    assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
+    drop(a);
+    let (alone, b) = (site.serve("a", "").unwrap(), site.join("b"));
+    for (node, id) in [(&alone, "x"), (&b, "2"), (&b, "3")] {
+        site.publish(node, id);
+    }
+    let mut sub =
+        site.command(&format!("sub {},{} --durable billing --limit 2", alone.url, b.url)).spawn().unwrap();
+    let mut lines = BufReader::new(sub.stdout.take().unwrap()).lines();
+    let mut next = || lines.next().unwrap().unwrap().parse::<Value>().unwrap()["event"]["id"].take();
+    assert_eq!(next(), "x");
+    drop(alone);
+    assert_eq!(next(), "2");
+    sub.wait().unwrap();
+}
+
+#[test]
 fn the_nodes_continue_after_a_replaced_server_and_a_deleted_stream() {
     let mut site = Site::new(need!(Nats));
     let [a, b] = ["a", "b"].map(|node| site.join(node));
@@ -280,7 +301,10 @@ fn a_node_without_a_quorum_says_so_and_invents_no_gap() {
             assert!(answer.starts_with("503"), "{answer}");
         }
     });
-    assert!(a.get("/readyz").starts_with("503") && a.get("/v1/events?after=1").starts_with("200"));
+    for (path, status) in [("/readyz", "503"), ("/v1/events?after=1", "200")] {
+        let answer = a.get(path);
+        assert!(answer.starts_with(status), "{answer}\n{}", site.log("a"));
+    }
     assert!(a.get("/metrics").contains("strandline_cluster_condition{condition=\"log_unavailable\"} 1"));
     assert!(site.log("a").contains("log_unavailable") && site.status().is_err());
     site.servers.restart(0);

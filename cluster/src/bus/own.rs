@@ -25,6 +25,10 @@ impl OwnBus for Own<'_> {
         strandline::tools::read_membership(&**self.0.disk()).ok()??.left_at
     }
 
+    fn first_lost(&self, range: Range<Seq>) -> Option<Range<Seq>> {
+        self.0.with_core(|_, events| events.first_lost(range.start, range.end))
+    }
+
     fn place(&self) -> (Option<LogPlace>, Seq) {
         self.0.with_core(|core, _| (core.log_place(), core.lacks_changes_from()))
     }

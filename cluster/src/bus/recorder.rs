@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use strandline::bus::{EventBus, EventBusError};
-use strandline::{AppendError, EventDraft, Seq, timestamp};
+use strandline::{AppendError, DraftError, EventDraft, Seq, timestamp};
 use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, compare, decode_event};
 use tokio::sync::{mpsc, watch};
 
@@ -50,6 +50,9 @@ impl From<AppendError> for Failure {
             | AppendError::TooManyFiles
             | AppendError::Full { .. }
             | AppendError::NotNext { .. } => Self::Full(error),
+            AppendError::Draft(DraftError::PayloadTooLong { len, max }) => Self::Stopped(format!(
+                "the cluster has an event of {len} bytes, but the limits of this node allow {max}; start it with a larger `--max-size`, or higher limits in its settings"
+            )),
             error => Self::Stopped(error.to_string()),
         }
     }

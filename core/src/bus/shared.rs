@@ -144,6 +144,19 @@ impl EventBus {
         may_lack
     }
 
+    /// Notes that the log has more events than the bus. So a gap past its end may only have resulted from
+    /// that, and the version of another node replaces the subscription. Returns whether there is such a gap.
+    pub(crate) fn doubt_past_ends(&mut self) -> bool {
+        let is_known = |name: &str| self.shared.outside.get(name) != Some(&false);
+        let names = self.names.keys().filter(|name| self.is_past_end(name) && is_known(name));
+        let names: Vec<_> = names.cloned().collect();
+        for name in &names {
+            self.shared.outside.remove(name);
+            self.shared.doubts.get_or_insert_default().insert(name.clone());
+        }
+        !names.is_empty()
+    }
+
     /// Returns the steps that give the other nodes what this bus knows.
     pub(crate) fn steps_to_share(&mut self) -> Vec<(Box<str>, Step)> {
         self.shared.doubts = None;

@@ -37,6 +37,11 @@ pub trait OwnBus {
     fn left_at(&self) -> Option<Seq> {
         None
     }
+
+    /// Returns the first placeholders that a salvage has left for lost events in a range.
+    fn first_lost(&self, _: Range<Seq>) -> Option<Range<Seq>> {
+        None
+    }
 }
 
 /// The reason why a bus cannot follow a log.
@@ -50,6 +55,8 @@ pub enum JoinError {
     Start(SbeError),
     /// The event with this number differs.
     Differs(Seq),
+    /// The journal has only a placeholder for this event of the log.
+    Salvaged(Seq),
     /// The log lacks the event with this number, and cannot get it for this reason.
     CannotAppend(Seq, Box<str>),
     /// The log no longer has changes of subscriptions that the bus lacks.
@@ -98,10 +105,12 @@ pub async fn join_bus<L: SharedLog>(
     let LogEnd { next_command: log_end, position: last, .. } = find(Seq::new(u64::MAX)).await?;
     let common_end = log_end.min(journal_end);
     let by_events = find(common_end).await?;
+    check_salvaged(log, own, log_first..common_end).await?;
     if by_events.next_command < common_end {
         let (_, record) = log.fetch(by_events.position.next()).await?;
-        if let Ok(LogRecord::Events(block)) = LogRecord::decode(&record) {
-            compare(own, &block)?;
+        let compare = |record: &LogRecord<'_>| compare_record(own, record);
+        if let Ok(Err(found)) = LogRecord::decode(&record).map(|record| compare(&record)) {
+            return Err(earliest_difference(log, found, compare).await);
         }
     }
     // Both have given out these numbers, and the journal no longer has an event to compare.
@@ -137,6 +146,65 @@ pub async fn join_bus<L: SharedLog>(
         log_end,
         log_start,
     })
+}
+
+fn compare_record(own: &impl OwnBus, record: &LogRecord<'_>) -> Result<(), JoinError> {
+    match record {
+        LogRecord::Events(block) => compare(own, block).map(drop),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the record that has the event or command with this number.
+async fn record_with<L: SharedLog>(log: &L, number: Seq) -> Result<Bytes, PositionError> {
+    let before = find_bus_position(log, number.next()).await?.ok_or_else(LogUnavailable::empty)?;
+    Ok(log.fetch(before.position.next()).await?.1)
+}
+
+/// If `found` is a difference, searches the first one, from which the operator must save the node's own events
+/// or commands. Two histories share everything up to one number, and then nothing.
+pub(super) async fn earliest_difference<L: SharedLog>(
+    log: &L,
+    found: JoinError,
+    compare: impl Fn(&LogRecord<'_>) -> Result<(), JoinError>,
+) -> JoinError {
+    let JoinError::Differs(mut differs) = found else { return found };
+    let mut equal_before = Seq::new(1);
+    while equal_before < differs {
+        let middle = Seq::new(equal_before.get().midpoint(differs.get()));
+        let record = match record_with(log, middle).await {
+            Err(PositionError::Trimmed { .. }) => None,
+            Err(error) => return error.into(),
+            Ok(record) => Some(record),
+        };
+        match record.as_ref().and_then(|record| LogRecord::decode(record).ok()).map(|it| compare(&it)) {
+            Some(Err(JoinError::Differs(number))) if number <= middle => differs = number,
+            None | Some(Ok(()) | Err(JoinError::Differs(_))) => equal_before = middle.next(),
+            Some(Err(error)) => return error,
+        }
+    }
+    JoinError::Differs(differs)
+}
+
+/// Refuses a journal with a placeholder for an event that the log has. The node would give a gap for that event,
+/// and not recognise its repetition.
+async fn check_salvaged<L: SharedLog>(
+    log: &L,
+    own: &impl OwnBus,
+    mut common: Range<Seq>,
+) -> Result<(), JoinError> {
+    while let Some(lost) = own.first_lost(common.clone()) {
+        let record = record_with(log, lost.start).await?;
+        match LogRecord::decode(&record).map_or(Ok(()), |record| compare_record(own, &record)) {
+            Err(JoinError::Differs(number)) if lost.contains(&number) => {
+                return Err(JoinError::Salvaged(number));
+            }
+            // The caller searches any other difference.
+            Ok(()) | Err(JoinError::Differs(_)) => common.start = lost.end,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the state of the log after a place, if the log has that record or the next one.

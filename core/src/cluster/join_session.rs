@@ -5,7 +5,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::join::JoinError;
+use super::join::{JoinError, earliest_difference};
 use super::log::{LogUnavailable, SharedLog};
 use super::position::{LogEnd, PositionError, begin_log, find_bus_position, find_position, reread};
 use super::record::LogRecord;
@@ -29,6 +29,18 @@ pub trait OwnCommands {
 /// # Errors
 /// Returns a [`JoinError`] if the session does not belong to the log, or the log does not answer.
 pub async fn join_session<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Result<LogEnd, JoinError> {
+    let found = match find_and_compare(log, own).await {
+        Err(found) => found,
+        end => return end,
+    };
+    let compare = |record: &LogRecord<'_>| match record {
+        LogRecord::Block(block) => compare_commands(own, block.first, &block.commands),
+        _ => Ok(()),
+    };
+    Err(earliest_difference(log, found, compare).await)
+}
+
+async fn find_and_compare<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Result<LogEnd, JoinError> {
     let journal_end = own.end();
     let end = find_position(log, journal_end).await?.ok_or_else(LogUnavailable::empty)?;
     if end.next_command < journal_end {

@@ -85,7 +85,8 @@ impl BusMember {
             bus.confirm_loss();
         }
         bus.adopt_history(joining.resumes_at.is_none(), joining.log_start);
-        let may_lack = bus.attach(joining.resumes_at, joining.has_begun);
+        let may_lack = bus.attach(joining.resumes_at, joining.has_begun)
+            | (joining.log_end > journal_end && bus.doubt_past_ends());
         self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), may_lack };
     }
 

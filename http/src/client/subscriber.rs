@@ -481,7 +481,15 @@ impl Subscriber {
             }
             self.abandoned.begin(&self.client, node);
         }
-        let connection = self.open_stream(node).await;
+        let mut connection = self.open_stream(node).await;
+        let is_unchecked = self.history.is_some() && connection.as_ref().is_ok_and(|it| it.history.is_none());
+        if is_unchecked && self.request.name.is_some() {
+            // The numbers come from a server that ran alone. A node cannot tell whether its cluster has the same
+            // events under them, so continue at the position that the cluster has stored.
+            (self.history, self.last, self.returned, self.processed) = (None, None, None, None);
+            (self.retry_ack_at, self.missed, self.has_old_numbers) = (None, None, true);
+            connection = self.open_stream(node).await;
+        }
         self.abandoned.end(&self.client, connection.as_ref().is_err_and(ClientError::may_take_effect));
         self.idle = IdleWatch::new();
         connection

@@ -362,3 +362,60 @@ async fn old_changes_do_not_reach_a_subscription_whose_creation_the_log_has_lost
         assert_eq!(positions(&nodes.open(0)).await, "billing=1");
     }
 }
+
+#[tokio::test]
+async fn the_gap_of_a_node_that_was_behind_alone_does_not_reach_the_others() {
+    let nodes = Nodes::new(2);
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    publish_all(&b, 1..=3).await;
+    create(&b, "billing", 2).await;
+    drop(b);
+    publish_all(&a, 4..=9).await;
+    a.force_acknowledge("billing", Seq::new(7)).await.unwrap();
+    let alone = nodes.alone(1);
+    alone.subscribe(SubscribeRequest::durable("billing").after(7)).unwrap();
+    assert!(alone.subscriptions()[0].gap.is_some());
+    drop(alone);
+    let b = nodes.open(1);
+    positions(&b).await;
+    assert_eq!((&*positions(&a).await, a.subscriptions()[0].gap), ("billing=7", None));
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_first_event_that_differs() {
+    let nodes = Nodes::new(2);
+    publish_all(&nodes.open(0), 1..=6).await;
+    nodes.alone(0).publish_all([EventDraft::new("t", "s", b"alone"); 9]).unwrap();
+    publish_all(&nodes.open(1), 7..=20).await;
+    let refused = nodes.try_open(0).err().unwrap();
+    assert!(refused.starts_with("event 7 in the journal differs"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_node_is_refused_with_a_placeholder_for_an_event_of_the_log() {
+    let nodes = Nodes::new(2);
+    let a = nodes.open(0);
+    publish_all(&a, 1..=5).await;
+    let salvaged = nodes.alone(1);
+    for event in a.local().events().events(..).map(Result::unwrap) {
+        let draft = if event.seq().get() == 3 { EventDraft::lost() } else { event.as_event().into() };
+        salvaged.publish(draft.at(event.timestamp())).unwrap();
+    }
+    drop(salvaged);
+    let refused = nodes.try_open(1).err().unwrap();
+    assert!(refused.starts_with("a salvage has lost event 3"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_node_that_is_too_small_for_an_event_names_its_limit() {
+    use strandline::bus::{BusSettings, Retention};
+
+    let nodes = Nodes::new(2);
+    nodes.open(0).publish(EventDraft::new("t", "s", &vec![1; 880_000])).unwrap().await.unwrap();
+    let retention = Retention { compact_above: 1 << 20, bytes_max: 1 << 20, ..Retention::default() };
+    let directory = strandline::Directory::open(nodes.directories[1].path()).unwrap();
+    let (small, _) = EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap();
+    let b = Cluster::new("b", nodes.log.clone(), nodes.network.clone()).unwrap().bus(small).unwrap();
+    until(|| b.stopped().is_some());
+    assert!(b.stopped().unwrap().contains("--max-size"));
+}
