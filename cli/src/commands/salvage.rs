@@ -97,9 +97,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     let to = Destination::open(&flags.to, None)
         .map_err(|error| not_copied(error.or_exists(&flags.to), &flags.to))?;
-    let mut summaries = Vec::new();
+    let (mut summaries, mut is_sound) = (Vec::new(), true);
     let copied = source.copy(&to, &Config::new(random_seed(), timestamp()), &mut |name, note| {
         describe(&note).iter().for_each(|line| warn(format_args!("{name}: {line}")));
+        is_sound &= !matches!(note, SalvageNote::CorruptKept(_));
         if let SalvageNote::Done(summary) = note {
             summaries.push((name.clone(), summary.clone()));
         }
@@ -107,7 +108,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     drop(progress);
     let faults = copied.map_err(|error| not_copied(error, &flags.to))?;
     faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", flags.to.display())));
-    let is_complete = faults.is_empty() && summaries.iter().all(|(_, summary)| summary.is_complete());
+    let is_complete = is_sound && faults.is_empty() && summaries.iter().all(|(_, summary)| summary.is_complete());
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
     let printed = summaries.iter().try_for_each(|(name, summary)| Summary::new(name, summary).print());
     if is_complete { Outcome::Sound } else { Outcome::Problem }.once_printed(printed)
@@ -139,6 +140,9 @@ fn describe(note: &SalvageNote<'_>) -> Vec<String> {
         SalvageNote::Tail(file, bytes) => format!(
             "the last {bytes} bytes of {file} contain no valid record, and nothing proves that they were durable"
         ),
+        SalvageNote::CorruptKept(file) => {
+            format!("{file} is corrupt, and was copied as it is; replace it with its copy from a backup")
+        }
         SalvageNote::Done(summary) => return describe_losses(summary),
         _ => return Vec::new(),
     }]

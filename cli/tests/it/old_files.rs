@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::program::{Place, feed, program};
+use crate::program::{Place, Ran, feed, program};
 
 /// Returns a version 1 segment of opaque records.
 fn pryj(first: u64, payloads: &[&[u8]]) -> Vec<u8> {
@@ -132,4 +132,39 @@ fn salvage_changes_and_reports_an_event_that_is_no_longer_allowed() {
         (fields("domain"), fields("data")),
         (vec![json!(2), json!(1), json!(2)], vec![json!(1), json!(2), json!(3)])
     );
+}
+
+fn segment(first: u64) -> String {
+    format!("event-journal-{first:020}.seg")
+}
+
+/// Writes version 1 segments that begin and end at these numbers. The data of each event is its number.
+fn events(bounds: &[u64]) -> Place {
+    let place = Place::new();
+    fs::create_dir(&place.journal).unwrap();
+    for pair in bounds.windows(2) {
+        let frames = (pair[0]..pair[1]).flat_map(|seq| pcpj(seq, "t", "/s", seq.to_string().as_bytes()));
+        fs::write(place.path(&segment(pair[0])), frames.collect::<Vec<_>>()).unwrap();
+    }
+    place
+}
+
+fn salvage(place: &Place) -> Ran {
+    feed(program("salvage").arg(&place.journal).arg("--to").arg(place.sibling("new")), b"")
+}
+
+#[test]
+fn salvage_lists_the_records_of_oldest_version_1_segments_that_have_none_left() {
+    for (left, emptied, lost) in [(&[][..], &[5][..], "5 to 8"), (&[], &[5, 9], "5 to 11"), (&[0; 99], &[5], "5 to 8")] {
+        let place = events(&[5, 9, 12, 15]);
+        for first in emptied {
+            fs::write(place.path(&segment(*first)), left).unwrap();
+        }
+        salvage(&place).fails(1, &[&format!("lost records {lost}")]);
+    }
+    let place = Place::new();
+    fs::create_dir(&place.journal).unwrap();
+    fs::write(place.path("records-00000000000000000000.seg"), b"").unwrap();
+    fs::write(place.path("records-00000000000000000003.seg"), pryj(3, &[b"four"])).unwrap();
+    salvage(&place).fails(1, &["lost records 0 to 2"]);
 }

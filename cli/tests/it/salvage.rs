@@ -310,3 +310,43 @@ fn records_that_are_missing_at_the_start_are_reported_as_lost() {
     assert_eq!((&ran.json()[0]["lost"], &ran.json()[0]["first"]), (&json!(first - 1), &json!(first)));
     assert_eq!(cat(&place.sibling("new")).len() as u64, 201 - first);
 }
+
+/// Records 200 events in several segments, and trims those before `first`.
+fn trimmed(first: u64, keeps_old: bool) -> Place {
+    let place = several_segments();
+    let (directory, config) = (Directory::open(&place.journal).unwrap(), Config { keeps_old, ..Config::default() });
+    let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
+    journal.trim_to(Seq::new(first)).unwrap();
+    journal.close().unwrap();
+    place
+}
+
+/// Overwrites the bytes from the payload of the event `first` to that of `last`.
+fn overwrite(path: &Path, first: usize, last: usize) {
+    change(path, |bytes| {
+        let at = |seq| bytes.windows(102).position(|found| found == payload(seq).as_bytes()).unwrap();
+        let range = at(first)..at(last) + 9;
+        bytes[range].fill(0xff);
+    });
+}
+
+#[test]
+fn a_corrupt_trimmed_event_is_lost_only_if_the_journal_keeps_it() {
+    for (keeps_old, last, lost, records) in [(true, 7, 1, 186), (true, 16, 10, 184), (false, 7, 0, 186), (false, 16, 2, 184)] {
+        let place = trimmed(15, keeps_old);
+        overwrite(&place.segment(), 7, last);
+        let ran = salvage(&place, "new");
+        let summary = &ran.json()[0];
+        assert_eq!((ran.code, &summary["lost"]), (i32::from(lost > 0), &json!(lost)), "{ran:?}");
+        assert_eq!((&summary["first"], &summary["records"]), (&json!(15), &json!(records)), "{ran:?}");
+    }
+}
+
+#[test]
+fn a_corrupt_kept_segment_is_copied_and_reported() {
+    let (place, kept) = (trimmed(100, true), "event-journal-00000000000000000001.seg.old");
+    salvage(&place, "sound").succeeds();
+    overwrite(&place.path(kept), 7, 7);
+    salvage(&place, "new").fails(1, &[&format!("{kept} is corrupt")]);
+    assert_eq!(files_of(&place.sibling("new"))[kept], place.files()[kept]);
+}

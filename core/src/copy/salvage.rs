@@ -28,6 +28,10 @@ pub struct Salvage {
     end: Seq,
     /// The start of the old journal, if anything states it.
     stated_first: Option<Seq>,
+    /// The number in the name of the oldest file, even if that has no valid frame.
+    named_first: Option<Seq>,
+    /// Whether trimmed records are still read, so that their loss counts.
+    reads_trimmed: bool,
     /// The first numbers of the current file and of the next one.
     file: (Seq, Option<Seq>),
     /// The first number of each file with a valid frame.
@@ -44,7 +48,7 @@ pub struct Salvage {
 pub struct SalvageSummary {
     /// The records of the new journal, with the placeholders.
     pub range: Range<Seq>,
-    /// The lost records. Those in `range` have placeholders.
+    /// The lost records, including trimmed ones that the journal keeps. Those in `range` have placeholders.
     pub lost: Vec<Range<Seq>>,
     /// The first of the events that were left out because the session makes them again.
     pub rebuilt_from: Option<Seq>,
@@ -62,9 +66,9 @@ impl SalvageSummary {
     /// The number of copied records.
     #[must_use]
     pub fn records(&self) -> u64 {
-        let replaced = self.lost.iter().filter(|lost| self.range.contains(&lost.start));
-        self.range.start.until(self.range.end)
-            - replaced.map(|lost| lost.start.until(lost.end.min(self.range.end))).sum::<u64>()
+        let Range { start, end } = self.range;
+        let replaced = self.lost.iter().map(|lost| lost.start.max(start).until(lost.end.min(end)));
+        start.until(end) - replaced.sum::<u64>()
     }
 
     /// Whether the new journal has all records, unchanged.
@@ -124,6 +128,8 @@ impl Salvage {
             next: Seq::ZERO,
             end: Seq::ZERO,
             stated_first: None,
+            named_first: None,
+            reads_trimmed: manifest.as_ref().is_some_and(|manifest| manifest.keeps_old),
             file: (manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end), None),
             starts: Vec::new(),
             newest: None,
@@ -131,6 +137,15 @@ impl Salvage {
             summary: SalvageSummary::default(),
             manifest,
         }
+    }
+
+    /// Adds the evidence of the names in the directory. `oldest` is the number of the journal's oldest
+    /// segment, and `has_kept` states whether it has trimmed segments that were kept.
+    #[must_use]
+    pub fn with_names(self, journal: &JournalName, oldest: Option<Seq>, has_kept: bool) -> Self {
+        // A replay check reads all commands and events that the files have.
+        let reads_trimmed = self.reads_trimmed || has_kept || [INPUT, EVENTS].contains(&journal.as_str());
+        Self { named_first: oldest, reads_trimmed, ..self }
     }
 
     /// Begins a file with this first number. `next` is the first number of the next file. Returns false if
@@ -222,6 +237,7 @@ impl Salvage {
             preallocate_bytes: 0,
             segment_bytes: largest.clamp(SEGMENT_BYTES.0, SEGMENT_BYTES.1).min(given.segment_bytes),
             tail_bytes_max: 0,
+            keeps_old: self.manifest.as_ref().map_or(given.keeps_old, |old| old.keeps_old),
             ..given.clone()
         }
     }
@@ -230,11 +246,14 @@ impl Salvage {
     #[must_use]
     pub fn summary(&self) -> SalvageSummary {
         let (oldest, end) = (self.first.unwrap_or_default(), self.summary.rebuilt_from.unwrap_or(self.next));
-        // Without a mark or a manifest, it is unknown whether earlier records were lost or trimmed.
-        let stated = self.stated_first.unwrap_or(oldest);
+        // Without a mark or a manifest, it is unknown whether the records before the oldest file were lost or
+        // trimmed.
+        let named = self.named_first.map_or(oldest, |named| named.min(oldest));
+        let stated = self.stated_first.unwrap_or(named);
         let first = oldest.max(stated.min(end));
-        let replaced = self.summary.lost.iter().map(|lost| lost.start.max(first)..lost.end);
-        let lost = core::iter::once(stated..first).chain(replaced).filter(|lost| !lost.is_empty()).collect();
+        let from = if self.reads_trimmed { stated.min(named) } else { stated.min(first) };
+        let replaced = self.summary.lost.iter().map(|lost| lost.start.max(from)..lost.end);
+        let lost = core::iter::once(from..oldest).chain(replaced).filter(|lost| !lost.is_empty()).collect();
         SalvageSummary { range: first..end, lost, ..self.summary.clone() }
     }
 
@@ -245,7 +264,8 @@ impl Salvage {
         let first = summary.range.start;
         let mut lost = old.lost;
         if F::MAGIC == RecordFraming::MAGIC {
-            lost.extend(summary.lost.iter().filter(|lost| summary.range.contains(&lost.start)).cloned());
+            let in_files = self.first.unwrap_or(first)..summary.range.end;
+            lost.extend(summary.lost.iter().filter(|lost| in_files.contains(&lost.start)).cloned());
             lost.sort_by_key(|lost| lost.start);
         }
         let mut history = if old.history.current().is_some() { old.history } else { written.history.clone() };

@@ -143,6 +143,31 @@ pub enum ExecutionError<E> {
         /// The first difference.
         difference: Box<Difference>,
     },
+    /// A replay check has reached the placeholder of an event that a salvage could not recover.
+    #[error(
+        "journal `events`: event {event} was lost before a salvage, so the history cannot be compared from there on; check a backup that has this event"
+    )]
+    EventReplaced {
+        /// The lost event.
+        event: Seq,
+    },
+}
+
+impl<E> ExecutionError<E> {
+    /// Names the loss instead of a difference, if the recorded event is the placeholder of a `lost` one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lost_events(self, lost: &[core::ops::Range<Seq>]) -> Self {
+        match self {
+            Self::Differs(found)
+                if found.recorded.as_ref().is_some_and(Bytes::is_empty)
+                    && lost.iter().any(|lost| lost.contains(&found.event)) =>
+            {
+                Self::EventReplaced { event: found.event }
+            }
+            other => other,
+        }
+    }
 }
 
 /// The first difference between the recorded events and those that the engine emits.

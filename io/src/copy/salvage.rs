@@ -1,5 +1,6 @@
 //! Copies every valid record of a corrupt directory into a new one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, names, salvage_order};
@@ -18,9 +19,10 @@ use crate::disk::Disk;
 use crate::disk::manifest::manifest_of;
 use crate::disk::whole_file::replace_whole;
 use crate::journal::opening::{Opened, open_journal};
-use crate::read::inspect::InspectError;
+use crate::read::inspect::{InspectError, inspect_at_rest};
 use crate::read::reader::ReadStep;
 use crate::read::salvage::{JournalSalvage, SalvageFile, Salvaged};
+use crate::read::segment_reader::Target;
 use crate::read::survey::{Scanned, faults_of, kind_of, known_journals, survey};
 
 /// A finding of a salvage in one journal.
@@ -39,6 +41,8 @@ pub enum SalvageNote<'a> {
     Foreign(&'a str),
     /// This number of bytes at the end of this file has no valid record, and may never have been durable.
     Tail(&'a str, u64),
+    /// This trimmed segment was kept, and is corrupt. It was copied as it is.
+    CorruptKept(&'a str),
     /// All files were read.
     Done(&'a SalvageSummary),
 }
@@ -105,11 +109,6 @@ impl SalvageSource {
                 }
                 FramingKind::Event => Writer::<EventFraming>::new((name, files), to, config, notes)?.run()?,
             }
-            for (segment, len) in kept_files(&*self.disk, name)? {
-                let kept = format!("{}{}", name.segment_file(segment), names::OLD);
-                copy_file((&*self.disk, &kept, len), &[], &*staging)
-                    .map_err(|failure| BackupError::Copy { segment, failure })?;
-            }
         }
         let (mut faults, mut switch) = (faults_of(&staging)?, Switch::default());
         // The caller may have left out a journal on purpose, unless the source has lost it too.
@@ -147,6 +146,8 @@ struct Writer<'a, F: Copied> {
     config: &'a Config,
     notes: Notes<'a>,
     accounts: Salvage,
+    /// The lengths of the trimmed segments that were kept.
+    kept: BTreeMap<SegmentId, u64>,
     /// The new journal. `None` until its first number is known.
     journal: Option<Opened<F>>,
     /// The time of the last copied event.
@@ -169,8 +170,12 @@ impl<'a, F: Copied> Writer<'a, F> {
         let salts: Vec<_> = source.files().iter().filter_map(salt).collect();
         let staging: Arc<dyn Disk> = Arc::new(to.staging());
         let session = if name.as_str() == EVENTS { session_in(&staging)? } else { Vec::new() };
+        let named = |file: &SalvageFile| file.named_first.filter(|named| *named == file.first());
+        let oldest = source.files().iter().find_map(named).map(|oldest| oldest.max(F::FIRST_SEQ));
+        let kept = kept_files(&*source.disk, name)?;
         let accounts =
-            Salvage::new(manifest_of(&*source.disk, name), &salts, &session.iter().collect::<Vec<_>>());
+            Salvage::new(manifest_of(&*source.disk, name), &salts, &session.iter().collect::<Vec<_>>())
+                .with_names(name, oldest, !kept.is_empty());
         Ok(Self {
             name,
             source,
@@ -178,6 +183,7 @@ impl<'a, F: Copied> Writer<'a, F> {
             config,
             notes,
             accounts,
+            kept,
             journal: None,
             time: None,
             tail: None,
@@ -220,7 +226,22 @@ impl<'a, F: Copied> Writer<'a, F> {
         if let Some((file, range)) = self.tail.filter(|(_, range)| range.expected == summary.range.end) {
             (self.notes)(self.name, SalvageNote::Tail(file, range.to - range.from));
         }
+        self.copy_kept()?;
         (self.notes)(self.name, SalvageNote::Done(&summary));
+        Ok(())
+    }
+
+    fn copy_kept(&mut self) -> Result<(), BackupError> {
+        let disk = &self.source.disk;
+        for (&segment, &len) in &self.kept {
+            let kept = format!("{}{}", self.name.segment_file(segment), names::OLD);
+            copy_file((&**disk, &kept, len), &[], &self.to.staging())
+                .map_err(|failure| BackupError::Copy { segment, failure })?;
+            let found = inspect_at_rest::<F>(Arc::clone(disk), Target::File(kept.clone()), ScanOptions::default());
+            if len == 0 || !found.is_ok_and(|found| found.is_sound()) {
+                (self.notes)(self.name, SalvageNote::CorruptKept(&kept));
+            }
+        }
         Ok(())
     }
 

@@ -26,6 +26,7 @@ pub use apply::{Applied, apply_commands, check_snapshot};
 use super::files::SessionFiles;
 use super::{EVENTS, ExecutionError, INPUT, with_archive};
 use crate::disk::Disk;
+use crate::disk::manifest::manifest_of;
 use crate::disk::std_disk::StdDisk;
 use crate::read::as_opened::{as_opened, open_to_read};
 use crate::read::inspect::{
@@ -204,7 +205,13 @@ fn judged<T, X>(
         None => Ok(()),
     };
     refuse(Fault::disowns_session)?;
-    let checked = check()?;
+    let events = JournalName::parse(EVENTS)?;
+    let checked = check().map_err(|error| match (error, manifest_of(&**disk, &events)) {
+        (ReplayCheckError::Check(CheckError::Execution(error)), Some(manifest)) => {
+            error.with_lost_events(&manifest.lost).into()
+        }
+        (error, _) => error,
+    })?;
     refuse(Fault::stops_session)?;
     Ok(faults.map(|_| checked)?)
 }

@@ -1,9 +1,10 @@
-//! The ways out for a session that has lost its newest commands.
+//! The ways out for a session that has lost commands or events.
 
 use std::fs;
+use std::ops::Range;
 
-use strandline::tools::{Destination, SalvageSource, accept_faults, known_journals};
-use strandline::{Config, Directory, open_to_read};
+use strandline::tools::{Destination, SalvageNote, SalvageSource, accept_faults, known_journals};
+use strandline::{Config, Directory, Seq, open_to_read};
 
 use crate::program::Place;
 
@@ -16,6 +17,20 @@ fn shortened() -> Place {
     let bytes = fs::read(&path).unwrap();
     fs::write(path, &bytes[..bytes.len() / 2]).unwrap();
     place
+}
+
+/// Salvages a session. Returns the lost records, each with the first record of its new journal.
+fn salvage(old: &Place, new: &Place) -> Vec<(Range<Seq>, Seq)> {
+    let disk = open_to_read(&old.session).unwrap();
+    let source = SalvageSource::new(disk.clone(), known_journals(&*disk).unwrap()).unwrap();
+    let (to, mut lost) = (Destination::open(&new.session, None).unwrap(), Vec::new());
+    let copied = source.copy(&to, &Config::default(), &mut |_, note| {
+        if let SalvageNote::Done(summary) = note {
+            lost.extend(summary.lost.iter().map(|lost| (lost.clone(), summary.range.start)));
+        }
+    });
+    copied.unwrap();
+    lost
 }
 
 fn rebuild(place: &Place) {
@@ -36,13 +51,30 @@ fn a_session_continues_with_rebuilt_events_after_an_accepted_loss() {
 #[test]
 fn a_salvaged_session_opens_once_its_lost_commands_are_skipped() {
     let (old, place) = (shortened(), Place::new());
-    let disk = open_to_read(&old.session).unwrap();
-    let names = known_journals(&*disk).unwrap();
-    let to = Destination::open(&place.session, None).unwrap();
-    SalvageSource::new(disk, names).unwrap().copy(&to, &Config::default(), &mut |_, _| {}).unwrap();
-    drop(to);
+    salvage(&old, &place);
     place.run("run", WORKLOAD).fails(1, &["lost before a salvage", "skip` to 200"]);
     place.run("run", &["--skip", "200"]).fails(1, &["`rebuild_events`"]);
     rebuild(&place);
     assert!(place.run("run", &["--skip", "200"]).succeeds().contains("commands  200"));
+}
+
+#[test]
+fn a_check_with_the_archive_names_a_trimmed_record_that_a_salvage_has_lost() {
+    for (journal, record) in [("input-", "command"), ("events-", "event")] {
+        let (old, new) = (Place::new(), Place::new());
+        old.run("run", &["--deterministic", "--commands", "20000", "--snapshot-every", "3000", "--trim"]).succeeds();
+        let names = fs::read_dir(&old.session).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let oldest = names.filter(|name| name.starts_with(journal) && name.contains(".seg") && !name.contains(".old")).min();
+        let path = old.session.join(oldest.unwrap());
+        let mut bytes = fs::read(&path).unwrap();
+        // The first record follows the header and a mark, and has its number here.
+        bytes[66..68].iter_mut().for_each(|byte| *byte ^= 0x55);
+        fs::write(path, bytes).unwrap();
+
+        let lost = salvage(&old, &new);
+        assert!(matches!(&lost[..], [(lost, first)] if lost.end <= *first), "{lost:?}");
+        let named = format!("{record} {} was lost before a salvage", lost[0].0.start);
+        new.run("replay-check", &["--archive", new.session.to_str().unwrap()]).fails(1, &[&named]);
+        new.run("run", &["--deterministic", "--commands", "20010"]).succeeds();
+    }
 }
