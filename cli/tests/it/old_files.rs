@@ -168,3 +168,63 @@ fn salvage_lists_the_records_of_oldest_version_1_segments_that_have_none_left() 
     fs::write(place.path("records-00000000000000000003.seg"), pryj(3, &[b"four"])).unwrap();
     salvage(&place).fails(1, &["lost records 0 to 2"]);
 }
+
+/// Returns the numbers of the salvaged events, and checks that each one is the original number.
+fn salvaged_numbers(place: &Place) -> Vec<u64> {
+    let mut events = feed(program("cat").arg(place.sibling("new")), b"").succeeds().json();
+    events.retain(|event| event["type"] != "strandline.lost");
+    assert!(events.iter().all(|event| event["sequence"] == event["data"]), "{events:?}");
+    events.iter().map(|event| event["sequence"].as_u64().unwrap()).collect()
+}
+
+fn flip_first_number(place: &Place, name: &str, bit: usize) {
+    let mut bytes = fs::read(place.path(name)).unwrap();
+    bytes[14 + bit / 8] ^= 1 << (bit % 8);
+    fs::write(place.path(name), bytes).unwrap();
+}
+
+/// Segments with several events, with two and with one, at the start, in the middle and at the end.
+const LAYOUTS: [&[u64]; 3] = [&[1, 9, 11, 12, 16], &[1, 2, 5, 6], &[3, 5]];
+
+#[test]
+fn a_wrong_first_number_in_a_version_1_segment_loses_only_that_event() {
+    for bounds in LAYOUTS {
+        let (end, firsts) = bounds.split_last().unwrap();
+        for (first, bit) in firsts.iter().flat_map(|first| [0, 1, 2, 3, 6, 12, 32, 63].map(|bit| (*first, bit))) {
+            let place = events(bounds);
+            flip_first_number(&place, &segment(first), bit);
+            let (doctor, ran) = (place.run("doctor", &[]), salvage(&place));
+            let what = format!("bit {bit} of event {first} in {bounds:?}: {doctor:?} {ran:?}");
+            assert!(doctor.code == 1 && !doctor.text().contains("rename"), "{what}");
+            assert_eq!(ran.code, 1, "{what}");
+            assert_eq!(ran.json()[0]["lost"], u64::from(first + 1 < *end), "{what}");
+            let others: Vec<_> = (bounds[0]..*end).filter(|seq| *seq != first).collect();
+            assert_eq!(salvaged_numbers(&place), others, "{what}");
+        }
+    }
+}
+
+#[test]
+fn a_version_1_segment_with_a_wrong_name_loses_nothing() {
+    for bounds in LAYOUTS {
+        let (end, firsts) = bounds.split_last().unwrap();
+        for first in firsts {
+            let place = events(bounds);
+            fs::rename(place.path(&segment(*first)), place.path(&segment(65))).unwrap();
+            let rename = format!("rename {} to {}", segment(65), segment(*first));
+            assert!(place.run("doctor", &[]).text().contains(&rename), "{first} in {bounds:?}");
+            salvage(&place).succeeds();
+            assert_eq!(salvaged_numbers(&place), (bounds[0]..*end).collect::<Vec<_>>());
+        }
+    }
+}
+
+#[test]
+fn later_version_1_events_overrule_a_wrong_name_and_a_wrong_first_number() {
+    let place = events(&[1, 5, 9]);
+    fs::rename(place.path(&segment(1)), place.path(&segment(30))).unwrap();
+    flip_first_number(&place, &segment(30), 6);
+    assert!(!place.run("doctor", &[]).text().contains("rename event"));
+    salvage(&place).fails(1, &["lost record 1\n"]);
+    assert_eq!(salvaged_numbers(&place), (2..9).collect::<Vec<_>>());
+}

@@ -9,6 +9,7 @@ mod salvaged_record;
 mod split;
 mod switch;
 
+pub use crate::recovery::first_of_version_1;
 pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
 pub(crate) use plan::closing_mark;
 pub use plan::{CopyPlan, NotRetained, blocking_fault, end_of, source_faults};

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
+use strandline_core::copy::first_of_version_1;
 use strandline_core::{
     CorrectedBit, EventFraming, FileKind, Framing, FramingKind, InvalidRange, IoCause, IoFailure,
     IoOperation, JournalName, RecordFraming, SalvageStep, SalvagedSegment, SegmentFile, SegmentId,
@@ -46,7 +47,7 @@ pub struct SalvageFile {
     /// The first sequence number according to the name. `None` if the name is not valid for a segment.
     pub named_first: Option<Seq>,
     /// The first sequence number according to the first frame. `None` if that frame is invalid or does not
-    /// fit into the first 4 KiB.
+    /// fit into the first 4 KiB. For version 1 events, the name and the later events can overrule that frame.
     pub proven_first: Option<Seq>,
     /// The first sequence number according to later frames. `None` if the first frame is valid, or if no mark
     /// contradicts the name.
@@ -109,8 +110,11 @@ impl JournalSalvage {
         }
         let kind = kind_of(&heads);
         let mut files: Vec<_> = heads.into_iter().map(|(entry, head)| identify(entry, &head, kind)).collect();
+        if kind == FramingKind::Event {
+            confirm_firsts(&*disk, &mut files)?;
+        }
         let proven: Vec<_> = files.iter().filter_map(|file| file.proven_first).collect();
-        for file in files.iter_mut().filter(|file| file.proven_first.is_none()) {
+        for file in files.iter_mut().filter(|file| file.proven_first.or(file.found_first).is_none()) {
             // If the contents of another file prove that it begins with the number in this file's name, this
             // name is wrong.
             let named = file.named_first.filter(|named| !proven.contains(named));
@@ -299,6 +303,40 @@ fn identify(entry: Entry, head: &[u8], kind: FramingKind) -> SalvageFile {
     SalvageFile { name, len, named_first, proven_first, found_first: None, has_magic }
 }
 
+/// Checks the first number of each file of events that contradicts its name.
+fn confirm_firsts(disk: &dyn Disk, files: &mut [SalvageFile]) -> Result<(), InspectError> {
+    let stated: Vec<_> = files.iter().filter_map(|file| file.proven_first).collect();
+    let is_doubtful = |file: &SalvageFile| file.proven_first.is_some() && file.proven_first != file.named_first;
+    let others: Vec<_> = files.iter().filter(|file| !is_doubtful(file)).cloned().collect();
+    let end_of = |file: &SalvageFile| {
+        let segment = SegmentFile { id: SegmentId(file.first()), len: file.len };
+        let read = read_segment::<EventFraming, InspectError>((disk, &file.name), segment, None, |_| Ok(()));
+        read.ok().map(|(found, _)| found.end)
+    };
+    let mut adjoins = |first, end| {
+        let before = others.iter().filter(|file| file.first() < first).max_by_key(|file| file.first());
+        others.iter().any(|file| file.first() == end) || before.and_then(end_of) == Some(first)
+    };
+    for file in files.iter_mut().filter(|file| is_doubtful(file)) {
+        let named = file.named_first.filter(|named| !stated.contains(named));
+        match first_of_version_1::<EventFraming>(&searched_bytes(disk, file)?, named, &mut adjoins) {
+            None => {}
+            first if first == file.named_first || first == file.proven_first => file.proven_first = first,
+            // Both the name and the first event are wrong, so no rename helps.
+            first => (file.proven_first, file.found_first) = (None, first),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the beginning of a file, as far as it is searched for its first number.
+fn searched_bytes(disk: &dyn Disk, file: &SalvageFile) -> Result<Vec<u8>, InspectError> {
+    let mut bytes = vec![0; usize::try_from(file.len).unwrap_or(usize::MAX).min(SEARCHED_BYTES)];
+    let n = FileBytes { disk, file: open(disk, &file.name)?, failures: Vec::new() }.read(0, &mut bytes);
+    bytes.truncate(n);
+    Ok(bytes)
+}
+
 /// Returns the first sequence number of a file whose first frame is invalid, according to its later frames.
 /// Returns `None` if the file has no valid mark, or if its first mark allows the number `named`.
 fn find_first(
@@ -307,9 +345,7 @@ fn find_first(
     kind: FramingKind,
     named: Option<Seq>,
 ) -> Result<Option<Seq>, InspectError> {
-    let mut bytes = vec![0; usize::try_from(file.len).unwrap_or(usize::MAX).min(SEARCHED_BYTES)];
-    let n = FileBytes { disk, file: open(disk, &file.name)?, failures: Vec::new() }.read(0, &mut bytes);
-    bytes.truncate(n);
+    let bytes = searched_bytes(disk, file)?;
     Ok(match kind {
         FramingKind::Record => first_despite_name::<RecordFraming>(&bytes, named),
         FramingKind::Event => first_despite_name::<EventFraming>(&bytes, named),

@@ -23,7 +23,7 @@ pub use correct::CorrectedBit;
 use correct::{CORRECTED_LEN_MAX, correct};
 use runs::Runs;
 pub(super) use search::plausible_len;
-pub use start::{first_despite_name, proven_first};
+pub use start::{first_despite_name, first_of_version_1, proven_first};
 
 use crate::framing::{Front, front};
 use crate::{Frame, Framing, Layout, Mark, ReadRequest, SegmentFile, Seq};

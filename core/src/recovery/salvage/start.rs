@@ -1,5 +1,7 @@
 //! Finds the sequence number of the first record in a file whose name may be wrong.
 
+use alloc::vec::Vec;
+
 use super::stated_layout;
 use crate::framing::{Front, front};
 use crate::{Bounds, Frame, Framing, Mark, Seq};
@@ -16,6 +18,37 @@ pub fn proven_first<F: Framing>(head: &[u8]) -> Option<Seq> {
         Front::Whole { frame: Frame::Record(record, _), .. } => Some(F::seq(record)),
         _ => None,
     }
+}
+
+/// The number of version 1 events that are asked for the first number of their file.
+const WITNESSES_MAX: u64 = 64;
+
+/// Returns the first number of a file that begins with a version 1 event, whose checksum does not cover its
+/// number. `None` for any other file.
+///
+/// The name and each event imply a first number, and the earliest one that occurs twice counts. If all
+/// differ, the name counts, unless only the first event fits the other files. `bytes` is the beginning of the
+/// file, and `named` the number in its name, unless that is certainly wrong. `adjoins` returns whether another
+/// file ends at the first given number, or begins at the second.
+#[must_use]
+pub fn first_of_version_1<F: Framing>(
+    bytes: &[u8],
+    named: Option<Seq>,
+    adjoins: &mut dyn FnMut(Seq, Seq) -> bool,
+) -> Option<Seq> {
+    let stated = proven_first::<F>(bytes).filter(|_| !stated_layout::<F>(bytes).has_marks())?;
+    let mut implied: Vec<Seq> = named.into_iter().collect();
+    let (mut rest, mut count) = (bytes, 0);
+    while count < WITNESSES_MAX
+        && let (Bounds::Len(len), Some(seq)) = (F::bounds(rest), F::stated_seq(rest))
+    {
+        implied.extend(seq.get().checked_sub(count).map(Seq::new));
+        (rest, count) = (rest.get(len..).unwrap_or_default(), count + 1);
+    }
+    let is_confirmed = |first: &Seq| implied.iter().filter(|other| *other == first).count() > 1;
+    let fits = |first: &Seq| adjoins(*first, Seq::new(first.get().saturating_add(count)));
+    let confirmed = implied.iter().copied().find(is_confirmed);
+    confirmed.or_else(|| named.into_iter().chain([stated]).find(fits)).or(named).or(Some(stated))
 }
 
 /// The maximum number of possible frames that are checked, because crafted payloads can contain many.
