@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use strandline::bus::{EventBus, Received, SubscribeRequest, Subscriber};
 use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, Seq};
+use strandline_core::copy::{Switch, names};
 
 use crate::corrupt::{Fault, Files, Random, frames, sample, write};
 use crate::program::{Place, Ran, feed, files_of, program};
@@ -349,4 +350,71 @@ fn a_corrupt_kept_segment_is_copied_and_reported() {
     overwrite(&place.path(kept), 7, 7);
     salvage(&place, "new").fails(1, &[&format!("{kept} is corrupt")]);
     assert_eq!(files_of(&place.sibling("new"))[kept], place.files()[kept]);
+}
+
+/// Puts a complete copy into the state that a kill leaves after `renamed` renames of its switch.
+fn interrupt(directory: &Path, renamed: usize) {
+    let mut switch = Switch::default();
+    for (index, name) in files_of(directory).into_keys().filter(|name| names::is_ours(name)).enumerate() {
+        let staged = format!("{name}{}", names::STAGED);
+        if index >= renamed {
+            fs::rename(directory.join(&name), directory.join(&staged)).unwrap();
+        }
+        switch.add(staged, Some(name));
+    }
+    switch.add(names::FILLING.to_string(), None);
+    fs::write(directory.join(names::SWITCH), switch.encode()).unwrap();
+}
+
+#[test]
+fn a_salvage_that_was_killed_during_its_renames_can_be_repeated() {
+    let place = several_segments();
+    overwrite(&place.segment(), 7, 7);
+    for renamed in 0..=2 {
+        let to = format!("new-{renamed}");
+        let (first, events) = (salvage(&place, &to), cat(&place.sibling(&to)));
+        interrupt(&place.sibling(&to), renamed);
+        let again = salvage(&place, &to);
+        assert_eq!((again.code, &again.err, again.json()), (1, &first.err, first.json()));
+        assert_eq!(cat(&place.sibling(&to)), events);
+        salvage(&place, &to).fails(2, &["already contains a journal"]);
+    }
+}
+
+#[test]
+fn a_repeated_salvage_that_fails_keeps_the_earlier_copy_and_can_be_repeated() {
+    let place = several_segments();
+    let new = place.sibling("new");
+    salvage(&place, "new").succeeds();
+    interrupt(&new, 1);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", "ulimit -f 10; exec \"$0\" salvage \"$1\" --to \"$2\""]);
+    let ran = feed(limited.arg(env!("CARGO_BIN_EXE_strandline")).arg(&place.journal).arg(&new), b"");
+    ran.fails(1, &["run `salvage` again"]);
+    assert_eq!(cat(&new), cat(&place.journal));
+    salvage(&place, "new").succeeds();
+}
+
+#[test]
+fn a_salvage_leaves_no_segment_of_the_interrupted_copy_that_it_replaces() {
+    let place = several_segments();
+    let new = place.sibling("new");
+    feed(program("restore").arg(&place.journal).arg("--to").arg(&new), b"").succeeds();
+    interrupt(&new, 2);
+    salvage(&place, "new").succeeds();
+    assert_eq!(cat(&new), cat(&place.journal));
+}
+
+#[test]
+fn a_salvage_replaces_no_interrupted_copy_that_was_used_or_is_a_backup() {
+    let place = several_segments();
+    let (used, backup) = (place.sibling("used"), place.sibling("backup"));
+    salvage(&place, "used").succeeds();
+    interrupt(&used, 1);
+    feed(program("record").arg(&used), b"1\n").succeeds();
+    salvage(&place, "used").fails(2, &["already contains a journal"]);
+    assert_eq!(cat(&used).len(), 201);
+    feed(program("backup").arg(&place.journal).arg("--to").arg(&backup), b"").succeeds();
+    interrupt(&backup, 0);
+    salvage(&place, "backup").fails(2, &["already contains a journal"]);
 }

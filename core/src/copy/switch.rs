@@ -7,6 +7,8 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use crate::FileKind;
+
 /// The names of the files of a copy.
 pub mod names {
     use crate::FileKind;
@@ -67,6 +69,31 @@ impl Switch {
     #[must_use]
     pub fn name_after<'a>(&'a self, file: &'a str) -> Option<&'a str> {
         self.changes.get(file).map_or(Some(file).filter(|file| *file != names::SWITCH), Option::as_deref)
+    }
+
+    /// Whether a salvage may replace the journals of a directory that has this switch and these files. The
+    /// switch must fill a new directory, which no program has used then, because a writer removes the switch
+    /// first. A backup is never replaced.
+    pub fn may_be_repeated<'a>(&self, mut files: impl Iterator<Item = &'a str>) -> bool {
+        self.name_after(names::FILLING).is_none()
+            && !files.any(|file| file.strip_suffix(names::STAGED).unwrap_or(file) == names::SOURCE)
+    }
+
+    /// Returns a switch that changes no journal, and only states that no program has used the directory.
+    #[must_use]
+    pub fn unused() -> Self {
+        Self { changes: BTreeMap::from([(names::FILLING.to_string(), None)]) }
+    }
+
+    /// Makes this switch replace an unused copy. It removes the segments among `files` that get no new
+    /// contents.
+    pub fn replace_unused<'a>(&mut self, files: impl Iterator<Item = &'a str>) {
+        for file in files.filter(|file| matches!(FileKind::of(file), FileKind::Segment { .. })) {
+            if !self.changes.contains_key(&format!("{file}{}", names::STAGED)) {
+                self.add(file.to_string(), None);
+            }
+        }
+        self.add(names::FILLING.to_string(), None);
     }
 
     fn is_valid(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::disk::failure::failed;
 use crate::disk::listing::{entries, journals_in, unnumbered_file};
 use crate::disk::lock::DirectoryLock;
 use crate::disk::std_disk::StdDisk;
-use crate::disk::switch::{Staging, finish_switch};
+use crate::disk::switch::{Staging, finish_switch, finish_unused, pending_switch};
 use crate::disk::whole_file::sync_directory;
 
 /// The locked directory of a copy. Without the lock, two simultaneous copies could mix their segments.
@@ -88,7 +88,22 @@ impl Destination {
 
     /// Completes an interrupted switch, and marks a directory without journals as incomplete.
     pub(super) fn begin(&self) -> Result<Found, BackupError> {
-        let has_switched = finish_switch(&*self.disk)?;
+        self.prepare(finish_switch(&*self.disk)?)
+    }
+
+    /// Works like [`begin`](Self::begin), but `was_interrupted` states that the journals are a new copy that no
+    /// program has used. They stay until the next switch, and so does the proof that they are unused.
+    pub(super) fn begin_again(&self) -> Result<Found, BackupError> {
+        let entries = entries(&*self.disk).map_err(self.failed())?;
+        let files = entries.iter().map(|entry| &*entry.name);
+        let Some(switch) = pending_switch(&*self.disk)?.filter(|switch| switch.may_be_repeated(files)) else {
+            return Ok(Found { was_interrupted: false, ..self.begin()? });
+        };
+        finish_unused(&*self.disk, &switch).map_err(self.failed())?;
+        self.prepare(true)
+    }
+
+    fn prepare(&self, has_switched: bool) -> Result<Found, BackupError> {
         let entries = entries(&*self.disk).map_err(self.failed())?;
         let has = |name: &str| entries.iter().any(|entry| entry.name == name);
         let journal = JournalName::parse(EVENT_JOURNAL).expect("the name is valid");

@@ -16,6 +16,7 @@ use crate::copy::destination::Destination;
 use crate::copy::error::BackupError;
 use crate::copy::stage::{copy_file, kept_files};
 use crate::disk::Disk;
+use crate::disk::listing::entries;
 use crate::disk::manifest::manifest_of;
 use crate::disk::whole_file::replace_whole;
 use crate::journal::opening::{Opened, open_journal};
@@ -82,7 +83,8 @@ impl SalvageSource {
     }
 
     /// Copies every valid record. It uses the seed and the time in `config` unchanged. Returns the faults of
-    /// the new directory, with which a session may not start.
+    /// the new directory, with which a session may not start. It replaces a copy that was interrupted during
+    /// its switch, unless a program has opened that.
     ///
     /// # Errors
     /// Returns a [`BackupError`] if the destination has a journal, or cannot be written. It is then refused.
@@ -92,8 +94,9 @@ impl SalvageSource {
         config: &Config,
         notes: Notes<'_>,
     ) -> Result<Vec<Fault>, BackupError> {
-        let found = to.begin()?;
-        if let Some(journal) = found.journals.first().cloned() {
+        let found = to.begin_again()?;
+        let is_replaced = |journal| found.was_interrupted && self.journals.iter().any(|(name, _)| name == journal);
+        if let Some(journal) = found.journals.iter().find(|journal| !is_replaced(*journal)).cloned() {
             return Err(BackupError::Exists { path: to.path.clone(), journal });
         }
         self.fill(to, config, notes).inspect_err(|_| to.abandon(&found, true))
@@ -116,6 +119,7 @@ impl SalvageSource {
         left_out.retain(|known| self.journals.iter().all(|(name, _)| name != known));
         faults.retain(|fault| !left_out.contains(&fault.journal));
         to.complete(&mut switch, &[])?;
+        switch.replace_unused(entries(&*to.disk).map_err(to.failed())?.iter().map(|entry| &*entry.name));
         to.staging().commit(&switch).map_err(BackupError::Name)?;
         Ok(faults)
     }

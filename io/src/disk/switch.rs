@@ -29,14 +29,26 @@ pub(crate) fn finish_switch(disk: &dyn Disk) -> Result<bool, ListingError> {
     Ok(switch.name_after(names::FILLING).is_none())
 }
 
-fn apply(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {
+/// Completes an interrupted switch, but leaves [`Switch::unused`] in its place. The caller must be the only
+/// writer.
+pub(crate) fn finish_unused(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {
+    sync_directory(disk)?;
+    change_names(disk, switch)?;
+    replace_whole(disk, names::SWITCH, &Switch::unused().encode()).map(drop)
+}
+
+fn change_names(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {
     for (file, to) in switch.changes() {
         match to {
             Some(to) => if_found(disk.rename(file, to)).map_err(failed(IoOperation::Rename))?,
             None => if_found(disk.remove(file)).map_err(failed(IoOperation::Remove))?,
         };
     }
-    sync_directory(disk)?;
+    sync_directory(disk)
+}
+
+fn apply(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {
+    change_names(disk, switch)?;
     disk.remove(names::SWITCH).map_err(failed(IoOperation::Remove))?;
     sync_directory(disk)
 }
@@ -53,7 +65,9 @@ impl Staging {
     /// Removes all new files, unless a stored switch needs them.
     pub(crate) fn clear(&self) -> Result<(), IoFailure> {
         let entries = Disk::list(self).map_err(failed(IoOperation::List))?;
-        if entries.is_empty() || read_whole(&*self.0, names::SWITCH, 0)?.is_some() {
+        let unused = Switch::unused().encode();
+        let needs_files = |stored: Vec<u8>| stored != unused;
+        if entries.is_empty() || read_whole(&*self.0, names::SWITCH, unused.len() as u64 + 1)?.is_some_and(needs_files) {
             return Ok(());
         }
         entries
