@@ -108,7 +108,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     drop(progress);
     let faults = copied.map_err(|error| not_copied(error, &flags.to))?;
     faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", flags.to.display())));
-    let is_complete = is_sound && faults.is_empty() && summaries.iter().all(|(_, summary)| summary.is_complete());
+    let is_complete =
+        is_sound && faults.is_empty() && summaries.iter().all(|(_, summary)| summary.is_complete());
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
     let printed = summaries.iter().try_for_each(|(name, summary)| Summary::new(name, summary).print());
     if is_complete { Outcome::Sound } else { Outcome::Problem }.once_printed(printed)

@@ -155,12 +155,15 @@ fn salvage(place: &Place) -> Ran {
 
 #[test]
 fn salvage_lists_the_records_of_oldest_version_1_segments_that_have_none_left() {
-    for (left, emptied, lost) in [(&[][..], &[5][..], "5 to 8"), (&[], &[5, 9], "5 to 11"), (&[0; 99], &[5], "5 to 8")] {
+    for (left, emptied, lost) in
+        [(&[][..], &[5][..], "5 to 8"), (&[], &[5, 9], "5 to 11"), (&[0; 99], &[5], "5 to 8")]
+    {
         let place = events(&[5, 9, 12, 15]);
         for first in emptied {
             fs::write(place.path(&segment(*first)), left).unwrap();
         }
-        salvage(&place).fails(1, &[&format!("lost records {lost}")]);
+        let ran = salvage(&place);
+        assert!(ran.code == 1 && ran.err.contains(&format!("lost records {lost}\n")), "{ran:?}");
     }
     let place = Place::new();
     fs::create_dir(&place.journal).unwrap();
@@ -190,7 +193,9 @@ const LAYOUTS: [&[u64]; 3] = [&[1, 9, 11, 12, 16], &[1, 2, 5, 6], &[3, 5]];
 fn a_wrong_first_number_in_a_version_1_segment_loses_only_that_event() {
     for bounds in LAYOUTS {
         let (end, firsts) = bounds.split_last().unwrap();
-        for (first, bit) in firsts.iter().flat_map(|first| [0, 1, 2, 3, 6, 12, 32, 63].map(|bit| (*first, bit))) {
+        for (first, bit) in
+            firsts.iter().flat_map(|first| [0, 1, 2, 3, 6, 12, 32, 63].map(|bit| (*first, bit)))
+        {
             let place = events(bounds);
             flip_first_number(&place, &segment(first), bit);
             let (doctor, ran) = (place.run("doctor", &[]), salvage(&place));
@@ -225,6 +230,7 @@ fn later_version_1_events_overrule_a_wrong_name_and_a_wrong_first_number() {
     fs::rename(place.path(&segment(1)), place.path(&segment(30))).unwrap();
     flip_first_number(&place, &segment(30), 6);
     assert!(!place.run("doctor", &[]).text().contains("rename event"));
-    salvage(&place).fails(1, &["lost record 1\n"]);
+    let ran = salvage(&place);
+    assert!(ran.code == 1 && ran.err.contains("lost record 1\n"), "{ran:?}");
     assert_eq!(salvaged_numbers(&place), (2..9).collect::<Vec<_>>());
 }

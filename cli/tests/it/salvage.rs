@@ -315,7 +315,8 @@ fn records_that_are_missing_at_the_start_are_reported_as_lost() {
 /// Records 200 events in several segments, and trims those before `first`.
 fn trimmed(first: u64, keeps_old: bool) -> Place {
     let place = several_segments();
-    let (directory, config) = (Directory::open(&place.journal).unwrap(), Config { keeps_old, ..Config::default() });
+    let (directory, config) =
+        (Directory::open(&place.journal).unwrap(), Config { keeps_old, ..Config::default() });
     let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
     journal.trim_to(Seq::new(first)).unwrap();
     journal.close().unwrap();
@@ -333,7 +334,9 @@ fn overwrite(path: &Path, first: usize, last: usize) {
 
 #[test]
 fn a_corrupt_trimmed_event_is_lost_only_if_the_journal_keeps_it() {
-    for (keeps_old, last, lost, records) in [(true, 7, 1, 186), (true, 16, 10, 184), (false, 7, 0, 186), (false, 16, 2, 184)] {
+    for (keeps_old, last, lost, records) in
+        [(true, 7, 1, 186), (true, 16, 10, 184), (false, 7, 0, 186), (false, 16, 2, 184)]
+    {
         let place = trimmed(15, keeps_old);
         overwrite(&place.segment(), 7, last);
         let ran = salvage(&place, "new");

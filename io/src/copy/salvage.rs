@@ -95,7 +95,8 @@ impl SalvageSource {
         notes: Notes<'_>,
     ) -> Result<Vec<Fault>, BackupError> {
         let found = to.begin_again()?;
-        let is_replaced = |journal| found.was_interrupted && self.journals.iter().any(|(name, _)| name == journal);
+        let is_replaced =
+            |journal| found.was_interrupted && self.journals.iter().any(|(name, _)| name == journal);
         if let Some(journal) = found.journals.iter().find(|journal| !is_replaced(*journal)).cloned() {
             return Err(BackupError::Exists { path: to.path.clone(), journal });
         }
@@ -241,7 +242,8 @@ impl<'a, F: Copied> Writer<'a, F> {
             let kept = format!("{}{}", self.name.segment_file(segment), names::OLD);
             copy_file((&**disk, &kept, len), &[], &self.to.staging())
                 .map_err(|failure| BackupError::Copy { segment, failure })?;
-            let found = inspect_at_rest::<F>(Arc::clone(disk), Target::File(kept.clone()), ScanOptions::default());
+            let found =
+                inspect_at_rest::<F>(Arc::clone(disk), Target::File(kept.clone()), ScanOptions::default());
             if len == 0 || !found.is_ok_and(|found| found.is_sound()) {
                 (self.notes)(self.name, SalvageNote::CorruptKept(&kept));
             }

@@ -67,7 +67,9 @@ impl Staging {
         let entries = Disk::list(self).map_err(failed(IoOperation::List))?;
         let unused = Switch::unused().encode();
         let needs_files = |stored: Vec<u8>| stored != unused;
-        if entries.is_empty() || read_whole(&*self.0, names::SWITCH, unused.len() as u64 + 1)?.is_some_and(needs_files) {
+        if entries.is_empty()
+            || read_whole(&*self.0, names::SWITCH, unused.len() as u64 + 1)?.is_some_and(needs_files)
+        {
             return Ok(());
         }
         entries

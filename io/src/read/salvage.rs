@@ -306,7 +306,8 @@ fn identify(entry: Entry, head: &[u8], kind: FramingKind) -> SalvageFile {
 /// Checks the first number of each file of events that contradicts its name.
 fn confirm_firsts(disk: &dyn Disk, files: &mut [SalvageFile]) -> Result<(), InspectError> {
     let stated: Vec<_> = files.iter().filter_map(|file| file.proven_first).collect();
-    let is_doubtful = |file: &SalvageFile| file.proven_first.is_some() && file.proven_first != file.named_first;
+    let is_doubtful =
+        |file: &SalvageFile| file.proven_first.is_some() && file.proven_first != file.named_first;
     let others: Vec<_> = files.iter().filter(|file| !is_doubtful(file)).cloned().collect();
     let end_of = |file: &SalvageFile| {
         let segment = SegmentFile { id: SegmentId(file.first()), len: file.len };

@@ -62,9 +62,14 @@ fn a_salvaged_session_opens_once_its_lost_commands_are_skipped() {
 fn a_check_with_the_archive_names_a_trimmed_record_that_a_salvage_has_lost() {
     for (journal, record) in [("input-", "command"), ("events-", "event")] {
         let (old, new) = (Place::new(), Place::new());
-        old.run("run", &["--deterministic", "--commands", "20000", "--snapshot-every", "3000", "--trim"]).succeeds();
-        let names = fs::read_dir(&old.session).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        let oldest = names.filter(|name| name.starts_with(journal) && name.contains(".seg") && !name.contains(".old")).min();
+        old.run("run", &["--deterministic", "--commands", "20000", "--snapshot-every", "3000", "--trim"])
+            .succeeds();
+        let names = fs::read_dir(&old.session)
+            .unwrap()
+            .map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        let oldest = names
+            .filter(|name| name.starts_with(journal) && name.contains(".seg") && !name.contains(".old"))
+            .min();
         let path = old.session.join(oldest.unwrap());
         let mut bytes = fs::read(&path).unwrap();
         // The first record follows the header and a mark, and has its number here.
