@@ -29,10 +29,10 @@ use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Parser};
 use serde::Serialize;
 use strandline::session::{
-    CheckOptions, Checked, Coverage, Difference, ReplayCheckError, replay_check_with, with_archive,
-    withdraw_snapshot,
+    CheckOptions, Checked, Coverage, Difference, ExecutionError, ReplayCheckError, replay_check_with,
+    with_archive, withdraw_snapshot,
 };
-use strandline::tools::faults_of;
+use strandline::tools::{faults_of, provenance};
 use strandline::{Directory, Disk, Engine, InspectError, Seq, open_to_read};
 use strandline_core::directory::Fault;
 
@@ -196,7 +196,7 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
     let state_differs = |command: Seq, reason| Document::StateDiffers { command: command.get(), reason };
     let (document, failure) = match checked {
         Ok(Ok((checked, coverage))) => {
-            require_whole_archive(flags, checked.after)?;
+            require_whole_archive(flags, checked.after, &checked.skipped)?;
             print_result(&checked, not_compared(flags, &checked, coverage), flags.json)?;
             return Ok(Outcome::Sound);
         }
@@ -214,15 +214,23 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 /// Refuses a run with an archive that began `after` a snapshot instead of with the setup.
-fn require_whole_archive(flags: &Flags, after: Seq) -> Result<(), Failure> {
+fn require_whole_archive(flags: &Flags, after: Seq, skipped: &[Seq]) -> Result<(), Failure> {
     if flags.archive.is_none() || after == Seq::ZERO {
         return Ok(());
     }
-    Err(Failure::cannot_run(anyhow::anyhow!(
-        "{}: the archive does not have all commands and events before {}; add the missing `.old` files, or check only the rest without --archive",
-        flags.directory.display(),
-        after.next()
-    )))
+    let origin = provenance(&*open_to_read(&flags.directory)?).map_err(Failure::cannot_run)?;
+    let why = match origin.check_commands::<()>(Seq::ZERO..after.next(), skipped) {
+        Err(ExecutionError::CommandsLost { first, .. }) => {
+            format!("command {first} was lost before a salvage; check a backup that has it")
+        }
+        Err(_) => "the setup was lost before a salvage; check a backup that has it".to_string(),
+        Ok(()) => format!(
+            "the archive does not have all commands and events before {}; add the missing `.old` files",
+            after.next()
+        ),
+    };
+    let place = flags.directory.display();
+    Err(Failure::cannot_run(anyhow::anyhow!("{place}: {why}, or check only the rest without --archive")))
 }
 
 /// Describes the parts that a successful check has left out.

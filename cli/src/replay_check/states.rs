@@ -116,7 +116,7 @@ fn visit<E: Engine>(
     let applied = catch_unwind(AssertUnwindSafe(|| {
         apply_commands::<E>(Arc::clone(&disk), |applied| {
             let after = first.get_or_insert(applied.seq).previous();
-            require_whole_archive(flags, after).and_then(|()| take(applied)).unwrap_or_else(|failure| {
+            require_whole_archive(flags, after, &[]).and_then(|()| take(applied)).unwrap_or_else(|failure| {
                 failed = Err(failure);
                 ControlFlow::Break(())
             })

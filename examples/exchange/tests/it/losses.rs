@@ -79,7 +79,8 @@ fn a_check_with_the_archive_names_a_trimmed_record_that_a_salvage_has_lost() {
         let lost = salvage(&old, &new);
         assert!(matches!(&lost[..], [(lost, first)] if lost.end <= *first), "{lost:?}");
         let named = format!("{record} {} was lost before a salvage", lost[0].0.start);
-        new.run("replay-check", &["--archive", new.session.to_str().unwrap()]).fails(1, &[&named]);
-        new.run("run", &["--deterministic", "--commands", "20010"]).succeeds();
+        new.run("replay-check", &["--archive", new.session.to_str().unwrap()]).fails(2, &[&named]);
+        new.run("replay-check", &[]).succeeds();
+        new.run("run", &["--deterministic", "--commands", "20000"]).succeeds();
     }
 }
