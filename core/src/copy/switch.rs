@@ -74,6 +74,7 @@ impl Switch {
     /// Whether a salvage may replace the journals of a directory that has this switch and these files. The
     /// switch must fill a new directory, which no program has used then, because a writer removes the switch
     /// first. A backup is never replaced.
+    #[must_use]
     pub fn may_be_repeated<'a>(&self, mut files: impl Iterator<Item = &'a str>) -> bool {
         self.name_after(names::FILLING).is_none()
             && !files.any(|file| file.strip_suffix(names::STAGED).unwrap_or(file) == names::SOURCE)
