@@ -91,8 +91,8 @@ impl Destination {
         self.prepare(finish_switch(&*self.disk)?)
     }
 
-    /// Works like [`begin`](Self::begin), but `was_interrupted` states that the journals are a new copy that no
-    /// program has used. They stay until the next switch, and so does the proof that they are unused.
+    /// Works like [`begin`](Self::begin), but `was_interrupted` states that the journals are a new copy that
+    /// no program has used. They stay until the next switch, and so does the proof that they are unused.
     pub(super) fn begin_again(&self) -> Result<Found, BackupError> {
         let entries = entries(&*self.disk).map_err(self.failed())?;
         let files = entries.iter().map(|entry| &*entry.name);

@@ -28,8 +28,8 @@ const WITNESSES_MAX: u64 = 64;
 ///
 /// The name and each event imply a first number, and the earliest one that occurs twice counts. If all
 /// differ, the name counts, unless only the first event fits the other files. `bytes` is the beginning of the
-/// file, and `named` the number in its name, unless that is certainly wrong. `adjoins` returns whether another
-/// file ends at the first given number, or begins at the second.
+/// file, and `named` the number in its name, unless that is certainly wrong. `adjoins` returns whether
+/// another file ends at the first given number, or begins at the second.
 #[must_use]
 pub fn first_of_version_1<F: Framing>(
     bytes: &[u8],
