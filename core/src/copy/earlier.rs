@@ -18,6 +18,8 @@ pub struct Earlier {
     pub files: Vec<EarlierFile>,
     /// Whether it was made from the same path. This proves nothing.
     pub has_same_path: bool,
+    /// Whether it or the original has trimmed segments of this journal that were kept.
+    pub has_kept: bool,
 }
 
 /// A segment of an earlier backup, compared with the journal.
@@ -127,8 +129,13 @@ impl CopyPlan {
             update.leaving.extend(older.iter().map(|file| (file.id, Fate::SetAside)));
             return Ok(update);
         }
-        if retained < self.manifest.origin.min(end) {
-            return Err(Conflict::LastCopy(retained..self.manifest.origin.min(end)));
+        // A program that only repairs the journal may have opened it without `keeps_old`.
+        let keeps_old = self.manifest.keeps_old || earlier.manifest.as_ref().is_some_and(|old| old.keeps_old);
+        // Trimmed records that were to be kept are lost like any others if their file is gone.
+        let lost =
+            if keeps_old || earlier.has_kept { start } else { retained }..self.manifest.origin.min(end);
+        if !lost.is_empty() {
+            return Err(Conflict::LastCopy(lost));
         }
         if let (Some(first), Some(last)) = (rescued.first(), rescued.last()) {
             let records = first.id.0.max(self.manifest.trimmed)..last.end.min(oldest);
@@ -140,7 +147,7 @@ impl CopyPlan {
             self.manifest.oldest = self.manifest.oldest.min(first.id.0);
             (self.manifest.copied_from, update.rescued) = (Some(first.id.0), Some(records));
         }
-        let fate = if self.manifest.keeps_old { Fate::Archive } else { Fate::Remove };
+        let fate = if keeps_old { Fate::Archive } else { Fate::Remove };
         let is_put_back = |id: SegmentId| earlier.manifest.as_ref().is_some_and(|old| id.0 < old.oldest);
         update.leaving.extend(
             gone.iter().map(|file| (file.id, if is_put_back(file.id) { Fate::SetAside } else { fate })),

@@ -157,7 +157,8 @@ impl Stage<'_> {
             });
         }
         let manifest = read_manifest(to, name).map_err(self.to.failed())?.and_then(Result::ok);
-        Ok(Earlier { manifest, files, has_same_path: self.has_same_path() })
+        let has_kept = !kept_files(to, name)?.is_empty() || !kept_files(&*source.disk, name)?.is_empty();
+        Ok(Earlier { manifest, files, has_same_path: self.has_same_path(), has_kept })
     }
 
     /// Copies the trimmed segments that the journal has kept. Returns the number of written bytes.
