@@ -43,7 +43,7 @@ impl Fault {
         let is_own = [INPUT, EVENTS, STATE].contains(&self.journal.as_str());
         self.disowns_session()
             || self.outdates_events()
-            || is_own && matches!(self.kind, FaultKind::CorruptEnd(_))
+            || is_own && matches!(self.kind, FaultKind::CorruptEnd(_) | FaultKind::SessionNeeds(_))
     }
 
     /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them
@@ -206,7 +206,8 @@ fn session_needs(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
         (survey.name.as_str() == EVENTS, Survey::find(surveys, INPUT).and_then(Survey::range));
     let start = Seq::new(is_events.into());
     let (first, end) = if survey.is_empty() { (start, start) } else { survey.range()? };
-    if first > needed {
+    // Opening the session undoes the trim of records that it needs.
+    if first > needed && !survey.trimmed_but_present().contains(&needed) {
         return Some(FaultKind::SessionNeeds(needed..first));
     }
     // Once a session has recorded anything, it needs both journals.

@@ -9,7 +9,7 @@ use super::{
     BusLimits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, Manifest, STATE, SUBSCRIPTIONS, Survey, judge,
 };
 use crate::config::tag_of;
-use crate::{Config, Framing, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
+use crate::{Config, Framing, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
 
 /// The faults with which the caller wants to continue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +71,15 @@ pub struct Opening {
 }
 
 impl Opening {
+    /// Whether the decision about `own` depends on the records of this partner, and not only on its files.
+    #[must_use]
+    pub fn reads(own: &Survey, partner: &JournalName, intent: Intent) -> bool {
+        match partner.as_str() {
+            STATE => intent.is_session && !own.trimmed_but_present().is_empty(),
+            other => other == SUBSCRIPTIONS,
+        }
+    }
+
     /// Decides about the scanned journal `own`. `others` are its [partners](super::partners).
     ///
     /// # Errors
@@ -113,6 +122,12 @@ impl Opening {
         opening.identify(own, others, config, (first, end));
 
         let manifest = &mut opening.manifest;
+        // The snapshot that allowed a trim can be lost. The session then needs the trimmed records again.
+        let needed = Survey::needed_if(true, &all, own.name.as_str()).filter(|_| intent.is_session);
+        if let Some(needed) = needed.filter(|needed| own.trimmed_but_present().contains(needed)) {
+            (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), needed);
+            opening.needs_manifest = true;
+        }
         if intent.accepts == Accepts::Everything && manifest.trimmed < first {
             (manifest.origin, manifest.trimmed, manifest.end) = (first, first, manifest.end.max(first));
             manifest.oldest = first;

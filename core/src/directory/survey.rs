@@ -206,6 +206,16 @@ impl Survey {
         Some((extent.oldest.max(self.trimmed().unwrap_or_default()), extent.end))
     }
 
+    /// The trimmed records that the files still have.
+    #[must_use]
+    pub fn trimmed_but_present(&self) -> Range<Seq> {
+        self.extent
+            .as_ref()
+            .zip(self.range())
+            .map(|(extent, (first, _))| extent.oldest..first)
+            .unwrap_or_default()
+    }
+
     pub(crate) fn foreign_segment(&self) -> Option<SegmentId> {
         let (manifest, extent) = (self.manifest()?, self.extent.as_ref()?);
         extent.salts.iter().find(|(id, salt)| manifest.is_foreign(*id, *salt)).map(|(id, _)| *id)
@@ -292,10 +302,15 @@ impl Survey {
     /// Returns the first record of a journal that the session reads when it starts. `None` if the journal is
     /// not the commands or events of a session, or the snapshots are unknown.
     pub(crate) fn needed_from(surveys: &[&Self], journal: &str) -> Option<Seq> {
+        Self::needed_if(surveys.iter().any(|survey| survey.is_session()), surveys, journal)
+    }
+
+    /// Works like [`needed_from`](Self::needed_from) if the caller knows whether the directory has a session.
+    pub(super) fn needed_if(is_session: bool, surveys: &[&Self], journal: &str) -> Option<Seq> {
         let state = Self::find(surveys, STATE);
         let position = match state.and_then(|state| state.references.as_ref()) {
             Some(References::State(saved)) => saved.newest().map(|snapshot| &snapshot.position),
-            _ if state.is_none_or(Self::is_empty) && surveys.iter().any(|survey| survey.is_session()) => None,
+            _ if state.is_none_or(Self::is_empty) && is_session => None,
             _ => return None,
         };
         match journal {

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::directory::{
-    Accepts, Fault, Intent, Keeper, ManifestFile, Opening, SUBSCRIPTIONS, Survey, partners,
-};
+use strandline_core::directory::{Accepts, Fault, Intent, Keeper, ManifestFile, Opening, Survey, partners};
 use strandline_core::{
     Completion, Config, EventFraming, Framing, FramingKind, IoFailure, IoOperation, Journal as Core,
     JournalName, Output, Poison, ReadRequest, RecordFraming, RecoveryError, Report, Scan, ScanOptions,
@@ -140,9 +138,9 @@ impl<F: Framing> Examined<F> {
         let options = ScanOptions { block_bytes: self.config.block_bytes, ..ScanOptions::default() };
         let mut others = Vec::new();
         for other in partners(name) {
-            let found = match other.as_str() {
-                SUBSCRIPTIONS => survey(disk, &other, options, 1).map(|(survey, _)| survey),
-                _ => glance(&**disk, &other),
+            let found = match Opening::reads(&self.survey, &other, intent) {
+                true => survey(disk, &other, options, 1).map(|(survey, _)| survey),
+                false => glance(&**disk, &other),
             };
             // Unclear files keep only their own journal closed.
             if !matches!(found, Err(InspectError::Listing(ListingError::Doubtful { .. }))) {

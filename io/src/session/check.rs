@@ -82,7 +82,7 @@ pub enum ReplayCheckError<E> {
     /// A read failed during the check.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The directory has lost commands or has foreign files, so the session does not open.
+    /// The directory has lost records that a start needs, or has foreign files, so the session does not open.
     #[error("the session does not open: {0}")]
     Incomplete(Fault),
 }
