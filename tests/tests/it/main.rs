@@ -14,3 +14,4 @@ mod long_session;
 mod real_disk;
 mod replaced_directory;
 mod session_claims;
+mod session_repairs;

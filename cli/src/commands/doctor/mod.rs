@@ -1,6 +1,7 @@
 //! `doctor`: explains every problem of a directory, and every way out.
 
 mod faults;
+mod session;
 mod ways_out;
 
 use std::io::{self, Write};
@@ -119,6 +120,9 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         own.for_each(|diagnosis| diagnosis.add_fault(&flags.directory, (fault, &faults), &positions));
     }
     let is_sound = document.journals.iter().all(|diagnosis| diagnosis.problems.is_empty());
+    if !is_sound {
+        session::correct_ways(&flags.directory, &disk, &mut document.journals);
+    }
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
     outcome.once_printed(print(&document, flags.json))
 }

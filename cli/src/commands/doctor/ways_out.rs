@@ -12,7 +12,7 @@ use crate::commands::salvage::describe_records;
 use crate::output::terminal::shell_word;
 
 /// A way to continue, and the records that it loses.
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 pub(super) struct WayOut {
     pub(super) action: String,
     pub(super) loses: String,

@@ -1,0 +1,133 @@
+//! The ways out for a session that has lost its start: the snapshot that replaced its trimmed commands, or
+//! its setup. No single journal shows this.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use strandline::session::with_archive;
+use strandline::tools::manifest_of;
+use strandline::{Disk, JournalSalvage, Salvaged, ScanOptions, Target, inspect_on};
+use strandline_core::copy::names;
+use strandline_core::directory::{EVENTS, INPUT, STATE};
+use strandline_core::session::{FIRST_EVENT, StoredState};
+use strandline_core::{JournalName, RecordFraming, Seq, Verdict};
+
+use super::Diagnosis;
+use super::ways_out::{WayOut, salvage_command};
+use crate::outcome::Failure;
+
+/// The cause of a problem that only consists in records that the start of the session lacks.
+const INCOMPLETE: &str = "session_incomplete";
+
+/// Says so if a salvage of the session would not open, and adds the way that starts with the setup.
+pub(super) fn correct_ways(directory: &Path, disk: &Arc<dyn Disk>, journals: &mut [Diagnosis]) {
+    let is_session = manifest_of(&**disk, &name(INPUT)).is_some_and(|manifest| manifest.is_session)
+        || journals.iter().any(|journal| journal.name == STATE);
+    if !is_session {
+        return;
+    }
+    let (why, salvage) = (lost_start(disk, journals), salvage_command(directory));
+    let has_kept = disk.list().is_ok_and(|files| files.iter().any(|file| file.name.ends_with(names::OLD)));
+    let from_setup = (why.is_some() || has_kept).then(|| from_setup(disk, journals)).flatten();
+    for journal in journals.iter_mut().filter(|journal| [INPUT, EVENTS, STATE].contains(&&*journal.name)) {
+        if let Some((way, why)) = journal.ways_out.iter_mut().find(|way| way.action == salvage).zip(why) {
+            way.loses = format!("the session: the result does not open, because {why}");
+        }
+        let lacks_snapshot = journal.name == STATE && why.is_some();
+        if journal.problems.iter().any(|problem| lacks_snapshot || problem.cause == INCOMPLETE) {
+            journal.ways_out.extend(from_setup.clone());
+        }
+    }
+}
+
+fn name(journal: &str) -> JournalName {
+    JournalName::parse(journal).expect("the name is valid")
+}
+
+/// Returns why the valid records give the session no start. `None` if they do, or cannot be read.
+fn lost_start(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<&'static str> {
+    let has_state = journals.iter().any(|journal| journal.name == STATE);
+    let stored = if has_state { salvaged_state(disk).unwrap_or_default() } else { StoredState::default() };
+    let needed = stored.newest().map_or(Seq::ZERO, |snapshot| snapshot.position.command.next());
+    // A salvage copies the trimmed records that a file still has, and the session can start with them.
+    if needed < oldest_file(disk, INPUT)? {
+        return Some("no remaining snapshot replaces the oldest commands");
+    }
+    let mut problems = journals.iter().filter(|it| it.name == INPUT).flat_map(|input| &input.problems);
+    let lacks_setup = problems
+        .any(|problem| !problem.is_correctable && problem.affected.as_ref().is_some_and(|it| it.first == 0));
+    (lacks_setup && needed == Seq::ZERO).then_some("no snapshot replaces the lost setup")
+}
+
+/// Returns the first record of a journal's oldest file.
+fn oldest_file(disk: &Arc<dyn Disk>, journal: &str) -> Option<Seq> {
+    Some(JournalSalvage::new(Arc::clone(disk), &name(journal)).ok()?.files().first()?.first())
+}
+
+/// Returns the first record of a journal that was not trimmed, even if the journal is corrupt.
+fn first_retained(disk: &Arc<dyn Disk>, journal: &str) -> Option<Seq> {
+    let name = name(journal);
+    let found =
+        inspect_on::<RecordFraming>(Arc::clone(disk), Target::Journal(name.clone()), ScanOptions::default());
+    if let Some(found) = found.ok().filter(|found| !matches!(found.report.verdict, Verdict::Refused(_))) {
+        return Some(found.report.first);
+    }
+    let oldest = oldest_file(disk, journal)?;
+    // Files that were put back undo their trim.
+    let manifest = manifest_of(&**disk, &name).filter(|manifest| manifest.oldest <= oldest);
+    Some(manifest.map_or(oldest, |manifest| manifest.trimmed.max(oldest)))
+}
+
+/// Reads the journal `state` as a salvage would write it.
+fn salvaged_state(disk: &Arc<dyn Disk>) -> Option<StoredState> {
+    let salvage = JournalSalvage::new(Arc::clone(disk), &name(STATE)).ok()?;
+    let (mut stored, mut next) = (StoredState::default(), first_retained(disk, STATE)?);
+    for file in salvage.files() {
+        let read = salvage.read::<RecordFraming, Failure>(file, |found| {
+            if let Salvaged::Record(record) = found
+                && record.seq >= next
+            {
+                // One empty record at each end of a hole spoils the same snapshots as the whole hole.
+                for lost in [next, record.seq.previous()].into_iter().filter(|_| next < record.seq) {
+                    let _ = stored.add::<()>(lost, &[]);
+                }
+                let _ = stored.add::<()>(record.seq, record.payload);
+                next = record.seq.next();
+            }
+            Ok(())
+        });
+        read.ok()?;
+    }
+    Some(stored)
+}
+
+/// Returns the way that applies all commands again, if the directory or an archive can have them.
+fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
+    let is_intact = |journal: &str| {
+        let mut problems = journals.iter().filter(|it| it.name == journal).flat_map(|it| &it.problems);
+        problems.all(|problem| problem.cause == INCOMPLETE)
+            && manifest_of(&**disk, &name(journal)).is_none_or(|manifest| manifest.lost.is_empty())
+    };
+    let is_whole = |journal: &str, first: Seq| {
+        let (all, target) =
+            (with_archive(Arc::clone(disk), Arc::clone(disk)), Target::Journal(name(journal)));
+        inspect_on::<RecordFraming>(all, target, ScanOptions::default()).is_ok_and(|found| {
+            !matches!(found.report.verdict, Verdict::Refused(_)) && found.view.with_trimmed().first() <= first
+        })
+    };
+    let loses = "no command and no event, but the snapshots; skipped commands need `skip` again";
+    let (action, loses) = if !is_intact(INPUT) {
+        return None;
+    } else if !is_whole(INPUT, Seq::ZERO) {
+        manifest_of(&**disk, &name(INPUT)).filter(|manifest| manifest.keeps_old)?;
+        ("if an archive has all files *.seg.old, copy them back and run `doctor` again", "nothing")
+    } else if is_intact(EVENTS) && is_whole(EVENTS, FIRST_EVENT) {
+        ("move the files state* away, rename any *.seg.old to *.seg, and start the session", loses)
+    } else {
+        (
+            "move the files state* and events-* away, rename any *.seg.old to *.seg, and open the session with `rebuild_events`",
+            "no command, but the snapshots; the engine makes all events again, and skipped commands need `skip` again",
+        )
+    };
+    Some(WayOut { action: action.to_string(), loses: loses.to_string() })
+}
