@@ -29,13 +29,17 @@ use crate::output::terminal::{print_table, shell_word};
 /// --max-age drops the oldest events, up to the first event that is younger than DURATION. It frees space
 /// only if all events of a segment file are dropped.
 ///
+/// --through drops the events up to a number, also in the newest segment. It frees space like --max-age, and
+/// needs a bus that is stopped.
+///
 /// If `serve` has the bus open, the command sends the request to this server, which removes the files a
 /// little later. If another program has the bus open, the command fails.
 ///
 /// The command refuses a directory that has lost files, and so does --dry-run; run `doctor`. If only the
-/// oldest files are lost, it warns and continues.
+/// oldest files are lost, it warns and continues. If it then drops an event, the lost events count as dropped
+/// too, and the next backup removes their copies.
 #[derive(Args)]
-#[command(group = clap::ArgGroup::new("bound").args(["max_size", "max_age"]).required(true).multiple(true))]
+#[command(group = clap::ArgGroup::new("bound").args(["max_size", "max_age", "through"]).required(true).multiple(true))]
 pub(crate) struct Flags {
     /// Directory of an event bus, or of a journal named event-journal
     #[arg(value_name = "DIR")]
@@ -46,6 +50,9 @@ pub(crate) struct Flags {
     /// Drop events older than this, such as 1h; frees space only where a whole segment file is too old
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_age: Option<u64>,
+    /// Drop the events up to and including this one
+    #[arg(long, value_name = "NUMBER")]
+    through: Option<u64>,
     /// Only print what would be dropped; changes nothing and takes no lock
     #[arg(long)]
     dry_run: bool,
@@ -58,14 +65,16 @@ pub(crate) struct Flags {
 pub(crate) struct Settings {
     directory: PathBuf,
     limits: TrimLimits,
+    through: Option<Seq>,
     dry_run: bool,
     json: bool,
 }
 
 impl Settings {
     pub(crate) fn check(flags: Flags) -> Result<Self, Failure> {
-        let Flags { directory, max_size: bytes_max, max_age: age_ms_max, dry_run, json } = flags;
-        let settings = Self { directory, limits: TrimLimits { bytes_max, age_ms_max }, dry_run, json };
+        let Flags { directory, max_size: bytes_max, max_age: age_ms_max, through, dry_run, json } = flags;
+        let (limits, through) = (TrimLimits { bytes_max, age_ms_max }, through.map(Seq::new));
+        let settings = Self { directory, limits, through, dry_run, json };
         settings.occupied(0)?;
         Ok(settings)
     }
@@ -81,6 +90,28 @@ impl Settings {
     fn request(&self) -> CompactRequest {
         let TrimLimits { bytes_max: max_size, age_ms_max: max_age_ms } = self.limits;
         CompactRequest { max_size, max_age_ms, dry_run: self.dry_run }
+    }
+
+    /// Returns the first event that `--through` keeps.
+    fn first_kept(&self, events: &View<EventFraming>) -> Result<Seq, Failure> {
+        match self.through {
+            Some(last) if last >= events.durable_end() => Err(Failure::cannot_run(anyhow::anyhow!(
+                "--through {last}: there is no such event; the newest one is {}",
+                events.durable_end().previous()
+            ))),
+            last => Ok(last.map_or(Seq::ZERO, Seq::next)),
+        }
+    }
+
+    /// Says so if keeping only the events from `first` on turns a loss into a trim.
+    fn warn_if_covered(&self, events: &View<EventFraming>, first: Seq) {
+        if events.trimmed() < events.first() && events.first() < first {
+            let (from, to) = (events.trimmed().max(Seq::new(1)), events.first().previous());
+            let count = if self.dry_run { "would count" } else { "count" };
+            warn(format_args!(
+                "the missing events {from} to {to} {count} as dropped too; to keep their copies, make the next backup in a new directory"
+            ));
+        }
     }
 
     /// Returns the size of the remaining events if it exceeds the limit. This is possible because the newest
@@ -134,8 +165,10 @@ fn print(document: &Document, settings: &Settings) -> Result<(), Failure> {
 fn plan(settings: &Settings) -> Result<(Outcome, Document), Failure> {
     let before = OfflineBus::read_to_maintain(&settings.directory)?;
     let request = settings.request();
-    let answer = RunningServer::ask(&settings.directory, async |client| client.compact(&request).await)?;
-    if let Some(answer) = answer {
+    if settings.through.is_none()
+        && let Some(answer) =
+            RunningServer::ask(&settings.directory, async |client| client.compact(&request).await)?
+    {
         return Ok((Outcome::Sound, Document::from_server(settings, &before, answer)));
     }
     let outcome = before.outcome;
@@ -147,6 +180,11 @@ fn compact(settings: &Settings) -> Result<(Outcome, Document), Failure> {
     OfflineBus::check_exists(&settings.directory)?;
     let directory = match BusAccess::open(&settings.directory)? {
         BusAccess::Files(directory) => directory,
+        BusAccess::Server(_) if settings.through.is_some() => {
+            return Err(Failure::cannot_run(anyhow::anyhow!(
+                "--through: a server has the bus open; stop it first, or use --max-size or --max-age"
+            )));
+        }
         BusAccess::Server(server) => {
             let before = OfflineBus::read_to_maintain(&settings.directory)?;
             let (client, request) = (server.client.clone(), settings.request());
@@ -195,7 +233,10 @@ impl Document {
         let before = before.start(BusSettings::keep_all().bus);
         let now = Timestamp::from_millis(jiff::Timestamp::now().as_millisecond());
         let plan = before.bus.plan_trim(settings.limits, now, &before.events, occupied);
-        let (first, dropped, retained) = (plan.to, plan.events, plan.to.until(before.events.written_end()));
+        let first = plan.to.max(settings.first_kept(&before.events)?);
+        let (dropped, retained) =
+            (before.events.first().until(first), first.until(before.events.written_end()));
+        settings.warn_if_covered(&before.events, first);
         let losses =
             before.statuses().iter().filter_map(|status| loss(status, &before.events, first)).collect();
         Ok(Self {
@@ -212,6 +253,7 @@ impl Document {
     /// Describes the effect that a running server has reported.
     fn from_server(settings: &Settings, before: &OfflineBus, answer: CompactDocument) -> Self {
         let CompactDocument { dry_run, first, dropped, retained, losses } = answer;
+        settings.warn_if_covered(&before.events, Seq::new(first));
         Self {
             dry_run,
             first,
@@ -249,7 +291,7 @@ impl Document {
         }
         if let Some(bytes) = self.newest_segment {
             let stays = format!(
-                "exceeded: the newest segment has {bytes} bytes, and the journal cannot get smaller than one segment; --max-age can drop its events"
+                "exceeded: the newest segment has {bytes} bytes, and the journal cannot get smaller than one segment; --through or --max-age can drop its events"
             );
             rows.push(["limit".to_string(), stays]);
         }

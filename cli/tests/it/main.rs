@@ -8,6 +8,7 @@ mod crash; // Kills of `record`: no acknowledged event is lost.
 mod damage; // Corrupt and foreign files: they are reported and not changed.
 mod demo; // The demo: its output, and that it removes its files.
 mod doctor; // The command `doctor`: the cause of every kind of fault.
+mod dropping; // What `compact` counts as dropped, and the advice of refusals.
 mod hostile; // A server under attack: its memory stays small, and other clients are served.
 mod http; // A bus over HTTP: `serve`, `pub` and `sub`.
 mod input; // Bad input: each kind gets one clear error message.

@@ -265,12 +265,16 @@ impl View<EventFraming> {
 
     /// Returns the first event whose timestamp may be `oldest` or later. The age of an event with a timestamp
     /// after `now` is unknown. It counts as older than `oldest` only if the next event with a known age is
-    /// older.
+    /// older. If the oldest events are missing, no event counts as older unless a mark proves that they were.
     ///
     /// # Panics
     /// Panics if the view has no index of events.
     #[must_use]
     pub fn first_since(&self, oldest: Timestamp, now: Timestamp) -> Seq {
+        let latest_missing = self.segments().next().and_then(|segment| segment.latest_before);
+        if self.trimmed() < self.first() && latest_missing.is_none_or(|latest| latest >= oldest) {
+            return self.first();
+        }
         // The index stores a timestamp only if it is larger than all earlier ones. After an event from the
         // future, the ages of the next events are therefore unknown.
         let mut unknown = None;
