@@ -15,3 +15,4 @@ mod real_disk;
 mod replaced_directory;
 mod restored;
 mod session_claims;
+mod session_repairs;
