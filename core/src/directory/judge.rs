@@ -26,24 +26,15 @@ impl Fault {
         !matches!(self.kind, FaultKind::OldestMissing(_))
     }
 
-    /// Whether the files of a session are not those that it has recorded. It does not open then, even if its
-    /// commands lead to its events.
-    #[must_use]
-    pub fn disowns_session(&self) -> bool {
-        [INPUT, EVENTS, STATE].contains(&self.journal.as_str())
-            && matches!(
-                self.kind,
-                FaultKind::Manifest(_) | FaultKind::ForeignSegment(_) | FaultKind::OtherDirectory(_)
-            )
-    }
-
     /// Whether a session does not open, even if its remaining commands lead to its remaining events.
     #[must_use]
     pub fn stops_session(&self) -> bool {
-        let is_own = [INPUT, EVENTS, STATE].contains(&self.journal.as_str());
-        self.disowns_session()
-            || self.outdates_events()
-            || is_own && matches!(self.kind, FaultKind::CorruptEnd(_) | FaultKind::SessionNeeds(_))
+        use FaultKind::{CorruptEnd, ForeignSegment, Manifest, OtherDirectory, SessionNeeds};
+        let stops = matches!(
+            self.kind,
+            Manifest(_) | ForeignSegment(_) | OtherDirectory(_) | CorruptEnd(_) | SessionNeeds(_)
+        );
+        stops && [INPUT, EVENTS, STATE].contains(&self.journal.as_str()) || self.outdates_events()
     }
 
     /// Whether a session has lost its newest commands. Its events must then be rebuilt, because some of them
