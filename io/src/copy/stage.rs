@@ -184,7 +184,7 @@ impl Stage<'_> {
             for copy in [&kept].into_iter().chain(leaving.contains_key(&id).then_some(&segment)) {
                 match to.open(copy, Access::Read).and_then(|file| to.len(&file)) {
                     Ok(len) => {
-                        copies.push(compare_records(&source, (to, copy), SegmentFile { id, len }, None)?)
+                        copies.push(compare_records(&source, (to, copy), SegmentFile { id, len }, None)?);
                     }
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(error) => return Err(self.to.failed()(failed(IoOperation::Open)(error))),
