@@ -25,8 +25,10 @@ pub struct Restore {
     reused_from: Option<Seq>,
     /// The number of the newest complete record of each subscription.
     complete_at: BTreeMap<SubscriptionId, Seq>,
-    /// The newest place at which records may be lost.
+    /// The number of the newest placeholder for a lost record.
     lost_at: Seq,
+    /// The newest number at which the records were copied, or have lost their end.
+    branched_at: Seq,
     shared: Box<Shared>,
 }
 
@@ -53,7 +55,7 @@ impl Restore {
     pub fn add_record(&mut self, seq: Seq, payload: &[u8]) -> Result<(), RestoreError> {
         self.end = seq.next();
         if payload.is_empty() {
-            self.lost_at = self.lost_at.max(seq);
+            self.lost_at = seq;
             return Ok(());
         }
         let too_high = Err(RestoreError { seq, cause: SbeError::TooHigh("id of a subscription") });
@@ -98,7 +100,7 @@ impl Restore {
     /// record may have had the gap for reused numbers.
     #[doc(hidden)]
     pub fn set_own_history(&mut self, history: &History) {
-        self.lost_at = self.lost_at.max(history.branch_points().last().unwrap_or_default());
+        self.branched_at = history.branch_points().last().unwrap_or_default();
     }
 
     /// Returns the name of each durable subscription, and the first event that its subscriber still needs.
@@ -145,10 +147,13 @@ impl Restore {
         for (id, recorded) in self.subscriptions {
             names.insert(recorded.name.clone(), id);
             let mut subscription = Subscription::restored(recorded, RecordId::default());
-            let mut reused_from = self.reused_from;
-            if self.complete_at.get(&id).is_some_and(|at| *at < self.lost_at) {
-                reused_from =
-                    reused_from.into_iter().chain(subscription.unreported_branch(&self.history)).min();
+            let is_before = |place| self.complete_at.get(&id).is_some_and(|at| *at < place);
+            // A copy branches the events too, and has lost nothing.
+            let may_lack =
+                is_before(self.lost_at) || is_before(self.branched_at) && self.reused_from.is_none();
+            let earlier = subscription.unreported_branch(&self.history).filter(|_| may_lack);
+            let reused_from = self.reused_from.into_iter().chain(earlier).min();
+            if is_before(self.lost_at.max(self.branched_at)) {
                 // A new complete record ends the doubt, before an operator can move the position.
                 subscription.touch(Unrecorded::Everything);
             }

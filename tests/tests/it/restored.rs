@@ -73,5 +73,8 @@ fn a_position_that_the_operator_moves_after_a_restore_gets_no_new_gap() {
     let path = root.path().join("restored");
     restored(root.path(), &path);
     EventBus::open(&path).unwrap().force_acknowledge("behind", Seq::new(8)).unwrap();
-    assert_eq!(next(&path, "behind"), Ok(9));
+    let again = root.path().join("again");
+    restore_directory(&path, &again, None).unwrap();
+    drop(EventBus::open(&again).unwrap());
+    assert_eq!([next(&path, "behind"), next(&again, "behind")], [Ok(9); 2]);
 }
