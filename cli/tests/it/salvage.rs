@@ -421,3 +421,16 @@ fn a_salvage_replaces_no_interrupted_copy_that_was_used_or_is_a_backup() {
     interrupt(&backup, 0);
     salvage(&place, "backup").fails(2, &["already contains a journal"]);
 }
+
+#[test]
+fn a_salvage_replaces_no_copy_to_which_a_release_without_switches_has_appended() {
+    let place = several_segments();
+    let (used, manifest) = (place.sibling("used"), place.sibling("used").join("event-journal.manifest"));
+    salvage(&place, "used").succeeds();
+    let unchanged = fs::read(&manifest).unwrap();
+    feed(program("record").arg(&used), b"1\n").succeeds();
+    fs::write(manifest, unchanged).unwrap();
+    interrupt(&used, 1);
+    salvage(&place, "used").fails(2, &["already contains a journal"]);
+    assert_eq!(cat(&used).len(), 201);
+}

@@ -206,6 +206,12 @@ impl Survey {
         Some((extent.oldest.max(self.trimmed().unwrap_or_default()), extent.end))
     }
 
+    /// Whether the journal ends where its manifest says. A release without manifests may have appended to it.
+    #[must_use]
+    pub fn ends_as_stated(&self) -> bool {
+        self.manifest().zip(self.extent.as_ref()).is_some_and(|(manifest, extent)| extent.end == manifest.end)
+    }
+
     /// The trimmed records that the files still have.
     #[must_use]
     pub fn trimmed_but_present(&self) -> Range<Seq> {

@@ -20,6 +20,7 @@ use crate::disk::listing::entries;
 use crate::disk::manifest::manifest_of;
 use crate::disk::whole_file::replace_whole;
 use crate::journal::opening::{Opened, open_journal};
+use crate::read::as_opened::as_opened;
 use crate::read::inspect::{InspectError, inspect_at_rest};
 use crate::read::reader::ReadStep;
 use crate::read::salvage::{JournalSalvage, SalvageFile, Salvaged};
@@ -95,8 +96,13 @@ impl SalvageSource {
         notes: Notes<'_>,
     ) -> Result<Vec<Fault>, BackupError> {
         let found = to.begin_again()?;
-        let is_replaced =
-            |journal| found.was_interrupted && self.journals.iter().any(|(name, _)| name == journal);
+        let earlier = as_opened(Arc::clone(&to.disk))?;
+        let is_replaced = |journal| {
+            found.was_interrupted
+                && self.journals.iter().any(|(name, _)| name == journal)
+                && survey(&earlier, journal, ScanOptions::default(), 1)
+                    .is_ok_and(|(it, _)| it.ends_as_stated())
+        };
         if let Some(journal) = found.journals.iter().find(|journal| !is_replaced(*journal)).cloned() {
             return Err(BackupError::Exists { path: to.path.clone(), journal });
         }
