@@ -34,7 +34,7 @@ use strandline::session::{
 };
 use strandline::tools::{faults_of, provenance};
 use strandline::{Directory, Disk, Engine, InspectError, Seq, open_to_read};
-use strandline_core::directory::Fault;
+use strandline_core::directory::{EVENTS, Fault};
 
 use crate::outcome::{Failure, Outcome, exit_code};
 use crate::output::progress::Progress;
@@ -176,8 +176,9 @@ fn open(flags: &Flags) -> Result<Arc<dyn Disk>, Failure> {
     let place = flags.directory.display().to_string();
     let read = |path| open_to_read(path).map_err(|error| Failure::cannot_run(error).context(place.clone()));
     let disk = read(&flags.directory)?;
-    // The states report a directory that cannot be read.
-    if let Some(fault) = faults_of(&disk).into_iter().flatten().find(Fault::stops_session) {
+    // The states report a directory that cannot be read, and need no events.
+    let stops = |fault: &Fault| fault.stops_session() && fault.journal.as_str() != EVENTS;
+    if let Some(fault) = faults_of(&disk).into_iter().flatten().find(stops) {
         return Err(Failure::problem(fault).context(place));
     }
     flags.archive.as_ref().map_or(Ok(Arc::clone(&disk)), |archive| Ok(with_archive(disk, read(archive)?)))
