@@ -40,6 +40,8 @@ use crate::output::terminal::{print_table, shell_word};
 /// too, and the next backup removes their copies.
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("bound").args(["max_size", "max_age", "through"]).required(true).multiple(true))]
+#[command(override_usage = "strandline compact [OPTIONS] <--max-size <SIZE>|--max-age <DURATION>> <DIR>
+       strandline compact [OPTIONS] --through <NUMBER> <DIR>")]
 pub(crate) struct Flags {
     /// Directory of an event bus, or of a journal named event-journal
     #[arg(value_name = "DIR")]
