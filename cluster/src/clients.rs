@@ -125,11 +125,12 @@ impl Clients {
     }
 
     /// Waits until there is room for another command.
-    fn wait_for_room(&self, deadline: Instant) -> Result<MutexGuard<'_, State>, SubmitError> {
+    fn wait_for_room(&self, deadline: Option<Instant>) -> Result<MutexGuard<'_, State>, SubmitError> {
         let mut state = self.lock();
         while state.stopped.is_none() && state.waiting.len() >= self.waiting_max {
-            let rest = deadline.checked_duration_since(Instant::now());
-            let rest = rest.ok_or_else(|| SubmitError::Unconfirmed(self.vitals.cause()))?;
+            let rest =
+                deadline.map_or(Some(DEADLINE), |deadline| deadline.checked_duration_since(Instant::now()));
+            let rest = rest.ok_or_else(|| SubmitError::NoRoom(self.vitals.cause()))?;
             (state, _) = self.answered.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner);
         }
         match &state.stopped {
@@ -144,9 +145,13 @@ impl Clients {
         if self.vitals.refusal().is_some() && self.stopped().is_none() {
             return Err(SubmitError::Unconfirmed(self.vitals.cause()));
         }
-        let deadline = Instant::now() + DEADLINE;
-        let waiting = Waiting { number, deadline: Some(deadline), sender };
-        if let Some(replaced) = self.wait_for_room(deadline)?.waiting.insert(client.into(), waiting) {
+        let deadline = Some(Instant::now() + DEADLINE);
+        let mut state = self.wait_for_room(deadline).map_err(|error| match error {
+            // The client may have sent this command before.
+            SubmitError::NoRoom(why) => SubmitError::Unconfirmed(why),
+            error => error,
+        })?;
+        if let Some(replaced) = state.waiting.insert(client.into(), Waiting { number, deadline, sender }) {
             // The receiver may be gone, because the client's connection was lost.
             let _ = replaced.sender.send(Err(SubmitError::Replaced));
         }
@@ -157,7 +162,7 @@ impl Clients {
     /// that it gets.
     ///
     /// A name has one command at a time. So the order in which the commands reach the leader does not matter.
-    pub(crate) fn add_own(&self, deadline: Instant) -> Result<(Arc<str>, u64, Ticket), SubmitError> {
+    pub(crate) fn add_own(&self, deadline: Option<Instant>) -> Result<(Arc<str>, u64, Ticket), SubmitError> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.wait_for_room(deadline)?;
         let (name, last) = state.free.pop().unwrap_or_else(|| {
@@ -249,7 +254,7 @@ mod tests {
     fn only_a_command_that_its_client_can_repeat_expires() {
         let clients = Clients::new(String::new(), 2, Vitals::new());
         let (before, numbered, (.., own)) =
-            (Instant::now(), clients.add("shop", 1).unwrap(), clients.add_own(Instant::now()).unwrap());
+            (Instant::now(), clients.add("shop", 1).unwrap(), clients.add_own(None).unwrap());
         clients.expire(before);
         let numbered = numbered.wait_timeout(Duration::ZERO).unwrap_err();
         clients.expire(Instant::now() + DEADLINE);
@@ -260,8 +265,8 @@ mod tests {
     #[test]
     fn a_command_of_the_program_waits_for_room_only_until_its_deadline() {
         let clients = Clients::new(String::new(), 1, Vitals::new());
-        let _waiting = clients.add_own(Instant::now()).unwrap();
-        assert!(matches!(clients.add_own(Instant::now()), Err(SubmitError::Unconfirmed(_))));
+        let _waiting = clients.add_own(None).unwrap();
+        assert!(matches!(clients.add_own(Some(Instant::now())), Err(SubmitError::NoRoom(_))));
         assert_eq!(clients.lock().waiting.len(), 1);
     }
 }

@@ -30,12 +30,12 @@ pub enum ClusterOpenError {
     Start(SbeError),
     /// The journal of this node has other commands or events than the log.
     #[error(
-        "{what} {number} in the journal differs from the one in the log; earlier ones are equal as far as both still have them. First save the {what}s of this directory, because clients may have answers for them: `strandline backup DIR --to SAVED`. Then give the node a copy of the directory of another node, and send the saved {what}s again. The cause is a wrong directory, a run without the cluster, or a log that has lost records"
+        "{what} {number} in the journal differs from the one in the log, or is the first that may differ. First save the {what}s of this directory, because clients may have answers for them: `strandline backup DIR --to SAVED`. Then give the node a copy of the directory of another node, and send the saved {what}s again. The cause is a wrong directory, a run without the cluster, or a log that has lost records"
     )]
     Differs {
         /// `command` for a session, `event` for an event bus.
         what: &'static str,
-        /// The number of a different one.
+        /// The number of the first one that may differ.
         number: Seq,
     },
     /// The log has no records anymore. Nodes do not return this, because they begin an empty log again.
@@ -131,4 +131,7 @@ pub enum SubmitError {
         "the cluster has not confirmed the command, so submit it again with the same number, to any node: {0}"
     )]
     Unconfirmed(Box<str>),
+    /// Too many commands wait for answers, for this reason. This one was not sent.
+    #[error("too many commands wait for answers, so this one was not sent; submit it again later: {0}")]
+    NoRoom(Box<str>),
 }

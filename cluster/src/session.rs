@@ -3,7 +3,7 @@
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use strandline::session::{Session, SessionJournal, SessionOpenError, SessionSettings, Setup};
@@ -23,7 +23,6 @@ use crate::executor::Executor;
 use crate::link::Link;
 use crate::local::{begin, find, setup_of};
 use crate::network::Network;
-use crate::vitals::DEADLINE;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
 /// The maximum length of a command in bytes. A log such as JetStream accepts messages of 1 MiB by default.
@@ -84,11 +83,22 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     /// [`Ticket::wait_timeout`], and keep the ticket.
     ///
     /// # Errors
-    /// Returns a [`SubmitError`] if the node stopped, the command is too long, or there was no room for 20
-    /// seconds. The command was then not sent.
+    /// Returns a [`SubmitError`] if the node stopped or the command is too long.
     pub fn submit(&self, command: &[u8]) -> Result<Ticket, SubmitError> {
+        self.submit_by(command, None)
+    }
+
+    /// Works like [`submit`](Self::submit), but waits for room for at most this time.
+    ///
+    /// # Errors
+    /// Also returns [`SubmitError::NoRoom`]. The command was then not sent.
+    pub fn submit_timeout(&self, command: &[u8], timeout: Duration) -> Result<Ticket, SubmitError> {
+        self.submit_by(command, Instant::now().checked_add(timeout))
+    }
+
+    fn submit_by(&self, command: &[u8], deadline: Option<Instant>) -> Result<Ticket, SubmitError> {
         check_len("command", command.len(), COMMAND_BYTES_MAX)?;
-        let (client, number, ticket) = self.shared.clients.add_own(Instant::now() + DEADLINE)?;
+        let (client, number, ticket) = self.shared.clients.add_own(deadline)?;
         self.send(NumberedCommand { client: &client, number, command });
         Ok(ticket)
     }

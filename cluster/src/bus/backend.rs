@@ -9,7 +9,7 @@ use strandline::bus::{
 };
 use strandline::{AppendError, CommitCounts, EventDraft, Seq};
 use strandline_core::cluster::{Health, SubscriptionChange};
-use strandline_core::{Event, ReadError};
+use strandline_core::{Event, HistoryId, ReadError};
 use strandline_http::{Backend, JournalStatus, ThreadedSubscriber};
 use tokio::time::timeout;
 
@@ -65,6 +65,19 @@ impl Backend for ReplicatedBus {
             let _ = self.acknowledge(AckRequest { connection: subscriber.connection(), sequence }).await;
         }
         Ok(subscriber.into())
+    }
+
+    async fn subscribe_in(
+        &self,
+        _: HistoryId,
+        mut request: SubscribeRequest,
+    ) -> Result<ThreadedSubscriber, EventBusError> {
+        if request.name.is_some() {
+            // A node that is behind may not know the subscription yet.
+            self.confirm(Seq::LAST).await?;
+            self.local().with_core(|core, events| core.distrust_position(&mut request, events.durable_end()));
+        }
+        self.subscribe(request).await
     }
 
     async fn acknowledge(&self, ack: AckRequest) -> Result<(), EventBusError> {

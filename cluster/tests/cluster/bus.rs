@@ -205,7 +205,7 @@ fn a_bus_with_other_events_is_refused() {
     (0..10).for_each(|_| _ = other.publish(EventDraft::new("placed", "/shop", b"other")).unwrap());
     drop(other);
     let refused = nodes.try_open(0).err().unwrap();
-    assert!(refused.starts_with("event 4 in the journal differs"), "{refused}");
+    assert!(refused.starts_with("event 1 in the journal differs"), "{refused}");
     assert_eq!(runtime.block_on(publish(&a, "5")), Ok(Seq::new(5)));
 }
 

@@ -13,7 +13,9 @@ use super::gap::{GapReason, RecordedGap};
 use super::lifecycle::Trigger;
 use super::record::{LogPlace, Record};
 use super::subscribe::{check_request, record_bytes};
-use super::{AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription, Unrecorded};
+use super::{
+    AckMode, AcknowledgeError, EventBus, SubscribeError, SubscribeRequest, Subscription, Unrecorded,
+};
 use crate::{EventFraming, Filter, History, HistoryId, Seq, Timestamp, View};
 
 /// The place is recorded at least after this number of records or bytes. A killed node reads these again.
@@ -144,10 +146,11 @@ impl EventBus {
         may_lack
     }
 
-    /// Notes that the log has more events than the bus. So a gap past its end may only have resulted from
-    /// that, and the version of another node replaces the subscription. Returns whether there is such a gap.
+    /// Notes that the log has more events than the bus. So a gap past its end that it gave without the cluster
+    /// may only have resulted from that, and the version of another node replaces the subscription. Returns
+    /// whether there is such a gap.
     pub(crate) fn doubt_past_ends(&mut self) -> bool {
-        let is_known = |name: &str| self.shared.outside.get(name) != Some(&false);
+        let is_known = |name: &str| self.shared.outside.get(name) == Some(&true);
         let names = self.names.keys().filter(|name| self.is_past_end(name) && is_known(name));
         let names: Vec<_> = names.cloned().collect();
         for name in &names {
@@ -195,6 +198,23 @@ impl EventBus {
         let position = request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO);
         if left_at.is_some() && position >= left_at {
             request.last_sequence = Some(PAST_END);
+        }
+    }
+
+    /// Corrects the request of a subscriber whose position comes from a server that ran alone, and so may name
+    /// other events. It continues at the stored position. Without one, it gets a gap. `end` is the end of the
+    /// events.
+    #[doc(hidden)]
+    pub fn distrust_position(&self, request: &mut SubscribeRequest, end: Seq) {
+        let position = request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO);
+        let Some((name, position)) = request.name.as_deref().zip(position) else { return };
+        match self.find(name) {
+            None => request.last_sequence = Some(PAST_END),
+            // Other subscribers acknowledge only with their position.
+            Some(_) if position < end && request.ack_mode == AckMode::Explicit => {
+                (request.last_sequence, request.received) = (None, None);
+            }
+            Some(_) => {}
         }
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::bus_record::EventBlock;
 use super::log::{LogUnavailable, SharedLog};
 use super::position::{LogEnd, PositionError, begin_log, end_of, find_bus_position};
-use super::record::{LogRecord, checksum};
+use super::record::{Block, LogRecord, checksum};
 use super::tail::BLOCK_BYTES;
 use crate::bus::record::LogPlace;
 use crate::sbe::SbeError;
@@ -110,7 +110,7 @@ pub async fn join_bus<L: SharedLog>(
         let (_, record) = log.fetch(by_events.position.next()).await?;
         let compare = |record: &LogRecord<'_>| compare_record(own, record);
         if let Ok(Err(found)) = LogRecord::decode(&record).map(|record| compare(&record)) {
-            return Err(earliest_difference(log, found, compare).await);
+            return Err(earliest_difference(log, (found, unproven_from(own)), compare).await);
         }
     }
     // Both have given out these numbers, and the journal no longer has an event to compare.
@@ -161,29 +161,44 @@ async fn record_with<L: SharedLog>(log: &L, number: Seq) -> Result<Bytes, Positi
     Ok(log.fetch(before.position.next()).await?.1)
 }
 
-/// If `found` is a difference, searches the first one, from which the operator must save the node's own events
-/// or commands. Two histories share everything up to one number, and then nothing.
+/// If `found` is a difference, searches the first one, from which the operator must save the node's own
+/// events or commands. Two histories share everything up to one number, and then nothing. If the log lacks
+/// the number before the difference, everything from `unproven` on may differ.
 pub(super) async fn earliest_difference<L: SharedLog>(
     log: &L,
-    found: JoinError,
+    (found, unproven): (JoinError, Seq),
     compare: impl Fn(&LogRecord<'_>) -> Result<(), JoinError>,
 ) -> JoinError {
     let JoinError::Differs(mut differs) = found else { return found };
-    let mut equal_before = Seq::new(1);
-    while equal_before < differs {
-        let middle = Seq::new(equal_before.get().midpoint(differs.get()));
+    let (mut low, mut is_proven) = (Seq::new(1), true);
+    while low < differs {
+        let middle = Seq::new(low.get().midpoint(differs.get()));
         let record = match record_with(log, middle).await {
             Err(PositionError::Trimmed { .. }) => None,
             Err(error) => return error.into(),
             Ok(record) => Some(record),
         };
-        match record.as_ref().and_then(|record| LogRecord::decode(record).ok()).map(|it| compare(&it)) {
+        let has_middle = |record: &LogRecord<'_>| match record {
+            LogRecord::Events(EventBlock { first, .. }) | LogRecord::Block(Block { first, .. }) => {
+                *first <= middle
+            }
+            _ => false,
+        };
+        let record = record.as_ref().and_then(|record| LogRecord::decode(record).ok()).filter(has_middle);
+        match record.as_ref().map(&compare) {
             Some(Err(JoinError::Differs(number))) if number <= middle => differs = number,
-            None | Some(Ok(()) | Err(JoinError::Differs(_))) => equal_before = middle.next(),
+            None | Some(Ok(()) | Err(JoinError::Differs(_))) => {
+                (low, is_proven) = (middle.next(), record.is_some());
+            }
             Some(Err(error)) => return error,
         }
     }
-    JoinError::Differs(differs)
+    JoinError::Differs(if is_proven { differs } else { differs.min(unproven) })
+}
+
+/// Returns the first event that may differ from the log, as far as the bus knows.
+fn unproven_from(own: &impl OwnBus) -> Seq {
+    own.left_at().unwrap_or(own.retained().start)
 }
 
 /// Refuses a journal with a placeholder for an event that the log has. The node would give a gap for that event,
@@ -252,9 +267,9 @@ fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<(Seq, bool), JoinEr
     if engine != ID {
         return Err(JoinError::NoBus);
     }
-    let own = checksum_before(own, next);
-    if !last.is_empty() && !own.is_empty() && last != own {
-        return Err(JoinError::Differs(next.previous()));
+    let ours = checksum_before(own, next);
+    if !last.is_empty() && !ours.is_empty() && last != ours {
+        return Err(JoinError::Differs(next.previous().min(unproven_from(own))));
     }
     Ok((next, false))
 }

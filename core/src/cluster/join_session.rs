@@ -37,7 +37,7 @@ pub async fn join_session<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Resu
         LogRecord::Block(block) => compare_commands(own, block.first, &block.commands),
         _ => Ok(()),
     };
-    Err(earliest_difference(log, found, compare).await)
+    Err(earliest_difference(log, (found, Seq::new(1)), compare).await)
 }
 
 async fn find_and_compare<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Result<LogEnd, JoinError> {

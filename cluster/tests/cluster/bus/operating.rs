@@ -389,6 +389,10 @@ async fn a_refusal_names_the_first_event_that_differs() {
     publish_all(&nodes.open(1), 7..=20).await;
     let refused = nodes.try_open(0).err().unwrap();
     assert!(refused.starts_with("event 7 in the journal differs"), "{refused}");
+    // Nothing shows anymore that the earlier events are equal.
+    nodes.log.trim(Seq::new(nodes.log.end().get() - 9));
+    let refused = nodes.try_open(0).err().unwrap();
+    assert!(refused.starts_with("event 1 in the journal differs"), "{refused}");
 }
 
 #[tokio::test]
@@ -418,4 +422,36 @@ async fn a_node_that_is_too_small_for_an_event_names_its_limit() {
     let b = Cluster::new("b", nodes.log.clone(), nodes.network.clone()).unwrap().bus(small).unwrap();
     until(|| b.stopped().is_some());
     assert!(b.stopped().unwrap().contains("--max-size"));
+}
+
+#[tokio::test]
+async fn a_position_from_a_lone_node_skips_no_event_of_the_cluster() {
+    use strandline::bus::Received;
+    use strandline_http::Subscriber as _;
+
+    let nodes = Nodes::new(1);
+    let a = nodes.open(0);
+    create(&a, "known", 0).await;
+    publish_all(&a, 1..=5).await;
+    for (name, expected) in [("known", Ok(1)), ("new", Err(GapReason::PastEnd))] {
+        let (history, request) =
+            ("00000000000000ff".parse().unwrap(), SubscribeRequest::durable(name).after(4));
+        let first = match a.subscribe_in(history, request).await.unwrap().recv().await.unwrap() {
+            Received::Events(batch) => Ok(batch.events().next().unwrap().seq.get()),
+            Received::Gap(gap) => Err(gap.reason),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(first, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_subscription_with_a_gap_stays_removed_when_a_node_returns() {
+    let nodes = Nodes::new(2);
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    create(&b, "billing", 99).await;
+    drop(b);
+    a.remove("billing").await.unwrap();
+    publish_all(&a, 1..=1).await;
+    assert_eq!([positions(&nodes.open(1)).await, positions(&a).await], [""; 2]);
 }
