@@ -1,8 +1,6 @@
 //! Backups, restores and salvages.
 
 use std::io;
-use std::ops::Range;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use rand::Rng as _;
@@ -26,11 +24,12 @@ fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: Arc<dyn Disk>) -> Checked<Copy
     request.run(from, &Destination::on(to, "live")).map_err(text)
 }
 
-/// A backup whose disk fails a range of its reads.
+/// A backup whose disk cannot read some files for a while.
 struct Unreliable {
     disk: SimDisk,
-    reads: AtomicU32,
-    failing: Range<u32>,
+    bad_files: Vec<String>,
+    /// Whether the file that was opened last is one of them, and how many more reads fail.
+    failing: Mutex<(bool, u32)>,
 }
 
 impl DiskLayer for Unreliable {
@@ -38,8 +37,14 @@ impl DiskLayer for Unreliable {
         &self.disk
     }
 
+    fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
+        self.failing.lock().expect("a panic ends the run").0 = self.bad_files.iter().any(|bad| bad == name);
+        self.disk.open(name, access)
+    }
+
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.failing.contains(&self.reads.fetch_add(1, Ordering::Relaxed)) {
+        if let (true, left @ 1..) = &mut *self.failing.lock().expect("a panic ends the run") {
+            *left -= 1;
             return Err(io::Error::other("a sector cannot be read"));
         }
         self.disk.read_at(file, offset, buffer)
@@ -80,10 +85,8 @@ impl World<'_> {
             (self.records(&self.live).unwrap_or_default(), SimDisk::from_state(self.live.clone()));
         let busy = Arc::new(Busy { program: Mutex::new((during, self.new_run(&live))), disk: live.clone() });
         let (disk, is_full) = self.recording(self.backup.clone());
-        let (from, count) = (self.choice.random_range(0..12), self.choice.random_range(1..24));
-        let failing = if self.choice.random_bool(0.25) { from..from + count } else { 0..0 };
-        let may_fail = is_full || !failing.is_empty();
-        let to = Arc::new(Unreliable { disk: disk.clone(), reads: AtomicU32::new(0), failing });
+        let to = Arc::new(self.unreliable(&disk));
+        let may_fail = is_full || !to.bad_files.is_empty();
         let copied = copy(CopyKind::Backup, &(Arc::clone(&busy) as _), to);
         self.allow_drops(&before, &busy.program.lock().map_err(text)?.1);
         self.live = live.state();
@@ -113,6 +116,20 @@ impl World<'_> {
         self.backup_fits &=
             self.live.is_durable() && self.live.files().any(|(name, _)| name.ends_with(".manifest"));
         Ok(())
+    }
+
+    /// Sometimes makes the oldest segment of the backup unreadable, or all segments, or any file.
+    fn unreliable(&mut self, disk: &SimDisk) -> Unreliable {
+        let files = self.backup.files().map(|(name, _)| name.to_string());
+        let is_segment = |name: &String| name.ends_with(".seg");
+        let bad_files = match self.choice.random_range(0..12) {
+            0 | 1 => files.filter(is_segment).min().into_iter().collect(),
+            2 | 3 => files.filter(is_segment).collect(),
+            4 => files.choose(&mut self.choice).into_iter().collect(),
+            _ => Vec::new(),
+        };
+        let reads = if self.choice.random() { self.choice.random_range(1..5) } else { u32::MAX };
+        Unreliable { disk: disk.clone(), bad_files, failing: Mutex::new((false, reads)) }
     }
 
     /// Checks a state of the backup. If its success was reported, it must have the records `copied`.

@@ -74,11 +74,11 @@ pub(super) fn records(state: &DiskState, is_session: bool) -> Checked<Records> {
     Ok(records)
 }
 
-/// Searches for the time and the number of some events, and compares the results with a full scan.
+/// Searches for the time and the number of up to 100 events, and compares the results with a full scan.
 pub(super) fn check_searches(state: &DiskState) -> Checked {
     let mut all: Vec<(Seq, Timestamp)> = Vec::new();
     scan::<EventFraming>(state, EVENT_JOURNAL, |event| all.push((event.seq, event.timestamp)))?;
-    let (disk, samples) = (to_read(state)?, all.iter().step_by(1 + all.len() / 6));
+    let (disk, samples) = (to_read(state)?, all.iter().step_by(1 + all.len() / 100));
     for (from, since) in samples.flat_map(|(seq, time)| [(Some(*seq), None), (None, Some(*time))]) {
         let target = Target::Journal(name(EVENT_JOURNAL));
         let mut reader = VerifyingReader::<EventFraming>::start(
