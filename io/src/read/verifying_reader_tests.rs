@@ -70,6 +70,7 @@ fn a_reader_finds_all_events_since_a_time_and_reads_little_more() {
     let directory = Directory::open(root.path()).unwrap();
     let journal = journal(&directory);
     journal.trim_to(Seq::new(700)).unwrap();
+    journal.flush().unwrap();
     journal.append(EventDraft::new("t", "s", b"").at(time(5_001))).unwrap();
     let retained = || (700..=5_001).map(|n| (Seq::new(n), time(n)));
     for ms in (0..51_000).step_by(997).chain([i64::MIN, i64::MAX, 50_010, 50_011]) {
