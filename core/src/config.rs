@@ -71,8 +71,9 @@ pub enum Verify {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The format version of new segments, 1 or 2. Version 2 adds [marks](crate::Mark), which prove that
-    /// records were durable. Default 2.
+    /// The format version of new segments: 1, 2 or 3. Version 2 adds [marks](crate::Mark), which prove that
+    /// records were durable. Version 3 adds atomic batches, and a journal of version 2 changes to it with
+    /// its first batch. Default 2.
     pub version: u8,
     /// The first sequence number of a new journal. `None` for the default of the framing: 0 for records, 1
     /// for events.
@@ -90,10 +91,11 @@ pub struct Config {
     /// MiB. It also adds them to a reopened segment. For bulk loads, set the length to 0, because they sync
     /// too rarely to profit from the zeros. Default 64 MiB, a whole segment.
     pub preallocate_bytes: u64,
-    /// The maximum length of a payload in bytes. Default and upper limit 16 MiB.
+    /// The maximum length in bytes of a payload, and of all records of an atomic batch with their headers.
+    /// Default and upper limit 16 MiB.
     pub payload_bytes_max: usize,
     /// The maximum size in bytes of a commit: the records that the journal writes together. A larger record
-    /// gets its own commit. Default 1 MiB.
+    /// or atomic batch gets its own commit. Default 1 MiB.
     pub commit_bytes_max: usize,
     /// The maximum number of bytes that are accepted but not written yet. An append beyond this limit is
     /// refused. If no other record is pending, even a larger record is accepted, because it could never be
@@ -171,7 +173,7 @@ impl Config {
     }
 
     pub(crate) fn assert_valid(&self) {
-        assert!(matches!(self.version, 1 | 2), "format versions are 1 and 2");
+        assert!(matches!(self.version, 1..=3), "format versions are 1, 2 and 3");
         assert!(self.first_seq.is_none_or(|first| first <= Seq::LAST), "no record has this number");
     }
 

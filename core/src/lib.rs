@@ -44,7 +44,8 @@
 //!   back.
 //! - **I2, acknowledged records are recovered.** A durable record survives any crash, unless it was trimmed.
 //!   A written record, which the operating system has accepted, survives a process kill.
-//! - **I3, recovery returns a prefix** of the appended records, in order and byte for byte.
+//! - **I3, recovery returns a prefix** of the appended records, in order and byte for byte. It never
+//!   ends inside an atomic batch.
 //! - **I4, lost records stay lost.** Records that were truncated or rolled back never reappear, even after a
 //!   second crash.
 //! - **I5, numbers never restart.** After a recovery, the next sequence number follows the last recovered
@@ -78,6 +79,7 @@ extern crate alloc;
 
 pub mod bus;
 pub mod cluster;
+mod condition;
 mod config;
 #[doc(hidden)]
 pub mod copy;
@@ -100,12 +102,15 @@ pub mod session;
 mod time;
 
 pub use bus::retention::{DiskUsage, Retention, TrimReason};
+pub use condition::{Condition, ConditionError, Unmet};
 pub use config::{Config, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, RecoveryPolicy, SyncPolicy, Verify};
 pub use cursor::{Cursor, CursorStep, ReadError, ReadUpTo};
 pub use effect::{Answer, Completion, Effect, EffectId, ReadRequest};
 pub use failure::{IoCause, IoFailure, IoOperation, Shortage};
 pub use files::{FileKind, InvalidName, JournalName, Listing, SegmentFile};
 pub use filter::Filter;
+#[doc(hidden)]
+pub use framing::Links;
 pub use framing::{
     Batch, Bounds, Checksum, DraftError, Event, EventDraft, EventFraming, Frame, Framing, FramingKind,
     LOST_TYPE, Layout, Mark, OpaqueRecord, RESERVED_TYPES, RecordFraming, Records,

@@ -99,11 +99,11 @@ pub use read::segment_reader::Target;
 pub use read::verifying_reader::VerifyingReader;
 // Types of the core, so that a program needs only this crate.
 pub use strandline_core::{
-    Batch, Config, DraftError, Engine, Event, EventDraft, EventFraming, Events, Framing, FramingKind,
-    InvalidName, IoCause, IoFailure, IoOperation, JournalName, Listing, OpaqueRecord, Part, Poison, Proof,
-    ReadError, ReadUpTo, RecordFraming, RecoveryError, RecoveryPolicy, Refusal, Repair, Report, ScanOptions,
-    SegmentId, SegmentReport, SegmentView, Seq, Shortage, SyncPolicy, Timestamp, TornTail, Verdict, Verify,
-    View,
+    Batch, Condition, Config, DraftError, Engine, Event, EventDraft, EventFraming, Events, Framing,
+    FramingKind, InvalidName, IoCause, IoFailure, IoOperation, JournalName, Listing, OpaqueRecord, Part,
+    Poison, Proof, ReadError, ReadUpTo, RecordFraming, RecoveryError, RecoveryPolicy, Refusal, Repair,
+    Report, ScanOptions, SegmentId, SegmentReport, SegmentView, Seq, Shortage, SyncPolicy, Timestamp,
+    TornTail, Unmet, Verdict, Verify, View,
 };
 
 /// The state machines. This crate also re-exports their most important types at its root.

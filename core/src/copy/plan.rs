@@ -29,7 +29,8 @@ pub struct NotRetained {
 
 impl CopyPlan {
     /// Plans a copy of the scanned records before `until`, for which the view needs an index. `earlier` are
-    /// the journals of the directory that were read before this one.
+    /// the journals of the directory that were read before this one. An atomic batch that does not end before
+    /// `until` is left out.
     ///
     /// # Errors
     /// Returns [`NotRetained`] if no record before `until` is retained.
@@ -38,6 +39,7 @@ impl CopyPlan {
         earlier: &[&Survey],
         until: Option<Seq>,
     ) -> Result<Self, NotRetained> {
+        let until = until.map(|end| view.batch_start(end));
         if let Some(end) = until.filter(|end| *end <= view.first()) {
             return Err(NotRetained { end, first: view.first() });
         }
@@ -86,7 +88,7 @@ pub(crate) fn closing_mark<F: Framing>(
 ) -> Option<(u64, Bytes)> {
     assert!(first <= durable_end, "a copy does not end before its start");
     let mut bytes = BytesMut::new();
-    push_mark::<F>(&Mark { durable_end, salt: last.salt?, offset, first }, latest, &mut bytes);
+    push_mark::<F>(last.layout(), &Mark { durable_end, salt: last.salt?, offset, first }, latest, &mut bytes);
     Some((offset, bytes.freeze()))
 }
 

@@ -9,14 +9,14 @@ use bytes::{Bytes, BytesMut};
 use crate::config::Salts;
 use crate::directory::Budget;
 use crate::journal::push_mark;
-use crate::{Batch, EventFraming, Mark, SegmentView, Seq, Timestamp, View};
+use crate::{Batch, EventFraming, Framing as _, Layout, Mark, SegmentView, Seq, Timestamp, View};
 
 /// The new segments that replace one large segment.
 #[derive(Clone, Debug)]
 pub struct Split {
     /// The events of each new segment.
     pub pieces: Vec<Range<Seq>>,
-    has_marks: bool,
+    layout: Layout,
     latest: Option<Timestamp>,
     trimmed: Seq,
 }
@@ -26,11 +26,12 @@ impl Split {
     /// stay together, because they are dropped together. The view needs an index.
     #[must_use]
     pub fn plan(view: &View<EventFraming>, segment_bytes: u64, from: Seq) -> Vec<Self> {
+        let from = view.batch_start(from);
         let large =
             view.segments().filter(|segment| segment.is_larger_than(segment_bytes) && segment.end() > from);
         let splits = large.map(|segment| Self {
             pieces: pieces(segment, segment_bytes, from),
-            has_marks: segment.layout().has_marks(),
+            layout: segment.layout(),
             latest: segment.latest_before,
             trimmed: view.trimmed(),
         });
@@ -59,8 +60,11 @@ impl Split {
 fn pieces(segment: &SegmentView, bytes: u64, from: Seq) -> Vec<Range<Seq>> {
     let offset = |seq| segment.event_at(seq).unwrap_or(segment.bytes());
     let (mut pieces, mut start) = (Vec::new(), segment.first());
-    for seq in (from.max(start.next()).get()..segment.end().get()).map(Seq::new) {
-        if seq == from || offset(seq.next()) - offset(start) > bytes {
+    let mut end = segment.batch_end(from.max(start.next()));
+    while end < segment.end() {
+        let seq = end;
+        end = segment.batch_end(seq.next());
+        if seq == from || offset(end) - offset(start) > bytes {
             pieces.push(start..seq);
             start = seq;
         }
@@ -92,11 +96,15 @@ impl SplitWriter {
             self.split.latest = self.split.latest.or(earliest);
             self.mark(piece.start, &mut out);
         }
+        let mut is_in_batch = false;
         while let Some(frame) = events.pop_frame() {
+            is_in_batch = EventFraming::continues(&frame);
             out.extend_from_slice(&frame);
         }
         self.split.latest = self.split.latest.max(latest);
-        self.mark(events.end(), &mut out);
+        if !is_in_batch {
+            self.mark(events.end(), &mut out);
+        }
         *batch = batch.clone().since(events.end());
         self.piece += usize::from(events.end() == piece.end);
         let offset = self.offset;
@@ -111,9 +119,10 @@ impl SplitWriter {
     }
 
     fn mark(&self, durable_end: Seq, out: &mut BytesMut) {
-        if let (true, Some(latest)) = (self.split.has_marks, self.split.latest) {
+        if let (true, Some(latest)) = (self.split.layout.has_marks(), self.split.latest) {
             let (offset, first) = (self.offset + out.len() as u64, self.split.trimmed.min(durable_end));
-            push_mark::<EventFraming>(&Mark { durable_end, salt: self.salt, offset, first }, latest, out);
+            let mark = Mark { durable_end, salt: self.salt, offset, first };
+            push_mark::<EventFraming>(self.split.layout, &mark, latest, out);
         }
     }
 }

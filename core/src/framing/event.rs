@@ -1,13 +1,14 @@
 //! PCPJ, the framing of events.
 //!
-//! A frame has a header of 34 bytes, followed by type, source and payload. Files have no header. A version 2
-//! file begins with a mark, which is a frame with domain 0.
+//! A frame has a header of 34 bytes, followed by type, source and payload. Files have no header. From version
+//! 2 on, a file begins with a mark, which is a frame with domain 0. In version 3, the length of the payload
+//! also has the [`Links`].
 
 use bytes::{BufMut, BytesMut};
 
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, ISO_HDLC, find_flipped_bit};
+use super::{BATCH_VERSION, Links, i64_at, u16_at, u32_at, u64_at};
 use super::{Bounds, Checksum, DraftError, Frame, Framing, LOST_TYPE, Layout, Mark, RESERVED_TYPES};
-use super::{i64_at, u16_at, u32_at, u64_at};
 use crate::config::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::{Seq, Timestamp};
 
@@ -95,6 +96,7 @@ impl Framing for EventFraming {
     const MARK_START: [u8; 4] = Self::MAGIC;
     const FRAME_LEN_MIN: usize = HEADER;
     const PREFIX_LEN: usize = SEQ_AT;
+    const HAS_BATCHES: bool = true;
 
     fn layout(version: u8) -> Layout {
         let checksum = if version == 1 { Checksum::Undecided } else { Checksum::Castagnoli };
@@ -130,6 +132,20 @@ impl Framing for EventFraming {
     }
 
     fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: EventDraft<'_>, out: &mut BytesMut) {
+        Self::encode_linked((layout, Links::NONE), seq, now, draft, out);
+    }
+
+    fn links(frame: &[u8]) -> Links {
+        payload_field(frame).map_or(Links::NONE, |(links, _)| links)
+    }
+
+    fn encode_linked(
+        (layout, links): (Layout, Links),
+        seq: Seq,
+        now: Timestamp,
+        draft: EventDraft<'_>,
+        out: &mut BytesMut,
+    ) {
         let start = out.len();
         out.put_slice(&Self::MAGIC);
         out.put_u8(layout.version);
@@ -137,7 +153,7 @@ impl Framing for EventFraming {
         // `measure` has checked that every length fits its field.
         out.put_u16_le(u16::try_from(draft.event_type.len()).unwrap_or(u16::MAX));
         out.put_u16_le(u16::try_from(draft.source.len()).unwrap_or(u16::MAX));
-        out.put_u32_le(u32::try_from(draft.payload.len()).unwrap_or(u32::MAX));
+        out.put_u32_le(links.join(draft.payload.len()));
         out.put_u64_le(seq.get());
         out.put_i64_le(Self::time(draft, now).as_millis());
         let covered = crc32c::crc32c(out.get(start..).unwrap_or_default());
@@ -160,13 +176,17 @@ impl Framing for EventFraming {
         draft.timestamp.unwrap_or(now)
     }
 
-    fn encode_mark(mark: &Mark, latest: Timestamp, mut out: &mut [u8]) {
+    fn encode_mark(mark: &Mark, latest: Timestamp, out: &mut [u8]) {
+        Self::encode_mark_in(Self::layout(2), mark, latest, out);
+    }
+
+    fn encode_mark_in(layout: Layout, mark: &Mark, latest: Timestamp, mut out: &mut [u8]) {
         assert_eq!(out.len(), Self::MARK_LEN, "a mark has a fixed length");
         let mut header = [0u8; CHECKSUM_AT];
         {
             let mut fields = header.as_mut_slice();
             fields.put_slice(&Self::MAGIC);
-            fields.put_u8(2);
+            fields.put_u8(layout.version);
             fields.put_u8(DOMAIN_MARK);
             fields.put_u16_le(0);
             fields.put_u16_le(0);
@@ -209,7 +229,7 @@ impl Framing for EventFraming {
         if !crc_of_version_2(frame) {
             return Frame::Corrupt;
         }
-        // A version 2 mark is recognised even in a version 1 file, because it shows that the version number
+        // A mark is recognised even in a version 1 file, because it shows that the version number
         // is corrupt. Any other frame must have the version of its segment.
         match (Self::parse_mark(frame), Self::decode(frame)) {
             (Some(mark), _) => Frame::Mark(mark),
@@ -271,8 +291,11 @@ impl Framing for EventFraming {
         if bytes.len() < Self::MARK_LEN || !bytes.starts_with(&Self::MAGIC) {
             return None;
         }
-        let shape = (bytes.get(VERSION_AT)?, bytes.get(DOMAIN_AT)?, lengths(bytes)?);
-        if shape != (&2, &DOMAIN_MARK, Lengths { event_type: 0, source: 0, payload: MARK_PAYLOAD }) {
+        let shape = (bytes.get(DOMAIN_AT)?, lengths(bytes)?, Self::links(bytes));
+        let lengths = Lengths { event_type: 0, source: 0, payload: MARK_PAYLOAD };
+        if !(2..=BATCH_VERSION).contains(bytes.get(VERSION_AT)?)
+            || shape != (&DOMAIN_MARK, lengths, Links::NONE)
+        {
             return None;
         }
         Some(Mark {
@@ -310,8 +333,14 @@ fn lengths(frame: &[u8]) -> Option<Lengths> {
     Some(Lengths {
         event_type: usize::from(u16_at(frame, TYPE_LEN_AT)?),
         source: usize::from(u16_at(frame, SOURCE_LEN_AT)?),
-        payload: usize::try_from(u32_at(frame, PAYLOAD_LEN_AT)?).ok()?,
+        payload: usize::try_from(payload_field(frame)?.1).ok()?,
     })
+}
+
+/// Returns the links and the length of the payload.
+fn payload_field(frame: &[u8]) -> Option<(Links, u32)> {
+    let word = u32_at(frame, PAYLOAD_LEN_AT)?;
+    Some(if frame.get(VERSION_AT) == Some(&BATCH_VERSION) { Links::split(word) } else { (Links::NONE, word) })
 }
 
 fn crc_of_version_2(frame: &[u8]) -> bool {

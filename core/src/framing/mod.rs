@@ -42,6 +42,9 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     const FRAME_LEN_MIN: usize;
     /// Number of bytes that are needed to read the length of a frame.
     const PREFIX_LEN: usize;
+    /// Whether the framing has format version 3, which stores atomic batches.
+    #[doc(hidden)]
+    const HAS_BATCHES: bool = false;
 
     /// Returns the layout of a segment of this version. For version 1 events, the checksum algorithm is
     /// undecided until the first events are read.
@@ -66,6 +69,31 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     /// Appends the frame of a record that [`measure`](Self::measure) has accepted.
     fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: Self::Draft<'_>, out: &mut BytesMut);
 
+    /// Like [`encode`](Self::encode), for a record of an atomic batch.
+    #[doc(hidden)]
+    fn encode_linked(
+        (layout, _): (Layout, Links),
+        seq: Seq,
+        now: Timestamp,
+        draft: Self::Draft<'_>,
+        out: &mut BytesMut,
+    ) {
+        Self::encode(layout, seq, now, draft, out);
+    }
+
+    /// Returns the place of a frame in its atomic batch. Does not verify the frame.
+    #[doc(hidden)]
+    #[must_use]
+    fn links(_frame: &[u8]) -> Links {
+        Links::NONE
+    }
+
+    /// Whether another record of the same atomic batch follows this frame. Does not verify the frame.
+    #[must_use]
+    fn continues(frame: &[u8]) -> bool {
+        Self::links(frame).next
+    }
+
     /// Returns the time that the record will have if it is appended at `now`.
     fn time(draft: Self::Draft<'_>, now: Timestamp) -> Timestamp;
 
@@ -74,6 +102,12 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     /// # Panics
     /// Panics if the length of `out` is not [`MARK_LEN`](Self::MARK_LEN).
     fn encode_mark(mark: &Mark, latest: Timestamp, out: &mut [u8]);
+
+    /// Like [`encode_mark`](Self::encode_mark), for a segment with this layout.
+    #[doc(hidden)]
+    fn encode_mark_in(_layout: Layout, mark: &Mark, latest: Timestamp, out: &mut [u8]) {
+        Self::encode_mark(mark, latest, out);
+    }
 
     /// Returns the length of the frame that begins with `prefix`, from its first
     /// [`PREFIX_LEN`](Self::PREFIX_LEN) bytes.
@@ -142,7 +176,7 @@ impl FramingKind {
 /// The layout of all frames in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// The format version, 1 or 2.
+    /// The format version: 1, 2 or 3.
     pub version: u8,
     /// The checksum algorithm of the frames. Only version 1 events support more than one.
     pub checksum: Checksum,
@@ -153,6 +187,58 @@ impl Layout {
     #[must_use]
     pub const fn has_marks(self) -> bool {
         self.version >= 2
+    }
+
+    /// Whether segments with this layout can contain atomic batches.
+    pub(crate) const fn has_batches(self) -> bool {
+        self.version >= BATCH_VERSION
+    }
+
+    /// Whether a journal that is set to `version` continues with this layout. After its first atomic batch,
+    /// it does not return to version 2.
+    pub(crate) const fn serves(self, version: u8) -> bool {
+        self.version == version || self.has_batches() && version == 2
+    }
+}
+
+/// The format version that adds atomic batches.
+pub(crate) const BATCH_VERSION: u8 = 3;
+
+/// The neighbours of a record in its atomic batch. Recovery needs only `next`. With `previous`, a salvage
+/// recognises the rest of a batch whose beginning is corrupt.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Links {
+    /// Whether the record before this one belongs to the same batch.
+    pub previous: bool,
+    /// Whether the record after this one belongs to the same batch.
+    pub next: bool,
+}
+
+impl Links {
+    /// The links of a record outside of any batch.
+    pub const NONE: Self = Self { previous: false, next: false };
+    const PREVIOUS: u32 = 1 << 29;
+    const NEXT: u32 = 1 << 30;
+
+    /// Returns the links of the record at `index` in a batch of `len` records.
+    #[must_use]
+    pub const fn at(index: usize, len: usize) -> Self {
+        Self { previous: index > 0, next: index.saturating_add(1) < len }
+    }
+
+    /// Splits the stored length of a payload into the links and the length itself.
+    const fn split(word: u32) -> (Self, u32) {
+        let links = Self { previous: word & Self::PREVIOUS != 0, next: word & Self::NEXT != 0 };
+        (links, word & !(Self::PREVIOUS | Self::NEXT))
+    }
+
+    /// Returns the length of a payload as it is stored.
+    fn join(self, len: usize) -> u32 {
+        // `measure` has checked that the length fits.
+        let len = u32::try_from(len).unwrap_or(u32::MAX);
+        len | if self.previous { Self::PREVIOUS } else { 0 } | if self.next { Self::NEXT } else { 0 }
     }
 }
 
@@ -260,6 +346,22 @@ pub enum DraftError {
     /// Event domain 0 is reserved for the journal.
     #[error("event domain 0 is reserved for the journal; use 1 to 255")]
     DomainReserved,
+    /// An atomic batch is longer than the limit for one payload.
+    #[error(
+        "the atomic batch has {len} bytes with its headers, but the limit is {max}; use smaller batches, or store large payloads elsewhere"
+    )]
+    BatchTooLong {
+        /// The length of the stored records in bytes.
+        len: usize,
+        /// The maximum length in bytes.
+        max: usize,
+    },
+    /// An atomic batch has no records.
+    #[error("the atomic batch is empty; pass at least one record")]
+    EmptyBatch,
+    /// The journal is set to format version 1, which has no atomic batches.
+    #[error("format version 1 cannot store atomic batches; open the journal with the default version")]
+    BatchInVersion1,
 }
 
 /// The result of checking the first frame of a buffer.
@@ -282,7 +384,7 @@ pub(crate) enum Front<'a, F: Framing> {
 
 /// Checks the first frame in `bytes`. All readers use this function, so that they agree.
 pub(crate) fn front<F: Framing>(layout: Layout, bytes: &[u8]) -> Front<'_, F> {
-    let len = match F::bounds(bytes) {
+    let len = match bounds_in::<F>(layout, bytes) {
         Bounds::Short => return Front::Incomplete { need: F::PREFIX_LEN },
         Bounds::Unreadable => return Front::Unreadable,
         Bounds::Len(len) => len,
@@ -291,6 +393,24 @@ pub(crate) fn front<F: Framing>(layout: Layout, bytes: &[u8]) -> Front<'_, F> {
         Some(whole) => Front::Whole { len, frame: F::check(layout, whole) },
         None => Front::Incomplete { need: len },
     }
+}
+
+/// Like [`Framing::bounds`], for a segment with this layout. In version 1, the bits of [`Links`] are a part of
+/// the length.
+pub(crate) fn bounds_in<F: Framing>(layout: Layout, bytes: &[u8]) -> Bounds {
+    if layout.has_marks() || F::links(bytes) == Links::NONE { F::bounds(bytes) } else { Bounds::Unreadable }
+}
+
+/// Iterates over verified frames. Returns each record with the position and the bytes of its frame.
+pub(crate) fn records_in<F: Framing>(frames: &[u8]) -> impl Iterator<Item = (usize, &[u8], F::Record<'_>)> {
+    let mut next = 0;
+    let all = core::iter::from_fn(move || {
+        let (at, rest) = (next, frames.get(next..)?);
+        let Bounds::Len(len) = F::bounds(rest) else { return None };
+        next += len;
+        Some((at, rest.get(..len)?))
+    });
+    all.filter_map(|(at, frame)| Some((at, frame, F::decode(frame)?)))
 }
 
 /// Returns every offset at which a mark may begin, with the bytes of the possible mark. Only the first four

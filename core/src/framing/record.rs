@@ -1,15 +1,15 @@
 //! PRYJ, the framing of opaque records.
 //!
-//! - File header: `magic | version u16 | 0 u16 | first u64`.
-//! - Record: `length u32 | seq u64 | payload | crc32c`.
-//! - Mark, in version 2 only: `0x8000_0018 | durable_end | salt | offset | first | crc32c`.
+//! - File header: `magic | version u16 | 0 u16 | first u64`. Version 3 repeats its number instead of the 0.
+//! - Record: `length u32 | seq u64 | payload | crc32c`. In version 3, the length also has the [`Links`].
+//! - Mark, from version 2 on: `0x8000_0018 | durable_end | salt | offset | first | crc32c`.
 
 use bytes::{BufMut, BytesMut};
 
 use super::event::Event;
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, find_flipped_bit};
-use super::{Bounds, Checksum, DraftError, Frame, Framing, Layout, Mark};
-use super::{u16_at, u32_at, u64_at};
+use super::{BATCH_VERSION, u16_at, u32_at, u64_at};
+use super::{Bounds, Checksum, DraftError, Frame, Framing, Layout, Links, Mark};
 use crate::config::PAYLOAD_BYTES_MAX;
 use crate::{Seq, Timestamp};
 
@@ -47,6 +47,7 @@ impl Framing for RecordFraming {
     const MARK_START: [u8; 4] = MARK_WORD.to_le_bytes();
     const FRAME_LEN_MIN: usize = OVERHEAD;
     const PREFIX_LEN: usize = 4;
+    const HAS_BATCHES: bool = true;
 
     fn layout(version: u8) -> Layout {
         Layout { version, checksum: Checksum::Castagnoli }
@@ -59,7 +60,8 @@ impl Framing for RecordFraming {
     fn encode_header(version: u8, first: Seq, out: &mut BytesMut) {
         out.put_slice(&Self::MAGIC);
         out.put_u16_le(u16::from(version));
-        out.put_u16_le(0);
+        // No checksum covers the header, and the numbers 2 and 3 differ in one bit.
+        out.put_u16_le(if version == BATCH_VERSION { version.into() } else { 0 });
         out.put_u64_le(first.get());
     }
 
@@ -75,9 +77,16 @@ impl Framing for RecordFraming {
         Ok(OVERHEAD + draft.len())
     }
 
-    fn encode(_: Layout, seq: Seq, _: Timestamp, draft: &[u8], out: &mut BytesMut) {
-        // `measure` has checked that the length fits.
-        let length = u32::try_from(draft.len()).unwrap_or(u32::MAX);
+    fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: &[u8], out: &mut BytesMut) {
+        Self::encode_linked((layout, Links::NONE), seq, now, draft, out);
+    }
+
+    fn links(frame: &[u8]) -> Links {
+        u32_at(frame, 0).filter(|word| word & MARK_BIT == 0).map_or(Links::NONE, |word| Links::split(word).0)
+    }
+
+    fn encode_linked((_, links): (Layout, Links), seq: Seq, _: Timestamp, draft: &[u8], out: &mut BytesMut) {
+        let length = links.join(draft.len());
         let start = out.len();
         let mut head = [0; PAYLOAD_AT];
         {
@@ -112,7 +121,7 @@ impl Framing for RecordFraming {
 
     fn bounds(prefix: &[u8]) -> Bounds {
         let Some(word) = u32_at(prefix, 0) else { return Bounds::Short };
-        match usize::try_from(word) {
+        match usize::try_from(Links::split(word).1) {
             _ if word == MARK_WORD => Bounds::Len(Self::MARK_LEN),
             Ok(length) if length <= PAYLOAD_BYTES_MAX => Bounds::Len(OVERHEAD + length),
             _ => Bounds::Unreadable,
@@ -126,8 +135,10 @@ impl Framing for RecordFraming {
         }
         match (Self::parse_mark(frame), Self::decode(frame)) {
             (Some(mark), _) => Frame::Mark(mark),
-            (None, Some(record)) => Frame::Record(record, layout),
-            (None, None) => Frame::Foreign,
+            (None, Some(record)) if layout.has_batches() || Self::links(frame) == Links::NONE => {
+                Frame::Record(record, layout)
+            }
+            (None, _) => Frame::Foreign,
         }
     }
 

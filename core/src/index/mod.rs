@@ -1,5 +1,6 @@
 //! The state of a journal that readers need: its segments, where their records are, and the newest commits.
 
+mod batches;
 mod column;
 mod events;
 
@@ -10,8 +11,10 @@ use core::marker::PhantomData;
 
 use bytes::Bytes;
 
-use crate::{Bounds, Framing, Layout, SegmentId, Seq};
+use crate::framing::records_in;
+use crate::{Framing, Layout, SegmentId, Seq};
 
+use batches::Batches;
 pub(crate) use events::EventIndex;
 pub use events::EventPlace;
 
@@ -205,6 +208,7 @@ pub struct SegmentView {
     bytes: u64,
     durable_bytes: u64,
     index: SparseIndex,
+    batches: Batches,
     /// Clones of a view share the index, so that cloning stays cheap.
     events: Option<Arc<EventIndex>>,
     /// The salt of the marks. `None` if there are none.
@@ -225,6 +229,7 @@ impl SegmentView {
             bytes,
             durable_bytes: bytes,
             index: SparseIndex::default(),
+            batches: Batches::default(),
             events: None,
             salt: None,
             latest_before: None,
@@ -312,15 +317,10 @@ impl SegmentView {
     /// marks, which begin at `offset` in the file.
     pub(crate) fn note_events<F: Framing>(&mut self, frames: &[u8], offset: u64) {
         let Some(events) = self.events.as_mut().map(Arc::make_mut) else { return };
-        let (mut rest, mut at) = (frames, offset);
-        while let Bounds::Len(len) = F::bounds(rest) {
-            let Some((frame, next)) = rest.split_at_checked(len) else { return };
-            if let Some(record) = F::decode(frame)
-                && let Some(event) = F::as_event(&record)
-            {
-                events.note(event, at);
+        for (at, _, record) in records_in::<F>(frames) {
+            if let Some(event) = F::as_event(&record) {
+                events.note(event, offset + at as u64);
             }
-            (rest, at) = (next, at + len as u64);
         }
     }
 

@@ -68,7 +68,7 @@ impl<F: Framing> Journal<F> {
 
     pub(super) fn write_mark(&mut self, mark: &Mark) -> EffectId {
         let mut data = BytesMut::with_capacity(F::MARK_LEN);
-        super::push_mark::<F>(mark, self.latest(), &mut data);
+        super::push_mark::<F>(self.active.layout, mark, self.latest(), &mut data);
         let (segment, offset) = (self.active.id, self.active.end);
         self.emit(Effect::Write { segment, offset, data: data.freeze() })
     }

@@ -1,16 +1,14 @@
-//! The commit path: queues accepted records, decides which effect to start next, and handles its result.
+//! The commit path: decides which effect to start next, and handles its result.
 
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::segments::{NewSegment, Preallocation, Room, marks_len};
 use super::{Journal, Output};
 use crate::index::TailCommit;
-use crate::{
-    CommitId, Effect, EffectId, Framing, IoFailure, Layout, Mark, Seq, Shortage, SyncPolicy, Timestamp,
-};
+use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy};
 
 /// The number of zeros that the journal preallocates in one step. The steps are small for two reasons. A
 /// commit that would overlap a running step waits for it, and each sync also flushes the new zeros.
@@ -139,7 +137,7 @@ impl<F: Framing> Journal<F> {
 
     fn advance_queue(&mut self) {
         let Some(next) = self.queue.front() else { return };
-        let bytes = next.record_bytes::<F>(self.layout) as u64;
+        let bytes = next.records::<F>().len() as u64;
         let rotates = self.needs_new_segment(bytes);
         match self.room_for(bytes, rotates) {
             Room::Enough if rotates => return self.start_seal(),
@@ -159,7 +157,7 @@ impl<F: Framing> Journal<F> {
 
     fn start_commit(&mut self) {
         let Some(mut gathered) = self.queue.take() else { return };
-        let record_bytes = gathered.record_bytes::<F>(self.layout);
+        let record_bytes = gathered.records::<F>().len();
         let (durable_end, first) = (self.view.durable_end(), self.view.trimmed());
         let before = self.latest();
         self.latest = self.latest.max(gathered.latest);
@@ -171,7 +169,8 @@ impl<F: Framing> Journal<F> {
         let frames = gathered.frames.freeze();
         let id = self.write_commit(frames.clone());
         let (commit, first, end) = (gathered.id, gathered.first, gathered.end);
-        let in_flight = InFlight { commit, first, end, frames, record_bytes, points, last_mark };
+        let batches = gathered.batches;
+        let in_flight = InFlight { commit, first, end, frames, record_bytes, points, batches, last_mark };
         self.phase = Phase::Writing(id, in_flight);
     }
 
@@ -196,6 +195,9 @@ impl<F: Framing> Journal<F> {
         if let Some(last) = self.view.last_mut() {
             for (seq, at) in &commit.points {
                 last.note_record(*seq, offset + at);
+            }
+            for batch in &commit.batches {
+                (batch.start.get() + 1..batch.end.get()).for_each(|seq| last.note_linked(Seq::new(seq)));
             }
             last.note_events::<F>(&commit.frames, offset);
             last.extend(commit.end, self.active.end);
@@ -239,121 +241,6 @@ impl<F: Framing> Journal<F> {
     }
 }
 
-/// Minimum distance in bytes between two record positions that a commit stores for the sparse index.
-const POINT_STRIDE: usize = 64 * 1024;
-
-/// The encoded records of a future commit. Room for a mark is left at the beginning, because the content of
-/// the mark is known only when the commit is written.
-#[derive(Debug)]
-pub(super) struct PendingCommit {
-    pub(super) id: CommitId,
-    pub(super) first: Seq,
-    pub(super) end: Seq,
-    pub(super) frames: BytesMut,
-    /// The positions of some records in `frames`.
-    pub(super) points: Vec<(Seq, usize)>,
-    /// The latest time of its records.
-    pub(super) latest: Option<Timestamp>,
-}
-
-impl PendingCommit {
-    /// Bytes of records, without the room for the mark.
-    pub(super) fn record_bytes<F: Framing>(&self, layout: Layout) -> usize {
-        self.frames.len().saturating_sub(mark_room::<F>(layout))
-    }
-}
-
-/// The waiting commits, oldest first. New records are added to the last one.
-#[derive(Debug, Default)]
-pub(super) struct Queue {
-    commits: VecDeque<PendingCommit>,
-    /// Bytes of records that are not written yet, including the commit that is being written.
-    pending: usize,
-    /// Size of the previous commit, used as the initial capacity of the next one.
-    size_hint: usize,
-    last_id: CommitId,
-}
-
-impl Queue {
-    pub(super) fn is_empty(&self) -> bool {
-        self.commits.is_empty()
-    }
-
-    pub(super) const fn pending(&self) -> usize {
-        self.pending
-    }
-
-    /// The commit of the newest accepted record.
-    pub(super) const fn last_id(&self) -> CommitId {
-        self.last_id
-    }
-
-    pub(super) fn front(&self) -> Option<&PendingCommit> {
-        self.commits.front()
-    }
-
-    /// Encodes a record of `len` bytes into the last commit. Starts a new commit if the last one would exceed
-    /// `bytes_max`.
-    pub(super) fn push<F: Framing>(
-        &mut self,
-        layout: Layout,
-        (seq, now): (Seq, Timestamp),
-        draft: F::Draft<'_>,
-        len: usize,
-        bytes_max: usize,
-    ) -> CommitId {
-        let fits = |open: &PendingCommit| open.record_bytes::<F>(layout) + len <= bytes_max;
-        if !self.commits.back().is_some_and(fits) {
-            let room = mark_room::<F>(layout);
-            let mut frames = BytesMut::with_capacity(len.max(self.size_hint) + 2 * room);
-            frames.resize(room, 0);
-            self.last_id = self.last_id.next();
-            self.commits.push_back(PendingCommit {
-                id: self.last_id,
-                first: seq,
-                end: seq,
-                frames,
-                points: Vec::new(),
-                latest: None,
-            });
-        }
-        if let Some(open) = self.commits.back_mut() {
-            let at = open.frames.len();
-            if open.points.last().is_none_or(|(_, last)| at - last >= POINT_STRIDE) {
-                open.points.push((seq, at));
-            }
-            F::encode(layout, seq, now, draft, &mut open.frames);
-            open.end = seq.next();
-            open.latest = open.latest.max(Some(F::time(draft, now)));
-            self.pending += open.frames.len() - at;
-        }
-        self.last_id
-    }
-
-    /// Removes and returns the oldest commit. Its bytes count as pending until [`settle`](Self::settle).
-    pub(super) fn take(&mut self) -> Option<PendingCommit> {
-        let taken = self.commits.pop_front()?;
-        self.size_hint = taken.frames.len();
-        Some(taken)
-    }
-
-    /// Subtracts the bytes of a written commit from the pending bytes.
-    pub(super) fn settle(&mut self, record_bytes: usize) {
-        self.pending = self.pending.saturating_sub(record_bytes);
-    }
-
-    /// Discards all waiting records.
-    pub(super) fn clear(&mut self) {
-        self.commits.clear();
-        self.pending = 0;
-    }
-}
-
-/// Bytes at the beginning of a commit that are left free for its mark.
-pub(super) const fn mark_room<F: Framing>(layout: Layout) -> usize {
-    if layout.has_marks() { F::MARK_LEN } else { 0 }
-}
-
 /// A commit that is being written.
 pub(super) struct InFlight {
     pub(super) commit: CommitId,
@@ -364,6 +251,8 @@ pub(super) struct InFlight {
     pub(super) record_bytes: usize,
     /// The positions of some records in `frames`.
     pub(super) points: Vec<(Seq, u64)>,
+    /// The atomic batches of several records.
+    pub(super) batches: Vec<Range<Seq>>,
     /// The mark at the end of `frames`, if there is one.
     pub(super) last_mark: Option<Mark>,
 }

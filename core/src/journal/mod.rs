@@ -1,16 +1,19 @@
 //! The running journal.
 
+mod accept;
 mod close;
 mod commit;
 mod output;
+mod queue;
 mod rollback;
 mod rotate;
 mod segments;
 
 use alloc::collections::VecDeque;
 
-use commit::{Phase, Queue};
+use commit::Phase;
 pub use output::{Accepted, AppendError, BackupPlan, Output, Poison};
+use queue::Queue;
 use segments::Removal;
 pub(crate) use segments::{Active, NewSegment, Preallocation, push_mark};
 
@@ -39,7 +42,7 @@ use crate::{
 pub struct Journal<F: Framing> {
     config: Config,
     view: View<F>,
-    /// How records are encoded. Decided when the journal is opened.
+    /// How new records are encoded. The first atomic batch changes it.
     layout: Layout,
     active: Active,
     queue: Queue,
@@ -79,7 +82,7 @@ impl<F: Framing> Journal<F> {
         view.set_durable_end(view.written_end());
         let wanted = F::layout(config.version);
         let keeps =
-            view.last().is_none_or(crate::SegmentView::is_empty) || active.layout.version == wanted.version;
+            view.last().is_none_or(crate::SegmentView::is_empty) || active.layout.serves(wanted.version);
         let layout = if keeps { active.layout } else { wanted };
         Self {
             layout,
@@ -101,44 +104,6 @@ impl<F: Framing> Journal<F> {
             config,
             view,
         }
-    }
-
-    /// Checks a record that will be appended later.
-    ///
-    /// # Errors
-    /// Returns a [`DraftError`](crate::DraftError) if the journal can never store the record.
-    pub fn check(&self, draft: F::Draft<'_>) -> Result<(), crate::DraftError> {
-        F::measure(draft, self.config.payload_bytes_max).map(drop)
-    }
-
-    /// Accepts a record and encodes it. The next commit writes it. The record is acknowledged by the first
-    /// [`Output::Written`] or [`Output::Durable`] that covers its commit.
-    ///
-    /// # Errors
-    /// Returns an [`AppendError`] if the record is invalid, too much is pending, or the journal is closed or
-    /// poisoned. The journal has then accepted nothing.
-    pub fn append(&mut self, now: Timestamp, draft: F::Draft<'_>) -> Result<Accepted, AppendError> {
-        if let Some(poison) = self.poison {
-            return Err(AppendError::Poisoned(poison));
-        }
-        if self.closing {
-            return Err(AppendError::Closed);
-        }
-        let len = F::measure(draft, self.config.payload_bytes_max)?;
-        if self.next > Seq::LAST {
-            return Err(AppendError::SequenceExhausted);
-        }
-        // A record larger than the limit is accepted if nothing else is pending. Otherwise it could never be
-        // appended.
-        let (pending, max) = (self.queue.pending(), self.config.pending_bytes_max);
-        if pending > 0 && pending.saturating_add(len) > max {
-            return Err(AppendError::Full { pending, max });
-        }
-        let seq = self.next;
-        let commit = self.queue.push::<F>(self.layout, (seq, now), draft, len, self.commit_bytes_max());
-        self.next = seq.next();
-        self.timers.activity();
-        Ok(Accepted { seq, commit })
     }
 
     /// Handles the result of an effect. A poisoned journal ignores every result.
@@ -199,8 +164,10 @@ impl<F: Framing> Journal<F> {
     /// only trimmed records are removed, oldest first. The next mark stores the new start. After a crash
     /// before that mark, trimmed records reappear if their segment still exists. Version 1 has no marks, so
     /// these records reappear whenever the journal is opened.
+    ///
+    /// If `seq` is inside an atomic batch, the [whole batch](View::batch_start) stays.
     pub fn trim_to(&mut self, seq: Seq) {
-        let first = seq.min(self.view.durable_end());
+        let first = self.view.batch_start(seq.min(self.view.durable_end()));
         if first <= self.view.first() || self.poison.is_some() || self.closing {
             return;
         }
@@ -306,7 +273,7 @@ impl<F: Framing> Journal<F> {
         self.view.durable_end() < self.view.written_end()
     }
 
-    /// The maximum size of a commit. It fits into one segment, unless a single record is larger.
+    /// The maximum size of a commit. It fits into one segment, unless a record or batch is larger.
     fn commit_bytes_max(&self) -> usize {
         let overhead = (F::HEADER_LEN + 3 * F::MARK_LEN) as u64;
         let room = self.config.segment_bytes.saturating_sub(overhead);

@@ -9,14 +9,14 @@ use crate::index::SegmentView;
 use crate::{Effect, Framing, IoFailure, Layout, Seq, Shortage};
 
 impl<F: Framing> Journal<F> {
-    /// Whether a commit with this many bytes of records needs a new segment. An empty segment is never
-    /// rotated.
+    /// Whether a commit with this many bytes of records needs a new segment. An empty segment is replaced
+    /// only by one of another version.
     pub(super) fn needs_new_segment(&self, record_bytes: u64) -> bool {
         let Some(last) = self.view.last() else { return false };
         let marks = marks_len::<F>(self.active.layout);
         let end = self.active.end.saturating_add(record_bytes).saturating_add(marks);
         let full = end > self.config.segment_bytes;
-        !last.is_empty() && (full || self.active.layout.version != self.layout.version)
+        !last.is_empty() && full || self.active.layout.version != self.next_layout().version
     }
 
     /// Whether the last segment contains only trimmed records, so that it can be removed after a rotation.
@@ -103,6 +103,9 @@ impl<F: Framing> Journal<F> {
     pub(super) fn handle_create(&mut self, segment: NewSegment, result: Result<(), IoFailure>) {
         match result {
             Ok(()) => {
+                if segment.id == self.active.id {
+                    self.view.pop_newest();
+                }
                 self.view.push(segment.view(&self.config));
                 self.active = segment.into_active(&self.config);
             }
@@ -129,7 +132,8 @@ impl<F: Framing> Journal<F> {
     /// If an event journal changes from version 2 to 1, its next segment is empty until the next commit.
     /// After a crash, recovery reports this file as an unfinished creation of 0 bytes.
     fn next_layout(&self) -> Layout {
-        if self.active.layout.version == self.layout.version { self.active.layout } else { self.layout }
+        let wanted = self.queue.front().map_or(self.layout, |next| next.layout);
+        if self.active.layout.version == wanted.version { self.active.layout } else { wanted }
     }
 
     /// Handles a rotation that found no space or no file descriptor. Rolls back the waiting records, of which

@@ -86,7 +86,7 @@ impl NewSegment {
         let mark =
             layout.has_marks().then_some(Mark { durable_end: first, salt, offset, first: logical_first });
         if let Some(mark) = &mark {
-            push_mark::<F>(mark, latest, &mut head);
+            push_mark::<F>(layout, mark, latest, &mut head);
         }
         // A version 1 event file has neither a header nor a mark. Zeros would then be its first bytes, where
         // the magic number belongs.
@@ -158,7 +158,7 @@ impl Active {
             F::MARK_LEN
         } else {
             if let Some(room) = frames.get_mut(..F::MARK_LEN) {
-                F::encode_mark(&mark, before, room);
+                F::encode_mark_in(self.layout, &mark, before, room);
             }
             0
         };
@@ -167,17 +167,17 @@ impl Active {
             return (None, dropped);
         }
         let again = Mark { offset: end, ..mark };
-        push_mark::<F>(&again, after, frames);
+        push_mark::<F>(self.layout, &again, after, frames);
         (Some(again), dropped)
     }
 }
 
 /// Appends a mark to `out`.
-pub(crate) fn push_mark<F: Framing>(mark: &Mark, latest: Timestamp, out: &mut BytesMut) {
+pub(crate) fn push_mark<F: Framing>(layout: Layout, mark: &Mark, latest: Timestamp, out: &mut BytesMut) {
     let at = out.len();
     out.resize(at + F::MARK_LEN, 0);
     if let Some(room) = out.get_mut(at..) {
-        F::encode_mark(mark, latest, room);
+        F::encode_mark_in(layout, mark, latest, room);
     }
 }
 
@@ -228,7 +228,7 @@ impl<F: Framing> Journal<F> {
         let Some(next) = self.queue.front().filter(|_| self.phase.is_idle() && self.poison.is_none()) else {
             return false;
         };
-        let bytes = next.record_bytes::<F>(self.layout) as u64;
+        let bytes = next.records::<F>().len() as u64;
         self.room_for(bytes, self.needs_new_segment(bytes)) == Room::None && !self.rotates_to_shrink()
     }
 
@@ -237,7 +237,7 @@ impl<F: Framing> Journal<F> {
     #[must_use]
     pub fn bytes_needed(&self) -> u64 {
         let next = self.queue.front().filter(|_| self.needs_trim());
-        let bytes = next.map(|next| next.record_bytes::<F>(self.layout) as u64);
+        let bytes = next.map(|next| next.records::<F>().len() as u64);
         bytes.map_or(0, |bytes| self.commit_len(bytes).saturating_add(head_len::<F>()))
     }
 

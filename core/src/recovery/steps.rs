@@ -120,7 +120,7 @@ impl<F: Framing> Recovery<F> {
 
     fn begin_rewrite(mut self: Box<Self>, mut plan: Box<Plan<F>>) -> StepResult<F> {
         let Some((view, last)) = plan.last() else { return self.create(plan) };
-        let is_other = view.layout().version != self.config.version;
+        let is_other = !view.layout().serves(self.config.version);
         if view.is_empty() && is_other && !self.marks_would_be_missed(&plan.view) {
             // The segment has no records, so a segment of the configured version replaces it.
             return self.create(plan);
@@ -172,8 +172,8 @@ impl<F: Framing> Recovery<F> {
     }
 
     fn begin_mark(mut self: Box<Self>, plan: Box<Plan<F>>) -> StepResult<F> {
-        let Some((segment, offset, LastSegment { salt, last_mark, .. })) =
-            plan.last().map(|(view, last)| (view.id(), view.bytes(), *last))
+        let Some((segment, layout, offset, LastSegment { salt, last_mark, .. })) =
+            plan.last().map(|(view, last)| (view.id(), view.layout(), view.bytes(), *last))
         else {
             return self.create(plan);
         };
@@ -185,7 +185,7 @@ impl<F: Framing> Recovery<F> {
             return self.finish(plan, last_mark);
         }
         let mut data = BytesMut::with_capacity(F::MARK_LEN);
-        push_mark::<F>(&mark, self.latest(&plan), &mut data);
+        push_mark::<F>(layout, &mark, self.latest(&plan), &mut data);
         self.stage = Stage::Marking(plan, Marking::Write(mark));
         Ok(RecoveryStep::Perform(Effect::Write { segment, offset, data: data.freeze() }, self))
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::tests::{draft, open, open_with, receive};
 use super::*;
+use crate::AppendError;
 use crate::disk::directory::Directory;
 use crate::disk::test_disk::{EIO, Fault, TestDisk};
 

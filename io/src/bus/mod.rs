@@ -48,6 +48,7 @@ mod history;
 mod node;
 mod open;
 pub(crate) mod opening;
+mod publish;
 mod query;
 mod recording;
 pub(crate) mod retention_thread;
@@ -59,6 +60,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
 
+use strandline_core::Seq;
 use strandline_core::bus::EventBus as Core;
 pub use strandline_core::bus::{
     AckMode, AckRequest, AcknowledgeError, BusConfig, ConnectionId, EventBatch, EventQuery, Found, GapReason,
@@ -67,7 +69,6 @@ pub use strandline_core::bus::{
 };
 use strandline_core::bus::{Acknowledged, BusRequest, RecordId, Urgency};
 use strandline_core::directory::Budget;
-use strandline_core::{EventDraft, EventFraming, Seq};
 pub use strandline_core::{Filter, HistoryId, InvalidHistory, Retention, TrimReason};
 
 use crate::clock::timestamp;
@@ -75,10 +76,8 @@ use crate::copy::backup::BackupReport;
 use crate::copy::error::BackupError;
 pub use crate::journal::EVENT_JOURNAL;
 use crate::journal::RecordJournal;
-use crate::journal::append_all::AppendAllError;
 use crate::journal::backup::backup_open;
-use crate::journal::error::{AppendError, Poisoned};
-use crate::journal::ticket::Ticket;
+use crate::journal::error::Poisoned;
 use crate::sync::thread::{JoinHandle, ThreadId};
 use crate::sync::{Mutex, MutexGuard};
 pub use error::{BusOpenError, EventBusError};
@@ -129,35 +128,6 @@ struct Closer {
 }
 
 impl EventBus {
-    /// Publishes an event and blocks until it is durable. Returns its sequence number.
-    ///
-    /// # Errors
-    /// Returns an [`AppendError`] if the event was not published. After [`AppendError::Poisoned`], the event
-    /// may still be on disk.
-    pub fn publish(&self, event: EventDraft<'_>) -> Result<Seq, AppendError> {
-        self.inner.events.append(event)
-    }
-
-    /// Publishes an event without waiting. The ticket completes when the event is durable.
-    ///
-    /// # Errors
-    /// Returns an [`AppendError`] if the event is refused.
-    pub fn publish_nowait(&self, event: EventDraft<'_>) -> Result<Ticket<EventFraming>, AppendError> {
-        self.inner.events.append_nowait(event)
-    }
-
-    /// Publishes events in order and blocks until all of them are durable. Returns the sequence number of the
-    /// last event, or `None` if there were no events.
-    ///
-    /// # Errors
-    /// Returns an [`AppendAllError`] with the number of events that were published before the failure.
-    pub fn publish_all<'a>(
-        &self,
-        events: impl IntoIterator<Item = EventDraft<'a>>,
-    ) -> Result<Option<Seq>, AppendAllError> {
-        self.inner.events.append_all(events)
-    }
-
     /// Connects a subscriber. A durable subscription is on disk when this returns. If it has a connection
     /// already, the new connection takes over and the older one ends.
     ///
@@ -323,7 +293,8 @@ impl EventBus {
     }
 
     /// Drops the events before `first`. If a subscription still needs some of them, the bus first records a
-    /// gap for it. The drop is durable when this returns.
+    /// gap for it. The drop is durable when this returns. If `first` is inside an atomic batch, the whole batch
+    /// stays.
     ///
     /// # Errors
     /// Returns an [`EventBusError`] if the bus is closed or the losses cannot be recorded.

@@ -10,6 +10,7 @@ use super::lifecycle::SubscriptionState;
 use super::*;
 use crate::disk::directory::Directory;
 use crate::disk::test_disk::TestDisk;
+use crate::{AppendError, EventDraft};
 
 pub(super) fn open(disk: &TestDisk) -> EventBus {
     open_with(disk, BusSettings::default())

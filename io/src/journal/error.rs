@@ -1,6 +1,6 @@
 //! The errors of operations on an open journal.
 
-use strandline_core::{DraftError, Poison, Seq};
+use strandline_core::{DraftError, Poison, ReadError, Seq, Unmet};
 
 /// The error of a journal that stopped after a failure with an unknown outcome. Durable records can still be
 /// read. To append again, reopen the journal: recovery then finds out which records are on disk.
@@ -75,6 +75,32 @@ pub enum AppendError {
         "the cluster has not confirmed the event, but may still store it; send it again with the same id, to any node"
     )]
     Unconfirmed,
+    /// The condition of the append does not hold.
+    #[error("{}", Unmet::Conflict { seq: *seq })]
+    Conflict {
+        /// A durable event that matches the condition's filter, and came after its number.
+        seq: Seq,
+    },
+    /// It is unknown whether the condition of the append holds. Trying again does not help.
+    #[error(transparent)]
+    Undecidable(Unmet),
+    /// The events could not be read, so the condition of the append was not checked.
+    #[error("the condition was not checked: {0}")]
+    Unreadable(#[from] ReadError),
+    /// Not all nodes of a cluster support atomic batches and conditions.
+    #[error(
+        "atomic batches and conditions need the support of all nodes of the cluster; upgrade every node first"
+    )]
+    Unsupported,
+}
+
+impl From<Unmet> for AppendError {
+    fn from(unmet: Unmet) -> Self {
+        match unmet {
+            Unmet::Conflict { seq } => Self::Conflict { seq },
+            unmet => Self::Undecidable(unmet),
+        }
+    }
 }
 
 impl From<strandline_core::AppendError> for AppendError {

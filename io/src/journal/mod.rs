@@ -2,11 +2,13 @@
 
 pub(crate) mod adopt;
 pub(crate) mod append_all;
+pub(crate) mod atomic;
 pub(crate) mod backup;
 pub(crate) mod changes;
 pub(crate) mod commit;
 pub(crate) mod error;
 pub(crate) mod housekeeping;
+mod index;
 pub(crate) mod open;
 pub(crate) mod opening;
 
@@ -31,10 +33,10 @@ use crate::journal::append_all::{AppendAllError, append_all};
 use crate::journal::commit::{CommitCounts, Outcome};
 use crate::journal::error::{AppendError, FlushError, Poisoned};
 use crate::journal::shared::{Parked, Shared, State, Watch};
-use crate::journal::ticket::Ticket;
+use crate::journal::ticket::{Pending, Ticket};
 use crate::read::reader::Reader;
+use crate::sync::Mutex;
 use crate::sync::thread::{self, JoinHandle, ThreadId};
-use crate::sync::{Mutex, MutexGuard};
 
 /// An open journal. Clones are handles of the same journal, and many threads can use them at once.
 ///
@@ -77,7 +79,7 @@ impl<F: Framing> Journal<F> {
     /// Returns an [`AppendError`] if the record was not acknowledged. The record is then not in the journal,
     /// except perhaps after [`AppendError::Poisoned`].
     pub fn append(&self, draft: F::Draft<'_>) -> Result<Seq, AppendError> {
-        self.append_expecting(None, draft)
+        self.append_waiting(|state| state.append_atomic(&[draft]))
     }
 
     /// Appends a record like [`append`](Self::append), but only if it gets the sequence number `seq`.
@@ -86,19 +88,26 @@ impl<F: Framing> Journal<F> {
     /// of space, it rolls back unacknowledged records and reuses their numbers. Without the check of the
     /// number, a record could then be appended although the records that it depends on are lost.
     ///
+    /// This does not protect against stale reads: [`next_seq`](Self::next_seq) also counts records that no
+    /// reader can see yet. For that, use [`append_if`](EventJournal::append_if).
+    ///
     /// # Errors
     /// Returns [`AppendError::NotNext`] if the next sequence number is not `seq`. Other errors are those of
     /// [`append`](Self::append).
     pub fn append_if_next(&self, seq: Seq, draft: F::Draft<'_>) -> Result<Seq, AppendError> {
-        self.append_expecting(Some(seq), draft)
+        self.append_waiting(|state| state.append_if_next(seq, draft))
     }
 
-    fn append_expecting(&self, seq: Option<Seq>, draft: F::Draft<'_>) -> Result<Seq, AppendError> {
+    /// Calls `accept` under the lock until there is room, and waits for the outcome.
+    fn append_waiting(
+        &self,
+        mut accept: impl FnMut(&mut State<F>) -> Result<Pending, AppendError>,
+    ) -> Result<Seq, AppendError> {
         let shared = self.shared();
         let mut state = shared.lock();
         loop {
-            match state.append_expecting(seq, draft) {
-                Ok((seq, commit)) => return shared.wait(state, &commit).into_result(seq),
+            match accept(&mut state) {
+                Ok(pending) => return pending.result(shared.wait(state, &pending.commit)),
                 Err(AppendError::Full { pending, max }) => {
                     // The limit is exceeded only while other records are pending, so there is a commit to
                     // wait for.
@@ -118,7 +127,8 @@ impl<F: Framing> Journal<F> {
     /// Appends records in order and blocks until all of them are acknowledged. This is much faster than
     /// repeated calls of [`append`](Self::append), and somewhat faster than
     /// [`append_nowait`](Self::append_nowait) for each record. Records of other threads may come between
-    /// these records.
+    /// these records, and a crash or a full disk may keep only the first ones. If that must not happen, use
+    /// [`append_atomic`](Self::append_atomic).
     ///
     /// The iterator must not use the journal. The journal is locked while it takes drafts from the iterator,
     /// so the call would never return.
@@ -141,7 +151,7 @@ impl<F: Framing> Journal<F> {
     /// Returns [`AppendError::Full`] where [`append`](Self::append) would block until there is room. Other
     /// errors are those of `append`.
     pub fn append_nowait(&self, draft: F::Draft<'_>) -> Result<Ticket<F>, AppendError> {
-        self.append_nowait_expecting(None, draft)
+        self.append_atomic_nowait(&[draft])
     }
 
     /// Appends a record like [`append_nowait`](Self::append_nowait), but only if it gets the sequence number
@@ -151,7 +161,7 @@ impl<F: Framing> Journal<F> {
     /// Returns [`AppendError::NotNext`] if the next sequence number is not `seq`. Other errors are those of
     /// [`append_nowait`](Self::append_nowait).
     pub fn append_nowait_if_next(&self, seq: Seq, draft: F::Draft<'_>) -> Result<Ticket<F>, AppendError> {
-        self.append_nowait_expecting(Some(seq), draft)
+        self.append_with_ticket(|state| state.append_if_next(seq, draft))
     }
 
     /// Appends a record like [`append_nowait`](Self::append_nowait), but only if the record of `earlier` was
@@ -165,35 +175,27 @@ impl<F: Framing> Journal<F> {
         earlier: &Ticket<F>,
         draft: F::Draft<'_>,
     ) -> Result<Ticket<F>, AppendError> {
-        let shared = self.shared();
-        let state = shared.lock();
-        // Rollbacks happen under the lock, so the earlier record cannot be rolled back between this check and
-        // the append.
-        earlier.try_wait().transpose()?;
-        self.append_locked(state, None, draft)
+        self.append_with_ticket(|state| {
+            // Rollbacks happen under the lock, so the earlier record cannot be rolled back between this check
+            // and the append.
+            earlier.has_failed().map_or(Ok(()), Err)?;
+            state.append_atomic(&[draft])
+        })
     }
 
-    fn append_nowait_expecting(
+    /// Calls `accept` under the lock, and lets the housekeeping thread commit.
+    fn append_with_ticket(
         &self,
-        seq: Option<Seq>,
-        draft: F::Draft<'_>,
-    ) -> Result<Ticket<F>, AppendError> {
-        self.append_locked(self.shared().lock(), seq, draft)
-    }
-
-    fn append_locked(
-        &self,
-        mut state: MutexGuard<'_, State<F>>,
-        seq: Option<Seq>,
-        draft: F::Draft<'_>,
+        accept: impl FnOnce(&mut State<F>) -> Result<Pending, AppendError>,
     ) -> Result<Ticket<F>, AppendError> {
         let shared = self.shared();
-        let (seq, commit) = state.append_expecting(seq, draft)?;
+        let mut state = shared.lock();
+        let pending = accept(&mut state)?;
         if !state.leading && (state.parked != Parked::Linger || state.commits.has_full_one()) {
             shared.wake_housekeeping(&mut state);
         }
         drop(state);
-        Ok(Ticket::new(Arc::clone(shared), commit, seq))
+        Ok(Ticket::new(Arc::clone(shared), pending))
     }
 
     /// Checks a record without appending it.
@@ -201,11 +203,7 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns an [`AppendError`] if the journal can never store the record, or does not accept records anymore.
     pub fn check(&self, draft: F::Draft<'_>) -> Result<(), AppendError> {
-        let mut state = self.shared().lock();
-        if let Some(poisoned) = state.poisoned() {
-            return Err(poisoned.into());
-        }
-        Ok(state.core()?.check(draft)?)
+        self.check_atomic(&[draft])
     }
 
     /// Blocks until all appends and trims so far are durable, whatever the sync policy. This includes the
@@ -278,7 +276,7 @@ impl<F: Framing> Journal<F> {
 
     /// Trims all durable records before `seq`. Readers see the new start at once. In the background, the
     /// journal then removes each segment that contains only trimmed records, oldest first. Trimming a closed
-    /// journal has no effect.
+    /// journal has no effect. If `seq` is inside an atomic batch, the [whole batch](View::batch_start) stays.
     ///
     /// The trim is durable after [`flush`](Self::flush) or [`close`](Self::close). Until then, a crash can
     /// undo it, and trimmed records reappear if their segment still exists.

@@ -9,12 +9,13 @@ use strandline_core::{
     CommitId, Config, Effect, EffectId, Framing, Journal as Core, Monotonic, Output, Seq, Timestamp, View,
 };
 
-use crate::clock::{Clock, timestamp};
+use crate::clock::Clock;
 use crate::disk::directory::Lease;
 use crate::disk::perform::Performer;
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::housekeeping::SparePlan;
+use crate::journal::ticket::Pending;
 use crate::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Mutex, MutexGuard};
@@ -47,7 +48,7 @@ pub(crate) type OnStop = Box<dyn FnOnce(Poisoned) + Send>;
 pub(crate) struct State<F: Framing> {
     core: Core<F>,
     pub(crate) commits: Commits,
-    /// The threads that wait for a flush or a close. Those that wait only for the acknowledgement of a commit
+    /// The threads that wait for a flush, a close, or a conflicting event. Those that wait only for the acknowledgement of a commit
     /// are in `commits`.
     pub(crate) watches: Vec<(Watch, Arc<SharedOutcome>)>,
     /// Whether a thread is the leader, or is about to take the lead. The leader performs the effects of the
@@ -262,25 +263,19 @@ impl<F: Framing> State<F> {
         }
     }
 
-    /// Appends a record to the core, but only with the `expected` number if one is given.
-    pub(crate) fn append_expecting(
+    /// Appends a record to the core, but only with the `expected` number.
+    pub(crate) fn append_if_next(
         &mut self,
-        expected: Option<Seq>,
+        expected: Seq,
         draft: F::Draft<'_>,
-    ) -> Result<(Seq, Arc<SharedOutcome>), AppendError> {
+    ) -> Result<Pending, AppendError> {
         let next = self.next_seq();
-        if let Some(expected) = expected.filter(|expected| *expected != next) {
-            // If the journal is poisoned or closed, report that instead. The caller could not append with
-            // another number either.
-            return match self.poisoned() {
-                Some(poisoned) => Err(poisoned.into()),
-                None if self.closing => Err(AppendError::Closed),
-                None => Err(AppendError::NotNext { expected, next }),
-            };
+        // If the journal is poisoned or closed, the append reports that instead. The caller could not append
+        // with another number either.
+        if expected != next && self.poisoned().is_none() && !self.closing {
+            return Err(AppendError::NotNext { expected, next });
         }
-        // The clock is read under the lock, so that timestamps rise with the sequence numbers.
-        let (seq, commit) = self.append_with_timestamp(timestamp(), draft)?;
-        Ok((seq, Arc::clone(commit)))
+        self.append_atomic(&[draft])
     }
 
     /// Appends a record with the timestamp `now` to the core.
@@ -290,8 +285,13 @@ impl<F: Framing> State<F> {
         draft: F::Draft<'_>,
     ) -> Result<(Seq, &Arc<SharedOutcome>), AppendError> {
         let accepted = self.core()?.append(now, draft)?;
+        Ok((accepted.seq, self.note_accepted(accepted.commit)))
+    }
+
+    /// Returns the outcome of a commit that has just accepted a record.
+    pub(crate) fn note_accepted(&mut self, commit: CommitId) -> &Arc<SharedOutcome> {
         self.dirty = true;
-        Ok((accepted.seq, self.commits.get_or_insert(accepted.commit)))
+        self.commits.get_or_insert(commit)
     }
 
     /// Adds a waiter for a condition. Pass the result to [`Shared::wait`]. It makes this thread the leader if
@@ -331,7 +331,7 @@ impl<F: Framing> State<F> {
 
     /// Whether a task waits for a commit. Unlike a thread, a task cannot lead.
     pub(crate) fn is_polled(&self) -> bool {
-        self.commits.iter().any(|commit| commit.is_polled())
+        self.commits.iter().chain(self.watches.iter().map(|(_, state)| state)).any(|state| state.is_polled())
     }
 
     /// Whether it is better to wait for more records before the pending commit starts.
@@ -386,11 +386,16 @@ impl<F: Framing> State<F> {
                 }
                 self.durable = commit;
                 self.settle_up_to(commit, &Outcome::Acknowledged, wakes);
-                self.settle_watches(|watch| matches!(watch, Watch::Durable(of) if *of <= commit), wakes);
+                let is_durable = |watch: &Watch| matches!(watch, Watch::Durable(of) if *of <= commit);
+                self.settle_watches(is_durable, &Outcome::Acknowledged, wakes);
                 self.note_progress(wakes);
             }
             Output::RolledBack { commit, shortage, .. } => {
                 self.settle_up_to(commit, &Outcome::RolledBack(shortage), wakes);
+                let written = self.written;
+                let is_lost =
+                    |watch: &Watch| matches!(watch, Watch::Durable(of) if written < *of && *of <= commit);
+                self.settle_watches(is_lost, &Outcome::RolledBack(shortage), wakes);
                 // A rollback has no new records for readers. But the engine thread of a session waits like a
                 // reader. It must wake the producers that wait for room, because the rollback has made room.
                 self.rollbacks += 1;
@@ -400,7 +405,7 @@ impl<F: Framing> State<F> {
             Output::Poisoned(poison) => self.fail_all_waiters(Poisoned::Disk(poison), wakes),
             Output::Closed => {
                 self.closed = true;
-                self.settle_watches(|_| true, wakes);
+                self.settle_watches(|_| true, &Outcome::Acknowledged, wakes);
                 self.note_progress(wakes);
             }
         }
@@ -422,9 +427,9 @@ impl<F: Framing> State<F> {
         }
     }
 
-    fn settle_watches(&mut self, is_reached: impl Fn(&Watch) -> bool, wakes: &mut Wakes) {
+    fn settle_watches(&mut self, is_reached: impl Fn(&Watch) -> bool, outcome: &Outcome, wakes: &mut Wakes) {
         for (_, state) in self.watches.extract_if(.., |(watch, _)| is_reached(watch)) {
-            state.settle(Outcome::Acknowledged);
+            state.settle(outcome.clone());
             wakes.commits.push(state);
         }
     }

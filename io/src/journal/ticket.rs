@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 
 use strandline_core::{Framing, Seq};
 
-use crate::journal::commit::SharedOutcome;
+use crate::journal::commit::{Outcome, SharedOutcome};
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::shared::Shared;
 
@@ -35,24 +35,54 @@ use crate::journal::shared::Shared;
 #[must_use = "the record is acknowledged only when the ticket reports success"]
 pub struct Ticket<F: Framing> {
     shared: Arc<Shared<F>>,
-    commit: Arc<SharedOutcome>,
+    pending: Pending,
+}
+
+/// An append whose result depends on a commit.
+#[derive(Clone)]
+pub(crate) struct Pending {
+    pub(crate) commit: Arc<SharedOutcome>,
     seq: Seq,
+    /// Whether `seq` is the event of another writer, which contradicts the condition of this append.
+    is_conflict: bool,
+}
+
+impl Pending {
+    pub(crate) const fn stored(seq: Seq, commit: Arc<SharedOutcome>) -> Self {
+        Self { commit, seq, is_conflict: false }
+    }
+
+    pub(crate) const fn conflict(seq: Seq, commit: Arc<SharedOutcome>) -> Self {
+        Self { commit, seq, is_conflict: true }
+    }
+
+    pub(crate) fn result(&self, outcome: Outcome) -> Result<Seq, AppendError> {
+        let seq = outcome.into_result(self.seq)?;
+        if self.is_conflict { Err(AppendError::Conflict { seq }) } else { Ok(seq) }
+    }
 }
 
 impl<F: Framing> Ticket<F> {
-    pub(crate) const fn new(shared: Arc<Shared<F>>, commit: Arc<SharedOutcome>, seq: Seq) -> Self {
-        Self { shared, commit, seq }
+    pub(crate) const fn new(shared: Arc<Shared<F>>, pending: Pending) -> Self {
+        Self { shared, pending }
     }
 
     /// Returns the sequence number that the record gets if it is committed. After [`AppendError::NoSpace`] or
-    /// [`AppendError::TooManyFiles`], another record gets this number.
+    /// [`AppendError::TooManyFiles`], another record gets this number. If the ticket will report a conflict,
+    /// this is the number of the conflicting event.
     #[must_use]
     pub const fn seq(&self) -> Seq {
-        self.seq
+        self.pending.seq
     }
 
     pub(crate) const fn commit(&self) -> &Arc<SharedOutcome> {
-        &self.commit
+        &self.pending.commit
+    }
+
+    /// Returns the error if it is already certain that the record is not stored.
+    pub(crate) fn has_failed(&self) -> Option<AppendError> {
+        let conflict = self.pending.is_conflict.then_some(AppendError::Conflict { seq: self.seq() });
+        self.try_wait().and_then(Result::err).or(conflict)
     }
 
     /// Blocks until the record is acknowledged according to the journal's sync policy.
@@ -61,16 +91,16 @@ impl<F: Framing> Ticket<F> {
     /// Returns [`AppendError::NoSpace`] or [`AppendError::TooManyFiles`] if the record was rolled back, and
     /// [`AppendError::Poisoned`] if the journal stopped.
     pub fn wait(self) -> Result<Seq, AppendError> {
-        let outcome = match self.commit.outcome() {
+        let outcome = match self.commit().outcome() {
             Some(outcome) => outcome,
-            None => self.shared.wait(self.shared.lock(), &self.commit),
+            None => self.shared.wait(self.shared.lock(), self.commit()),
         };
-        outcome.into_result(self.seq)
+        self.pending.result(outcome)
     }
 
     /// Returns the outcome, or `None` if the record is still waiting.
     pub fn try_wait(&self) -> Option<Result<Seq, AppendError>> {
-        self.commit.outcome().map(|outcome| outcome.into_result(self.seq))
+        self.commit().outcome().map(|outcome| self.pending.result(outcome))
     }
 }
 
@@ -78,8 +108,8 @@ impl<F: Framing> Future for Ticket<F> {
     type Output = Result<Seq, AppendError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Some(outcome) = self.commit.register(context.waker()) {
-            return Poll::Ready(outcome.into_result(self.seq));
+        if let Some(outcome) = self.commit().register(context.waker()) {
+            return Poll::Ready(self.pending.result(outcome));
         }
         if self.shared.is_forked() {
             return Poll::Ready(Err(AppendError::Poisoned(Poisoned::Forked)));
@@ -96,7 +126,7 @@ impl<F: Framing> Future for Ticket<F> {
 
 impl<F: Framing> fmt::Debug for Ticket<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let outcome = self.commit.outcome();
-        f.debug_struct("Ticket").field("seq", &self.seq).field("outcome", &outcome).finish_non_exhaustive()
+        let outcome = self.commit().outcome();
+        f.debug_struct("Ticket").field("seq", &self.seq()).field("outcome", &outcome).finish_non_exhaustive()
     }
 }

@@ -74,8 +74,10 @@ impl EventBus {
         self.subscriptions.values().filter_map(loss).collect()
     }
 
-    /// Drops the events before `to`. A subscription that still needs some of them gets a gap.
+    /// Drops the events before `to`, except a part of an atomic batch. A subscription that still needs some of
+    /// them gets a gap.
     pub fn trim_to(&mut self, to: Seq, wall: Timestamp, events: &View<EventFraming>) {
+        let to = events.batch_start(to);
         if to > events.first() {
             self.begin_trim(to.min(events.durable_end()), TrimReason::Requested, wall, events);
         }

@@ -55,7 +55,7 @@ impl EventBus {
             events.first_since(Timestamp::from_millis(wall.as_millis().saturating_sub(age)), wall)
         });
         let to = fits.max(is_young.unwrap_or(events.first()));
-        let to = to.min(events.durable_end());
+        let to = events.batch_start(to.min(events.durable_end())).max(events.first());
         let (dropped, losses) = (events.first().until(to), self.losses(to, events));
         RetentionPlan { to, events: dropped, reason: TrimReason::Requested, losses }
     }

@@ -266,8 +266,9 @@ impl<F: Framing> SegmentSalvage<F> {
                 Ok(Progress::Record { offset, len })
             }
             Found::Mark { len, mark } => {
+                let frame = self.window(bytes, offset, len)?;
+                self.layout = self.layout.or(Some(stated_layout::<F>(frame)));
                 self.position += len as u64;
-                self.layout = self.layout.or(Some(F::layout(2)));
                 self.salt = Some(mark.salt);
                 // A mark after invalid bytes can prove that these bytes contained records. The next record
                 // then has a higher number.
@@ -446,10 +447,14 @@ impl<F: Framing> SegmentSalvage<F> {
     }
 }
 
-/// Returns the layout that a frame states. Opaque records state no version, because their layout is the same
-/// in all versions.
+/// Returns the layout that a frame states. Opaque records state no version, and the newest one reads those of
+/// all others.
 fn stated_layout<F: Framing>(frame: &[u8]) -> Layout {
-    F::layout(if F::HEADER_LEN == 0 && F::stated_version(frame) == Some(1) { 1 } else { 2 })
+    F::layout(match F::stated_version(frame).filter(|_| F::HEADER_LEN == 0) {
+        Some(1) => 1,
+        Some(3) | None if F::HAS_BATCHES => 3,
+        _ => 2,
+    })
 }
 
 fn is_zero(bytes: &[u8]) -> bool {

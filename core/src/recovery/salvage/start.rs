@@ -74,10 +74,13 @@ pub fn first_despite_name<F: Framing>(bytes: &[u8], named: Option<Seq>) -> Optio
         let seq = F::stated_seq(rest).filter(|seq| *seq >= lowest)?;
         (mark.durable_end.until(seq) <= records_before(at as u64)).then_some(rest)
     });
-    let mut records = possible.take(CHECKED_MAX).filter_map(|rest| match front::<F>(F::layout(2), rest) {
-        Front::Whole { frame: Frame::Record(record, _), .. } => Some(F::seq(record)),
-        _ => None,
-    });
+    let mut records =
+        possible.take(CHECKED_MAX).filter_map(|rest| match front::<F>(stated_layout::<F>(rest), rest) {
+            Front::Whole { frame: Frame::Record(record, layout), .. } if layout.has_marks() => {
+                Some(F::seq(record))
+            }
+            _ => None,
+        });
     records.next().or(Some(mark.durable_end))
 }
 

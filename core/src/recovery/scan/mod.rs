@@ -1,7 +1,9 @@
 //! Reads a journal from its files. Recovery, `verify` and all offline readers use this scan, so that they
 //! always agree.
 
+mod batch;
 mod evidence;
+mod invalid;
 mod report;
 mod sealed;
 mod segment;
@@ -14,13 +16,13 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::Bytes;
-use evidence::{BadFrame, Search};
+use evidence::Search;
 pub(crate) use report::LastSegment;
 pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdict};
 use sealed::END_LEN;
 use segment::{Head, MarkTimes, SegmentWalk, Walked, head_len, read_head};
 pub use start::StartPoint;
-use verdict::{Action, Diagnosis, Evidence, judge};
+use verdict::{Diagnosis, Evidence};
 
 use crate::config::BLOCK_BYTES;
 use crate::files::Naming;
@@ -98,7 +100,7 @@ struct VerifiedFrames {
 
 /// A scan in progress. The caller provides the buffers, except for frames larger than
 /// [`ReadRequest::LEN_MAX`]. Apart from the index, the memory of a scan does not grow with the journal. It
-/// holds up to 34 MiB after an invalid frame of version 1.
+/// holds up to 48 MiB for a long atomic batch, or after an invalid frame of version 1.
 ///
 /// ```
 /// use strandline_core::{Listing, RecordFraming, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq, Verdict};
@@ -381,8 +383,8 @@ impl<F: Framing> Scan<F> {
         }
     }
 
-    /// Collects a frame that is larger than one read. Its length was checked before: it exceeds neither the
-    /// file nor the limit for payloads.
+    /// Collects a frame or batch that is larger than one read. Its length was checked before against the file
+    /// and the limit for payloads.
     fn gather(
         mut self: Box<Self>,
         walk: SegmentWalk,
@@ -402,101 +404,6 @@ impl<F: Framing> Scan<F> {
         let step = self.walk(walk, &carry, start, verified);
         verified.gathered = Some(carry);
         step
-    }
-
-    fn begin_search(self: Box<Self>, walk: SegmentWalk, bad: BadFrame) -> ScanStep<F> {
-        let file_bytes = self.file().map_or(0, |file| file.len);
-        let search = Search::new(bad, walk.proof_criteria(), file_bytes, self.options.block_bytes);
-        self.search(walk, search, None)
-    }
-
-    fn search(
-        mut self: Box<Self>,
-        walk: SegmentWalk,
-        mut search: Search,
-        piece: Option<&[u8]>,
-    ) -> ScanStep<F> {
-        if let Some(piece) = piece {
-            search.feed::<F>(piece, self.request.offset);
-        }
-        match search.next_offset() {
-            Some(offset) => {
-                self.stage = Stage::Search(walk, search);
-                self.request_read(offset, ReadRequest::LEN_MAX)
-            }
-            None => self.judge_search(walk, &search),
-        }
-    }
-
-    fn judge_search(mut self: Box<Self>, walk: SegmentWalk, search: &Search) -> ScanStep<F> {
-        let next = self.files.get(self.at + 1).copied();
-        let expected = walk.expected();
-        let meets_successor = next.is_some_and(|next| next.id.0 == expected);
-        let mut evidence = search.evidence::<F>(next.is_none(), meets_successor);
-        evidence.proven_beyond |= evidence.last && search.is_proven_by_records::<F>();
-        let (diagnosis, action) = judge(&evidence, self.options.policy);
-        let (segment, offset) = (search.segment(), search.bad.offset);
-        if let (Some(mark), false) = (search.proof(), self.has_marks(&walk)) {
-            self.add_segment(walk, Some(diagnosis));
-            return self.stop(Refusal::MarkInVersion1 { segment, offset: mark.offset });
-        }
-        match action {
-            Action::CleanEnd => self.end_of_segment(walk, Some(diagnosis)),
-            Action::Truncate => {
-                let bytes = search.bytes_with_content();
-                self.has_long_tail =
-                    !search.bad.cut_short && bytes > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
-                self.add_segment(walk, Some(diagnosis));
-                self.finish(Verdict::TornTail(TornTail {
-                    segment,
-                    offset,
-                    bytes,
-                    first_lost: expected,
-                    diagnosis,
-                }))
-            }
-            Action::Refuse => {
-                self.add_segment(walk, Some(diagnosis));
-                let proof = search.proof().filter(|_| diagnosis == Diagnosis::ProvenDurable);
-                self.stop(Refusal::Corrupt { segment, offset, expected, diagnosis, proof })
-            }
-        }
-    }
-
-    /// Handles a file with an incomplete or invalid beginning.
-    fn judge_head(
-        mut self: Box<Self>,
-        file: SegmentFile,
-        version: u8,
-        offset: u64,
-        evidence: Evidence,
-        bytes: &[u8],
-    ) -> ScanStep<F> {
-        let last = self.at + 1 == self.files.len();
-        let (diagnosis, action) = judge(&Evidence { last, ..evidence }, self.options.policy);
-        self.segments.push(SegmentReport {
-            id: file.id,
-            version,
-            first: file.id.0,
-            end: file.id.0,
-            marks: 0,
-            bytes: 0,
-            file_bytes: file.len,
-            proof: Proof::Nothing,
-            diagnosis: Some(diagnosis),
-        });
-        if action == Action::Truncate {
-            let content = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);
-            let first_lost = file.id.0;
-            return self.finish(Verdict::TornTail(TornTail {
-                segment: file.id,
-                offset: 0,
-                bytes: content,
-                first_lost,
-                diagnosis,
-            }));
-        }
-        self.stop(Refusal::Corrupt { segment: file.id, offset, expected: file.id.0, diagnosis, proof: None })
     }
 
     fn end_of_segment(mut self: Box<Self>, walk: SegmentWalk, diagnosis: Option<Diagnosis>) -> ScanStep<F> {
@@ -525,10 +432,6 @@ impl<F: Framing> Scan<F> {
         self.last = Some(walk.last_segment());
         self.segments.push(walk.report(has_successor, diagnosis));
         self.view.push(walk.into_view(has_successor));
-    }
-
-    fn has_marks(&self, walk: &SegmentWalk) -> bool {
-        walk.proof_criteria().layout.has_marks()
     }
 
     fn file(&self) -> Option<&SegmentFile> {

@@ -75,7 +75,9 @@ fn last_layout<F: Framing>(
             continue;
         }
         match F::check(layout, rest) {
-            Frame::Record(record, layout) if F::seq(record).next() == next => return Some(layout),
+            Frame::Record(record, layout) if F::seq(record).next() == next && !F::continues(rest) => {
+                return Some(layout);
+            }
             Frame::Mark(mark) if salt == Some(mark.salt) && mark.offset == base + at as u64 => end = at,
             _ => {}
         }

@@ -2,18 +2,19 @@
 
 use bytes::BytesMut;
 
+use super::batch::{BatchEnd, batch_end};
 use super::evidence::{BadFrame, ProofCriteria};
 use super::report::{LastSegment, Proof, Refusal, SegmentReport};
 use super::verdict::Diagnosis;
 use crate::files::Naming;
-use crate::framing::{Frame, Front, front};
+use crate::framing::{Frame, Front, front, records_in};
 use crate::index::{EventIndex, SegmentView};
-use crate::{Framing, Layout, Mark, SegmentFile, SegmentId, Seq, Timestamp};
+use crate::{Framing, Layout, Links, Mark, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The result of verifying one piece of a segment.
 pub(super) enum Walked {
-    /// The piece ends inside the frame at `offset`. The scan needs at least `need` bytes of this frame, and
-    /// the file contains them.
+    /// The piece ends inside the frame or atomic batch at `offset`. The scan needs at least `need` bytes from
+    /// there, and the file contains them.
     Needs {
         offset: u64,
         need: usize,
@@ -104,6 +105,11 @@ impl SegmentWalk {
             match front::<F>(self.view.layout(), rest) {
                 Front::Incomplete { need } => return self.incomplete(need),
                 Front::Unreadable => return self.bad(None, false),
+                Front::Whole { frame: Frame::Record(..), .. } if F::links(rest) != Links::NONE => {
+                    if let Some(stop) = self.accept_batch::<F>(rest) {
+                        return stop;
+                    }
+                }
                 Front::Whole { len, frame } => {
                     if let Some(stop) = self.accept_frame::<F>(len, &frame) {
                         return stop;
@@ -119,12 +125,14 @@ impl SegmentWalk {
     /// Accepts all records before `next` without reading them, up to the end of the file.
     pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout) {
         self.view.set_layout(layout);
+        self.view.note_unread(next);
         self.view.note_record(self.expected, self.position);
         (self.expected, self.position, self.records_end) = (next, self.file.len, self.file.len);
     }
 
     /// Continues at `offset` with the record `next`, without reading the records before it.
     pub(super) fn skip_to(&mut self, next: Seq, offset: u64) {
+        self.view.note_unread(next);
         self.view.note_record(next, offset);
         (self.expected, self.position, self.records_end) = (next, offset, offset);
     }
@@ -203,6 +211,24 @@ impl SegmentWalk {
             view.set_durable_bytes(self.proven_bytes);
         }
         view
+    }
+
+    /// Accepts the atomic batch with which `bytes` begin, but only if all its records are valid.
+    fn accept_batch<F: Framing>(&mut self, bytes: &[u8]) -> Option<Walked> {
+        let (layout, offset, first) = (self.view.layout(), self.position, self.expected);
+        let len = match batch_end::<F>(layout, first, bytes, self.file.len - offset) {
+            BatchEnd::Whole(len) => len,
+            BatchEnd::Needs(need) => return Some(Walked::Needs { offset, need }),
+            BatchEnd::Bad(bad) => return Some(Walked::Bad(BadFrame { offset: offset + bad.offset, ..bad })),
+        };
+        for (_, frame, record) in records_in::<F>(bytes.get(..len).unwrap_or_default()) {
+            if self.expected > first {
+                self.view.note_linked(self.expected);
+            }
+            let stop = self.accept_frame::<F>(frame.len(), &Frame::Record(record, layout));
+            assert!(stop.is_none(), "the records of a whole batch are valid");
+        }
+        None
     }
 
     fn accept_frame<F: Framing>(&mut self, len: usize, frame: &Frame<'_, F>) -> Option<Walked> {
@@ -352,6 +378,7 @@ pub(super) fn read_head<F: Framing>(
     let version = match stated {
         1 => 1,
         2 => 2,
+        3 if F::HAS_BATCHES => 3,
         version => return Err(Refusal::UnsupportedVersion { segment: id, version }),
     };
     let layout = F::layout(version);

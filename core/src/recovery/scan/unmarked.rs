@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use super::evidence::ProofCriteria;
 use crate::config::PAYLOAD_BYTES_MAX;
-use crate::framing::{Front, front};
+use crate::framing::{Front, bounds_in, front};
 use crate::{Bounds, Checksum, Frame, Framing, Layout, Seq};
 
 /// The most bytes that are examined. Two frames of any length fit.
@@ -79,7 +79,7 @@ impl UnmarkedTail {
 
     /// Returns the length that the invalid frame states, if it begins like the expected record.
     fn stated_len<F: Framing>(&self) -> Option<usize> {
-        let Bounds::Len(len) = F::bounds(&self.bytes) else { return None };
+        let Bounds::Len(len) = bounds_in::<F>(self.criteria.layout, &self.bytes) else { return None };
         let has_version = F::HEADER_LEN > 0 || F::stated_version(&self.bytes) == Some(1);
         (has_version && F::stated_seq(&self.bytes) == Some(self.criteria.expected)).then_some(len)
     }
@@ -91,7 +91,7 @@ impl UnmarkedTail {
         let Some(written) = unwritten.and_then(|at| self.bytes.get(..at)) else { return false };
         let agrees = |at, wanted: &[u8]| written.iter().skip(at).zip(wanted).all(|(a, b)| a == b);
         (F::HEADER_LEN > 0 || agrees(0, &F::MAGIC) && agrees(F::MAGIC.len(), &[1]))
-            && F::bounds(written) != Bounds::Unreadable
+            && bounds_in::<F>(self.criteria.layout, written) != Bounds::Unreadable
             && agrees(F::PREFIX_LEN, &self.criteria.expected.get().to_le_bytes())
     }
 

@@ -1,0 +1,108 @@
+//! The condition of an append: optimistic concurrency for the events that match a filter.
+
+use crate::{AppendError, CommitId, EventFraming, Filter, Seq, View};
+
+/// The condition that no event which matches a filter came after a number.
+///
+/// Read the events of an entity, decide, and append with the number up to which you have read. The append
+/// fails if another writer has changed the entity meanwhile. Events that do not match cause no conflict.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    filter: Filter,
+    after: Seq,
+}
+
+/// Why a [`Condition`] does not hold, or cannot be checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unmet {
+    /// A matching event came after the number.
+    #[error("event {seq} has changed what the condition covers; read the events again, and decide again")]
+    Conflict {
+        /// A matching event.
+        seq: Seq,
+    },
+    /// Some events after the number were trimmed or lost, and one of them may have matched.
+    #[error(
+        "the condition cannot be checked, because events up to {through} were trimmed or lost; rebuild your state from another source, and pass {through} or a later number"
+    )]
+    Unknown {
+        /// The last of these events.
+        through: Seq,
+    },
+    /// No event has the number.
+    #[error(
+        "the condition starts after the last event, which is {last}; its number comes from another journal or from before a restore, so read the events again"
+    )]
+    PastEnd {
+        /// The number of the last written event.
+        last: Seq,
+    },
+}
+
+/// Why [`Journal::append_if`](crate::Journal::append_if) has accepted nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConditionError {
+    /// The journal would also refuse the events without a condition.
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    /// The condition does not hold, or cannot be checked. The event of a conflict is durable.
+    #[error(transparent)]
+    Unmet(#[from] Unmet),
+    /// An event that is not durable yet contradicts the condition. Report the conflict when its commit is
+    /// durable, which the journal has requested. If the commit is rolled back, report that.
+    #[error(
+        "event {seq} will change what the condition covers; wait for its commit, and read the events again"
+    )]
+    Pending {
+        /// The matching event.
+        seq: Seq,
+        /// The commit after which the event is durable.
+        commit: CommitId,
+    },
+}
+
+impl Condition {
+    /// Requires that no event after the number `after` matches `filter`. With 0, no event may match at all.
+    #[must_use]
+    pub const fn unchanged(filter: Filter, after: Seq) -> Self {
+        Self { filter, after }
+    }
+
+    /// The events that the condition covers.
+    #[must_use]
+    pub const fn filter(&self) -> &Filter {
+        &self.filter
+    }
+
+    /// The last number that the writer has seen.
+    #[must_use]
+    pub const fn after(&self) -> Seq {
+        self.after
+    }
+
+    /// Checks the condition against the written events of a journal. Events without an index count as unknown.
+    ///
+    /// # Errors
+    /// Returns the reason if the condition does not hold, or cannot be checked.
+    #[doc(hidden)]
+    pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
+        let (from, end) = (self.after.next(), events.written_end());
+        if self.after > end.previous() {
+            return Err(Unmet::PastEnd { last: end.previous() });
+        }
+        let mut checked = events.segments().rev().take_while(|segment| segment.end() > from);
+        if let Some(segment) = checked.find(|segment| !segment.is_empty() && segment.events().is_none()) {
+            return Err(Unmet::Unknown { through: segment.end().previous() });
+        }
+        if let Some(found) = events.last_match(&self.filter, from, end) {
+            return Err(Unmet::Conflict { seq: found.seq });
+        }
+        let mut known_from = events.first().max(from);
+        while let Some(lost) = events.first_lost(known_from, end) {
+            known_from = lost.end;
+        }
+        if known_from > from { Err(Unmet::Unknown { through: known_from.previous() }) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,79 @@
+//! The boundaries of atomic batches. Trims and restores cut a journal only there.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::{SegmentView, View};
+use crate::{Framing, Seq};
+
+/// The records of a segment that belong to the same batch as the record before them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Batches {
+    /// One bit for each record, up to the last one that is set. Clones of a view share them.
+    linked: Option<Arc<Vec<u64>>>,
+    /// The number of records at the beginning that were not read. They count as one batch.
+    unread: u64,
+}
+
+impl Batches {
+    fn is_linked(&self, at: u64) -> bool {
+        let word = self.linked.as_ref().and_then(|words| words.get(usize::try_from(at / 64).ok()?));
+        word.is_some_and(|word| word >> (at % 64) & 1 == 1)
+    }
+
+    fn link(&mut self, at: u64) {
+        let words = Arc::make_mut(self.linked.get_or_insert_default());
+        let Ok(word) = usize::try_from(at / 64) else { return };
+        words.resize(words.len().max(word + 1), 0);
+        if let Some(word) = words.get_mut(word) {
+            *word |= 1 << (at % 64);
+        }
+    }
+}
+
+impl SegmentView {
+    /// Notes that the record `seq` belongs to the same batch as the one before it.
+    pub(crate) fn note_linked(&mut self, seq: Seq) {
+        self.batches.link(self.first.until(seq));
+    }
+
+    /// Notes that the records before `end` were not read.
+    pub(crate) fn note_unread(&mut self, end: Seq) {
+        if self.layout.has_batches() {
+            self.batches.unread = self.first.until(end);
+        }
+    }
+
+    /// Returns the first record of the batch that contains `seq`.
+    pub(crate) fn batch_start(&self, seq: Seq) -> Seq {
+        let at = self.first.until(seq);
+        let start = (self.batches.unread..=at).rfind(|at| !self.batches.is_linked(*at));
+        Seq::new(self.first.get() + start.unwrap_or(0))
+    }
+
+    /// Returns the first end at or after `end` that does not divide a batch.
+    pub(crate) fn batch_end(&self, end: Seq) -> Seq {
+        let from = self.first.until(end);
+        let from = if from == 0 { 0 } else { from.max(self.batches.unread) };
+        let found = (from..self.first.until(self.end)).find(|at| !self.batches.is_linked(*at));
+        found.map_or(self.end, |at| Seq::new(self.first.get() + at))
+    }
+}
+
+impl<F: Framing> View<F> {
+    /// Returns the first record of the atomic batch that contains `seq`. Outside of a batch, returns `seq`.
+    ///
+    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch.
+    #[must_use]
+    pub fn batch_start(&self, seq: Seq) -> Seq {
+        self.segment_of(seq).map_or(seq, |segment| segment.batch_start(seq))
+    }
+
+    /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
+    ///
+    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch.
+    #[must_use]
+    pub fn batch_end(&self, end: Seq) -> Seq {
+        self.segment_of(end).map_or(end, |segment| segment.batch_end(end))
+    }
+}

@@ -1,0 +1,156 @@
+//! Decides whether the journal accepts a record, an atomic batch, or events with a condition.
+
+use super::commit::Phase;
+use super::{Accepted, AppendError, Journal};
+use crate::framing::{BATCH_VERSION, records_in};
+use crate::{
+    CommitId, Condition, ConditionError, DraftError, EventDraft, EventFraming, Framing, LOST_TYPE,
+    PAYLOAD_BYTES_MAX, Seq, Timestamp, Unmet,
+};
+
+impl<F: Framing> Journal<F> {
+    /// Checks a record that will be appended later.
+    ///
+    /// # Errors
+    /// Returns a [`DraftError`] if the journal can never store the record.
+    pub fn check(&self, draft: F::Draft<'_>) -> Result<(), DraftError> {
+        self.check_atomic(&[draft])
+    }
+
+    /// Checks an atomic batch that will be appended later.
+    ///
+    /// # Errors
+    /// Returns a [`DraftError`] if the journal can never store the batch.
+    #[doc(hidden)]
+    pub fn check_atomic(&self, drafts: &[F::Draft<'_>]) -> Result<(), DraftError> {
+        self.measure(drafts).map(drop)
+    }
+
+    /// Accepts a record and encodes it. The next commit writes it. The record is acknowledged by the first
+    /// [`Output::Written`](crate::Output::Written) or [`Output::Durable`](crate::Output::Durable) that covers
+    /// its commit.
+    ///
+    /// # Errors
+    /// Returns an [`AppendError`] if the record is invalid, too much is pending, or the journal is closed or
+    /// poisoned. The journal has then accepted nothing.
+    pub fn append(&mut self, now: Timestamp, draft: F::Draft<'_>) -> Result<Accepted, AppendError> {
+        self.append_atomic(now, &[draft])
+    }
+
+    /// Accepts an atomic batch: its records are adjacent, and after any failure the journal has all of them
+    /// or none. Returns the number of the last record.
+    ///
+    /// The first batch of several records begins a segment of format version 3.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append`](Self::append). The journal has then accepted nothing.
+    pub fn append_atomic(
+        &mut self,
+        now: Timestamp,
+        drafts: &[F::Draft<'_>],
+    ) -> Result<Accepted, AppendError> {
+        let len = self.admit(drafts)?;
+        self.accept(now, drafts, len)
+    }
+
+    /// Returns the length of records that the journal can take now or later.
+    fn admit(&self, drafts: &[F::Draft<'_>]) -> Result<usize, AppendError> {
+        if let Some(poison) = self.poison {
+            return Err(AppendError::Poisoned(poison));
+        }
+        if self.closing {
+            return Err(AppendError::Closed);
+        }
+        Ok(self.measure(drafts)?)
+    }
+
+    fn measure(&self, drafts: &[F::Draft<'_>]) -> Result<usize, DraftError> {
+        let max = self.config.payload_bytes_max.min(PAYLOAD_BYTES_MAX);
+        let add =
+            |len: usize, draft: &F::Draft<'_>| F::measure(*draft, max).map(|one| len.saturating_add(one));
+        let len = drafts.iter().try_fold(0, add)?;
+        match drafts.len() {
+            0 => Err(DraftError::EmptyBatch),
+            1 => Ok(len),
+            _ if self.config.version == 1 || !F::HAS_BATCHES => Err(DraftError::BatchInVersion1),
+            // A bus has room for the longest payload, and so for every batch.
+            _ if len > max => Err(DraftError::BatchTooLong { len, max }),
+            _ => Ok(len),
+        }
+    }
+
+    fn accept(
+        &mut self,
+        now: Timestamp,
+        drafts: &[F::Draft<'_>],
+        len: usize,
+    ) -> Result<Accepted, AppendError> {
+        let end = self.next.get().checked_add(drafts.len() as u64).ok_or(AppendError::SequenceExhausted)?;
+        // Records larger than the limit are accepted if nothing else is pending. Otherwise they could never
+        // be appended.
+        let (pending, max) = (self.queue.pending(), self.config.pending_bytes_max);
+        if pending > 0 && pending.saturating_add(len) > max {
+            return Err(AppendError::Full { pending, max });
+        }
+        if drafts.len() > 1 {
+            self.layout = F::layout(BATCH_VERSION);
+        }
+        let commit =
+            self.queue.push::<F>(self.layout, (self.next, now), drafts, len, self.commit_bytes_max());
+        self.next = Seq::new(end);
+        self.timers.activity();
+        Ok(Accepted { seq: self.next.previous(), commit })
+    }
+}
+
+impl Journal<EventFraming> {
+    /// Accepts an [atomic batch](Self::append_atomic) if no accepted event contradicts the condition. The
+    /// journal needs an index of its events.
+    ///
+    /// # Errors
+    /// Returns a [`ConditionError`]. The journal has then accepted nothing.
+    pub fn append_if(
+        &mut self,
+        now: Timestamp,
+        condition: &Condition,
+        drafts: &[EventDraft<'_>],
+    ) -> Result<Accepted, ConditionError> {
+        let len = self.admit(drafts)?;
+        let conflict = match condition.check(&self.view) {
+            Err(Unmet::Conflict { seq }) if seq >= self.view.durable_end() => {
+                Some((seq, self.written_commit))
+            }
+            Err(unmet) => return Err(unmet.into()),
+            Ok(()) => self.unwritten_conflict(condition)?,
+        };
+        let Some((seq, commit)) = conflict else { return Ok(self.accept(now, drafts, len)?) };
+        // Readers see the event only when it is durable. Until then, each retry would fail in the same way.
+        self.sync_after = self.sync_after.max(Some(commit));
+        Err(ConditionError::Pending { seq, commit })
+    }
+
+    /// Returns an event that contradicts the condition, but is not written yet and so not in the index.
+    fn unwritten_conflict(&self, condition: &Condition) -> Result<Option<(Seq, CommitId)>, Unmet> {
+        let in_flight = match &self.phase {
+            Phase::Writing(_, commit) => Some(commit),
+            // The commit may be written again.
+            Phase::RollbackPending(unwritten) | Phase::RollingBack { unwritten, .. } => {
+                Some(&unwritten.commit)
+            }
+            _ => None,
+        };
+        let in_flight = in_flight.map(|commit| (commit.commit, &commit.frames[..]));
+        let queued = self.queue.iter().map(|commit| (commit.id, commit.records::<EventFraming>()));
+        for (commit, frames) in in_flight.into_iter().chain(queued) {
+            for (_, _, event) in records_in::<EventFraming>(frames) {
+                if event.event_type == LOST_TYPE {
+                    return Err(Unmet::Unknown { through: event.seq });
+                }
+                if condition.filter().matches(&event) {
+                    return Ok(Some((event.seq, commit)));
+                }
+            }
+        }
+        Ok(None)
+    }
+}

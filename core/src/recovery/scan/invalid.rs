@@ -1,0 +1,110 @@
+//! The steps of a scan from the first invalid byte to the verdict.
+
+use alloc::boxed::Box;
+
+use super::evidence::{BadFrame, Search};
+use super::segment::SegmentWalk;
+use super::verdict::{Action, Diagnosis, Evidence, judge};
+use super::{Proof, Refusal, Scan, ScanStep, SegmentReport, Stage, TornTail, Verdict};
+use crate::{Framing, ReadRequest, SegmentFile};
+
+impl<F: Framing> Scan<F> {
+    pub(super) fn begin_search(self: Box<Self>, walk: SegmentWalk, bad: BadFrame) -> ScanStep<F> {
+        let file_bytes = self.file().map_or(0, |file| file.len);
+        let search = Search::new(bad, walk.proof_criteria(), file_bytes, self.options.block_bytes);
+        self.search(walk, search, None)
+    }
+
+    pub(super) fn search(
+        mut self: Box<Self>,
+        walk: SegmentWalk,
+        mut search: Search,
+        piece: Option<&[u8]>,
+    ) -> ScanStep<F> {
+        if let Some(piece) = piece {
+            search.feed::<F>(piece, self.request.offset);
+        }
+        match search.next_offset() {
+            Some(offset) => {
+                self.stage = Stage::Search(walk, search);
+                self.request_read(offset, ReadRequest::LEN_MAX)
+            }
+            None => self.judge_search(walk, &search),
+        }
+    }
+
+    fn judge_search(mut self: Box<Self>, walk: SegmentWalk, search: &Search) -> ScanStep<F> {
+        let next = self.files.get(self.at + 1).copied();
+        let expected = walk.expected();
+        let meets_successor = next.is_some_and(|next| next.id.0 == expected);
+        let mut evidence = search.evidence::<F>(next.is_none(), meets_successor);
+        evidence.proven_beyond |= evidence.last && search.is_proven_by_records::<F>();
+        // In an atomic batch, the valid records before the invalid frame share its fate. Zeros are then a
+        // missing record, and no clean end.
+        let (segment, offset) = (search.segment(), walk.position());
+        evidence.rest_zero &= offset == search.bad.offset;
+        let (diagnosis, action) = judge(&evidence, self.options.policy);
+        if let (Some(mark), false) = (search.proof(), walk.proof_criteria().layout.has_marks()) {
+            self.add_segment(walk, Some(diagnosis));
+            return self.stop(Refusal::MarkInVersion1 { segment, offset: mark.offset });
+        }
+        match action {
+            Action::CleanEnd => self.end_of_segment(walk, Some(diagnosis)),
+            Action::Truncate => {
+                let bytes = search.bytes_with_content();
+                self.has_long_tail =
+                    !search.bad.cut_short && bytes > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
+                let bytes = search.bad.offset - offset + bytes;
+                self.add_segment(walk, Some(diagnosis));
+                self.finish(Verdict::TornTail(TornTail {
+                    segment,
+                    offset,
+                    bytes,
+                    first_lost: expected,
+                    diagnosis,
+                }))
+            }
+            Action::Refuse => {
+                self.add_segment(walk, Some(diagnosis));
+                let proof = search.proof().filter(|_| diagnosis == Diagnosis::ProvenDurable);
+                self.stop(Refusal::Corrupt { segment, offset, expected, diagnosis, proof })
+            }
+        }
+    }
+
+    /// Handles a file with an incomplete or invalid beginning.
+    pub(super) fn judge_head(
+        mut self: Box<Self>,
+        file: SegmentFile,
+        version: u8,
+        offset: u64,
+        evidence: Evidence,
+        bytes: &[u8],
+    ) -> ScanStep<F> {
+        let last = self.at + 1 == self.files.len();
+        let (diagnosis, action) = judge(&Evidence { last, ..evidence }, self.options.policy);
+        self.segments.push(SegmentReport {
+            id: file.id,
+            version,
+            first: file.id.0,
+            end: file.id.0,
+            marks: 0,
+            bytes: 0,
+            file_bytes: file.len,
+            proof: Proof::Nothing,
+            diagnosis: Some(diagnosis),
+        });
+        if action == Action::Truncate {
+            let content = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);
+            let first_lost = file.id.0;
+            return self.finish(Verdict::TornTail(TornTail {
+                segment: file.id,
+                offset: 0,
+                bytes: content,
+                first_lost,
+                diagnosis,
+            }));
+        }
+        self.stop(Refusal::Corrupt { segment: file.id, offset, expected: file.id.0, diagnosis, proof: None })
+    }
+}

@@ -1,0 +1,120 @@
+//! Appends atomic batches, with or without a condition.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use strandline_core::{Condition, ConditionError, EventDraft, EventFraming, Framing, Seq};
+
+use crate::clock::timestamp;
+use crate::journal::error::AppendError;
+use crate::journal::shared::{State, Watch};
+use crate::journal::ticket::{Pending, Ticket};
+use crate::journal::{EventJournal, Journal};
+
+impl<F: Framing> Journal<F> {
+    /// Appends an atomic batch, and blocks until it is acknowledged. Returns the numbers of its records. They
+    /// are adjacent, and after any crash or full disk the journal has all of them or none.
+    ///
+    /// A batch may have [`payload_bytes_max`](crate::Config::payload_bytes_max) bytes, including 16 bytes for
+    /// each record, or 34 bytes, the type and the source for each event. The first batch of several records
+    /// changes the journal to format version 3, which releases without this call refuse to open.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append`](Self::append). If one record is invalid, none is appended.
+    pub fn append_atomic(&self, drafts: &[F::Draft<'_>]) -> Result<Range<Seq>, AppendError> {
+        let last = self.append_waiting(|state| state.append_atomic(drafts))?;
+        Ok(batch_range(last, drafts.len()))
+    }
+
+    /// Appends an [atomic batch](Self::append_atomic) without waiting for its commit. The ticket has the
+    /// number of the last record.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_nowait`](Self::append_nowait).
+    pub fn append_atomic_nowait(&self, drafts: &[F::Draft<'_>]) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| state.append_atomic(drafts))
+    }
+
+    /// Checks an atomic batch without appending it.
+    ///
+    /// # Errors
+    /// Returns an [`AppendError`] if the journal can never store the batch, or has stopped.
+    #[doc(hidden)]
+    pub fn check_atomic(&self, drafts: &[F::Draft<'_>]) -> Result<(), AppendError> {
+        let mut state = self.shared().lock();
+        if let Some(poisoned) = state.poisoned() {
+            return Err(poisoned.into());
+        }
+        Ok(state.core()?.check_atomic(drafts)?)
+    }
+}
+
+impl EventJournal {
+    /// Appends an [atomic batch](Self::append_atomic) only if the condition holds, and blocks until it is
+    /// acknowledged. The check and the append are one step, and the check includes the events of other
+    /// threads that are not durable yet. Writers whose events do not match each other's conditions still
+    /// share syncs.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::Conflict`] if a matching event came after the number of the condition. That
+    /// event is then durable, so read the events again and decide again. Returns
+    /// [`AppendError::Undecidable`] if events that the condition covers are trimmed or lost. Other errors are
+    /// those of [`append_atomic`](Self::append_atomic).
+    pub fn append_if(
+        &self,
+        condition: &Condition,
+        drafts: &[EventDraft<'_>],
+    ) -> Result<Range<Seq>, AppendError> {
+        self.ensure_index()?;
+        let last = self.append_waiting(|state| state.append_if(condition, drafts))?;
+        Ok(batch_range(last, drafts.len()))
+    }
+
+    /// Works like [`append_if`](Self::append_if) without waiting for the commit. The ticket has the number of
+    /// the last event. If the conflicting event is not durable yet, the ticket reports the conflict.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::Full`] where `append_if` would block until there is room. Other errors are those
+    /// of `append_if`.
+    pub fn append_if_nowait(
+        &self,
+        condition: &Condition,
+        drafts: &[EventDraft<'_>],
+    ) -> Result<Ticket<EventFraming>, AppendError> {
+        self.ensure_index()?;
+        self.append_with_ticket(|state| state.append_if(condition, drafts))
+    }
+}
+
+/// Returns the numbers of a batch of `len` records.
+pub(crate) const fn batch_range(last: Seq, len: usize) -> Range<Seq> {
+    Seq::new(last.next().get() - len as u64)..last.next()
+}
+
+impl<F: Framing> State<F> {
+    pub(crate) fn append_atomic(&mut self, drafts: &[F::Draft<'_>]) -> Result<Pending, AppendError> {
+        // The clock is read under the lock, so that timestamps rise with the sequence numbers.
+        let accepted = self.core()?.append_atomic(timestamp(), drafts)?;
+        Ok(Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit))))
+    }
+}
+
+impl State<EventFraming> {
+    pub(crate) fn append_if(
+        &mut self,
+        condition: &Condition,
+        drafts: &[EventDraft<'_>],
+    ) -> Result<Pending, AppendError> {
+        match self.core()?.append_if(timestamp(), condition, drafts) {
+            Ok(accepted) => {
+                Ok(Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit))))
+            }
+            Err(ConditionError::Pending { seq, commit }) => {
+                Ok(Pending::conflict(seq, self.watch(Watch::Durable(commit))))
+            }
+            Err(ConditionError::Unmet(unmet)) => Err(unmet.into()),
+            Err(ConditionError::Append(error)) => Err(error.into()),
+            Err(other) => unreachable!("the core of this release has no other error: {other}"),
+        }
+    }
+}
