@@ -65,6 +65,8 @@ pub enum IoCause {
     EndOfFile,
     /// Any other cause.
     Other,
+    /// This process was forked from the one that opened the journal.
+    Forked,
 }
 
 impl fmt::Display for IoCause {
@@ -79,6 +81,9 @@ impl fmt::Display for IoCause {
             Self::TooManyFiles => "too many open files, raise the limit (ulimit -n)",
             Self::EndOfFile => "unexpected end of file",
             Self::Other => "input/output error",
+            Self::Forked => {
+                "this process was forked after the journal was opened; open the journal after the fork"
+            }
         })
     }
 }
@@ -135,6 +140,7 @@ impl IoFailure {
             IoCause::DirectoryRemoved | IoCause::FileRemoved => "restore it, for example from a backup",
             IoCause::AlreadyExists => "move the existing file away",
             IoCause::TooManyFiles => "close some files and try again",
+            IoCause::Forked => "open the journal after the fork",
             IoCause::EndOfFile | IoCause::Other => "check the disk and try again",
         }
     }

@@ -60,14 +60,18 @@ mod clock;
 mod copy;
 mod deprecated;
 pub mod disk;
+mod fork;
 mod journal;
 mod read;
 pub mod session;
+#[cfg(feature = "stream")]
+mod stream;
 mod sync;
 #[cfg(all(test, strandline_shuttle))]
 mod thread_tests;
 #[doc(hidden)]
 pub mod tools;
+mod workers;
 
 pub use clock::{random_seed, timestamp};
 pub use copy::backup::{BackupReport, JournalBackup, backup_directory, restore_directory};

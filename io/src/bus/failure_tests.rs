@@ -176,7 +176,7 @@ fn a_forked_process_cannot_use_the_bus() {
     let disk = TestDisk::new();
     let bus = open(&disk);
     bus.publish(draft(b"x")).unwrap();
-    let process = &bus.events().shared().process;
+    let process = &bus.events().shared().process.id;
     let ours = process.swap(1, std::sync::atomic::Ordering::Relaxed);
     let refused = bus.publish(draft(b"y")).unwrap_err();
     assert!(matches!(refused, AppendError::Poisoned(Poisoned::Forked)), "{refused}");

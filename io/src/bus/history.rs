@@ -9,7 +9,7 @@ impl EventBus {
     /// If you store a position outside the bus, store the history with it. `None` on a node of a cluster.
     #[must_use]
     pub fn history(&self) -> Option<HistoryId> {
-        self.inner.lock().core.history()
+        self.inner.try_lock().ok()?.core.history()
     }
 
     /// Works like [`subscribe`](Self::subscribe) for a position that the subscriber reached in `history`. If
@@ -31,7 +31,7 @@ impl EventBus {
     #[doc(hidden)]
     #[must_use]
     pub fn shares_history(&self, history: HistoryId, last: Seq) -> bool {
-        self.inner.lock().core.shares_history(history, last)
+        self.inner.try_lock().is_ok_and(|state| state.core.shares_history(history, last))
     }
 
     /// Stops reporting and checking histories, because the bus is a node of a cluster.

@@ -43,6 +43,7 @@
 //! subscriptions. Publishing appends directly to `event-journal`. The state machine in
 //! [`strandline_core::bus`] decides everything else.
 
+mod async_calls;
 mod error;
 mod history;
 mod node;
@@ -58,7 +59,7 @@ mod subscriber;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use strandline_core::Seq;
 use strandline_core::bus::EventBus as Core;
@@ -144,10 +145,7 @@ impl EventBus {
     /// # Errors
     /// Returns an [`EventBusError`] if the request is refused, or the subscription cannot be recorded.
     pub fn add_subscription(&self, request: &SubscribeRequest, after: Seq) -> Result<(), EventBusError> {
-        let mut state = self.inner.lock();
-        if state.closing {
-            return Err(EventBusError::Closed);
-        }
+        let mut state = self.inner.lock_open()?;
         let add = |events: &_| state.core.add_subscription(timestamp(), request, after, events);
         self.inner.events.with_view(add)?;
         let id = request.name.as_deref().and_then(|name| state.core.find(name));
@@ -194,10 +192,10 @@ impl EventBus {
     /// Works like [`force_acknowledge`](Self::force_acknowledge) for several subscribers, with one sync for
     /// all. Returns the result of each.
     pub fn force_acknowledge_all(&self, positions: &[(&str, Seq)]) -> Vec<Result<(), EventBusError>> {
-        let mut state = self.inner.lock();
-        if state.closing {
-            return vec![Err(EventBusError::Closed); positions.len()];
-        }
+        let mut state = match self.inner.lock_open() {
+            Ok(state) => state,
+            Err(error) => return vec![Err(error); positions.len()],
+        };
         let mut ids = Vec::with_capacity(positions.len());
         let mut acknowledge = |(name, sequence): &(&str, Seq)| {
             let Some(id) = state.core.find(name) else {
@@ -225,10 +223,7 @@ impl EventBus {
     /// Returns [`EventBusError::UnknownName`] if there is no durable subscription of this name. Returns
     /// another [`EventBusError`] if the bus is closed or the deletion cannot be recorded.
     pub fn remove(&self, name: &str) -> Result<(), EventBusError> {
-        let mut state = self.inner.lock();
-        if state.closing {
-            return Err(EventBusError::Closed);
-        }
+        let mut state = self.inner.lock_open()?;
         if !state.core.remove(name) {
             return Err(EventBusError::UnknownName { name: name.into() });
         }
@@ -240,28 +235,28 @@ impl EventBus {
     /// Returns the durable subscription of this name.
     #[must_use]
     pub fn find(&self, name: &str) -> Option<SubscriptionId> {
-        self.inner.lock().core.find(name)
+        self.inner.try_lock().ok()?.core.find(name)
     }
 
     /// Returns an event number up to which all changes of subscriptions are certainly known. In a copy of a
     /// running bus, the subscriptions can be older than the events.
     #[must_use]
     pub fn recorded_end(&self) -> Seq {
-        let state = self.inner.lock();
+        let Ok(state) = self.inner.try_lock() else { return Seq::new(1) };
         state.core.recorded_events_end().clamp(Seq::new(1), self.inner.events.durable_end())
     }
 
     /// Returns the state of a subscription, or `None` if it was removed.
     #[must_use]
     pub fn subscription(&self, id: SubscriptionId) -> Option<SubscriptionStatus> {
-        let state = self.inner.lock();
+        let state = self.inner.try_lock().ok()?;
         self.inner.events.with_view(|events| state.core.status(id, events))
     }
 
     /// Returns the state of every subscription.
     #[must_use]
     pub fn subscriptions(&self) -> Vec<SubscriptionStatus> {
-        let state = self.inner.lock();
+        let Ok(state) = self.inner.try_lock() else { return Vec::new() };
         self.inner.events.with_view(|events| state.core.statuses(events).collect())
     }
 
@@ -279,7 +274,7 @@ impl EventBus {
     /// # Errors
     /// Returns an [`EventBusError`] if the losses cannot be recorded or a journal stopped.
     pub fn compact(&self) -> Result<(), EventBusError> {
-        self.inner.lock().core.allow_retention();
+        self.inner.try_lock()?.core.allow_retention();
         self.inner.apply_retention()?;
         self.inner.events.store_trim().map_err(EventBusError::from_flush)
     }
@@ -288,6 +283,10 @@ impl EventBus {
     /// these events, pass [`to`](RetentionPlan::to) to [`trim_to`](Self::trim_to).
     #[must_use]
     pub fn plan_trim(&self, limits: TrimLimits) -> RetentionPlan {
+        if self.inner.check_process().is_err() {
+            let to = self.inner.events.first();
+            return RetentionPlan { to, events: 0, reason: TrimReason::Requested, losses: Vec::new() };
+        }
         let (occupied, state) = (self.inner.occupied(), self.inner.lock());
         self.inner.events.with_view(|events| state.core.plan_trim(limits, timestamp(), events, occupied))
     }
@@ -299,10 +298,7 @@ impl EventBus {
     /// # Errors
     /// Returns an [`EventBusError`] if the bus is closed or the losses cannot be recorded.
     pub fn trim_to(&self, first: Seq) -> Result<(), EventBusError> {
-        let mut state = self.inner.lock();
-        if state.closing {
-            return Err(EventBusError::Closed);
-        }
+        let mut state = self.inner.lock_open()?;
         self.inner.events.with_view(|events| state.core.trim_to(first, timestamp(), events));
         drop(state);
         self.inner.apply_retention()?;
@@ -312,7 +308,7 @@ impl EventBus {
     /// Returns how many events were dropped for this reason since the bus was opened.
     #[must_use]
     pub fn dropped_events(&self, reason: TrimReason) -> u64 {
-        self.inner.lock().dropped.get(&reason).copied().unwrap_or(0)
+        self.inner.try_lock().ok().and_then(|state| state.dropped.get(&reason).copied()).unwrap_or(0)
     }
 
     /// Returns the reason if the bus stopped after a failure. If one of its journals fails, the whole bus
@@ -365,20 +361,42 @@ pub struct BusBackup {
 
 impl Inner {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.events.shared().process.lock(&self.state)
     }
 
-    fn acknowledge(&self, ack: AckRequest, urgency: Urgency) -> Result<(), EventBusError> {
-        let mut state = self.lock();
-        // A closing bus may no longer record this acknowledgement.
-        if state.closing {
-            return Err(EventBusError::Closed);
-        }
-        let deadline = state.core.record_deadline();
+    fn check_process(&self) -> Result<(), Poisoned> {
+        self.events.shared().process.check()
+    }
+
+    /// Takes the lock, unless this process is a fork.
+    fn try_lock(&self) -> Result<MutexGuard<'_, State>, Poisoned> {
+        self.check_process().map(|()| self.lock())
+    }
+
+    /// Takes the lock for a change. This fails if the bus is closing, because it may no longer record the
+    /// change.
+    fn lock_open(&self) -> Result<MutexGuard<'_, State>, EventBusError> {
+        Some(self.try_lock()?).filter(|state| !state.closing).ok_or(EventBusError::Closed)
+    }
+
+    /// Passes an acknowledgement to the state machine, without recording it.
+    fn apply_acknowledgement(
+        &self,
+        state: &mut State,
+        ack: AckRequest,
+        urgency: Urgency,
+    ) -> Result<Acknowledged, EventBusError> {
         let acknowledged = state.core.acknowledge(self.events.monotonic(), timestamp(), ack, urgency)?;
         if state.core.frees_segment() {
             self.events.wake_retention();
         }
+        Ok(acknowledged)
+    }
+
+    fn acknowledge(&self, ack: AckRequest, urgency: Urgency) -> Result<(), EventBusError> {
+        let mut state = self.lock_open()?;
+        let deadline = state.core.record_deadline();
+        let acknowledged = self.apply_acknowledgement(&mut state, ack, urgency)?;
         match urgency {
             Urgency::Now => self.record(state, Some(ack.connection.subscription)),
             Urgency::Soon => {
@@ -400,6 +418,10 @@ impl Inner {
 
 impl Drop for Closer {
     fn drop(&mut self) {
+        if self.inner.check_process().is_err() {
+            // The handle of the parent's retention thread is not valid here, so it must not be dropped.
+            return std::mem::forget(Arc::clone(&self.inner));
+        }
         // Ignore a failure, because everything that was reported as durable is safe.
         let _ = self.inner.close();
     }
@@ -411,6 +433,8 @@ impl fmt::Debug for EventBus {
     }
 }
 
+#[cfg(all(test, not(strandline_shuttle)))]
+mod async_tests;
 #[cfg(all(test, not(strandline_shuttle)))]
 mod failure_tests;
 #[cfg(all(test, not(strandline_shuttle)))]

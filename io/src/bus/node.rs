@@ -18,10 +18,7 @@ impl EventBus {
     /// Blocks until all changes of subscriptions are durable.
     #[doc(hidden)]
     pub fn record_changes(&self) -> Result<(), EventBusError> {
-        let mut state = self.inner.lock();
-        if state.closing {
-            return Err(EventBusError::Closed);
-        }
+        let mut state = self.inner.lock_open()?;
         if state.core.frees_segment() {
             self.inner.events.wake_retention();
         }

@@ -13,7 +13,6 @@ use crate::clock::timestamp;
 use crate::disk::Disk;
 use crate::disk::listing::files_of;
 use crate::journal::EVENT_JOURNAL;
-use crate::journal::error::Poisoned;
 use crate::sync::thread;
 
 impl Inner {
@@ -100,15 +99,14 @@ impl Inner {
     }
 
     pub(super) fn plan_retention(&self) -> Option<RetentionPlan> {
+        self.check_process().ok()?;
         let occupied = self.occupied();
         let state = self.lock();
         self.events.with_view(|events| state.core.plan_retention(self.events.monotonic(), events, occupied))
     }
 
     pub(super) fn close(self: &Arc<Self>) -> Result<(), EventBusError> {
-        if self.events.shared().is_forked() {
-            return Err(Poisoned::Forked.into());
-        }
+        self.check_process()?;
         let is_retention_thread = {
             let mut state = self.lock();
             state.closing = true;

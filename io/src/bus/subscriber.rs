@@ -1,6 +1,7 @@
 //! The connection of a subscriber.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -9,12 +10,13 @@ use strandline_core::bus::Delivery;
 use strandline_core::{HistoryId, ReadError, ReadRequest, Seq};
 
 use super::{
-    AckRequest, ConnectionId, EventBatch, EventBusError, Inner, SubscribeRequest, SubscriptionGap,
+    AckRequest, ConnectionId, EventBatch, EventBusError, Inner, State, SubscribeRequest, SubscriptionGap,
     SubscriptionId, Urgency,
 };
 use crate::clock::timestamp;
 use crate::journal::changes::Observed;
-use crate::read::reader::ReadBuffer;
+use crate::read::background_read::{Answer, BackgroundRead};
+use crate::read::reader::{ReadBuffer, forked};
 use crate::read::segment_reader::{SegmentReader, Target};
 use crate::sync::Instant;
 
@@ -43,12 +45,14 @@ pub enum Received {
 /// A connected subscriber. It has a position instead of a queue, so events wait in the journal until it
 /// receives them.
 ///
-/// Dropping it disconnects the subscriber. A durable subscription keeps its position.
+/// Dropping it disconnects the subscriber, and does not wait for the disk. A durable subscription keeps its
+/// position.
 pub struct Subscriber {
     inner: Arc<Inner>,
     connection: ConnectionId,
     files: SegmentReader,
     buffer: ReadBuffer,
+    background: BackgroundRead,
     /// The number in the last [`Received::AwaitingAck`], until something else is received.
     awaiting: Option<Seq>,
 }
@@ -59,26 +63,33 @@ impl Subscriber {
         request: SubscribeRequest,
         followed: Option<HistoryId>,
     ) -> Result<Self, EventBusError> {
-        let mut state = inner.lock();
-        if state.closing {
-            return Err(EventBusError::Closed);
-        }
+        let mut state = inner.lock_open()?;
+        // If recording fails, dropping `subscriber` disconnects it.
+        let subscriber = Self::connect(inner, &mut state, request, followed)?;
+        inner.record(state, Some(subscriber.id()))?;
+        Ok(subscriber)
+    }
+
+    /// Connects a subscriber without recording its subscription.
+    pub(super) fn connect(
+        inner: &Arc<Inner>,
+        state: &mut State,
+        request: SubscribeRequest,
+        followed: Option<HistoryId>,
+    ) -> Result<Self, EventBusError> {
         let connection = inner
             .events
             .with_view(|events| state.core.subscribe_in(timestamp(), request, followed, events))?;
         let performer = &inner.events.shared().performer;
         let target = Target::Journal(performer.journal().clone());
-        let files = SegmentReader::new(Arc::clone(performer.disk()), target);
-        // If recording fails, dropping `subscription` disconnects it.
-        let subscription = Self {
+        Ok(Self {
             inner: Arc::clone(inner),
             connection,
-            files,
+            files: SegmentReader::new(Arc::clone(performer.disk()), target),
             buffer: ReadBuffer::default(),
+            background: BackgroundRead::default(),
             awaiting: None,
-        };
-        inner.record(state, Some(connection.subscription))?;
-        Ok(subscription)
+        })
     }
 
     /// Returns the identity of the subscription.
@@ -98,11 +109,18 @@ impl Subscriber {
     /// # Errors
     /// Returns a [`ReadError`] if the journal cannot be read. The next call tries again.
     pub fn recv(&mut self, timeout: Option<Duration>) -> Result<Received, ReadError> {
+        self.check_process()?;
+        self.background.discard();
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         loop {
-            match self.next()? {
+            match self.step() {
                 SubscriberStep::Received(received) => return Ok(received),
-                SubscriberStep::Read => {}
+                SubscriberStep::Read(request) => {
+                    let answer = self.buffer.fill(request.len, |buffer| self.files.read(request, buffer));
+                    // An open file would keep a deleted segment on disk while this subscriber is idle.
+                    self.files.close_files();
+                    self.handle_read(request, answer)?;
+                }
                 SubscriberStep::Wait(seen) => {
                     if !self.inner.events.wait_for_change(seen, deadline) {
                         return Ok(Received::TimedOut);
@@ -112,25 +130,44 @@ impl Subscriber {
         }
     }
 
-    /// Works like [`recv`](Self::recv), but returns [`Poll::Pending`] instead of waiting. It reads older
-    /// events from files on the calling thread. New events come from memory.
+    /// Works like [`recv`](Self::recv) without blocking the thread, and without a timeout. New events come
+    /// from memory, and a thread of the bus reads older ones from files.
+    ///
+    /// Dropping the future loses nothing, so you can use it in `select!` or with a timeout. The position of
+    /// the subscriber moves only when the future returns.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if the journal cannot be read. The next call tries again.
+    pub async fn recv_async(&mut self) -> Result<Received, ReadError> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Polls [`recv_async`](Self::recv_async). This also returns [`Poll::Pending`] while another thread reads
+    /// older events from a file.
     ///
     /// # Errors
     /// Returns a [`ReadError`] if the journal cannot be read. The next call tries again.
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<Received, ReadError>> {
+        self.check_process()?;
         loop {
-            if let Some(received) = ready!(self.poll_recv_in_memory(context))? {
-                return Poll::Ready(Ok(received));
+            if let Some((request, answer)) = ready!(self.background.poll_take(context, &mut self.buffer)) {
+                self.handle_read(request, answer)?;
             }
-            if let SubscriberStep::Received(received) = self.next()? {
-                return Poll::Ready(Ok(received));
+            match self.step() {
+                SubscriberStep::Received(received) => return Poll::Ready(Ok(received)),
+                SubscriberStep::Read(request) => {
+                    self.background.start(self.inner.events.shared(), request, &mut self.buffer);
+                }
+                SubscriberStep::Wait(seen) => ready!(self.poll_change(seen, context)),
             }
         }
     }
 
-    /// Works like [`poll_recv`](Self::poll_recv), but never reads files. It returns `None` if the next events
-    /// have to be read from a file. Then call [`recv`](Self::recv) with a timeout of zero, on a thread that
-    /// may block.
+    /// Works like [`poll_recv`](Self::poll_recv), but returns `None` if the next events have to be read from a
+    /// file. Continue with `poll_recv` or [`recv_async`](Self::recv_async) then.
+    ///
+    /// Do not run [`recv`](Self::recv) on another thread instead. If the task is cancelled, the events of that
+    /// call are lost, and the next acknowledgement covers them.
     ///
     /// # Errors
     /// Returns a [`ReadError`] if the journal cannot be read. The next call tries again.
@@ -138,15 +175,15 @@ impl Subscriber {
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Received>, ReadError>> {
+        self.check_process()?;
+        if self.background.is_started() {
+            return Poll::Ready(Ok(None));
+        }
         loop {
-            match self.poll_step(Reads::No)? {
+            match self.step() {
                 SubscriberStep::Received(received) => return Poll::Ready(Ok(Some(received))),
-                SubscriberStep::Read => return Poll::Ready(Ok(None)),
-                SubscriberStep::Wait(seen) => {
-                    if !self.inner.events.register_for_change(seen, context.waker()) {
-                        return Poll::Pending;
-                    }
-                }
+                SubscriberStep::Read(_) => return Poll::Ready(Ok(None)),
+                SubscriberStep::Wait(seen) => ready!(self.poll_change(seen, context)),
             }
         }
     }
@@ -157,6 +194,15 @@ impl Subscriber {
     /// Returns an [`EventBusError`] if the acknowledgement is refused or cannot be recorded.
     pub fn acknowledge(&self, sequence: Seq) -> Result<(), EventBusError> {
         self.inner.acknowledge(AckRequest { connection: self.connection, sequence }, Urgency::Now)
+    }
+
+    /// Works like [`acknowledge`](Self::acknowledge) without blocking the thread; see
+    /// [`EventBus::acknowledge_async`](super::EventBus::acknowledge_async).
+    ///
+    /// # Errors
+    /// Returns an [`EventBusError`] if the acknowledgement is refused or cannot be recorded.
+    pub async fn acknowledge_async(&self, sequence: Seq) -> Result<(), EventBusError> {
+        self.inner.acknowledge_async(AckRequest { connection: self.connection, sequence }).await
     }
 
     /// Acknowledges without waiting for the disk; see
@@ -171,58 +217,53 @@ impl Subscriber {
     /// Disconnects the subscriber. Dropping it does the same.
     pub fn disconnect(self) {}
 
-    /// Returns the next step without waiting.
-    fn next(&mut self) -> Result<SubscriberStep, ReadError> {
-        let next = self.poll_step(Reads::Yes);
-        // An open file would keep a deleted segment on disk while this subscriber is idle.
-        self.files.close_files();
-        // Free the read buffer of 256 KiB after the last old event, because new events come from memory.
-        let end = self.inner.events.durable_end();
-        let reads_on =
-            matches!(&next, Ok(SubscriberStep::Received(Received::Events(batch))) if batch.end() < end);
-        if !reads_on {
-            self.buffer = ReadBuffer::default();
-        }
-        next
+    fn check_process(&self) -> Result<(), ReadError> {
+        self.inner.check_process().map_err(|_| forked(Seq::ZERO))
     }
 
-    fn poll_step(&mut self, reads: Reads) -> Result<SubscriberStep, ReadError> {
-        loop {
-            let (delivery, seen, is_over) = self.poll();
-            let received = match delivery {
-                Delivery::Read(_) if reads == Reads::No => return Ok(SubscriberStep::Read),
-                Delivery::Read(request) => {
-                    self.read(request)?;
-                    continue;
-                }
-                Delivery::Events(batch) => Received::Events(batch),
-                Delivery::Gap(gap) => Received::Gap(gap),
-                Delivery::Ended if is_over => Received::Closed,
-                Delivery::Ended => Received::Ended,
-                Delivery::AwaitingAck { sequence } if self.awaiting != Some(sequence) && !is_over => {
-                    self.awaiting = Some(sequence);
-                    return Ok(SubscriberStep::Received(Received::AwaitingAck { sequence }));
-                }
-                Delivery::CaughtUp | Delivery::AwaitingAck { .. } if is_over => Received::Closed,
-                Delivery::CaughtUp | Delivery::AwaitingAck { .. } => return Ok(SubscriberStep::Wait(seen)),
-            };
-            self.awaiting = None;
-            return Ok(SubscriberStep::Received(received));
+    /// Returns the next step without waiting or reading.
+    fn step(&mut self) -> SubscriberStep {
+        let (delivery, seen, is_over) = self.poll();
+        // Free the read buffer of 256 KiB after the last old event, because new events come from memory.
+        match &delivery {
+            Delivery::Read(_) => {}
+            Delivery::Events(batch) if batch.end() < seen.durable_end() => {}
+            _ => self.buffer = ReadBuffer::default(),
         }
+        let received = match delivery {
+            Delivery::Read(request) => return SubscriberStep::Read(request),
+            Delivery::Events(batch) => Received::Events(batch),
+            Delivery::Gap(gap) => Received::Gap(gap),
+            Delivery::Ended if is_over => Received::Closed,
+            Delivery::Ended => Received::Ended,
+            Delivery::AwaitingAck { sequence } if self.awaiting != Some(sequence) && !is_over => {
+                self.awaiting = Some(sequence);
+                return SubscriberStep::Received(Received::AwaitingAck { sequence });
+            }
+            Delivery::CaughtUp | Delivery::AwaitingAck { .. } if is_over => Received::Closed,
+            Delivery::CaughtUp | Delivery::AwaitingAck { .. } => return SubscriberStep::Wait(seen),
+        };
+        self.awaiting = None;
+        SubscriberStep::Received(received)
     }
 
     fn poll(&self) -> (Delivery, Observed, bool) {
         let mut state = self.inner.lock();
         let closing = state.closing;
-        let shared = self.inner.events.shared();
-        let journal = shared.lock();
+        let journal = self.inner.events.shared().lock();
         let delivery = state.core.poll_delivery(self.connection, journal.view());
-        (delivery, journal.observed(), closing || journal.is_over() || shared.is_forked())
+        (delivery, journal.observed(), closing || journal.is_over())
     }
 
-    fn read(&mut self, request: ReadRequest) -> Result<(), ReadError> {
-        let files = &mut self.files;
-        let answer = self.buffer.fill(request.len, |buffer| files.read(request, buffer));
+    /// Returns [`Poll::Ready`] if the journal differs from `seen`.
+    fn poll_change(&self, seen: Observed, context: &Context<'_>) -> Poll<()> {
+        match self.inner.events.register_for_change(seen, context.waker()) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    }
+
+    fn handle_read(&self, request: ReadRequest, answer: Answer) -> Result<(), ReadError> {
         let events = &self.inner.events;
         let mut state = self.inner.lock();
         let corruption = events.with_view(|view| state.core.handle_read(self.connection, answer, view))?;
@@ -238,19 +279,16 @@ impl Subscriber {
 enum SubscriberStep {
     Received(Received),
     /// The next events have to be read from a file.
-    Read,
+    Read(ReadRequest),
     Wait(Observed),
-}
-
-/// Whether files may be read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Reads {
-    Yes,
-    No,
 }
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
+        // The connection belongs to the parent of a forked process.
+        if self.inner.check_process().is_err() {
+            return;
+        }
         let now = self.inner.events.monotonic();
         self.inner.lock().core.disconnect(now, timestamp(), self.connection);
         self.inner.events.wake_retention();

@@ -52,7 +52,7 @@ fn accept<'a, F: Framing>(
     drafts: impl Iterator<Item = F::Draft<'a>>,
     parts: &mut Vec<Part>,
 ) -> Result<(), AppendError> {
-    let mut state = shared.lock();
+    let mut state = shared.try_lock()?;
     let mut now = timestamp();
     for draft in drafts {
         loop {
@@ -63,7 +63,7 @@ fn accept<'a, F: Framing>(
                 }
                 Err(refused @ AppendError::Full { .. }) => {
                     let oldest = state.commits.oldest().cloned().ok_or(refused)?;
-                    let _ = shared.wait(state, &oldest);
+                    shared.wait_for_room(state, &oldest)?;
                 }
                 Err(refused) => return Err(refused),
             }
@@ -72,10 +72,12 @@ fn accept<'a, F: Framing>(
             check(parts)?;
         }
         if shared.leader_waits() {
+            shared.process.check()?;
             state = shared.yield_to_leader(state);
             check(parts)?;
         }
         if state.commits.has_full_one() && !state.leading {
+            shared.process.check()?;
             // The housekeeping thread writes the full commit while this thread encodes more records.
             shared.wake_housekeeping(&mut state);
             drop(state);

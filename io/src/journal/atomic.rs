@@ -41,6 +41,7 @@ impl<F: Framing> Journal<F> {
     /// Returns an [`AppendError`] if the journal can never store the batch, or has stopped.
     #[doc(hidden)]
     pub fn check_atomic(&self, drafts: &[F::Draft<'_>]) -> Result<(), AppendError> {
+        self.shared().process.check()?;
         let mut state = self.shared().lock();
         if let Some(poisoned) = state.poisoned() {
             return Err(poisoned.into());

@@ -41,6 +41,7 @@ impl<F: Framing> DiskLayer for Durable<F> {
 impl<F: Framing> Journal<F> {
     /// Returns `disk` with only the durable bytes of this journal.
     pub(crate) fn durable_on(&self, disk: &Arc<dyn Disk>) -> Result<Arc<dyn Disk>, BackupError> {
+        self.shared().process.check()?;
         self.shared().lock().core()?;
         // If the newest trim cannot be stored, the copy only has more records.
         let _ = self.store_trim();

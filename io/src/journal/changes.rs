@@ -18,6 +18,12 @@ pub(crate) struct Observed {
     notifications: u64,
 }
 
+impl Observed {
+    pub(crate) const fn durable_end(self) -> Seq {
+        self.durable_end
+    }
+}
+
 impl<F: Framing> State<F> {
     pub(crate) fn observed(&self) -> Observed {
         Observed { durable_end: self.view().durable_end(), notifications: self.notifications }

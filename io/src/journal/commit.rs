@@ -19,6 +19,7 @@ use std::task::Waker;
 
 use strandline_core::{CommitId, Completion, Effect, EffectId, Framing, Seq, Shortage};
 
+use crate::fork::Process;
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::shared::{Parked, Shared, State, Wakes};
 use crate::sync::atomic::{AtomicUsize, Ordering};
@@ -81,6 +82,13 @@ impl SharedOutcome {
         self.inner().outcome.clone()
     }
 
+    /// Works like [`outcome`](Self::outcome), but a forked process does not wait for the lock.
+    pub(crate) fn outcome_in(&self, process: &Process) -> Option<Outcome> {
+        process
+            .try_lock(&self.inner)
+            .map_or_else(|forked| Some(Outcome::Poisoned(forked)), |inner| inner.outcome.clone())
+    }
+
     /// Counts the caller as a waiter. Call this under the journal's lock, then release the lock and call
     /// [`park`](Self::park).
     pub(crate) fn add_waiter(&self) {
@@ -119,8 +127,11 @@ impl SharedOutcome {
     }
 
     /// Registers `waker` to be woken when the commit ends. Returns the outcome if it has ended already.
-    pub(crate) fn register(&self, waker: &Waker) -> Option<Outcome> {
-        let mut inner = self.inner();
+    pub(crate) fn register(&self, process: &Process, waker: &Waker) -> Option<Outcome> {
+        let mut inner = match process.try_lock(&self.inner) {
+            Ok(inner) => inner,
+            Err(forked) => return Some(Outcome::Poisoned(forked)),
+        };
         if inner.outcome.is_none() && !inner.wakers.iter().any(|known| known.will_wake(waker)) {
             inner.wakers.push(waker.clone());
         }
@@ -253,6 +264,19 @@ impl<F: Framing> Shared<F> {
         }
     }
 
+    /// Waits until the `oldest` commit has ended. Its outcome does not matter: if the journal has stopped, the
+    /// next append reports that. Only a forked process gets an error, because it would never get room.
+    pub(crate) fn wait_for_room<'a>(
+        &'a self,
+        state: MutexGuard<'a, State<F>>,
+        oldest: &SharedOutcome,
+    ) -> Result<(), Poisoned> {
+        match self.wait(state, oldest) {
+            Outcome::Poisoned(Poisoned::Forked) => Err(Poisoned::Forked),
+            _ => Ok(()),
+        }
+    }
+
     /// Performs the effects of the commit path. The caller has set [`State::leading`] or received the lead.
     pub(crate) fn lead(&self, state: MutexGuard<'_, State<F>>, until: LeadUntil<'_>) {
         let mut guard = PoisonOnUnwind { shared: self, leads: true, wakes: Wakes::default() };
@@ -263,6 +287,7 @@ impl<F: Framing> Shared<F> {
             if !state.background.is_empty() {
                 self.wake_housekeeping(&mut state);
             }
+            self.last_ends.note(state.view());
             drop(state);
             self.wake(&mut guard.wakes);
             let result = self.performer.perform(&effect);
@@ -270,6 +295,7 @@ impl<F: Framing> Shared<F> {
             state = self.lock_as_leader();
             complete(&mut state, Completion { id, result });
         }
+        self.last_ends.note(state.view());
         state.leader = None;
         self.hand_over_lead(&mut state);
         drop(state);

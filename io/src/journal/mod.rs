@@ -2,6 +2,7 @@
 
 pub(crate) mod adopt;
 pub(crate) mod append_all;
+mod async_calls;
 pub(crate) mod atomic;
 pub(crate) mod backup;
 pub(crate) mod changes;
@@ -29,6 +30,7 @@ use strandline_core::{
 
 use crate::copy::backup::BackupReport;
 use crate::copy::error::BackupError;
+use crate::fork::empty_view;
 use crate::journal::append_all::{AppendAllError, append_all};
 use crate::journal::commit::{CommitCounts, Outcome};
 use crate::journal::error::{AppendError, FlushError, Poisoned};
@@ -104,7 +106,7 @@ impl<F: Framing> Journal<F> {
         mut accept: impl FnMut(&mut State<F>) -> Result<Pending, AppendError>,
     ) -> Result<Seq, AppendError> {
         let shared = self.shared();
-        let mut state = shared.lock();
+        let mut state = shared.try_lock()?;
         loop {
             match accept(&mut state) {
                 Ok(pending) => return pending.result(shared.wait(state, &pending.commit)),
@@ -114,12 +116,10 @@ impl<F: Framing> Journal<F> {
                     let Some(oldest) = state.commits.oldest().cloned() else {
                         return Err(AppendError::Full { pending, max });
                     };
-                    // Only the room matters here, not the outcome of this commit. If the journal has stopped,
-                    // the next attempt reports that.
-                    let _ = shared.wait(state, &oldest);
+                    shared.wait_for_room(state, &oldest)?;
                     state = shared.lock();
                 }
-                Err(refused) => return Err(refused),
+                Err(refused) => return Err(shared.unless_forked(refused)),
             }
         }
     }
@@ -189,8 +189,8 @@ impl<F: Framing> Journal<F> {
         accept: impl FnOnce(&mut State<F>) -> Result<Pending, AppendError>,
     ) -> Result<Ticket<F>, AppendError> {
         let shared = self.shared();
-        let mut state = shared.lock();
-        let pending = accept(&mut state)?;
+        let mut state = shared.try_lock()?;
+        let pending = accept(&mut state).map_err(|refused| shared.unless_forked(refused))?;
         if !state.leading && (state.parked != Parked::Linger || state.commits.has_full_one()) {
             shared.wake_housekeeping(&mut state);
         }
@@ -213,6 +213,7 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns a [`FlushError`] if pending records were rolled back or the journal is poisoned.
     pub fn flush(&self) -> Result<(), FlushError> {
+        self.shared().process.check()?;
         self.flush_records()?;
         self.store_trim()
     }
@@ -225,7 +226,7 @@ impl<F: Framing> Journal<F> {
         if first <= state.stored_trim {
             return Ok(());
         }
-        if let Some(poisoned) = state.poisoned().or(shared.is_forked().then_some(Poisoned::Forked)) {
+        if let Some(poisoned) = state.poisoned() {
             return Err(poisoned.into());
         }
         drop(state);
@@ -285,6 +286,7 @@ impl<F: Framing> Journal<F> {
     /// Returns [`Poisoned`] if the journal stopped after a failure.
     pub fn trim_to(&self, seq: Seq) -> Result<(), Poisoned> {
         let shared = self.shared();
+        shared.process.check()?;
         let mut state = shared.lock();
         if let Some(poisoned) = state.poisoned() {
             return Err(poisoned);
@@ -343,37 +345,40 @@ impl<F: Framing> Journal<F> {
     /// Returns a view of the current segments, and of the ends of the written and the durable records.
     #[must_use]
     pub fn view(&self) -> View<F> {
-        self.shared().lock().view().clone()
+        self.shared().try_lock().map_or_else(|_| empty_view(), |state| state.view().clone())
     }
 
     /// Returns the durable watermark: every record before it is durable.
     #[must_use]
     pub fn durable_end(&self) -> Seq {
-        self.shared().lock().view().durable_end()
+        let shared = self.shared();
+        shared.try_lock().map_or_else(|_| shared.last_ends.durable_end(), |state| state.view().durable_end())
     }
 
     /// Returns statistics of the commits since the journal was opened.
     #[must_use]
     pub fn commit_counts(&self) -> CommitCounts {
-        self.shared().lock().counted.counts
+        self.shared().try_lock().map(|state| state.counted.counts).unwrap_or_default()
     }
 
     /// Returns the sequence number of the oldest retained record.
     #[must_use]
     pub fn first(&self) -> Seq {
-        self.shared().lock().view().first()
+        let shared = self.shared();
+        shared.try_lock().map_or_else(|_| shared.last_ends.first(), |state| state.view().first())
     }
 
     /// Returns the sequence number of the next record, unless another thread appends first.
     #[must_use]
     pub fn next_seq(&self) -> Seq {
-        self.shared().lock().next_seq()
+        let shared = self.shared();
+        shared.try_lock().map_or_else(|_| shared.last_ends.durable_end(), |state| state.next_seq())
     }
 
     /// Returns the failure that stopped the journal, if any.
     #[must_use]
     pub fn poisoned(&self) -> Option<Poisoned> {
-        self.shared().lock().poisoned()
+        self.shared().process.check().err().or_else(|| self.shared().lock().poisoned())
     }
 
     /// Returns the name of the journal.
@@ -487,6 +492,12 @@ impl<F: Framing> Handle<F> {
 
 impl<F: Framing> Drop for Handle<F> {
     fn drop(&mut self) {
+        if self.shared.is_forked() {
+            // The system may reuse the handle of the parent's thread for a thread of this process, and
+            // dropping the shared state takes locks.
+            let thread = std::mem::take(&mut self.thread);
+            return std::mem::forget((thread, Arc::clone(&self.shared)));
+        }
         // There is no caller that could receive an error.
         let _ = self.close();
     }

@@ -12,13 +12,15 @@ use strandline_core::{
 use crate::clock::Clock;
 use crate::disk::directory::Lease;
 use crate::disk::perform::Performer;
+use crate::fork::{LastEnds, Process};
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::housekeeping::SparePlan;
 use crate::journal::ticket::Pending;
-use crate::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::workers::Workers;
 
 /// The shared state of an open journal.
 pub(crate) struct Shared<F: Framing> {
@@ -37,8 +39,10 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) retention_wakeup: Condvar,
     /// Called once if the journal stops after a failure.
     pub(crate) on_stop: Mutex<Option<OnStop>>,
-    /// The id of the process in which the journal's threads run.
-    pub(crate) process: AtomicU32,
+    /// The threads that wait for the disk on behalf of tasks.
+    pub(crate) workers: Arc<Workers>,
+    pub(crate) process: Process,
+    pub(crate) last_ends: LastEnds,
 }
 
 /// A function to call if a journal stops after a failure.
@@ -143,6 +147,8 @@ pub(crate) struct Wakes {
 impl<F: Framing> Shared<F> {
     pub(crate) fn new(core: Core<F>, performer: Performer, lease: Lease, config: &Config) -> Self {
         let counted = CommitCounter::from(core.view().written_end());
+        let last_ends = LastEnds::default();
+        last_ends.note(core.view());
         let state = State {
             stored_trim: core.view().trimmed(),
             core,
@@ -178,27 +184,39 @@ impl<F: Framing> Shared<F> {
             progress: Condvar::new(),
             retention_wakeup: Condvar::new(),
             on_stop: Mutex::new(None),
-            process: AtomicU32::new(std::process::id()),
+            workers: Arc::default(),
+            process: Process::current(),
+            last_ends,
         }
     }
 
     /// Whether this process is a fork of the one that opened the journal. It has none of the journal's
     /// threads, and the other process still writes the files.
     pub(crate) fn is_forked(&self) -> bool {
-        std::process::id() != self.process.load(Ordering::Relaxed)
+        self.process.check().is_err()
+    }
+
+    /// Replaces the error of an append in a forked process, where trying again cannot help.
+    pub(crate) fn unless_forked(&self, error: AppendError) -> AppendError {
+        self.process.check().map_or_else(AppendError::from, |()| error)
     }
 
     /// Takes the lock, even if a thread has panicked while it held the lock. A thread that panics while it
     /// performs an effect [poisons](State::poison) the journal, so later callers get an error.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State<F>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.process.lock(&self.state)
+    }
+
+    /// Takes the lock at an entry point. A forked process gets an error instead of waiting for it.
+    pub(crate) fn try_lock(&self) -> Result<MutexGuard<'_, State<F>>, Poisoned> {
+        self.process.try_lock(&self.state)
     }
 
     /// Takes the lock for the leader. Meanwhile, threads that append many records let the leader go first;
     /// see [`yield_to_leader`](Self::yield_to_leader).
     pub(crate) fn lock_as_leader(&self) -> MutexGuard<'_, State<F>> {
         self.lock_wanted.store(true, Ordering::Relaxed);
-        let state = self.lock();
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         self.lock_wanted.store(false, Ordering::Relaxed);
         state
     }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use strandline_core::{Framing, Seq};
 
+use crate::fork::Process;
 use crate::journal::commit::{Outcome, SharedOutcome};
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::shared::Shared;
@@ -79,10 +80,19 @@ impl<F: Framing> Ticket<F> {
         &self.pending.commit
     }
 
+    pub(crate) fn process(&self) -> &Process {
+        &self.shared.process
+    }
+
+    /// Works like [`try_wait`](Self::try_wait) without a system call, so it may not notice a fork.
+    fn result(&self) -> Option<Result<Seq, AppendError>> {
+        self.commit().outcome_in(self.process()).map(|outcome| self.pending.result(outcome))
+    }
+
     /// Returns the error if it is already certain that the record is not stored.
     pub(crate) fn has_failed(&self) -> Option<AppendError> {
         let conflict = self.pending.is_conflict.then_some(AppendError::Conflict { seq: self.seq() });
-        self.try_wait().and_then(Result::err).or(conflict)
+        self.result().and_then(Result::err).or(conflict)
     }
 
     /// Blocks until the record is acknowledged according to the journal's sync policy.
@@ -91,16 +101,16 @@ impl<F: Framing> Ticket<F> {
     /// Returns [`AppendError::NoSpace`] or [`AppendError::TooManyFiles`] if the record was rolled back, and
     /// [`AppendError::Poisoned`] if the journal stopped.
     pub fn wait(self) -> Result<Seq, AppendError> {
-        let outcome = match self.commit().outcome() {
+        let outcome = match self.commit().outcome_in(self.process()) {
             Some(outcome) => outcome,
-            None => self.shared.wait(self.shared.lock(), self.commit()),
+            None => self.shared.wait(self.shared.try_lock()?, self.commit()),
         };
         self.pending.result(outcome)
     }
 
     /// Returns the outcome, or `None` if the record is still waiting.
     pub fn try_wait(&self) -> Option<Result<Seq, AppendError>> {
-        self.commit().outcome().map(|outcome| self.pending.result(outcome))
+        self.result().or_else(|| self.process().check().err().map(|forked| Err(forked.into())))
     }
 }
 
@@ -108,7 +118,7 @@ impl<F: Framing> Future for Ticket<F> {
     type Output = Result<Seq, AppendError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Some(outcome) = self.commit().register(context.waker()) {
+        if let Some(outcome) = self.commit().register(self.process(), context.waker()) {
             return Poll::Ready(self.pending.result(outcome));
         }
         if self.shared.is_forked() {
@@ -126,7 +136,7 @@ impl<F: Framing> Future for Ticket<F> {
 
 impl<F: Framing> fmt::Debug for Ticket<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let outcome = self.commit().outcome();
+        let outcome = self.commit().outcome_in(self.process());
         f.debug_struct("Ticket").field("seq", &self.seq()).field("outcome", &outcome).finish_non_exhaustive()
     }
 }

@@ -1,6 +1,7 @@
 //! Reads journals, whether they are open, closed or written by another process.
 
 pub(crate) mod as_opened;
+pub(crate) mod background_read;
 pub(crate) mod examine;
 pub(crate) mod inspect;
 #[cfg(test)]

@@ -2,16 +2,19 @@
 //! while they read files.
 
 use std::fmt;
+use std::future::poll_fn;
 use std::sync::{Arc, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use strandline_core::{
-    Batch, Cursor, CursorStep, Framing, IoCause, IoFailure, ReadError, ReadRequest, ReadUpTo, Seq,
+    Batch, Cursor, CursorStep, Framing, IoCause, IoFailure, IoOperation, ReadError, ReadRequest, ReadUpTo,
+    SegmentId, Seq,
 };
 
 use crate::journal::shared::{Shared, State};
+use crate::read::background_read::BackgroundRead;
 use crate::read::segment_reader::{SegmentReader, Target};
 use crate::sync::{Instant, MutexGuard};
 
@@ -41,6 +44,7 @@ pub struct Reader<F: Framing> {
     cursor: Cursor<F>,
     files: SegmentReader,
     buffer: ReadBuffer,
+    background: BackgroundRead,
 }
 
 /// The result of [`Reader::next_batch`].
@@ -69,7 +73,8 @@ impl<F: Framing> Reader<F> {
     pub(crate) fn new(shared: Arc<Shared<F>>, from: Seq, until: ReadUpTo) -> Self {
         let target = Target::Journal(shared.performer.journal().clone());
         let files = SegmentReader::new(Arc::clone(shared.performer.disk()), target);
-        Self { shared, cursor: Cursor::new(from, until), files, buffer: ReadBuffer::default() }
+        let (buffer, background) = Default::default();
+        Self { shared, cursor: Cursor::new(from, until), files, buffer, background }
     }
 
     /// Returns the next available records. If there are none, blocks until there are new ones or `timeout`
@@ -78,6 +83,8 @@ impl<F: Framing> Reader<F> {
     /// # Errors
     /// Returns a [`ReadError`] if records cannot be read. The reader keeps its position.
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<ReadStep<F>, ReadError> {
+        self.check_process()?;
+        self.background.discard();
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();
@@ -101,23 +108,34 @@ impl<F: Framing> Reader<F> {
         }
     }
 
-    /// Works like [`next_batch`](Self::next_batch), but returns [`Poll::Pending`] instead of waiting for new
-    /// records. Older records are read from files, which blocks the calling thread.
+    /// Works like [`next_batch`](Self::next_batch) without blocking the thread, and without a timeout. A thread
+    /// of the journal reads older records from files.
+    ///
+    /// Dropping the future loses nothing, so you can use it in `select!` or with a timeout. The position of
+    /// the reader moves only when the future returns.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if records cannot be read. The reader keeps its position.
+    pub async fn next_batch_async(&mut self) -> Result<ReadStep<F>, ReadError> {
+        poll_fn(|context| self.poll_batch(context)).await
+    }
+
+    /// Polls [`next_batch_async`](Self::next_batch_async). This also returns [`Poll::Pending`] while another
+    /// thread reads older records from a file.
     ///
     /// # Errors
     /// Returns a [`ReadError`] if records cannot be read. The reader keeps its position.
     pub fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<ReadStep<F>, ReadError>> {
-        let shared = Arc::clone(&self.shared);
-        let mut state = shared.lock();
+        self.check_process()?;
         loop {
+            let answer = ready!(self.background.poll_take(context, &mut self.buffer));
+            let read = answer.map_or(Ok(()), |(_, answer)| self.cursor.handle_read(answer));
+            let mut state = self.shared.lock();
+            self.unless_trimmed(read, &state)?;
             let step = match self.cursor.poll(state.view()) {
                 CursorStep::Read(request) => {
                     drop(state);
-                    let read = self.read(request);
-                    state = shared.lock();
-                    if let Err(error) = self.unless_trimmed(read, &state) {
-                        return Poll::Ready(Err(error));
-                    }
+                    self.background.start(&self.shared, request, &mut self.buffer);
                     continue;
                 }
                 CursorStep::CaughtUp if state.is_over() => ReadStep::Closed,
@@ -139,6 +157,10 @@ impl<F: Framing> Reader<F> {
         self.cursor.next_seq()
     }
 
+    fn check_process(&self) -> Result<(), ReadError> {
+        self.shared.process.check().map_err(|_| forked(self.next_seq()))
+    }
+
     /// Ignores a read error if a trim removed the segment during the read. The next poll of the cursor
     /// reports the trim.
     fn unless_trimmed(&self, read: Result<(), ReadError>, state: &State<F>) -> Result<(), ReadError> {
@@ -157,6 +179,12 @@ impl<F: Framing> Reader<F> {
         let answer = self.buffer.fill(request.len, |buffer| files.read(request, buffer));
         self.cursor.handle_read(answer)
     }
+}
+
+/// Returns the error of reading the record `expected` in a forked process.
+pub(crate) const fn forked(expected: Seq) -> ReadError {
+    let failure = IoFailure::new(IoOperation::Read, IoCause::Forked);
+    ReadError::Failed { segment: SegmentId(Seq::ZERO), offset: 0, expected, failure }
 }
 
 impl<F: Framing> Shared<F> {

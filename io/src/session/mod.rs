@@ -152,6 +152,10 @@ struct Closer {
 
 impl Drop for Closer {
     fn drop(&mut self) {
+        if self.inner.check_process().is_err() {
+            // The handles of the parent's threads are not valid here, so they must not be dropped.
+            return std::mem::forget(Arc::clone(&self.inner));
+        }
         // Ignore a failure, because answered commands are durable anyway.
         let _ = self.inner.close();
     }
@@ -169,7 +173,7 @@ impl<E: Engine> Clone for Session<E> {
 
 impl<E: Engine> std::fmt::Debug for Session<E> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let unanswered = self.inner.lock().unanswered.len();
+        let unanswered = self.inner.try_lock().map_or(0, |queue| queue.unanswered.len());
         f.debug_struct("Session")
             .field("engine", &E::ID)
             .field("unanswered", &unanswered)
@@ -232,7 +236,10 @@ impl<E: Engine> Session<E> {
     /// Returns the state of the snapshots, which [`SessionSettings::snapshot_every`] turns on.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
-        self.inner.state.snapshots()
+        match self.inner.check_process() {
+            Ok(()) => self.inner.state.snapshots(),
+            Err(forked) => Snapshots { failed: Some(forked.to_string().into()), ..Snapshots::default() },
+        }
     }
 
     /// Removes the commands that the newest snapshot contains, and those of their events that come before
@@ -244,6 +251,7 @@ impl<E: Engine> Session<E> {
     /// # Errors
     /// Returns [`Poisoned`] if a journal is poisoned.
     pub fn trim(&self, events_before: Seq) -> Result<(), Poisoned> {
+        self.inner.check_process()?;
         let Some((command, event)) = self.inner.state.limit().first_kept(events_before) else {
             return Ok(());
         };
@@ -262,7 +270,10 @@ impl<E: Engine> Session<E> {
     /// Returns the reason if the session stopped.
     #[must_use]
     pub fn stopped(&self) -> Option<SessionStopped> {
-        self.inner.lock().stopped.clone()
+        match self.inner.check_process() {
+            Ok(()) => self.inner.lock().stopped.clone(),
+            Err(forked) => Some(SessionStopped::Poisoned(forked)),
+        }
     }
 
     /// Returns the number of commands in flight.
@@ -287,12 +298,21 @@ impl Inner {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Takes the lock, unless a forked process would have to wait for it.
+    fn try_lock(&self) -> Result<MutexGuard<'_, Queue>, Poisoned> {
+        self.input.shared().process.try_lock(&self.queue)
+    }
+
+    fn check_process(&self) -> Result<(), Poisoned> {
+        self.input.shared().process.check()
+    }
+
     fn add_thread(&self, thread: JoinHandle<()>) {
         self.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
     }
 
     fn submit(&self, command: &[u8], number: Option<Seq>) -> Result<SessionTicket, SubmitError> {
-        let mut queue = self.lock();
+        let mut queue = self.try_lock().map_err(SessionStopped::Poisoned)?;
         loop {
             if let Some(stopped) = &queue.stopped {
                 return Err(stopped.clone().into());
@@ -317,6 +337,7 @@ impl Inner {
                     Err(error) => return Err(error.into()),
                 }
             }
+            self.check_process().map_err(SessionStopped::Poisoned)?;
             if !queue.remove_rolled_back() {
                 queue = self.room.wait(queue).unwrap_or_else(PoisonError::into_inner);
             }
@@ -324,9 +345,7 @@ impl Inner {
     }
 
     fn close(self: &Arc<Self>) -> Result<(), SessionStopped> {
-        if self.input.shared().is_forked() {
-            return Err(SessionStopped::Poisoned(Poisoned::Forked));
-        }
+        self.check_process().map_err(SessionStopped::Poisoned)?;
         self.lock().closing = true;
         self.room.notify_all();
         self.snapshot_due.notify_all();

@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use strandline_core::{Events, RecordFraming, Seq};
 
@@ -30,10 +30,9 @@ pub struct Answer {
 /// is dropped.
 #[must_use = "the command is answered only when its ticket completes"]
 pub struct SessionTicket {
-    /// The ticket of the record in the journal `input`. `None` once the command is durable.
-    input: Option<Ticket<RecordFraming>>,
+    /// The ticket of the record in the journal `input`.
+    input: Ticket<RecordFraming>,
     slot: Arc<Slot>,
-    command: Seq,
 }
 
 /// Holds the outcome of a command for its ticket.
@@ -83,31 +82,30 @@ impl Slot {
 }
 
 impl SessionTicket {
-    pub(super) fn new(input: Ticket<RecordFraming>, slot: Arc<Slot>) -> Self {
-        let command = input.seq();
-        Self { input: Some(input), slot, command }
+    pub(super) const fn new(input: Ticket<RecordFraming>, slot: Arc<Slot>) -> Self {
+        Self { input, slot }
     }
 
     /// Returns the number of the command. If the command is rolled back, for example for lack of space,
     /// another command gets this number.
     #[must_use]
     pub const fn command(&self) -> Seq {
-        self.command
+        self.input.seq()
     }
 
     /// Blocks until the command and all its events are durable.
     ///
     /// # Errors
     /// Returns a [`SubmitError`] if the command was not recorded or the session stopped.
-    pub fn wait(mut self) -> Result<Answer, SubmitError> {
-        if let Some(input) = self.input.take() {
-            input.wait()?;
-        }
-        let mut state = self.slot.lock();
+    pub fn wait(self) -> Result<Answer, SubmitError> {
+        self.input.clone().wait()?;
+        let process = self.input.process();
+        let mut state = process.try_lock(&self.slot.state).map_err(SessionStopped::Poisoned)?;
         loop {
             if let Some(outcome) = state.outcome.take() {
                 return Ok(outcome?);
             }
+            process.check().map_err(SessionStopped::Poisoned)?;
             state.has_thread = true;
             state = self.slot.filled.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
@@ -118,20 +116,16 @@ impl Future for SessionTicket {
     type Output = Result<Answer, SubmitError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        if let Some(input) = &mut self.input {
-            match Pin::new(input).poll(context) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
-                Poll::Ready(Ok(_)) => self.input = None,
-            }
-        }
+        ready!(Pin::new(&mut self.input).poll(context))?;
+        let process = self.input.process();
         // Declared before the lock, so that the old waker is dropped after the lock is released. Dropping a
         // waker runs foreign code.
         let _replaced;
-        let mut state = self.slot.lock();
+        let mut state = process.try_lock(&self.slot.state).map_err(SessionStopped::Poisoned)?;
         match state.outcome.take() {
             Some(outcome) => Poll::Ready(outcome.map_err(SubmitError::Stopped)),
             None => {
+                process.check().map_err(SessionStopped::Poisoned)?;
                 _replaced = state.waker.replace(context.waker().clone());
                 Poll::Pending
             }

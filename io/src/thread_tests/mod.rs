@@ -9,6 +9,7 @@
 
 mod bus;
 mod commits;
+mod conditions;
 mod failures;
 mod followers;
 mod memory_disk;

@@ -1,5 +1,6 @@
 //! The event bus: waiting subscribers, the retention thread and both journals, in thousands of interleavings.
 
+mod cancelling;
 mod closing;
 mod failing;
 mod retention;

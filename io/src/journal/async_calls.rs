@@ -1,0 +1,81 @@
+//! The calls of a journal for async tasks. They work with any runtime.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use strandline_core::{Condition, EventDraft, Framing, Seq};
+
+use crate::journal::atomic::batch_range;
+use crate::journal::error::{AppendError, Poisoned};
+use crate::journal::ticket::{Pending, Ticket};
+use crate::journal::{EventJournal, Journal};
+
+impl<F: Framing> Journal<F> {
+    /// Works like [`append`](Self::append) without blocking the thread. It also waits for room, where
+    /// [`append_nowait`](Self::append_nowait) returns [`AppendError::Full`].
+    ///
+    /// If the future is dropped after its first poll, the record may still be stored.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append`](Self::append).
+    pub async fn append_async(&self, draft: F::Draft<'_>) -> Result<Seq, AppendError> {
+        self.append_with_room(move || self.append_nowait(draft)).await
+    }
+
+    /// Works like [`append_atomic`](Self::append_atomic) without blocking the thread. If the future is dropped
+    /// after its first poll, the whole batch may still be stored.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_atomic`](Self::append_atomic).
+    pub async fn append_atomic_async(&self, drafts: &[F::Draft<'_>]) -> Result<Range<Seq>, AppendError> {
+        let last = self.append_with_room(|| self.append_atomic_nowait(drafts)).await?;
+        Ok(batch_range(last, drafts.len()))
+    }
+
+    /// Works like [`close`](Self::close) without blocking the thread. The close continues if the future is
+    /// dropped after its first poll. Await this before you drop the last handle, because dropping an open
+    /// journal blocks.
+    ///
+    /// # Errors
+    /// Returns the errors of [`close`](Self::close).
+    pub async fn close_async(&self) -> Result<(), Poisoned> {
+        self.shared().process.check()?;
+        let journal = self.clone();
+        self.shared().workers.run(move || journal.close()).await
+    }
+
+    /// Repeats `append` until there is room, and waits for its ticket.
+    async fn append_with_room(
+        &self,
+        append: impl Fn() -> Result<Ticket<F>, AppendError>,
+    ) -> Result<Seq, AppendError> {
+        let shared = self.shared();
+        loop {
+            match append() {
+                Err(AppendError::Full { .. }) => {}
+                ticket => return ticket?.await,
+            }
+            // The limit is exceeded only while other records are pending. So without a commit, there is room
+            // by now.
+            let Some(oldest) = shared.try_lock()?.commits.oldest().cloned() else { continue };
+            // If the journal has stopped, the next attempt reports that.
+            let _ = Ticket::new(Arc::clone(shared), Pending::stored(Seq::ZERO, oldest)).await;
+        }
+    }
+}
+
+impl EventJournal {
+    /// Works like [`append_if`](Self::append_if) without blocking the thread. If the future is dropped after
+    /// its first poll, the whole batch may still be stored.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_if`](Self::append_if).
+    pub async fn append_if_async(
+        &self,
+        condition: &Condition,
+        drafts: &[EventDraft<'_>],
+    ) -> Result<Range<Seq>, AppendError> {
+        let last = self.append_with_room(|| self.append_if_nowait(condition, drafts)).await?;
+        Ok(batch_range(last, drafts.len()))
+    }
+}

@@ -1,0 +1,123 @@
+//! Threads that wait for the disk on behalf of async tasks.
+//!
+//! Each journal has its own workers, which all its readers and subscribers share. So a slow disk delays no
+//! other journal, and a forked process that opens a journal depends on no thread of its parent. A worker
+//! starts when there is work, and ends when it is idle.
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::Pin;
+use std::sync::{Arc, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use crate::sync::{Condvar, Mutex, MutexGuard, thread};
+
+/// The most workers of one journal. This also limits the reads in progress, each of which can need 16 MiB.
+const THREADS_MAX: usize = 4;
+/// How long a worker waits for more work before it ends.
+const IDLE: Duration = Duration::from_millis(100);
+
+type Work = Box<dyn FnOnce() + Send>;
+
+/// The workers of one journal. They start work in the order in which it arrives.
+#[derive(Default)]
+pub(crate) struct Workers {
+    queue: Mutex<Queue>,
+    has_work: Condvar,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Work>,
+    threads: usize,
+    /// The number of threads that wait for work.
+    idle: usize,
+}
+
+/// The future result of work that a worker does. The work is done even if this is dropped.
+pub(crate) struct Job<T> {
+    progress: Arc<Mutex<Progress<T>>>,
+}
+
+struct Progress<T> {
+    result: Option<std::thread::Result<T>>,
+    waker: Option<Waker>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Workers {
+    /// Passes `work` to a worker. If it panics, so does the task that polls the job. The caller must hold no
+    /// lock: if there is no worker and the system cannot start one, the calling thread does the work.
+    pub(crate) fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Job<T> {
+        let progress = Arc::new(Mutex::new(Progress { result: None, waker: None }));
+        let job = Job { progress: Arc::clone(&progress) };
+        self.push(Box::new(move || {
+            let result = catch_unwind(AssertUnwindSafe(work));
+            let mut progress = lock(&progress);
+            progress.result = Some(result);
+            let waker = progress.waker.take();
+            drop(progress);
+            waker.into_iter().for_each(Waker::wake);
+        }));
+        job
+    }
+
+    fn push(self: &Arc<Self>, work: Work) {
+        let mut queue = lock(&self.queue);
+        queue.waiting.push_back(work);
+        if queue.waiting.len() <= queue.idle {
+            self.has_work.notify_one();
+        } else if queue.threads < THREADS_MAX {
+            let workers = Arc::clone(self);
+            match thread::spawn("strandline-worker".into(), move || workers.work()) {
+                Ok(_) => queue.threads += 1,
+                Err(_) if queue.threads > 0 => {}
+                Err(_) => {
+                    let work = queue.waiting.pop_back();
+                    drop(queue);
+                    work.into_iter().for_each(|work| work());
+                }
+            }
+        }
+    }
+
+    fn work(&self) {
+        let mut queue = lock(&self.queue);
+        loop {
+            queue.idle += 1;
+            let waited = self.has_work.wait_timeout_while(queue, IDLE, |queue| queue.waiting.is_empty());
+            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+            queue.idle -= 1;
+            let Some(work) = queue.waiting.pop_front() else { break };
+            drop(queue);
+            // A waker is foreign code and may panic. The panic hook reports that.
+            let _ = catch_unwind(AssertUnwindSafe(work));
+            queue = lock(&self.queue);
+        }
+        queue.threads -= 1;
+    }
+}
+
+impl<T> Future for Job<T> {
+    type Output = T;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        // Declared before the lock, so that the old waker is dropped without it.
+        let _replaced;
+        let mut progress = lock(&self.progress);
+        let Some(result) = progress.result.take() else {
+            _replaced = progress.waker.replace(context.waker().clone());
+            return Poll::Pending;
+        };
+        drop(progress);
+        Poll::Ready(result.unwrap_or_else(|panic| resume_unwind(panic)))
+    }
+}
