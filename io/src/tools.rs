@@ -11,6 +11,7 @@ pub use crate::copy::salvage::{SalvageNote, SalvageSource};
 pub use crate::copy::split::free_trimmed;
 pub use crate::disk::manifest::manifest_of;
 pub use crate::disk::membership::{read_membership, write_membership};
+pub use crate::disk::sparse::SparseBytes;
 pub use crate::journal::opening::{Opened, accept_faults, open_journal};
 pub use crate::read::as_opened::as_opened;
 pub use crate::read::survey::{faults_after, faults_of, kind_of, known_journals};

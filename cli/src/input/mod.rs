@@ -5,6 +5,7 @@ pub mod event_lines;
 pub(crate) mod exported;
 pub(crate) mod filter_flags;
 pub mod lines;
+pub(crate) mod lock_flags;
 pub(crate) mod membership;
 #[cfg(feature = "nats")]
 pub(crate) mod nats_server;

@@ -50,6 +50,25 @@ fn readers_work_while_a_writer_has_the_journal_open() {
 }
 
 #[test]
+fn a_second_writer_can_wait_for_the_first() {
+    let place = Place::new();
+    let mut first = Running::start(program("record").arg(&place.journal).arg("--ack"));
+    first.write("1\n");
+    assert_eq!(first.line(), "1");
+    let waiting = ["record", "import"].map(|command| {
+        let mut writer = Running::start(program(command).arg(&place.journal).args(["--wait", "1h"]));
+        writer.write("2\n");
+        drop(writer.take_stdin());
+        place.feed(command, &[], b"0\n").fails(2, &["forked", "--wait 10s"]);
+        place.feed(command, &["--wait", "50ms"], b"0\n").fails(2, &["a longer --wait"]);
+        writer
+    });
+    assert_eq!(first.finish().0, 0);
+    assert_eq!(waiting.map(|writer| writer.finish().0), [0, 0]);
+    assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 3);
+}
+
+#[test]
 fn a_follower_prints_only_matching_events() {
     let place = Place::new();
     place.feed("record", &["--source", "/a"], b"1\n2\n").succeeds();

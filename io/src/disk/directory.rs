@@ -5,15 +5,20 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use strandline_core::JournalName;
 
 use crate::disk::Disk;
 use crate::disk::listing::{ListingError, journals};
 use crate::disk::lock::DirectoryLock;
+use crate::disk::memory::InMemory;
 use crate::disk::std_disk::StdDisk;
 use crate::disk::switch::finish_switch;
 use crate::sync::{Mutex, MutexGuard};
+
+/// The pause between two attempts of [`Directory::open_waiting`].
+const WAIT_PAUSE: Duration = Duration::from_millis(25);
 
 /// A directory of journals. No other process can open it for writing while this value or an open journal of
 /// the directory exists. Reading needs no lock: see [`inspect`](crate::inspect).
@@ -40,10 +45,11 @@ struct Shared {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
-    /// This process or another one has the directory open for writing.
+    /// This process or another one has the directory open for writing. A child that a writer has forked holds
+    /// the lock too, until it ends or calls `exec`.
     #[error(
-        "{path} is already open for writing, in this process or another one; close it there first \
-         (reading needs no lock)"
+        "{path} is already open for writing, in this process, another one, or a child that a writer has \
+         forked; close it there first (reading needs no lock)"
     )]
     Locked {
         /// The directory.
@@ -88,13 +94,52 @@ impl Directory {
     /// Opens a directory for writing. A missing directory is created with mode 0700.
     ///
     /// The operating system holds the lock on the directory and on its empty file `.lock`. So the lock
-    /// ends with the process, even after a crash.
+    /// ends with the process, even after a crash, unless a forked child has inherited it.
     ///
     /// # Errors
     /// Returns a [`DirectoryError`] if the directory cannot be opened or created. If another writer holds the
     /// lock, the call retries for about 20 milliseconds before it fails.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, DirectoryError> {
         Self::open_through(path, |disk| disk)
+    }
+
+    /// Opens a directory like [`open`](Directory::open), but waits up to `timeout` for another writer to close
+    /// it. Waiting writers get the lock in no particular order.
+    ///
+    /// # Errors
+    /// Returns [`DirectoryError::Locked`] after the timeout, and any other [`DirectoryError`] at once.
+    pub fn open_waiting(path: impl AsRef<Path>, timeout: Duration) -> Result<Self, DirectoryError> {
+        let started = std::time::Instant::now();
+        loop {
+            // Each attempt opens the path again, because the other writer may replace the directory.
+            match Self::open(&path) {
+                Err(DirectoryError::Locked { .. }) if started.elapsed() < timeout => {
+                    std::thread::sleep(WAIT_PAUSE.min(timeout.saturating_sub(started.elapsed())));
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Creates an empty directory in memory, for tests. Journals, buses and sessions can be closed and opened
+    /// again in it. Its files end with its last handle, and preallocated zeros take no memory.
+    ///
+    /// ```
+    /// use strandline::{Config, Directory, EventDraft, EventJournal};
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let directory = Directory::in_memory();
+    /// let (journal, _) = EventJournal::open_with(&directory, "orders", Config::default())?;
+    /// journal.append(EventDraft::new("order.placed", "/shop", b"7"))?;
+    /// journal.close()?;
+    ///
+    /// let (journal, _) = EventJournal::open_with(&directory, "orders", Config::default())?;
+    /// assert_eq!(journal.events(..).count(), 1);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn in_memory() -> Self {
+        Self::on(InMemory::default())
     }
 
     /// Opens a directory like [`open`](Directory::open), with a [layer](crate::DiskLayer) over the file
@@ -204,6 +249,43 @@ mod tests {
         assert!(Directory::open(&path).is_err(), "an open journal keeps the lock");
         drop(lease);
         assert!(Directory::open(&path).is_ok());
+    }
+
+    #[test]
+    fn waiting_writers_take_turns() {
+        let root = tempfile::tempdir().unwrap();
+        let held = Directory::open(root.path()).unwrap();
+        let timeout = Duration::from_millis(60);
+        let started = std::time::Instant::now();
+        let error = Directory::open_waiting(root.path(), timeout).unwrap_err();
+        assert!(started.elapsed() >= timeout);
+        assert!(matches!(error, DirectoryError::Locked { .. }) && error.to_string().contains("forked"));
+        let append = || {
+            let directory = Directory::open_waiting(root.path(), Duration::MAX).unwrap();
+            let config = crate::Config { preallocate_bytes: 0, ..crate::Config::default() };
+            RecordJournal::open_with(&directory, "a", config).unwrap().0.append(b"x").unwrap().get()
+        };
+        let numbers = std::thread::scope(|scope| {
+            let writers = [(); 4].map(|()| scope.spawn(append));
+            drop(held);
+            BTreeSet::from(writers.map(|writer| writer.join().unwrap()))
+        });
+        assert!(numbers.into_iter().eq(0..4));
+        let file = Directory::open_waiting(root.path().join(".lock"), Duration::MAX);
+        assert!(matches!(file, Err(DirectoryError::NotADirectory { .. })));
+    }
+
+    #[test]
+    fn a_bus_in_memory_can_be_opened_again() {
+        use crate::bus::{BusSettings, EventBus};
+        let directory = Directory::in_memory();
+        for expected in 1..=3 {
+            let (bus, _) = EventBus::open_with(&directory, BusSettings::default()).unwrap();
+            assert!(EventBus::open_with(&directory, BusSettings::default()).is_err());
+            assert_eq!(bus.publish(crate::EventDraft::new("t", "/s", b"1")).unwrap(), Seq::new(expected));
+            bus.close().unwrap();
+        }
+        assert_eq!(Directory::in_memory().journals().unwrap(), []);
     }
 
     /// The other process is this test, started again.

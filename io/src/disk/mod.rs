@@ -12,12 +12,14 @@ pub(crate) mod listing;
 pub(crate) mod lock;
 pub(crate) mod manifest;
 pub(crate) mod membership;
+pub(crate) mod memory;
 pub(crate) mod perform;
 #[cfg(test)]
 mod perform_tests;
 #[cfg(test)]
 mod small_disk_tests;
 pub(crate) mod spare;
+pub(crate) mod sparse;
 pub(crate) mod std_disk;
 #[cfg(test)]
 mod std_disk_tests;

@@ -13,6 +13,17 @@ fn the_simulated_disk_conforms() {
 }
 
 #[test]
+fn the_disk_in_memory_conforms() {
+    struct InMemory(strandline::Directory);
+    impl strandline::DiskLayer for InMemory {
+        fn below(&self) -> &dyn Disk {
+            &**self.0.disk()
+        }
+    }
+    check_conformance(|| (InMemory(strandline::Directory::in_memory()), ()));
+}
+
+#[test]
 fn the_real_disk_conforms() {
     check_conformance(|| {
         let directory = tempfile::tempdir().unwrap();

@@ -13,6 +13,7 @@ use strandline_core::{JournalName, PAYLOAD_BYTES_MAX};
 use crate::input::damaged_lines::{Piece, split};
 use crate::input::event_lines::Defaults;
 use crate::input::lines::{Line, Lines};
+use crate::input::lock_flags::LockFlags;
 use crate::outcome::{Failure, Outcome, first_missing, warn};
 use line::Fields;
 use writer::Writer;
@@ -61,6 +62,8 @@ pub(crate) struct Flags {
     /// ignore NUL bytes
     #[arg(long, value_name = "FILE")]
     salvage: Option<PathBuf>,
+    #[command(flatten)]
+    lock: LockFlags,
 }
 
 pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
@@ -69,7 +72,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
     let fields = Fields { defaults, type_member, time_member };
     let rejected = flags.salvage.map(Rejected::open).transpose()?;
-    let writer = Writer::new(flags.directory, journal, flags.renumber);
+    let writer = Writer::new(flags.directory, journal, flags.renumber, flags.lock);
     let mut import = Import { fields, writer, rejected, has_skipped: false };
     let read = import.read();
     let written = import.writer.finish();

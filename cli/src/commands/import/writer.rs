@@ -5,10 +5,11 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use serde::Serialize;
-use strandline::{Directory, EventJournal, RecordIter};
+use strandline::{EventJournal, RecordIter};
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, Seq};
 
 use super::line::Imported;
+use crate::input::lock_flags::LockFlags;
 use crate::input::membership::leave_cluster;
 use crate::outcome::{Failure, first_missing, warn};
 
@@ -27,6 +28,7 @@ struct Summary {
 /// number of this event.
 pub(super) struct Writer {
     directory: PathBuf,
+    lock: LockFlags,
     name: JournalName,
     /// Whether exported events get new numbers.
     renumber: bool,
@@ -44,9 +46,10 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(directory: PathBuf, name: JournalName, renumber: bool) -> Self {
+    pub(super) fn new(directory: PathBuf, name: JournalName, renumber: bool, lock: LockFlags) -> Self {
         Self {
             directory,
+            lock,
             name,
             renumber,
             journal: None,
@@ -104,7 +107,7 @@ impl Writer {
 
     /// Opens the journal. If the journal is new, its first event gets the number `first_seq`.
     fn open(&mut self, first_seq: Option<Seq>) -> Result<(), Failure> {
-        let directory = Directory::open(&self.directory)?;
+        let directory = self.lock.open(&self.directory)?;
         let config = Config { first_seq, preallocate_bytes: 0, ..Config::default() };
         let (journal, _, faults) = EventJournal::open_as_stored(&directory, self.name.as_str(), config)
             .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;

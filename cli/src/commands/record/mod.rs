@@ -8,17 +8,18 @@
 mod acknowledge;
 mod ingest;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
 use acknowledge::Acknowledger;
 use clap::Args;
 use ingest::{Ingest, Ingested};
-use strandline::{Directory, EventJournal, InspectError, Journal};
+use strandline::{EventJournal, InspectError, Journal};
 use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, SyncPolicy, Verdict};
 
 use crate::input::event_lines::Defaults;
+use crate::input::lock_flags::LockFlags;
 use crate::input::membership::leave_cluster;
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
@@ -68,6 +69,8 @@ pub(crate) struct Flags {
     /// Continue after a line that cannot be recorded; the exit code is still 1
     #[arg(long)]
     skip_bad: bool,
+    #[command(flatten)]
+    lock: LockFlags,
 }
 
 fn parse_sync(text: &str) -> Result<SyncPolicy, String> {
@@ -90,6 +93,7 @@ pub(crate) struct Settings {
     ack: bool,
     defaults: Defaults,
     skip_bad: bool,
+    lock: LockFlags,
 }
 
 impl Settings {
@@ -101,7 +105,7 @@ impl Settings {
                 flags.segment_size
             )));
         }
-        let Flags { event_type, source, domain, skip_bad, .. } = flags;
+        let Flags { event_type, source, domain, skip_bad, lock, .. } = flags;
         let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
         let config = Config {
             sync: flags.sync,
@@ -110,14 +114,14 @@ impl Settings {
             preallocate_bytes: PREALLOCATE_BYTES,
             ..Config::default()
         };
-        Ok(Self { directory: flags.directory, journal, config, ack: flags.ack, defaults, skip_bad })
+        Ok(Self { directory: flags.directory, journal, config, ack: flags.ack, defaults, skip_bad, lock })
     }
 }
 
 /// Records lines until the input ends or a failure occurs.
 pub(crate) fn run(settings: Settings) -> Result<Outcome, Failure> {
-    let Settings { directory, journal: name, config, ack, defaults, skip_bad } = settings;
-    let journal = open(&directory, &name, config)?;
+    let Settings { directory, journal: name, config, ack, defaults, skip_bad, lock } = settings;
+    let journal = open(&directory, &name, config, lock)?;
     let (sender, receipts) = sync_channel(RECEIPTS_MAX);
     let ingest = Ingest::new(journal.clone(), skip_bad, sender);
     let reading = thread::Builder::new()
@@ -153,8 +157,13 @@ pub(crate) fn run(settings: Settings) -> Result<Outcome, Failure> {
 }
 
 /// Opens the journal for writing, and reports what recovery changed.
-fn open(path: &PathBuf, name: &JournalName, config: Config) -> Result<Journal<EventFraming>, Failure> {
-    let directory = Directory::open(path)?;
+fn open(
+    path: &Path,
+    name: &JournalName,
+    config: Config,
+    lock: LockFlags,
+) -> Result<Journal<EventFraming>, Failure> {
+    let directory = lock.open(path)?;
     match strandline::detect(path, name) {
         Ok(Some(FramingKind::Record)) => {
             return Err(Failure::cannot_run(anyhow::anyhow!(

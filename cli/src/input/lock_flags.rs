@@ -1,0 +1,30 @@
+//! The flag with which a short-lived writer waits for another one.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use strandline::{Directory, DirectoryError};
+
+use crate::input::units::parse_duration;
+use crate::outcome::Failure;
+
+#[derive(Args, Clone, Copy)]
+pub(crate) struct LockFlags {
+    /// Time to wait for another writer to close the directory, such as 10s
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<u64>,
+}
+
+impl LockFlags {
+    /// Opens a directory for writing.
+    pub(crate) fn open(self, path: &Path) -> Result<Directory, Failure> {
+        let advice = if self.wait.is_some() { "use a longer --wait" } else { "wait for it with --wait 10s" };
+        Directory::open_waiting(path, Duration::from_millis(self.wait.unwrap_or(0))).map_err(|error| {
+            match error {
+                DirectoryError::Locked { .. } => Failure::cannot_run(anyhow::anyhow!("{error}, or {advice}")),
+                error => error.into(),
+            }
+        })
+    }
+}
