@@ -2,10 +2,17 @@
 
 use std::io;
 
+use strandline::tools::SparseBytes;
+
 use super::directory::Inode;
 use super::faults::{EBADF, EIO, ENOSPC, Faults};
 use super::file::Landing;
 use super::{Call, Crashed, Detail, DiskState, Fault, SimFile, Snapshot, Survivors};
+
+/// A longer write is large. Crashes at each of its bytes and sectors would take too much time and memory.
+const SMALL_BYTES_MAX: usize = 16 * 1024;
+/// The number of pieces of a large write.
+const LARGE_PIECES: usize = 4;
 
 /// The state that all handles of a disk share.
 #[derive(Debug)]
@@ -29,7 +36,7 @@ pub(super) struct Recorder {
     pub(super) is_current: bool,
 }
 
-/// The part of a write within one sector.
+/// The part of a write within one sector, or within several if the write is large.
 struct Piece<'a> {
     inode: Inode,
     at: u64,
@@ -93,29 +100,56 @@ impl Inner {
         if landing != Landing::Right {
             self.state.note_lie();
         }
+        let is_large = limit > SMALL_BYTES_MAX;
+        let is_run = is_large
+            && landing == Landing::Right
+            && offset == self.state.file_state(file.inode).len()
+            && SparseBytes::are_zeros(data);
+        let least = match (is_run, is_large) {
+            (true, _) => limit,
+            (false, true) => limit.div_ceil(LARGE_PIECES),
+            (false, false) => 1,
+        };
         let mut done = 0;
         while done < limit {
             let at = offset + done as u64;
-            if !self.state.has_space(file.inode, at) {
+            let len =
+                self.state.space_for(file.inode, at, self.state.to_sector_end(at, least).min(limit - done));
+            if len == 0 {
                 let full = || io::Error::from_raw_os_error(ENOSPC);
                 return if done == 0 { Err(full()) } else { Ok(done) };
             }
-            let len = self.state.sector_rest(at).min(limit - done);
             let bytes = data.get(done..done + len).unwrap_or_default();
-            self.write_piece(&Piece { inode: file.inode, at, bytes, landing, done, of: limit })?;
+            if is_run {
+                self.append_zeros(file.inode, len)?;
+            } else {
+                self.write_piece(&Piece { inode: file.inode, at, bytes, landing, done, of: limit })?;
+            }
             done += len;
         }
         Ok(done)
+    }
+
+    /// Appends a run of zeros. All writes of one run share the snapshots before and after it.
+    fn append_zeros(&mut self, inode: Inode, len: usize) -> io::Result<()> {
+        if !self.state.file_state(inode).ends_with_run() {
+            self.snapshot(0, 0);
+        }
+        let allowed = self.take_steps(len);
+        self.change().append_zeros(inode, allowed);
+        if allowed < len { Err(io::Error::other(Crashed)) } else { Ok(()) }
     }
 
     fn write_piece(&mut self, piece: &Piece<'_>) -> io::Result<()> {
         let Piece { inode, at, bytes, landing, done, of } = *piece;
         self.snapshot(done, of);
         if let Some(recorder) = &mut self.recorder {
-            for len in (1..bytes.len()).filter(|len| recorder.detail.shows(done + len, of)) {
+            let mut len = recorder.detail.next_shown(done + 1, of) - done;
+            while len < bytes.len() {
                 let mut state = self.state.clone();
                 state.write_piece(inode, at, bytes.get(..len).unwrap_or_default(), landing);
                 recorder.snapshots.push(Snapshot { step: self.steps + len as u64, state });
+                len = recorder.detail.next_shown(done + len + 1, of) - done;
             }
         }
         let allowed = self.take_steps(bytes.len());
@@ -148,7 +182,7 @@ impl Inner {
     fn snapshot(&mut self, done: usize, of: usize) {
         if let Some(recorder) = &mut self.recorder
             && !recorder.is_current
-            && recorder.detail.shows(done, of)
+            && recorder.detail.next_shown(done, of) == done
         {
             recorder.is_current = true;
             recorder.snapshots.push(Snapshot { step: self.steps, state: self.state.clone() });
@@ -165,9 +199,13 @@ impl Inner {
 }
 
 impl Detail {
-    /// Returns whether to record a snapshot when a write of `of` bytes has completed `done` of them.
-    fn shows(self, done: usize, of: usize) -> bool {
-        self == Self::EveryStep || done <= 1 || done == of / 2 || done + 1 == of
+    /// Returns the number of complete bytes, at least `done`, at which a write of `of` bytes gets its next
+    /// snapshot. Returns `of` if there is none.
+    fn next_shown(self, done: usize, of: usize) -> usize {
+        if done <= 1 || (self == Self::EveryStep && of <= SMALL_BYTES_MAX) {
+            return done;
+        }
+        [of / 2, of - 1].into_iter().find(|landmark| *landmark >= done).unwrap_or(of)
     }
 }
 

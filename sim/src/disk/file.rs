@@ -1,6 +1,11 @@
 //! One file: its cache, its platter, and the unsynced changes between them.
 
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use strandline::tools::SparseBytes;
+
+use super::space::Space;
 
 /// A file of the simulated disk.
 ///
@@ -11,11 +16,14 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(crate) struct FileState {
     sector_bytes: usize,
-    cache: Vec<u8>,
+    cache: SparseBytes,
+    /// The cache of a large file in one piece, once a caller has asked for it.
+    whole: OnceLock<Arc<Vec<u8>>>,
     platter: Platter,
     unsynced: Vec<Unsynced>,
-    /// For each sector, whether it takes up space. The others are holes that read as zeros.
-    allocated: Vec<bool>,
+    allocated: Space,
+    /// Whether the last two unsynced changes are a run of zeros at the end of the file, and its length.
+    ends_with_run: bool,
 }
 
 /// The place on the platter where the sectors of a write end up. Only a planned fault misplaces them.
@@ -43,15 +51,15 @@ enum Change {
     Extend(u64),
     /// The file was truncated to this length.
     Truncate(u64),
-    /// A whole sector was written. It contains zeros after the end of the file.
-    Sector { index: u64, bytes: Arc<[u8]> },
+    /// Whole sectors were written. They contain zeros after `bytes`.
+    Sectors { sectors: Range<usize>, bytes: Arc<[u8]> },
 }
 
 /// The durable contents. `bytes` can be longer than the file, because a sector can reach the platter before
 /// the length does. Reads show the bytes after `len` only once a longer length has reached the platter.
 #[derive(Clone, Debug, Default, Hash)]
 struct Platter {
-    bytes: Vec<u8>,
+    bytes: SparseBytes,
     len: u64,
 }
 
@@ -60,35 +68,47 @@ impl FileState {
     pub(crate) fn new(sector_bytes: usize) -> Self {
         Self {
             sector_bytes,
-            cache: Vec::new(),
+            cache: SparseBytes::default(),
+            whole: OnceLock::new(),
             platter: Platter::default(),
             unsynced: Vec::new(),
-            allocated: Vec::new(),
+            allocated: Space::default(),
+            ends_with_run: false,
         }
     }
 
-    /// Writes `piece`, which must not cross a sector boundary, at `offset`. If the file grows, its new length
-    /// gets the position `stamp` in the order of all changes. The sector gets `stamp + 1`.
+    /// Writes `piece` at `offset`. Its sectors survive together. If the file grows, its new length gets the
+    /// position `stamp` in the order of all changes. The sectors get `stamp + 1`.
     pub(crate) fn write_piece(&mut self, offset: u64, piece: &[u8], landing: Landing, stamp: u64) {
         let start = position(offset);
         let end = start + piece.len();
-        let index = start / self.sector_bytes;
-        debug_assert!(!piece.is_empty() && (end - 1) / self.sector_bytes == index, "within one sector");
-        if end > self.cache.len() {
-            self.cache.resize(end, 0);
-            // The length comes first, so that a prefix of the changes can show the length without the bytes.
-            self.unsynced.push(Unsynced { stamp, change: Change::Extend(end as u64) });
+        self.extend(end, stamp);
+        self.cache.write(start, piece);
+        let sectors = self.sectors(start..end);
+        self.note_sectors(sectors.clone(), sectors.end * self.sector_bytes, landing, stamp + 1);
+    }
+
+    /// Appends a run of zeros, like a piece. It joins a run that directly precedes it.
+    pub(crate) fn append_zeros(&mut self, len: usize, stamp: u64) {
+        let start = self.cache.size();
+        let sectors = self.sectors(start..start + len);
+        if self.ends_with_run
+            && let [.., length, run] = &mut self.unsynced[..]
+            && let Change::Sectors { sectors: run, .. } = &mut run.change
+        {
+            (length.change, run.end) = (Change::Extend((start + len) as u64), sectors.end);
+            self.whole.take();
+            self.cache.resize(start + len);
+            return self.allocated.take(sectors);
         }
-        self.cache[start..end].copy_from_slice(piece);
-        self.allocate(index);
-        let index = index as u64;
-        let landed = match landing {
-            Landing::Lost => return,
-            Landing::Right => index,
-            Landing::Shifted(by) => index + by,
-        };
-        let bytes = self.cached_sector(index);
-        self.unsynced.push(Unsynced { stamp: stamp + 1, change: Change::Sector { index: landed, bytes } });
+        self.extend(start + len, stamp);
+        self.note_sectors(sectors, start, Landing::Right, stamp + 1);
+        self.ends_with_run = true;
+    }
+
+    /// Returns whether the last change is an unsynced run of zeros.
+    pub(crate) const fn ends_with_run(&self) -> bool {
+        self.ends_with_run
     }
 
     /// Sets the length. An extension is a hole, which takes up no space.
@@ -97,7 +117,8 @@ impl FileState {
         if len == before {
             return;
         }
-        self.cache.resize(position(len), 0);
+        self.begin_change();
+        self.cache.resize(position(len));
         self.allocated.truncate(position(len).div_ceil(self.sector_bytes));
         let change = if len < before { Change::Truncate(len) } else { Change::Extend(len) };
         self.unsynced.push(Unsynced { stamp, change });
@@ -105,6 +126,7 @@ impl FileState {
 
     /// Applies every unsynced change to the platter.
     pub(crate) fn sync(&mut self) {
+        self.ends_with_run = false;
         for unsynced in self.unsynced.drain(..) {
             self.platter.apply(&unsynced.change, self.sector_bytes);
         }
@@ -116,14 +138,15 @@ impl FileState {
     /// Sectors that were written after an unsynced truncate never reach the platter. Otherwise the next sync
     /// would apply the truncate after them, and erase them.
     pub(crate) fn fail_sync(&mut self, mut keep: impl FnMut(usize) -> bool) {
+        self.ends_with_run = false;
         let mut held_back = false;
         for (rank, unsynced) in std::mem::take(&mut self.unsynced).into_iter().enumerate() {
             let keep = keep(rank);
             match unsynced.change {
-                Change::Sector { .. } if keep && !held_back => {
+                Change::Sectors { .. } if keep && !held_back => {
                     self.platter.apply(&unsynced.change, self.sector_bytes);
                 }
-                Change::Sector { .. } => {}
+                Change::Sectors { .. } => {}
                 Change::Extend(_) | Change::Truncate(_) => {
                     held_back |= matches!(unsynced.change, Change::Truncate(_));
                     self.unsynced.push(unsynced);
@@ -136,9 +159,10 @@ impl FileState {
     pub(crate) fn flip_bit(&mut self, offset: u64, bit: u8) {
         let at = position(offset);
         let mask = 1u8 << (bit & 7);
+        self.whole.take();
         for bytes in [&mut self.cache, &mut self.platter.bytes] {
-            if let Some(byte) = bytes.get_mut(at) {
-                *byte ^= mask;
+            if let [byte] = bytes.copy(at..at.saturating_add(1))[..] {
+                bytes.write(at, &[byte ^ mask]);
             }
         }
     }
@@ -149,16 +173,10 @@ impl FileState {
         for unsynced in self.unsynced.iter().filter(|unsynced| keep(unsynced.stamp)) {
             platter.apply(&unsynced.change, self.sector_bytes);
         }
-        platter.bytes.resize(position(platter.len), 0);
+        platter.bytes.resize(position(platter.len));
         let mut allocated = self.allocated.clone();
-        allocated.resize(platter.bytes.len().div_ceil(self.sector_bytes), true);
-        Self {
-            sector_bytes: self.sector_bytes,
-            cache: platter.bytes.clone(),
-            platter,
-            unsynced: Vec::new(),
-            allocated,
-        }
+        allocated.resize(platter.bytes.size().div_ceil(self.sector_bytes));
+        Self { cache: platter.bytes.clone(), platter, allocated, ..Self::new(self.sector_bytes) }
     }
 
     /// Returns whether a power loss would leave the file unchanged.
@@ -168,20 +186,19 @@ impl FileState {
 
     /// Returns the length in the cache, in bytes.
     pub(crate) fn len(&self) -> u64 {
-        self.cache.len() as u64
+        self.cache.size() as u64
     }
 
     /// Returns the contents of the cache.
     pub(crate) fn bytes(&self) -> &[u8] {
-        &self.cache
+        self.cache
+            .as_slice()
+            .unwrap_or_else(|| self.whole.get_or_init(|| Arc::new(self.cache.copy(0..usize::MAX))))
     }
 
     /// Reads at `offset` and returns the number of bytes read.
     pub(crate) fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
-        let start = position(offset).min(self.cache.len());
-        let len = buffer.len().min(self.cache.len() - start);
-        buffer[..len].copy_from_slice(&self.cache[start..start + len]);
-        len
+        self.cache.read(position(offset), buffer)
     }
 
     /// Returns the stamps of the unsynced changes in ascending order.
@@ -191,12 +208,12 @@ impl FileState {
 
     /// Returns the space that the file takes up, in bytes.
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        (self.allocated.iter().filter(|&&taken| taken).count() * self.sector_bytes) as u64
+        (self.allocated.count() * self.sector_bytes) as u64
     }
 
     /// Returns whether a write into the sector at `offset` needs new space.
     pub(crate) fn needs_space(&self, offset: u64) -> bool {
-        !self.allocated.get(position(offset) / self.sector_bytes).copied().unwrap_or(false)
+        !self.allocated.is_taken(position(offset) / self.sector_bytes)
     }
 
     /// Hashes everything that can affect later reads: the cache, the unsynced changes, and the platter if it
@@ -210,19 +227,39 @@ impl FileState {
         }
     }
 
-    fn allocate(&mut self, index: usize) {
-        if self.allocated.len() <= index {
-            self.allocated.resize(index + 1, false);
-        }
-        self.allocated[index] = true;
+    fn begin_change(&mut self) {
+        self.whole.take();
+        self.ends_with_run = false;
     }
 
-    fn cached_sector(&self, index: u64) -> Arc<[u8]> {
-        let start = position(index) * self.sector_bytes;
-        let end = (start + self.sector_bytes).min(self.cache.len());
-        let mut sector = self.cache[start..end].to_vec();
-        sector.resize(self.sector_bytes, 0);
-        sector.into()
+    /// Begins a write that ends at `end`.
+    fn extend(&mut self, end: usize, stamp: u64) {
+        self.begin_change();
+        if end > self.cache.size() {
+            self.cache.resize(end);
+            // The length comes first, so that a prefix of the changes can show the length without the bytes.
+            self.unsynced.push(Unsynced { stamp, change: Change::Extend(end as u64) });
+        }
+    }
+
+    /// Returns the sectors that contain these bytes.
+    const fn sectors(&self, bytes: Range<usize>) -> Range<usize> {
+        bytes.start / self.sector_bytes..bytes.end.div_ceil(self.sector_bytes)
+    }
+
+    /// Notes that sectors of the cache have changed. They are zero from the offset `zeros` on.
+    fn note_sectors(&mut self, sectors: Range<usize>, zeros: usize, landing: Landing, stamp: u64) {
+        self.allocated.take(sectors.clone());
+        let by = match landing {
+            Landing::Lost => return,
+            Landing::Right => 0,
+            Landing::Shifted(by) => position(by),
+        };
+        let start = sectors.start * self.sector_bytes;
+        let mut bytes = vec![0; zeros - start];
+        self.cache.read(start, &mut bytes);
+        let change = Change::Sectors { sectors: sectors.start + by..sectors.end + by, bytes: bytes.into() };
+        self.unsynced.push(Unsynced { stamp, change });
     }
 }
 
@@ -232,16 +269,16 @@ impl Platter {
             Change::Extend(len) => self.len = *len,
             Change::Truncate(len) => {
                 // A truncate frees everything after the new end, so that it can never become visible again.
-                self.bytes.truncate(position(*len));
+                self.bytes.resize(position(*len).min(self.bytes.size()));
                 self.len = *len;
             }
-            Change::Sector { index, bytes } => {
-                let start = position(*index) * sector_bytes;
-                let end = start + bytes.len();
-                if self.bytes.len() < end {
-                    self.bytes.resize(end, 0);
+            Change::Sectors { sectors, bytes } => {
+                let (start, end) = (sectors.start * sector_bytes, sectors.end * sector_bytes);
+                self.bytes.resize(end.max(self.bytes.size()));
+                self.bytes.write(start, bytes);
+                if start + bytes.len() < end {
+                    self.bytes.erase(start + bytes.len()..end);
                 }
-                self.bytes[start..end].copy_from_slice(bytes);
             }
         }
     }

@@ -29,6 +29,9 @@
 //! - **Crash point** ([`SimDisk::crash_after`]): every call is a step, and so is every byte of a write. After
 //!   the last allowed step, every call fails and changes nothing. A write that is interrupted there leaves
 //!   its first bytes.
+//! - **Large writes**: a write of more than 16 KiB has about four parts, whose sectors survive together. Only
+//!   its [landmarks](Detail::Landmarks) get snapshots. If it extends the file with zeros, it has one part,
+//!   which also takes in the next such writes. Long runs of zeros take no memory.
 //!
 //! Nothing here is random: the same calls produce the same states.
 
@@ -36,6 +39,7 @@ mod calls;
 mod directory;
 mod faults;
 mod file;
+mod space;
 mod state;
 mod survivors;
 #[cfg(test)]
@@ -79,7 +83,7 @@ pub struct Snapshot {
 /// The steps before which the disk records snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Detail {
-    /// Every step.
+    /// Every step, but only the landmarks of a write of more than 16 KiB.
     #[default]
     EveryStep,
     /// Every call, and the first, middle and last byte of every write.

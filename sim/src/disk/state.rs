@@ -185,7 +185,7 @@ impl DiskState {
     }
 
     pub(super) fn list(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.files().map(|(name, bytes)| (name, bytes.len() as u64))
+        self.directory.entries().filter_map(|(name, inode)| Some((name, self.find(inode)?.len())))
     }
 
     pub(super) fn create(&mut self, name: &str) -> Inode {
@@ -232,7 +232,7 @@ impl DiskState {
         self.file_mut(inode).set_len(len, stamp);
     }
 
-    /// Writes bytes that do not cross a sector boundary.
+    /// Writes bytes whose sectors survive together.
     pub(super) fn write_piece(&mut self, inode: Inode, offset: u64, piece: &[u8], landing: Landing) {
         if !piece.is_empty() {
             let stamp = self.stamp();
@@ -240,17 +240,31 @@ impl DiskState {
         }
     }
 
-    /// Returns the number of bytes from `offset` to the end of its sector.
-    pub(super) fn sector_rest(&self, offset: u64) -> usize {
-        let sector = self.sector_bytes as u64;
-        usize::try_from(sector - offset % sector).expect("a sector fits into memory")
+    pub(super) fn append_zeros(&mut self, inode: Inode, len: usize) {
+        if len > 0 {
+            let stamp = self.stamp();
+            self.file_mut(inode).append_zeros(len, stamp);
+        }
     }
 
-    /// Returns whether there is enough space to write to the sector at `offset`.
-    pub(super) fn has_space(&self, inode: Inode, offset: u64) -> bool {
-        let Some(capacity) = self.capacity else { return true };
-        let needed = if self.file_state(inode).needs_space(offset) { self.sector_bytes as u64 } else { 0 };
-        needed == 0 || self.allocated_bytes() + needed <= capacity
+    /// Returns the number of bytes from `offset` to the end of the sector with the last of `len` bytes.
+    pub(super) fn to_sector_end(&self, offset: u64, len: usize) -> usize {
+        let end = (offset + len as u64).next_multiple_of(self.sector_bytes as u64);
+        usize::try_from(end - offset).expect("a write fits into memory")
+    }
+
+    /// Returns how many of `len` bytes at `offset` there is space for.
+    pub(super) fn space_for(&self, inode: Inode, offset: u64, len: usize) -> usize {
+        let Some(capacity) = self.capacity else { return len };
+        let mut free = capacity.saturating_sub(self.allocated_bytes()) / self.sector_bytes as u64;
+        let (file, mut fitting) = (self.file_state(inode), 0);
+        while fitting < len {
+            let Some(left) = free.checked_sub(file.needs_space(offset + fitting as u64).into()) else {
+                break;
+            };
+            (free, fitting) = (left, self.to_sector_end(offset, fitting + 1));
+        }
+        fitting.min(len)
     }
 
     pub(super) fn file_state(&self, inode: Inode) -> &FileState {

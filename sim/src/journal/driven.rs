@@ -1,16 +1,17 @@
 //! A journal on the simulated disk that performs one effect (disk operation) at a time.
 
+#[cfg(feature = "network")]
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline::Performer;
 use strandline::tools::{Opened, open_journal};
+#[cfg(feature = "network")]
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
 use strandline_core::{
-    Completion, Config, Cursor, CursorStep, EventFraming, Framing, Journal, JournalName, Output, ReadUpTo,
-    Seq,
+    Completion, Config, Cursor, CursorStep, Framing, Journal, JournalName, Output, ReadUpTo, Seq,
 };
 
 use crate::disk::SimDisk;
@@ -91,7 +92,8 @@ impl<F: Framing> Driven<F> {
     }
 }
 
-impl Driven<EventFraming> {
+#[cfg(feature = "network")]
+impl Driven<strandline_core::EventFraming> {
     /// Calls `take` for every event that `query` selects, and for every range of events that are missing.
     /// Stops when `take` returns [`ControlFlow::Break`].
     pub(crate) fn query(
