@@ -140,14 +140,18 @@ impl EventBus {
             subscription.advance(reported);
         }
         let after = subscription.resume_from;
-        let missed = match from {
+        // The number of a received message can be the end of a gap. So only `last_sequence` skips its events.
+        let restart = from.map(|from| if request.last_sequence.is_some() { from } else { after });
+        let replay = restart.and_then(|from| subscription.instead_of_gap(from, window, events));
+        let from = if replay.is_some() { restart } else { from };
+        let missed = replay.unwrap_or_else(|| match from {
             None => MissedEvents::Gap(subscription.past_end_gap(window)),
             // Received events are not delivered again, but delivery still waits for their acknowledgement.
             Some(from) if request.last_sequence.is_none() => {
                 subscription.missed_events(from, subscription.resume_from, window, events)
             }
             Some(from) => subscription.missed_events(from, from, window, events),
-        };
+        });
         subscription.connect(number, awaits_acks, missed, end, from.unwrap_or(end));
         let live =
             matches!(subscription.connection.as_ref().map(|connection| connection.phase), Some(Phase::Live));
@@ -330,6 +334,26 @@ impl Subscription {
         RecordedGap { from: self.gap.map_or(gap.from, |known| known.from.min(gap.from)), ..gap }
     }
 
+    /// Returns whether the recorded gap has the reason `TooMany`, and the events from `first` on are retained.
+    fn can_replay_gap(&self, first: Seq, window: ReplayWindow) -> bool {
+        let is_retained = |gap: RecordedGap| (window.first..gap.end).contains(&first);
+        self.state != SubscriptionState::Expired
+            && self.gap.is_some_and(|gap| gap.reason == GapReason::TooMany && is_retained(gap))
+    }
+
+    /// Returns how the subscriber gets the events starting at `from`, if they are no longer too many. The
+    /// limit, the filter or the position can have changed since the gap was recorded.
+    fn instead_of_gap(
+        &self,
+        from: Seq,
+        window: ReplayWindow,
+        events: &View<EventFraming>,
+    ) -> Option<MissedEvents> {
+        let can_replay = self.can_replay_gap(from.min(self.resume_from), window);
+        let missed = can_replay.then(|| window.decide(events, &self.filter, from, from));
+        missed.filter(|missed| !matches!(missed, MissedEvents::Gap(_)))
+    }
+
     /// Returns how the subscriber gets the events starting at `from`. `unacknowledged` is the first event
     /// that still needs an acknowledgement.
     fn missed_events(
@@ -342,9 +366,7 @@ impl Subscription {
         if let Some(gap) = self.gap {
             // An earlier connection can have received events of the gap, and they can be acknowledged since.
             let first = from.min(self.resume_from);
-            let is_retained =
-                self.state != SubscriptionState::Expired && (window.first..gap.end).contains(&first);
-            if gap.reason == GapReason::TooMany && first > gap.from && is_retained {
+            if first > gap.from && self.can_replay_gap(first, window) {
                 return window.decide(events, &self.filter, first, unacknowledged);
             }
             // If the subscriber also requests events that are older than its gap, they become part of the

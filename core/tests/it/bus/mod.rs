@@ -8,4 +8,5 @@ mod replay;
 mod requests;
 mod retention;
 mod salvaged;
+mod too_many;
 mod unnamed;
