@@ -76,7 +76,8 @@ pub struct Config {
     /// its first batch. Default 2.
     pub version: u8,
     /// The first sequence number of a new journal. `None` for the default of the framing: 0 for records, 1
-    /// for events.
+    /// for events. Set it each time you open the journal. Otherwise, selections take the earlier numbers for
+    /// trimmed events.
     pub first_seq: Option<Seq>,
     /// When an append is acknowledged. Default [`SyncPolicy::Always`].
     pub sync: SyncPolicy,
@@ -116,7 +117,8 @@ pub struct Config {
     /// segments.
     pub keeps_old: bool,
     /// Whether to index events in memory by source, type and domain. The index takes 20 bytes per event, and
-    /// about 30 bytes plus the text for each distinct text. A bus needs it. Default `false`.
+    /// about 30 bytes plus the text for each distinct text. A bus needs it. Default `false`: the first
+    /// selection or conditional append builds the index.
     pub index_events: bool,
     /// The maximum size of all segment files in bytes, including preallocated zeros. At the limit, the
     /// journal refuses records as on a full disk until old segments are removed. If a mark does not fit, the

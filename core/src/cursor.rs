@@ -79,13 +79,48 @@ pub enum ReadError {
         /// The next record to read.
         expected: Seq,
     },
+    /// A selection reaches events that the journal no longer has. Any of them may have matched.
+    #[error(
+        "the events before {first} were trimmed, so the selection may be incomplete; start from a saved state with `after`, or call `skip_trimmed`"
+    )]
+    Trimmed {
+        /// The oldest retained event.
+        first: Seq,
+    },
+    /// A selection reaches events that a salvage could not recover, or that were unreadable when the index was
+    /// built. Any of them may have matched.
+    #[error(
+        "events {from} to {to} are lost or corrupt, so the selection may be incomplete; run `strandline verify` and restore a backup, or leave them out with `after` or `before`"
+    )]
+    Lost {
+        /// The first of these events.
+        from: Seq,
+        /// The last of these events.
+        to: Seq,
+    },
+    /// A selection starts after an event that the journal does not have.
+    #[error(
+        "the selection starts after event {after}, but the journal ends with {last}; discard the state that has this number, because it comes from another journal or from before a restore"
+    )]
+    PastEnd {
+        /// The event after which the selection starts.
+        after: Seq,
+        /// The last durable event.
+        last: Seq,
+    },
+    /// The journal has no index of events, and cannot build one, because it stopped or its process forked.
+    #[error(
+        "the journal stopped or the process forked before the events were indexed; open the journal again"
+    )]
+    NotIndexed,
 }
 
 /// The position of a reader in a journal. The reader owns the cursor and passes the current [`View`] to each
 /// call.
 ///
 /// Call [`poll`](Self::poll) repeatedly. It returns batches of records, and requests for bytes that are not
-/// in memory.
+/// in memory. A returned batch does not end inside an atomic batch, unless the caller's `end` lies there, or
+/// the next record is corrupt.
 #[derive(Debug)]
 pub struct Cursor<F: Framing> {
     /// The next record to return.
@@ -95,7 +130,8 @@ pub struct Cursor<F: Framing> {
     place: Option<Place>,
     /// The outstanding read.
     pending_read: Option<PendingRead>,
-    /// The minimum length of the next read, because the next record or mark has this many bytes.
+    /// The minimum length of the next read, because a shorter one did not cover the next record, mark or
+    /// atomic batch.
     need: usize,
     /// Whether to read a single event, because a longer read failed.
     reads_one: bool,
@@ -152,7 +188,7 @@ impl<F: Framing> Cursor<F> {
     /// Limits each read to a single event until a read succeeds. This has no effect without an index of
     /// events.
     pub(crate) const fn read_one(&mut self) {
-        self.reads_one = true;
+        (self.reads_one, self.need) = (true, 0);
     }
 
     /// Gives a batch back to the cursor, so that the next poll delivers it again.
@@ -172,8 +208,19 @@ impl<F: Framing> Cursor<F> {
         self.poll_before(view, Seq::new(u64::MAX))
     }
 
-    /// Like [`poll`](Self::poll), but returns only records before `end`.
+    /// Like [`poll`](Self::poll), but returns only records before `end`, and reads little beyond them.
     pub fn poll_before(&mut self, view: &View<F>, end: Seq) -> CursorStep<F> {
+        self.poll_reading(view, end, || end)
+    }
+
+    /// Like [`poll_before`](Self::poll_before). If a read is needed, it stops at the record that `read_end`
+    /// returns, but covers at least the next record.
+    pub(crate) fn poll_reading(
+        &mut self,
+        view: &View<F>,
+        end: Seq,
+        read_end: impl FnOnce() -> Seq,
+    ) -> CursorStep<F> {
         if let Some(batch) = self.ready.take_if(|batch| batch.first() < end) {
             return self.deliver(batch, end);
         }
@@ -196,14 +243,13 @@ impl<F: Framing> Cursor<F> {
             return CursorStep::CaughtUp;
         }
         if let Some(commit) = view.tail().find(self.next).filter(|commit| commit.end <= limit) {
-            let batch = Batch::new(commit.frames.clone(), self.next, commit.end);
+            let batch = Batch::new(view.tail_frames(commit, self.next), self.next, commit.end);
             self.place = None;
             return self.deliver(batch, end);
         }
-        match view.segment_of(self.next) {
-            Some(segment) => CursorStep::Read(self.request_read(segment, limit)),
-            None => CursorStep::CaughtUp,
-        }
+        let Some(segment) = view.segment_of(self.next) else { return CursorStep::CaughtUp };
+        let read_end = if self.reads_one { self.next } else { read_end() }.max(self.next.next());
+        CursorStep::Read(self.request_read(segment, limit.min(end).min(read_end)))
     }
 
     /// Continues with the record at this offset and skips all records before it.
@@ -261,12 +307,12 @@ impl<F: Framing> Cursor<F> {
         });
         // `place` is never `None`, because the index of every segment with records contains its first record.
         let place = place.unwrap_or(Place { segment: segment.id(), offset: 0, seq: segment.first() });
-        let left = usize::try_from(segment.bytes().saturating_sub(place.offset)).unwrap_or(usize::MAX);
-        let one = segment.event_at(place.seq.next()).map(|next| next.saturating_sub(place.offset));
-        let one = one.filter(|_| self.reads_one).and_then(|len| usize::try_from(len).ok());
+        let up_to = |end: u64| usize::try_from(end.saturating_sub(place.offset)).unwrap_or(usize::MAX);
+        let wanted = up_to(segment.end_before(limit));
+        let wanted = if self.reads_one { wanted } else { wanted.min(ReadRequest::LEN_MAX) };
         // If the length in an event is corrupt, `need` can be larger than the event. Only a read of `need`
         // bytes can then prove the corruption.
-        let len = one.unwrap_or(ReadRequest::LEN_MAX).max(self.need).min(left);
+        let len = wanted.max(self.need).min(up_to(segment.bytes()));
         self.pending_read = Some(PendingRead {
             place,
             layout: segment.layout(),
@@ -282,6 +328,8 @@ impl<F: Framing> Cursor<F> {
         let mut seq = read.place.seq;
         let mut position = 0usize;
         let mut start = 0usize;
+        // The number and the position of the first record of an unfinished atomic batch.
+        let mut unfinished = None;
         while seq < read.limit {
             let damaged = ReadError::Corrupt {
                 segment: read.place.segment,
@@ -293,8 +341,9 @@ impl<F: Framing> Cursor<F> {
             match found {
                 Front::Whole { len, frame: Frame::Record(record, _) } if F::seq(record) == seq => {
                     if seq <= self.next {
-                        start = position;
+                        (start, unfinished) = (position, None);
                     }
+                    unfinished = unfinished.or(Some((seq, position))).filter(|_| F::continues(rest));
                     seq = seq.next();
                     position += len;
                 }
@@ -311,6 +360,11 @@ impl<F: Framing> Cursor<F> {
                         return Err(damaged);
                     }
                     self.need = if position == 0 { need } else { 0 };
+                    if let Some(batch) = unfinished.filter(|_| seq > self.next) {
+                        // Leave the atomic batch to the next read. If it is the first one, that read is longer.
+                        self.need = (position - batch.1 + need).saturating_mul(2);
+                        (seq, position) = batch;
+                    }
                     break;
                 }
             }

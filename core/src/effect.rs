@@ -108,7 +108,7 @@ pub struct ReadRequest {
     pub segment: SegmentId,
     /// The offset of the first byte in the file.
     pub offset: u64,
-    /// The number of bytes. At most [`ReadRequest::LEN_MAX`], unless a single record is larger.
+    /// The number of bytes. At most [`ReadRequest::LEN_MAX`], unless a record or an atomic batch needs more.
     pub len: usize,
 }
 

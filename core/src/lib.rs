@@ -97,6 +97,7 @@ mod index;
 mod journal;
 mod recovery;
 pub mod sbe;
+mod selection;
 mod seq;
 pub mod session;
 mod time;
@@ -118,6 +119,8 @@ pub use framing::{
 #[doc(hidden)]
 pub use history::History;
 pub use history::{HistoryId, InvalidHistory};
+#[doc(hidden)]
+pub use index::IndexBuilder;
 pub use index::{EventPlace, SegmentView, View};
 pub use journal::{Accepted, AppendError, BackupPlan, Journal, Output, Poison};
 pub use recovery::{
@@ -125,6 +128,8 @@ pub use recovery::{
     Repair, Report, SalvageStep, SalvagedSegment, Scan, ScanOptions, ScanStep, SegmentReport, SegmentSalvage,
     StartPoint, TornTail, Verdict, cause_of_missing, first_despite_name, proven_first, verdict, wrong_header,
 };
+#[doc(hidden)]
+pub use selection::{SelectionCursor, SelectionEnd, SelectionStep};
 pub use seq::{CommitId, SegmentId, Seq};
 pub use session::engine::{Engine, Events, Part};
 pub use time::{Monotonic, Timestamp};

@@ -100,10 +100,11 @@ pub use read::reader::{ReadStep, Reader};
 pub use read::record_iter::{OwnedEvent, RecordIter};
 pub use read::salvage::{JournalSalvage, SalvageFile, Salvaged};
 pub use read::segment_reader::Target;
+pub use read::selection::Selection;
 pub use read::verifying_reader::VerifyingReader;
 // Types of the core, so that a program needs only this crate.
 pub use strandline_core::{
-    Batch, Condition, Config, DraftError, Engine, Event, EventDraft, EventFraming, Events, Framing,
+    Batch, Condition, Config, DraftError, Engine, Event, EventDraft, EventFraming, Events, Filter, Framing,
     FramingKind, InvalidName, IoCause, IoFailure, IoOperation, JournalName, Listing, OpaqueRecord, Part,
     Poison, Proof, ReadError, ReadUpTo, RecordFraming, RecoveryError, RecoveryPolicy, Refusal, Repair,
     Report, ScanOptions, SegmentId, SegmentReport, SegmentView, Seq, Shortage, SyncPolicy, Timestamp,

@@ -6,11 +6,8 @@ use bytes::Bytes;
 
 use crate::cursor::{Cursor, CursorStep, ReadError, ReadUpTo};
 use crate::framing::Batch;
+use crate::index::ReadSpan;
 use crate::{EventFraming, Filter, IoCause, IoFailure, ReadRequest, SegmentView, Seq, View};
-
-/// The cursor skips directly to a matching event that is at least this many events away. Otherwise, it reads
-/// the events in between.
-const SEEK_FROM: u64 = 64;
 
 /// A cursor over the durable events. It reports events that cannot be read, and continues after them.
 #[derive(Debug)]
@@ -18,6 +15,8 @@ pub(super) struct EventCursor {
     cursor: Cursor<EventFraming>,
     /// Events that cannot be read and are not reported yet.
     corrupt: Option<Range<Seq>>,
+    /// The limits of the next read.
+    span: ReadSpan,
 }
 
 /// The result of [`EventCursor::next`].
@@ -33,9 +32,14 @@ pub(super) enum EventStep {
 }
 
 impl EventCursor {
-    /// Creates a cursor that starts with the event `from`.
+    /// Creates the cursor of a subscriber, which starts with the event `from`.
     pub(super) const fn new(from: Seq) -> Self {
-        Self { cursor: Cursor::new(from, ReadUpTo::Durable), corrupt: None }
+        Self { cursor: Cursor::new(from, ReadUpTo::Durable), corrupt: None, span: ReadSpan::REPLAY }
+    }
+
+    /// Creates the cursor of a query, whose caller may stop after a few events.
+    pub(super) const fn for_query(from: Seq) -> Self {
+        Self { cursor: Cursor::new(from, ReadUpTo::Durable), corrupt: None, span: ReadSpan::QUERY }
     }
 
     /// Returns the first event that was neither returned nor reported as corrupt.
@@ -70,11 +74,15 @@ impl EventCursor {
                 self.cursor.skip_before(lost.end);
                 return EventStep::Lost(lost);
             };
-            if from.until(wanted.seq) >= SEEK_FROM {
+            if wanted.seq > from {
                 self.cursor.skip_to(wanted.seq, wanted.segment, wanted.offset);
             }
-            match self.cursor.poll_before(events, limit) {
-                CursorStep::Read(request) => return EventStep::Read(request),
+            let read_end = || events.read_end(filter, wanted.seq, limit, self.span);
+            match self.cursor.poll_reading(events, limit, read_end) {
+                CursorStep::Read(request) => {
+                    self.span.grow();
+                    return EventStep::Read(request);
+                }
                 CursorStep::Records(batch) => {
                     if let Some(corrupt) = self.take_corrupt(filter, events) {
                         self.cursor.put_back(batch);
@@ -129,6 +137,7 @@ impl EventCursor {
                 }
                 _ => return Err(error),
             },
+            _ => return Err(error),
         };
         let is_first = self.corrupt.is_none();
         let start = self.corrupt.take().map_or(expected, |corrupt| corrupt.start);

@@ -71,10 +71,10 @@ impl QueryCursor {
     #[must_use]
     pub fn new(query: EventQuery, events: &View<EventFraming>) -> Self {
         let (first, end) = (events.first(), events.durable_end());
-        let from = query.after.map_or(first, Seq::next);
+        let from = query.after.map_or(first, |after| after.next().max(events.origin()));
         let past_end = (from > end).then(|| gap(GapReason::PastEnd, first..end, None));
         let end = query.before.map_or(end, |before| before.min(end));
-        Self { query, cursor: EventCursor::new(from), end, past_end }
+        Self { query, cursor: EventCursor::for_query(from), end, past_end }
     }
 
     /// The query of this cursor.

@@ -226,6 +226,8 @@ impl Opening {
         let (mut view, mut report) =
             self.fresh.map_or((view, report), |first| (View::empty(first), Report::empty(first)));
         view.set_trimmed(self.manifest.trimmed);
+        // The manifest alone proves nothing: it has the same origin after an accepted loss or a partial import.
+        view.set_origin(config.first_seq.unwrap_or(F::FIRST_SEQ).min(self.manifest.origin));
         report.first = view.first();
         Recovery::after_scan(
             Config { keeps_old: self.manifest.keeps_old, ..config },

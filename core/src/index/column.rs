@@ -10,6 +10,8 @@ use siphasher::sip::SipHasher13;
 
 /// The number of slots in `Column::recent`.
 const RECENT: usize = 256;
+/// A search compares this many events at once.
+const CHUNK: usize = 64;
 
 /// A text field of consecutive events.
 #[derive(Clone, Debug)]
@@ -49,6 +51,11 @@ impl Column {
         }
     }
 
+    /// Adds all events of `later`.
+    pub(super) fn append(&mut self, later: &Self) {
+        later.ids.iter().for_each(|id| self.push(later.texts.get(*id).unwrap_or_default()));
+    }
+
     /// Selects the events that have one of the texts in `wanted`. Returns `Some(None)` if all events match,
     /// and `None` if no event matches.
     pub(super) fn choose<'a>(
@@ -84,7 +91,7 @@ pub(super) struct Chosen<'a> {
     column: &'a [u32],
     ids: Ids,
     /// The number of these events in the whole segment.
-    events: u64,
+    pub(super) events: u64,
     /// The positions from the first to the last of these events.
     span: Range<usize>,
 }
@@ -98,6 +105,29 @@ impl Chosen<'_> {
     /// Whether the event at this position is selected.
     pub(super) fn has(&self, at: usize) -> bool {
         self.column.get(at).is_some_and(|id| self.ids.as_slice().contains(id))
+    }
+
+    /// Returns the position of the first selected event in `range`.
+    pub(super) fn first(&self, mut range: Range<usize>) -> Option<usize> {
+        let near = range.by_ref().take(CHUNK).find(|at| self.has(*at));
+        near.or_else(|| {
+            let skipped = self.column.get(range.clone())?.chunks(CHUNK).position(|ids| self.is_in(ids))?;
+            (range.start + skipped * CHUNK..range.end).find(|at| self.has(*at))
+        })
+    }
+
+    /// Returns the position of the last selected event in `range`.
+    pub(super) fn last(&self, mut range: Range<usize>) -> Option<usize> {
+        let near = range.by_ref().rev().take(CHUNK).find(|at| self.has(*at));
+        near.or_else(|| {
+            let skipped = self.column.get(range.clone())?.rchunks(CHUNK).position(|ids| self.is_in(ids))?;
+            (range.start..range.end - skipped * CHUNK).rfind(|at| self.has(*at))
+        })
+    }
+
+    /// Whether one of these events is selected. This is fast, because `contains` compares many at once.
+    fn is_in(&self, events: &[u32]) -> bool {
+        self.ids.as_slice().iter().any(|id| events.contains(id))
     }
 
     /// Returns the number of selected events in `range`.

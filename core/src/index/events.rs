@@ -1,5 +1,6 @@
 //! An index of the events in one segment by source, type, domain and age. It exists only in memory. A scan
-//! builds it, each commit adds to it, and it is dropped with its segment.
+//! or an [`IndexBuilder`](super::IndexBuilder) builds it, each commit adds to it, and it is dropped with its
+//! segment.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -10,6 +11,9 @@ use crate::{Event, EventFraming, Filter, LOST_TYPE, SegmentId, Seq, Timestamp};
 
 /// Minimum difference in milliseconds between the timestamps of two entries of `EventIndex::ages`.
 const AGE_STRIDE_MS: i64 = 100;
+
+/// A bit in the offset of an event that could not be read. The other bits are the end of the last valid frame.
+const UNREADABLE: u64 = 1 << 63;
 
 /// The position of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +40,8 @@ pub(crate) struct EventIndex {
     ages: Vec<(Timestamp, Seq)>,
     /// The earliest timestamp. `None` without events.
     earliest: Option<Timestamp>,
+    /// Whether an event is lost or could not be read.
+    has_lost: bool,
 }
 
 impl EventIndex {
@@ -52,28 +58,63 @@ impl EventIndex {
             last_domain: None,
             ages: Vec::new(),
             earliest: None,
+            has_lost: false,
         }
     }
 
     /// Adds the next event, which begins at `offset`.
     pub(crate) fn note(&mut self, event: &Event<'_>, offset: u64) {
+        self.push(Place { seq: event.seq, offset }, event.source, event.event_type, event.domain);
+        self.note_age(event.timestamp, event.seq);
+        self.earliest = Some(self.earliest.map_or(event.timestamp, |earliest| earliest.min(event.timestamp)));
+    }
+
+    /// Adds the next event, which cannot be read. It counts as lost, because any filter may match it. The valid
+    /// frames before it end at `offset`.
+    pub(super) fn note_unreadable(&mut self, seq: Seq, offset: u64) {
+        self.push(Place { seq, offset: offset | UNREADABLE }, "", LOST_TYPE, 0);
+    }
+
+    fn push(&mut self, place: Place, source: &str, event_type: &str, domain: u8) {
         if self.offsets.is_empty() {
-            self.first = event.seq;
+            self.first = place.seq;
         }
-        self.offsets.push(offset);
-        self.sources.push(event.source.as_bytes());
-        self.event_types.push(event.event_type.as_bytes());
-        if self.last_domain == Some(event.domain) {
+        self.offsets.push(place.offset);
+        self.sources.push(source.as_bytes());
+        self.event_types.push(event_type.as_bytes());
+        self.has_lost |= event_type == LOST_TYPE;
+        if self.last_domain == Some(domain) {
             self.domains.repeat();
         } else {
-            self.domains.push(&[event.domain]);
-            self.last_domain = Some(event.domain);
+            self.domains.push(&[domain]);
+            self.last_domain = Some(domain);
         }
+    }
+
+    fn note_age(&mut self, timestamp: Timestamp, seq: Seq) {
         let newest = self.ages.last().map(|(newest, _)| newest.as_millis().saturating_add(AGE_STRIDE_MS));
-        if newest.is_none_or(|newest| event.timestamp.as_millis() >= newest) {
-            self.ages.push((event.timestamp, event.seq));
+        if newest.is_none_or(|newest| timestamp.as_millis() >= newest) {
+            self.ages.push((timestamp, seq));
         }
-        self.earliest = Some(self.earliest.map_or(event.timestamp, |earliest| earliest.min(event.timestamp)));
+    }
+
+    /// Adds the events of `later`, which follow directly.
+    pub(super) fn append(&mut self, later: &Self) {
+        self.offsets.extend(&later.offsets);
+        self.sources.append(&later.sources);
+        self.event_types.append(&later.event_types);
+        self.domains.append(&later.domains);
+        self.last_domain = later.last_domain.or(self.last_domain);
+        self.has_lost |= later.has_lost;
+        // An entry also stands for slightly newer events. So keep it, even if it is close to the last one.
+        let newest = self.ages.last().map(|(newest, _)| *newest);
+        self.ages.extend(later.ages.iter().filter(|(at, _)| Some(*at) > newest));
+        self.earliest = self.earliest.into_iter().chain(later.earliest).min();
+    }
+
+    /// The number of events.
+    pub(super) const fn len(&self) -> u64 {
+        self.offsets.len() as u64
     }
 
     /// Returns the number of events in `from..to` that match the filter.
@@ -82,22 +123,18 @@ impl EventIndex {
         self.select(filter).map_or(0, |selection| selection.count(range))
     }
 
-    /// Returns the first event at or after `from` that matches the filter.
-    pub(crate) fn first_match(&self, filter: &Filter, from: Seq) -> Option<Place> {
-        let selection = self.select(filter)?;
-        let mut range = selection.narrow(self.range(from, Seq::new(u64::MAX)));
-        range.find(|at| selection.matches(*at)).and_then(|at| self.place(at))
-    }
-
-    /// Returns the last event before `to` that matches the filter.
-    pub(crate) fn last_match(&self, filter: &Filter, to: Seq) -> Option<Place> {
-        let selection = self.select(filter)?;
-        let mut range = selection.narrow(self.range(Seq::ZERO, to));
-        range.rfind(|at| selection.matches(*at)).and_then(|at| self.place(at))
+    /// Iterates over the events in `from..to` that match the filter.
+    pub(super) fn matches<'a>(&'a self, filter: &Filter, from: Seq, to: Seq) -> Matches<'a> {
+        let selection = self.select(filter);
+        let range = selection.as_ref().map_or(0..0, |selection| selection.narrow(self.range(from, to)));
+        Matches { index: self, selection: selection.unwrap_or_default(), range }
     }
 
     /// Returns the first range of events in `from..to` that are only placeholders for lost events.
     pub(crate) fn lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
+        if !self.has_lost {
+            return None;
+        }
         let lost = self.event_types.choose(core::iter::once(LOST_TYPE.as_bytes()))?;
         let is_lost = |at: &usize| lost.as_ref().is_none_or(|lost| lost.has(*at));
         let range = self.range(from, to);
@@ -110,6 +147,15 @@ impl EventIndex {
 
     /// Returns the offset of an event in the file.
     pub(crate) fn offset(&self, seq: Seq) -> Option<u64> {
+        self.stored_offset(seq).filter(|offset| offset & UNREADABLE == 0)
+    }
+
+    /// Returns an offset at which the events before `seq` have ended, even if `seq` cannot be read.
+    pub(super) fn end_before(&self, seq: Seq) -> Option<u64> {
+        self.stored_offset(seq).map(|offset| offset & !UNREADABLE)
+    }
+
+    fn stored_offset(&self, seq: Seq) -> Option<u64> {
         if seq < self.first {
             return None;
         }
@@ -143,7 +189,7 @@ impl EventIndex {
 
     fn place(&self, at: usize) -> Option<Place> {
         let seq = Seq::new(self.first.get().saturating_add(at as u64));
-        self.offsets.get(at).map(|offset| Place { seq, offset: *offset })
+        self.offsets.get(at).map(|offset| Place { seq, offset: offset & !UNREADABLE })
     }
 
     /// The positions of the events in `from..to`.
@@ -168,6 +214,7 @@ impl EventIndex {
 
 /// The events that match the sources, the types and the domains of a filter. An element is `None` if all
 /// events match.
+#[derive(Default)]
 struct Selection<'a> {
     by: [Option<Chosen<'a>>; 3],
 }
@@ -182,6 +229,11 @@ impl Selection<'_> {
         self.by.iter().flatten().all(|chosen| chosen.has(at))
     }
 
+    /// Returns the field that matches the fewest events.
+    fn rarest(&self) -> Option<&Chosen<'_>> {
+        self.by.iter().flatten().min_by_key(|chosen| chosen.events)
+    }
+
     fn count(&self, mut range: Range<usize>) -> u64 {
         let mut restricting = self.by.iter().flatten();
         match (restricting.next(), restricting.next()) {
@@ -189,6 +241,44 @@ impl Selection<'_> {
             (Some(chosen), None) => chosen.count(range),
             _ => range.by_ref().filter(|at| self.matches(*at)).count() as u64,
         }
+    }
+}
+
+/// The events of one index that match a filter.
+pub(super) struct Matches<'a> {
+    index: &'a EventIndex,
+    selection: Selection<'a>,
+    /// The positions that are not searched yet.
+    range: Range<usize>,
+}
+
+impl Iterator for Matches<'_> {
+    type Item = Place;
+
+    fn next(&mut self) -> Option<Place> {
+        while !self.range.is_empty() {
+            let rarest = self.selection.rarest();
+            let at = rarest.map_or(Some(self.range.start), |rarest| rarest.first(self.range.clone()))?;
+            self.range.start = at + 1;
+            if self.selection.matches(at) {
+                return self.index.place(at);
+            }
+        }
+        None
+    }
+}
+
+impl DoubleEndedIterator for Matches<'_> {
+    fn next_back(&mut self) -> Option<Place> {
+        while !self.range.is_empty() {
+            let rarest = self.selection.rarest();
+            let at = rarest.map_or(Some(self.range.end - 1), |rarest| rarest.last(self.range.clone()))?;
+            self.range.end = at;
+            if self.selection.matches(at) {
+                return self.index.place(at);
+            }
+        }
+        None
     }
 }
 
@@ -224,11 +314,7 @@ impl View<EventFraming> {
     /// Panics if the view has no index of events.
     #[must_use]
     pub fn first_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
-        let (from, to) = (from.max(self.first()), to.min(self.written_end()));
-        let place = self.indexes(from, to).find_map(|(segment, events)| {
-            events.first_match(filter, from).map(|place| EventPlace::new(segment, place))
-        });
-        place.filter(|place| place.seq < to)
+        self.matches(filter, from, to).next().map(|found| found.place())
     }
 
     /// Returns the last event in `from..to` that matches the filter.
@@ -237,11 +323,7 @@ impl View<EventFraming> {
     /// Panics if the view has no index of events.
     #[must_use]
     pub fn last_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
-        let (from, to) = (from.max(self.first()), to.min(self.written_end()));
-        let place = self.indexes(from, to).rev().find_map(|(segment, events)| {
-            events.last_match(filter, to).map(|place| EventPlace::new(segment, place))
-        });
-        place.filter(|place| place.seq >= from)
+        self.matches(filter, from, to).next_back().map(|found| found.place())
     }
 
     /// Returns the first range of events in `from..to` that are only placeholders for lost events, created by
@@ -253,6 +335,11 @@ impl View<EventFraming> {
     pub fn first_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
         let (from, to) = (from.max(self.first()), to.min(self.written_end()));
         self.indexes(from, to).find_map(|(_, events)| events.lost(from, to))
+    }
+
+    /// Works like [`first_lost`](Self::first_lost), but returns the last range.
+    pub(crate) fn last_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
+        core::iter::successors(self.first_lost(from, to), |lost| self.first_lost(lost.end, to)).last()
     }
 
     /// Returns the number of bytes from an event to the end of the journal.
@@ -302,7 +389,7 @@ impl View<EventFraming> {
         let (from, to) = (from.max(self.first()), to.min(self.written_end()));
         self.indexes(from, to).find_map(|(segment, events)| {
             let first = events.first_between(times)?.max(from);
-            let end = self.segment_of(segment.0).map_or(to, SegmentView::end).min(to);
+            let end = segment.end().min(to);
             (first < end).then_some(first..end)
         })
     }
@@ -312,20 +399,14 @@ impl View<EventFraming> {
         &self,
         from: Seq,
         to: Seq,
-    ) -> impl DoubleEndedIterator<Item = (SegmentId, &EventIndex)> {
+    ) -> impl DoubleEndedIterator<Item = (&SegmentView, &EventIndex)> {
         let begin = self.segments.partition_point(|segment| segment.end() <= from);
         let end = self.segments.partition_point(|segment| segment.first() < to).max(begin);
         self.segments.range(begin..end).filter(|segment| !segment.is_empty()).filter_map(|segment| {
             let events = segment.events();
             assert!(events.is_some(), "the view has no index of events");
-            Some((segment.id(), events?))
+            Some((segment, events?))
         })
-    }
-}
-
-impl EventPlace {
-    const fn new(segment: SegmentId, place: Place) -> Self {
-        Self { seq: place.seq, segment, offset: place.offset }
     }
 }
 
@@ -354,19 +435,21 @@ mod tests {
     fn the_index_selects_events_by_source_type_and_domain() {
         let (index, all) = (index(), Filter::all());
         let seq = Seq::new;
+        let first = |filter: &Filter, from| index.matches(filter, seq(from), Seq::LAST).next();
+        let last = |filter: &Filter, to| index.matches(filter, Seq::ZERO, seq(to)).next_back();
         assert_eq!(index.count(&all, seq(0), seq(99)), 10);
         assert_eq!(index.count(&all, seq(12), seq(15)), 3);
         let c = Filter::all().source("c");
         assert_eq!(index.count(&c, seq(0), seq(99)), 3, "events 12, 15 and 18");
         assert_eq!(index.count(&c, seq(12), seq(18)), 2, "only the end is exclusive");
-        assert_eq!(index.first_match(&c, seq(13)), Some(Place { seq: seq(15), offset: 1_500 }));
-        assert_eq!(index.first_match(&c, seq(19)), None);
-        assert_eq!(index.last_match(&c, seq(15)), Some(Place { seq: seq(12), offset: 1_200 }));
-        assert_eq!(index.last_match(&c, seq(12)), None);
+        assert_eq!(first(&c, 13), Some(Place { seq: seq(15), offset: 1_500 }));
+        assert_eq!(first(&c, 19), None);
+        assert_eq!(last(&c, 15), Some(Place { seq: seq(12), offset: 1_200 }));
+        assert_eq!(last(&c, 12), None);
         assert_eq!(index.count(&Filter::all().domain(2), seq(0), seq(99)), 1, "event 17");
         let narrow = Filter::all().source("a").source("x").event_type("u").domain(1);
         assert_eq!(index.count(&narrow, seq(0), seq(99)), 2, "events 16 and 19");
-        assert_eq!(index.first_match(&narrow, seq(0)).map(|place| place.seq), Some(seq(16)));
+        assert_eq!(first(&narrow, 0).map(|place| place.seq), Some(seq(16)));
     }
 
     #[test]
@@ -382,7 +465,7 @@ mod tests {
             let filter = Filter::all().source(source).event_type(event_type).domain(domain);
             assert_eq!(index.count(&filter, Seq::ZERO, Seq::new(40)), 10, "{source} {event_type} {domain}");
             assert_eq!(
-                index.first_match(&filter, Seq::new(4)).map(|place| place.seq),
+                index.matches(&filter, Seq::new(4), Seq::LAST).next().map(|place| place.seq),
                 Some(Seq::new(first + 4))
             );
         }

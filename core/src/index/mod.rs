@@ -1,11 +1,13 @@
 //! The state of a journal that readers need: its segments, where their records are, and the newest commits.
 
 mod batches;
+mod build;
 mod column;
 mod events;
+mod places;
 
 use alloc::collections::VecDeque;
-use alloc::sync::Arc;
+use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 
@@ -15,8 +17,10 @@ use crate::framing::records_in;
 use crate::{Framing, Layout, SegmentId, Seq};
 
 use batches::Batches;
+pub use build::IndexBuilder;
 pub(crate) use events::EventIndex;
 pub use events::EventPlace;
+pub(crate) use places::{Extent, ReadSpan};
 
 /// The segments of a journal, and the ends of its written and durable records. The writer updates its view,
 /// and a scan creates one. A view is cheap to clone, so each reader can have its own.
@@ -32,6 +36,10 @@ pub struct View<F: Framing> {
     tail: Tail,
     /// The start that marks state. It is before `first` if the oldest files are missing.
     trimmed: Seq,
+    /// The number with which the journal has begun, as far as that is certain.
+    origin: Seq,
+    /// Alive while an [`IndexBuilder`] works for this view.
+    builder: Weak<()>,
     framing: PhantomData<fn() -> F>,
 }
 
@@ -45,6 +53,8 @@ impl<F: Framing> View<F> {
             written_end: first,
             tail: Tail::default(),
             trimmed: first,
+            origin: F::FIRST_SEQ,
+            builder: Weak::new(),
             framing: PhantomData,
         }
     }
@@ -150,6 +160,15 @@ impl<F: Framing> View<F> {
     #[must_use]
     pub const fn trimmed(&self) -> Seq {
         self.trimmed
+    }
+
+    /// The number before which the journal never had a record. Those from it to [`first`](Self::first) are gone.
+    pub(crate) fn origin(&self) -> Seq {
+        self.origin.min(self.first)
+    }
+
+    pub(crate) fn set_origin(&mut self, origin: Seq) {
+        self.origin = origin.max(F::FIRST_SEQ);
     }
 
     /// Sets the number before which all records were trimmed. Only durable records can have been trimmed.
@@ -308,9 +327,9 @@ impl SegmentView {
         self.events.as_ref()?.offset(seq)
     }
 
-    /// The index of the events, if there is one.
+    /// The index of the events, if there is a complete one.
     pub(crate) fn events(&self) -> Option<&EventIndex> {
-        self.events.as_deref()
+        self.events.as_deref().filter(|_| self.unindexed().is_empty())
     }
 
     /// Adds the events in `frames` to the index, if there is one. `frames` contains verified records and

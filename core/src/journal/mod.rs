@@ -3,6 +3,7 @@
 mod accept;
 mod close;
 mod commit;
+mod indexing;
 mod output;
 mod queue;
 mod rollback;

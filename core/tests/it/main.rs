@@ -27,6 +27,7 @@ mod round_trip;
 mod salvage;
 mod scanning;
 mod searching;
+mod selecting;
 mod session;
 mod state;
 mod unmarked;

@@ -7,15 +7,14 @@ use strandline_core::ReadError;
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 
 use super::EventBus;
-use crate::read::reader::ReadBuffer;
-use crate::read::segment_reader::{SegmentReader, Target};
+use crate::read::open_journal::OpenJournalFiles;
 
 impl EventBus {
     /// Passes the past events that `query` selects to `each`, in order, until `each` returns
     /// [`ControlFlow::Break`]. Events that are corrupt or no longer retained are passed as
     /// [`Found::Missing`].
     ///
-    /// This finds the events with the index, and reads only the files that contain them. It holds no lock
+    /// This finds the events with the index, and reads little more than their bytes. It holds no lock
     /// while it reads, or while it calls `each`.
     ///
     /// ```
@@ -51,10 +50,7 @@ impl EventBus {
         mut each: impl FnMut(Found<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let events = self.events();
-        let performer = &events.shared().performer;
-        let target = Target::Journal(performer.journal().clone());
-        let mut files = SegmentReader::new(Arc::clone(performer.disk()), target);
-        let mut buffer = ReadBuffer::default();
+        let mut files = OpenJournalFiles::new(Arc::clone(events.shared()));
         let mut cursor = events.with_view(|view| QueryCursor::new(query, view));
         loop {
             let passed = match events.with_view(|view| cursor.poll(view)) {
@@ -64,7 +60,7 @@ impl EventBus {
                 }
                 QueryStep::Missing(gap) => each(Found::Missing(gap)),
                 QueryStep::Read(request) => {
-                    let answer = buffer.fill(request.len, |buffer| files.read(request, buffer));
+                    let answer = files.read(request);
                     if let Some(error) = events.with_view(|view| cursor.handle_read(answer, view))? {
                         let file = events.name().segment_file(request.segment);
                         tracing::error!("{file}: {error}. The query reports the corrupt events as missing");

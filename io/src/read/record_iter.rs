@@ -2,20 +2,21 @@
 
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
-use std::time::Duration;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::{
-    Batch, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq, Timestamp,
+    Batch, Cursor, CursorStep, Event, EventFraming, Framing, IoCause, ReadError, ReadUpTo, RecordFraming,
+    Seq, Timestamp, View,
 };
 
 use crate::journal::Journal;
-use crate::read::reader::{ReadStep, Reader};
+use crate::read::open_journal::OpenJournalFiles;
 
 /// An event that does not borrow from the journal. Its bytes are reference-counted, so a clone is cheap.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OwnedEvent {
-    frame: Bytes,
+    pub(super) frame: Bytes,
 }
 
 impl OwnedEvent {
@@ -69,6 +70,13 @@ impl OwnedEvent {
     pub fn payload(&self) -> &[u8] {
         self.as_event().payload
     }
+
+    /// Returns whether the next event of the journal belongs to the same atomic batch. That event need not
+    /// match the filter that selected this one.
+    #[must_use]
+    pub fn continues_batch(&self) -> bool {
+        EventFraming::continues(&self.frame)
+    }
 }
 
 impl fmt::Debug for OwnedEvent {
@@ -81,10 +89,13 @@ impl fmt::Debug for OwnedEvent {
 /// it. It ends after the first error.
 #[derive(Debug)]
 pub struct RecordIter<F: Framing> {
-    reader: Reader<F>,
+    files: OpenJournalFiles<F>,
+    cursor: Cursor<F>,
     batch: Option<Batch<F>>,
     /// The exclusive end of the range.
     end: Seq,
+    /// Whether the atomic batch of the last returned record has more records.
+    continues: bool,
 }
 
 impl Journal<EventFraming> {
@@ -138,32 +149,49 @@ impl<F: Framing> RecordIter<F> {
             Bound::Unbounded => Seq::LAST.next(),
         };
         let end = end.min(journal.durable_end());
-        Self { reader: journal.reader(from, ReadUpTo::Durable), batch: None, end }
+        let files = OpenJournalFiles::new(Arc::clone(journal.shared()));
+        Self { files, cursor: Cursor::new(from, ReadUpTo::Durable), batch: None, end, continues: false }
     }
 
-    /// Returns the next record. `pop` removes the first record of a batch.
-    fn next_with<T>(&mut self, pop: impl Fn(&mut Batch<F>) -> Option<T>) -> Option<Result<T, ReadError>> {
+    /// Returns the frame of the next record.
+    fn next_frame(&mut self) -> Option<Result<Bytes, ReadError>> {
         loop {
-            if let Some(batch) = self.batch.as_mut().filter(|batch| batch.first() < self.end)
-                && let Some(record) = pop(batch)
-            {
-                return Some(Ok(record));
+            if let Some(frame) = self.batch.as_mut().and_then(Batch::pop_frame) {
+                self.continues = F::continues(&frame);
+                return Some(Ok(frame));
             }
-            // Drop the batch, so that the reader can reuse its buffer.
+            // Drop the batch, so that the next read can reuse its buffer.
             self.batch = None;
-            if self.reader.next_seq() >= self.end {
+            if self.cursor.next_seq() >= self.end {
                 return None;
             }
-            match self.reader.next_batch(Some(Duration::ZERO)) {
-                Ok(ReadStep::Records(batch)) => self.batch = Some(batch),
-                Ok(ReadStep::Trimmed { .. }) => {}
-                Ok(ReadStep::PastEnd { .. } | ReadStep::TimedOut | ReadStep::Closed) => return None,
-                Err(error) => {
-                    self.end = Seq::ZERO;
-                    return Some(Err(error));
+            match self.files.with_view(|view| self.cursor.poll_before(view, self.end)) {
+                CursorStep::Records(batch) => self.batch = Some(batch),
+                CursorStep::Read(request) => {
+                    let read = self.cursor.handle_read(self.files.read(request));
+                    if let Some(error) = read.err().filter(|error| !self.is_trim(error)) {
+                        self.end = Seq::ZERO;
+                        return Some(Err(error));
+                    }
                 }
+                CursorStep::Trimmed { .. } => {}
+                CursorStep::CaughtUp | CursorStep::PastEnd { .. } => return None,
             }
         }
+    }
+
+    /// Whether a read failed because a trim removed its segment.
+    fn is_trim(&self, error: &ReadError) -> bool {
+        matches!(error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
+            && self.files.with_view(View::first) > self.cursor.next_seq()
+    }
+}
+
+impl RecordIter<RecordFraming> {
+    /// Returns whether the record after the last returned one belongs to the same atomic batch.
+    #[must_use]
+    pub const fn continues_batch(&self) -> bool {
+        self.continues
     }
 }
 
@@ -171,7 +199,7 @@ impl Iterator for RecordIter<EventFraming> {
     type Item = Result<OwnedEvent, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_with(|batch| batch.pop_frame().map(|frame| OwnedEvent { frame }))
+        Some(self.next_frame()?.map(|frame| OwnedEvent { frame }))
     }
 }
 
@@ -179,7 +207,10 @@ impl Iterator for RecordIter<RecordFraming> {
     type Item = Result<(Seq, Bytes), ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_with(Batch::pop_first)
+        let split = |frame: Bytes| {
+            RecordFraming::decode(&frame).map(|record| (record.seq, frame.slice_ref(record.payload)))
+        };
+        self.next_frame()?.map(split).transpose()
     }
 }
 

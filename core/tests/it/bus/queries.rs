@@ -1,7 +1,9 @@
 //! Queries read past events without a subscription.
 
-use strandline_core::bus::{EventQuery, GapReason, QueryCursor, QueryStep, SubscriptionGap};
-use strandline_core::{EventDraft, Filter, Seq, Timestamp};
+use strandline_core::bus::{
+    Delivery, EventQuery, GapReason, QueryCursor, QueryStep, SubscribeRequest, SubscriptionGap,
+};
+use strandline_core::{Config, EventDraft, Filter, Seq, Timestamp};
 
 use super::harness::{Harness, Seen, events, settings, wall};
 use super::replay::corrupt;
@@ -95,4 +97,51 @@ fn a_query_finds_events_by_time_if_the_clock_was_set_back() {
     }
     let ever = Timestamp::from_millis(i64::MIN)..Timestamp::from_millis(i64::MAX);
     assert_eq!(read(&harness, EventQuery { times: Some(ever), ..range(10, 13) }).0, events(11..=12));
+}
+
+#[test]
+fn queries_and_replays_return_the_matches_of_an_atomic_batch_together() {
+    let (config, bus) = settings();
+    let mut harness = Harness::new((Config { segment_bytes: 1 << 24, ..config }, bus));
+    // The two matches of a batch are too far apart for one read, and the batch is longer than any read.
+    let (wanted, other) = (EventDraft::new("t", "a", b""), EventDraft::new("t", "b", &[0; 300_000]));
+    for _ in 0..3 {
+        harness.events.append_atomic(wall(0), &[wanted, other, wanted, other]).unwrap();
+    }
+    harness.append(other, 1);
+    let (filter, expected) = (Filter::all().source("a"), [[1, 3], [5, 7], [9, 11]]);
+    let mut cursor = QueryCursor::new(
+        EventQuery { filter: filter.clone(), ..EventQuery::default() },
+        harness.events.view(),
+    );
+    let mut batches: Vec<Vec<u64>> = Vec::new();
+    loop {
+        match cursor.poll(harness.events.view()) {
+            QueryStep::Events(batch) => {
+                batches.push(
+                    batch
+                        .records()
+                        .filter(|event| filter.matches(event))
+                        .map(|event| event.seq.get())
+                        .collect(),
+                );
+            }
+            QueryStep::Read(read) => {
+                _ = cursor.handle_read(harness.read(read), harness.events.view()).unwrap()
+            }
+            QueryStep::Missing(_) | QueryStep::End => break,
+        }
+    }
+    assert_eq!(std::mem::take(&mut batches), expected);
+    let connection = harness.subscribe(SubscribeRequest::default().filter(filter).after(0));
+    loop {
+        match harness.bus.poll_delivery(connection, harness.events.view()) {
+            Delivery::Events(batch) => batches.push(batch.events().map(|event| event.seq.get()).collect()),
+            Delivery::Read(read) => {
+                harness.bus.handle_read(connection, harness.read(read), harness.events.view()).unwrap();
+            }
+            _ => break,
+        }
+    }
+    assert_eq!(batches, expected);
 }

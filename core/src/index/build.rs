@@ -1,0 +1,157 @@
+//! Builds the index of events for a running journal that was opened without one.
+//!
+//! From the start of a build, commits add their events to an index of the last segment, as always. So the
+//! events to read from the files do not grow, and the build ends however fast the writers are. Each finished
+//! index is put in front of the one that the commits have filled.
+
+use alloc::sync::Arc;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::{EventIndex, SegmentView, SparseIndex, View};
+use crate::framing::{Frame, Front, front};
+use crate::{EventFraming, IoCause, IoFailure, Layout, ReadError, ReadRequest, SegmentId, Seq};
+
+/// Reads the events of one segment that are missing in its index. It needs no access to the journal.
+///
+/// Events that are corrupt or missing count as lost. So a selection or a condition that reaches them fails.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct IndexBuilder {
+    segment: SegmentId,
+    layout: Layout,
+    /// The events that are not indexed yet.
+    left: Range<Seq>,
+    /// The offset of the next frame.
+    offset: u64,
+    /// The offset at which all these events have ended.
+    end: u64,
+    /// The length of the next frame, if the last read did not cover it.
+    need: usize,
+    /// The places where reading can continue after corruption.
+    known: SparseIndex,
+    index: EventIndex,
+    /// Keeps the view from creating a second builder.
+    _turn: Arc<()>,
+}
+
+impl IndexBuilder {
+    /// Returns the bytes to pass to [`handle_read`](Self::handle_read). `None` if the index is finished.
+    #[must_use]
+    pub fn next_read(&self) -> Option<ReadRequest> {
+        let left = usize::try_from(self.end.saturating_sub(self.offset)).unwrap_or(usize::MAX);
+        let len = ReadRequest::LEN_MAX.max(self.need).min(left);
+        (!self.left.is_empty()).then_some(ReadRequest { segment: self.segment, offset: self.offset, len })
+    }
+
+    /// Takes the result of [`next_read`](Self::next_read).
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if the read failed, but may succeed later.
+    pub fn handle_read(&mut self, answer: Result<Bytes, IoFailure>) -> Result<(), ReadError> {
+        let Some(ReadRequest { segment, offset, len }) = self.next_read() else { return Ok(()) };
+        let bytes = match answer {
+            Ok(bytes) => bytes,
+            Err(failure) if matches!(failure.cause, IoCause::NotFound | IoCause::EndOfFile) => Bytes::new(),
+            Err(failure) => {
+                return Err(ReadError::Failed { segment, offset, expected: self.left.start, failure });
+            }
+        };
+        let mut rest = &bytes[..];
+        self.need = 0;
+        while !self.left.is_empty() {
+            let frame_len = match front::<EventFraming>(self.layout, rest) {
+                Front::Whole { len, frame: Frame::Record(event, _) } if event.seq == self.left.start => {
+                    self.index.note(&event, self.offset);
+                    self.left.start = event.seq.next();
+                    len
+                }
+                Front::Whole { len, frame: Frame::Mark(_) } => len,
+                Front::Incomplete { need } if bytes.len() >= len && self.offset + need as u64 <= self.end => {
+                    self.need = need;
+                    break;
+                }
+                Front::Whole { .. } | Front::Unreadable | Front::Incomplete { .. } => {
+                    self.skip_unreadable();
+                    break;
+                }
+            };
+            rest = rest.get(frame_len..).unwrap_or_default();
+            self.offset += frame_len as u64;
+        }
+        Ok(())
+    }
+
+    /// Continues with the next event whose offset is known. A search for frames could find one in a payload.
+    fn skip_unreadable(&mut self) {
+        let known = self.known.points.iter().find(|(seq, _)| *seq > self.left.start);
+        let (next, offset) = known.map_or((self.left.end, self.end), |known| *known);
+        while self.left.start < next.min(self.left.end) {
+            self.index.note_unreadable(self.left.start, self.offset);
+            self.left.start = self.left.start.next();
+        }
+        self.offset = offset;
+    }
+}
+
+impl SegmentView {
+    /// The events that are not in the index.
+    pub(super) fn unindexed(&self) -> Range<Seq> {
+        self.first..Seq::new(self.end.get().saturating_sub(self.events.as_deref().map_or(0, EventIndex::len)))
+    }
+}
+
+impl View<EventFraming> {
+    /// Whether all events are indexed, and new ones will be.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_indexed(&self) -> bool {
+        // A build ends with the oldest segment.
+        self.segments.front().is_none_or(|oldest| oldest.events().is_some())
+    }
+
+    /// Returns a builder for the newest segment that needs one, unless another builder exists. From now on, new
+    /// events of the last segment are indexed.
+    pub(crate) fn index_builder(&mut self, seed: u64) -> Option<IndexBuilder> {
+        if self.builder.strong_count() > 0 {
+            return None;
+        }
+        let turn = Arc::new(());
+        self.builder = Arc::downgrade(&turn);
+        self.segments.back_mut()?.events.get_or_insert_with(|| Arc::new(EventIndex::new(seed)));
+        let segment = self.segments.iter().rfind(|segment| segment.events().is_none())?;
+        let left = segment.unindexed();
+        Some(IndexBuilder {
+            segment: segment.id,
+            layout: segment.layout,
+            // Files of events have no header.
+            offset: 0,
+            end: segment.end_before(left.end),
+            left,
+            need: 0,
+            known: segment.index.clone(),
+            index: EventIndex::new(seed),
+            _turn: turn,
+        })
+    }
+
+    /// Takes the index of a finished builder. Ignores it if its segment was removed, or no longer needs it.
+    pub(crate) fn add_index(&mut self, built: IndexBuilder) {
+        let is_sealed = self.last().is_some_and(|last| last.id != built.segment);
+        let Some(segment) = self.segments.iter_mut().rfind(|segment| segment.id == built.segment) else {
+            return;
+        };
+        let mut index = built.index;
+        if segment.events().is_some() || segment.first.until(segment.unindexed().end) != index.len() {
+            return;
+        }
+        if let Some(later) = &segment.events {
+            index.append(later);
+        }
+        segment.events = Some(Arc::new(index));
+        if is_sealed {
+            segment.compact();
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Where the bytes of events are, in files and in memory, and which of them one read should cover.
+
+use bytes::Bytes;
+
+use super::{EventPlace, SegmentView, TailCommit, View};
+use crate::{Bounds, EventFraming, Filter, Framing, ReadRequest, Seq};
+
+/// A read has at most this many bytes for each byte that is needed.
+const WASTE_MAX: u64 = 8;
+const PAGE_BYTES: u64 = 4096;
+
+/// The bytes of an event in its file, including the marks between it and the next event.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extent<'a> {
+    pub(crate) seq: Seq,
+    pub(crate) segment: &'a SegmentView,
+    pub(crate) offset: u64,
+}
+
+impl Extent<'_> {
+    pub(super) const fn place(&self) -> EventPlace {
+        EventPlace { seq: self.seq, segment: self.segment.id, offset: self.offset }
+    }
+
+    /// The offset after these bytes.
+    pub(crate) fn end(&self) -> u64 {
+        self.segment.end_before(self.seq.next()).max(self.offset)
+    }
+}
+
+/// The limits of a read that covers several events, and the unneeded bytes between them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadSpan {
+    /// The maximum length in bytes.
+    bytes_max: u64,
+    /// The bytes that each event may cost, even if it is much shorter.
+    event_bytes: u64,
+}
+
+impl ReadSpan {
+    /// The first read of a caller that may need only a few events.
+    pub(crate) const QUERY: Self = Self { bytes_max: PAGE_BYTES, event_bytes: 0 };
+    /// Each read of a subscriber is a separate delivery, which costs more than a page of unneeded bytes.
+    pub(crate) const REPLAY: Self = Self { bytes_max: ReadRequest::LEN_MAX as u64, event_bytes: PAGE_BYTES };
+
+    /// Doubles the length, because the caller has used the last read and wants more.
+    pub(crate) fn grow(&mut self) {
+        self.bytes_max = (2 * self.bytes_max).min(ReadRequest::LEN_MAX as u64);
+    }
+
+    /// Returns the last of `events` that a read of the first one should cover too. Each event has its offset
+    /// and its end in the same file. They can ascend or descend.
+    pub(crate) fn last_of<T>(self, mut events: impl Iterator<Item = (T, u64, u64)>) -> Option<T> {
+        let cost = |offset: u64, end: u64| (WASTE_MAX * end.saturating_sub(offset)).max(self.event_bytes);
+        let (mut last, start, end) = events.next()?;
+        let mut allowed = cost(start, end);
+        for (event, offset, event_end) in events {
+            allowed += cost(offset, event_end);
+            if end.max(event_end) - start.min(offset) > allowed.min(self.bytes_max) {
+                break;
+            }
+            last = event;
+        }
+        Some(last)
+    }
+}
+
+impl SegmentView {
+    /// Returns the lowest known offset at which all records before `seq` have ended.
+    pub(crate) fn end_before(&self, seq: Seq) -> u64 {
+        let points = &self.index.points;
+        let point = || points.get(points.partition_point(|(at, _)| *at < seq)).map(|(_, offset)| *offset);
+        self.events.as_ref().and_then(|events| events.end_before(seq)).or_else(point).unwrap_or(self.bytes)
+    }
+}
+
+impl<F: Framing> View<F> {
+    /// Returns the frames of a commit. If events are indexed, they begin with the event `seq`.
+    pub(crate) fn tail_frames(&self, commit: &TailCommit, seq: Seq) -> Bytes {
+        let start = (seq > commit.first).then(|| self.position_in(commit, seq)).flatten();
+        commit.frames.slice(start.unwrap_or(0)..)
+    }
+
+    /// Returns the position of an event in the frames of its commit.
+    fn position_in(&self, commit: &TailCommit, seq: Seq) -> Option<usize> {
+        let segment = self.segment_of(seq)?;
+        let distance = segment.event_at(seq)?.checked_sub(segment.event_at(commit.first)?)?;
+        let Bounds::Len(len) = F::bounds(&commit.frames) else { return None };
+        // A commit can begin with one mark.
+        let mark = if F::decode(commit.frames.get(..len)?).is_some() { 0 } else { len };
+        Some(mark + usize::try_from(distance).ok()?).filter(|position| *position < commit.frames.len())
+    }
+}
+
+impl View<EventFraming> {
+    /// Iterates over the retained, written events in `from..to` that match the filter.
+    pub(crate) fn matches<'a>(
+        &'a self,
+        filter: &Filter,
+        from: Seq,
+        to: Seq,
+    ) -> impl DoubleEndedIterator<Item = Extent<'a>> {
+        let (from, to) = (from.max(self.first), to.min(self.written_end));
+        self.indexes(from, to).flat_map(move |(segment, events)| {
+            let matches = events.matches(filter, from, to);
+            matches.map(move |place| Extent { seq: place.seq, segment, offset: place.offset })
+        })
+    }
+
+    /// Returns the frame of an event, if it is in memory.
+    pub(crate) fn frame_in_memory(&self, seq: Seq) -> Option<Bytes> {
+        let commit = self.tail.find(seq)?;
+        let start = self.position_in(commit, seq)?;
+        let rest = commit.frames.get(start..)?;
+        let Bounds::Len(len) = EventFraming::bounds(rest) else { return None };
+        rest.get(..len).map(|frame| commit.frames.slice_ref(frame))
+    }
+
+    /// Returns the exclusive end of a read that begins with the matching event `first`. The read covers the
+    /// later matches before `limit` that are close, and all matches of their atomic batches.
+    pub(crate) fn read_end(&self, filter: &Filter, first: Seq, limit: Seq, span: ReadSpan) -> Seq {
+        let limit = self.segment_of(first).map_or(limit, |segment| segment.end.min(limit));
+        let matches = self.matches(filter, first, limit).map(|found| (found.seq, found.offset, found.end()));
+        let end = span.last_of(matches).unwrap_or(first).next();
+        self.last_match(filter, end, self.batch_end(end).min(limit)).map_or(end, |last| last.seq.next())
+    }
+}

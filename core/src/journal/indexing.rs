@@ -1,0 +1,19 @@
+//! Adds the index of events to a running journal.
+
+use super::Journal;
+use crate::{EventFraming, IndexBuilder};
+
+#[doc(hidden)]
+impl Journal<EventFraming> {
+    /// Indexes new events from now on. Returns a builder for older ones, or `None` if all are indexed or another
+    /// builder exists. Finish it, pass it to [`add_index`](Self::add_index), and call this again. The journal can run meanwhile.
+    pub fn index_builder(&mut self) -> Option<IndexBuilder> {
+        self.config.index_events = true;
+        self.view.index_builder(self.config.salt_seed)
+    }
+
+    /// Takes the index of a finished builder.
+    pub fn add_index(&mut self, built: IndexBuilder) {
+        self.view.add_index(built);
+    }
+}

@@ -1,0 +1,293 @@
+//! Reads the events that match a filter, from either end, and fails where some of them may be missing.
+//!
+//! A plan takes the places of the next matches from the index. Only planning needs the [`View`], so a reader
+//! takes the journal's lock once for many events.
+
+use alloc::collections::VecDeque;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use crate::framing::{Frame, Front, front};
+use crate::index::{Extent, ReadSpan};
+use crate::{EventFraming, Filter, IoFailure, Layout, ReadError, ReadRequest, SegmentId, Seq, View};
+
+/// The number of events in the first plan. Each later plan has four times as many, up to the maximum.
+const PLAN_EVENTS: Range<usize> = 8..2_048;
+
+/// The end from which a selection takes its next event.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SelectionEnd {
+    /// The oldest event.
+    Oldest,
+    /// The newest event.
+    Newest,
+}
+
+/// The result of [`SelectionCursor::poll`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub enum SelectionStep {
+    /// The verified frame of the next event.
+    Event(Bytes),
+    /// The caller must call [`SelectionCursor::plan`].
+    Plan,
+    /// The caller must read these bytes and pass them to [`SelectionCursor::handle_read`].
+    Read(ReadRequest),
+    /// All events were returned, or there was an error.
+    End,
+}
+
+/// The events of a selection that were not returned yet. It ends after its first error.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct SelectionCursor {
+    filter: Filter,
+    last_seen: Seq,
+    /// The caller's start, until it is compared with the end of the journal.
+    unchecked: Option<Seq>,
+    /// The numbers between the two plans.
+    unplanned: Range<Seq>,
+    skips_trimmed: bool,
+    /// The planned events at the oldest end, ascending.
+    oldest: VecDeque<Planned>,
+    /// The planned events at the newest end, descending.
+    newest: VecDeque<Planned>,
+    plan_events: usize,
+    span: ReadSpan,
+    /// The number of events that the next read may cover besides the first.
+    ahead: usize,
+    /// The error of a read. A trim may explain it.
+    failed: Option<(Seq, ReadError)>,
+}
+
+/// A matching event.
+#[derive(Debug)]
+struct Planned {
+    seq: Seq,
+    segment: SegmentId,
+    layout: Layout,
+    bytes: Range<u64>,
+    /// `None` until the event is read.
+    frame: Option<Bytes>,
+}
+
+impl Planned {
+    fn new(found: &Extent<'_>, view: &View<EventFraming>) -> Self {
+        let Extent { seq, segment, offset } = *found;
+        let frame = view.frame_in_memory(seq);
+        Self { seq, segment: segment.id(), layout: segment.layout(), bytes: offset..found.end(), frame }
+    }
+
+    /// Verifies the event and stores its frame. `bytes` begin at the offset `base`, before the event.
+    fn take(&mut self, bytes: &Bytes, base: u64) -> Result<(), ReadError> {
+        let Self { seq: expected, segment, .. } = *self;
+        let position = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX).min(bytes.len());
+        let own = bytes.slice(position(self.bytes.start)..position(self.bytes.end));
+        let end = base + bytes.len() as u64;
+        match front::<EventFraming>(self.layout, &own) {
+            Front::Whole { len, frame: Frame::Record(event, _) } if event.seq == expected => {
+                self.frame = Some(own.slice(..len));
+                Ok(())
+            }
+            Front::Incomplete { .. } if end < self.bytes.end => {
+                Err(ReadError::Shrank { segment, end, expected })
+            }
+            _ => Err(ReadError::Corrupt { segment, offset: self.bytes.start, expected }),
+        }
+    }
+}
+
+impl SelectionCursor {
+    /// Selects among the events that are durable now. The view needs no index yet.
+    #[must_use]
+    pub fn new(filter: Filter, view: &View<EventFraming>) -> Self {
+        Self {
+            filter,
+            last_seen: view.durable_end().previous(),
+            unchecked: None,
+            unplanned: view.origin()..view.durable_end(),
+            skips_trimmed: false,
+            oldest: VecDeque::new(),
+            newest: VecDeque::new(),
+            plan_events: PLAN_EVENTS.start,
+            span: ReadSpan::QUERY,
+            ahead: 0,
+            failed: None,
+        }
+    }
+
+    /// The number before the journal's durable end when the selection was made.
+    #[must_use]
+    pub const fn last_seen(&self) -> Seq {
+        self.last_seen
+    }
+
+    /// Leaves out the event `seq` and all earlier ones.
+    pub fn after(&mut self, seq: Seq) {
+        self.unplanned.start = self.unplanned.start.max(seq.next());
+        self.unchecked = self.unchecked.max(Some(seq).filter(|seq| *seq > self.last_seen));
+        self.retain(|planned| planned > seq);
+    }
+
+    /// Leaves out the event `seq` and all later ones.
+    pub fn before(&mut self, seq: Seq) {
+        self.unplanned.end = self.unplanned.end.min(seq);
+        self.retain(|planned| planned < seq);
+    }
+
+    /// Leaves out trimmed events, instead of failing.
+    pub const fn skip_trimmed(&mut self) {
+        self.skips_trimmed = true;
+    }
+
+    /// Ends the selection.
+    pub fn abandon(&mut self) {
+        (self.unplanned, self.unchecked, self.failed) = (Seq::ZERO..Seq::ZERO, None, None);
+        self.retain(|_| false);
+    }
+
+    fn retain(&mut self, keeps: impl Fn(Seq) -> bool) {
+        self.oldest.retain(|planned| keeps(planned.seq));
+        self.newest.retain(|planned| keeps(planned.seq));
+    }
+
+    /// Returns the plan of this end, and that of the other one.
+    const fn plans(&mut self, end: SelectionEnd) -> (&mut VecDeque<Planned>, &mut VecDeque<Planned>) {
+        match end {
+            SelectionEnd::Oldest => (&mut self.oldest, &mut self.newest),
+            SelectionEnd::Newest => (&mut self.newest, &mut self.oldest),
+        }
+    }
+
+    /// Returns the next event at one end, or what is needed to get it.
+    pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
+        if self.failed.is_some() || self.unchecked.is_some() {
+            return SelectionStep::Plan;
+        }
+        let is_planned = self.unplanned.is_empty();
+        let (own, other) = self.plans(end);
+        if own.is_empty() && !is_planned {
+            return SelectionStep::Plan;
+        }
+        if own.is_empty() {
+            own.extend(other.drain(..).rev());
+        }
+        if let Some(frame) = own.front_mut().and_then(|next| next.frame.take()) {
+            own.pop_front();
+            self.ahead = self.ahead.saturating_add(1);
+            return SelectionStep::Event(frame);
+        }
+        self.next_read(end).map_or(SelectionStep::End, |(request, _)| SelectionStep::Read(request))
+    }
+
+    /// Returns the read of the next planned events, and their number. It covers at most one event more than
+    /// the caller has taken, because the caller may stop at any time.
+    fn next_read(&mut self, end: SelectionEnd) -> Option<(ReadRequest, usize)> {
+        let (span, ahead) = (self.span, self.ahead);
+        let (own, _) = self.plans(end);
+        let first = own.front()?;
+        let unread = own.iter().take_while(|next| next.segment == first.segment && next.frame.is_none());
+        let extents = (1..=ahead.saturating_add(1)).zip(unread);
+        let (count, last) =
+            span.last_of(extents.map(|(count, next)| ((count, next), next.bytes.start, next.bytes.end)))?;
+        let offset = first.bytes.start.min(last.bytes.start);
+        let len = usize::try_from(first.bytes.end.max(last.bytes.end) - offset).unwrap_or(usize::MAX);
+        Some((ReadRequest { segment: first.segment, offset, len }, count))
+    }
+
+    /// Takes the result of a [`SelectionStep::Read`] at this end. If it failed, the next plan returns the error.
+    pub fn handle_read(&mut self, end: SelectionEnd, answer: Result<Bytes, IoFailure>) {
+        let Some((ReadRequest { segment, offset, .. }, count)) = self.next_read(end) else { return };
+        let mut events = self.plans(end).0.iter_mut().take(count);
+        let Some(first) = events.next() else { return };
+        let expected = first.seq;
+        let read = answer.map_err(|failure| ReadError::Failed { segment, offset, expected, failure });
+        let result = read.and_then(|bytes| {
+            // A later event that is invalid fails when its turn comes.
+            events.for_each(|later| _ = later.take(&bytes, offset));
+            first.take(&bytes, offset)
+        });
+        match result {
+            Ok(()) => self.span.grow(),
+            // The unreadable bytes may belong to another event.
+            Err(_) if count > 1 => self.ahead = 0,
+            Err(error) => self.failed = Some((expected, error)),
+        }
+    }
+
+    /// Finds the next events at one end. Call this after [`SelectionStep::Plan`].
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if the next event at this end cannot be read, or may be among trimmed or lost
+    /// events. Also fails if the view has no index.
+    pub fn plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
+        self.try_plan(end, view).inspect_err(|_| self.abandon())
+    }
+
+    fn try_plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
+        let (first, last) = (view.first(), view.durable_end().previous());
+        // A start after `last_seen` is valid if another thread has seen that event since.
+        if let Some(after) = self.unchecked.take() {
+            return if after > last { Err(ReadError::PastEnd { after, last }) } else { Ok(()) };
+        }
+        match self.failed.take() {
+            Some((seq, error)) if seq >= first => return Err(error),
+            Some(_) if !self.skips_trimmed => return Err(ReadError::Trimmed { first }),
+            Some(_) => {
+                self.retain(|planned| planned >= first);
+                return Ok(());
+            }
+            None if !view.is_indexed() => return Err(ReadError::NotIndexed),
+            None => {}
+        }
+        let Range { start: from, end: to } = self.unplanned;
+        if from >= to || !self.plans(end).0.is_empty() {
+            return Ok(());
+        }
+        let is_next = end == SelectionEnd::Oldest || to <= first;
+        if from < first && is_next {
+            self.unplanned.start = first;
+            return if self.skips_trimmed { Ok(()) } else { Err(ReadError::Trimmed { first }) };
+        }
+        let (lost, sound) = sound_range(end, from.max(first)..to, view);
+        if let Some(lost) = lost.filter(|_| sound.is_empty()) {
+            return Err(ReadError::Lost { from: lost.start, to: lost.end.previous() });
+        }
+        let (count, matches) = (self.plan_events, view.matches(&self.filter, sound.start, sound.end));
+        let planned = |found| Planned::new(&found, view);
+        // A plan with fewer events than its limit has searched the whole range.
+        let last_of_full = |plan: &VecDeque<Planned>| plan.get(count - 1).map(|last| last.seq);
+        match end {
+            SelectionEnd::Oldest => {
+                self.oldest.extend(matches.take(count).map(planned));
+                self.unplanned.start = last_of_full(&self.oldest).map_or(sound.end, Seq::next);
+            }
+            SelectionEnd::Newest => {
+                self.newest.extend(matches.rev().take(count).map(planned));
+                self.unplanned.end = last_of_full(&self.newest).unwrap_or(sound.start);
+            }
+        }
+        self.plan_events = (4 * count).min(PLAN_EVENTS.end);
+        Ok(())
+    }
+}
+
+/// Returns the lost events that are nearest to one end of `range`, and the numbers between them and that end.
+fn sound_range(
+    end: SelectionEnd,
+    range: Range<Seq>,
+    view: &View<EventFraming>,
+) -> (Option<Range<Seq>>, Range<Seq>) {
+    let lost = match end {
+        SelectionEnd::Oldest => view.first_lost(range.start, range.end),
+        SelectionEnd::Newest => view.last_lost(range.start, range.end),
+    };
+    let sound = match (&lost, end) {
+        (None, _) => range,
+        (Some(lost), SelectionEnd::Oldest) => range.start..lost.start,
+        (Some(lost), SelectionEnd::Newest) => lost.end..range.end,
+    };
+    (lost, sound)
+}
