@@ -12,6 +12,7 @@ use strandline_core::Shortage;
 
 use super::run;
 use crate::Poisoned;
+use crate::fork::Process;
 use crate::journal::commit::{Outcome, SharedOutcome, Woken};
 
 /// Runs the scenario in every interleaving. Spurious wake-ups are not varied: they occur at the same places
@@ -99,8 +100,8 @@ fn a_task_that_registers_while_a_commit_ends_gets_its_outcome() {
             })
         };
         let waker = Waker::from(Arc::clone(&counts));
-        let seen = commit.register(&waker);
-        let again = commit.register(&waker);
+        let seen = commit.register(&Process::current(), &waker);
+        let again = commit.register(&Process::current(), &waker);
         finisher.join().unwrap();
         let woken = counts.0.load(Ordering::SeqCst);
         assert!(again.is_some() || woken == 1, "{seen:?} {again:?}, woken {woken} times");
