@@ -261,7 +261,7 @@ fn a_corrupt_header_or_an_unknown_version_is_refused() {
         damaged.files.insert(SegmentId(Seq::ZERO), bytes);
         assert_eq!(diagnose::<RecordFraming>(&damaged).2, "refused", "bit {bit}");
     }
-    for version in [0u8, 3, 255] {
+    for version in [0u8, 4, 255] {
         let mut newer = Disk::default();
         let mut bytes = file.clone();
         bytes[4] = version;

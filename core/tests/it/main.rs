@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod arbitrary_bytes;
+mod batches;
 mod bus;
 mod commit;
 mod damage;

@@ -1,0 +1,211 @@
+//! Atomic batches, and the conditions of appends.
+
+use strandline_core::verdict::Diagnosis;
+use strandline_core::{
+    AppendError, Condition, ConditionError, Config, DraftError, EventDraft, EventFraming, Filter, Framing,
+    Journal, Output, ReadUpTo, RecordFraming, RecoveryPolicy, ScanOptions, SegmentId, Seq, SyncPolicy, Unmet,
+    Verdict, Verify,
+};
+
+use crate::disk::{Disk, answer, at, close, drain, open, read_from, scan, scan_all, small, take_one};
+
+fn event(source: &str) -> EventDraft<'_> {
+    EventDraft::new("t", source, b"payload")
+}
+
+fn versions<F: Framing>(disk: &Disk) -> Vec<u8> {
+    scan_all::<F>(disk).1.segments.iter().map(|segment| segment.version).collect()
+}
+
+/// Commits two batches of three without closing. Returns where the second one begins and ends.
+fn two_batches<F: Framing>(disk: &mut Disk, draft: F::Draft<'_>) -> (usize, usize) {
+    let (mut journal, _) = open::<F>(disk, small(2)).unwrap();
+    let mut ends = [0; 2];
+    for end in &mut ends {
+        journal.append_atomic(at(1), &[draft; 3]).unwrap();
+        drain(&mut journal, disk);
+        *end = disk.last_file().len();
+    }
+    (ends[0] + F::MARK_LEN, ends[1])
+}
+
+fn a_torn_batch_is_dropped_whole<F: Framing>(draft: F::Draft<'_>) {
+    let mut whole = Disk::default();
+    let (start, end) = two_batches::<F>(&mut whole, draft);
+    for (len, is_preallocated) in (start..end).flat_map(|len| [(len, false), (len, true)]) {
+        let mut disk = Disk { files: whole.files.clone(), ..Disk::default() };
+        disk.last_file().truncate(len);
+        disk.last_file().resize(if is_preallocated { 4_096 } else { len }, 0);
+        let written = disk.last_file()[start..].to_vec();
+        let strict = Config { recovery: RecoveryPolicy::Strict, ..small(2) };
+        let (journal, report) = open::<F>(&mut disk, strict).unwrap();
+        assert_eq!(F::FIRST_SEQ.until(journal.next_seq()), 3, "{len} bytes");
+        let Verdict::TornTail(tail) = report.verdict else {
+            assert_eq!(len, start, "only a batch that has not begun is no torn write");
+            continue;
+        };
+        assert_eq!((tail.offset, tail.first_lost), (start as u64, journal.next_seq()));
+        let kept = disk.set_aside.values().next().unwrap();
+        assert!(written.starts_with(kept) && written[kept.len()..].iter().all(|byte| *byte == 0));
+    }
+}
+
+#[test]
+fn a_batch_that_ends_at_any_byte_is_dropped_whole() {
+    a_torn_batch_is_dropped_whole::<RecordFraming>(b"payload");
+    a_torn_batch_is_dropped_whole::<EventFraming>(event("/a"));
+}
+
+#[test]
+fn a_proven_batch_with_a_corrupt_record_refuses_the_journal() {
+    let mut disk = Disk::default();
+    let (second, _) = two_batches::<EventFraming>(&mut disk, event("/a"));
+    disk.last_file()[second - EventFraming::MARK_LEN - 1] ^= 1;
+    let (view, report) = scan_all::<EventFraming>(&disk);
+    let Verdict::Refused(refusal) = report.verdict else { panic!("{report:?}") };
+    assert_eq!((refusal.diagnosis(), view.written_end()), (Some(Diagnosis::ProvenDurable), Seq::new(1)));
+}
+
+#[test]
+fn no_flipped_bit_turns_the_beginning_of_version_3_into_another_version() {
+    let mut whole = Disk::default();
+    two_batches::<RecordFraming>(&mut whole, b"payload");
+    for bit in 0..56 * 8 {
+        let mut disk = Disk { files: whole.files.clone(), ..Disk::default() };
+        disk.last_file()[bit / 8] ^= 1 << (bit % 8);
+        assert!(matches!(scan_all::<RecordFraming>(&disk).1.verdict, Verdict::Refused(_)), "bit {bit}");
+    }
+}
+
+#[test]
+fn only_a_batch_of_several_records_changes_the_version_and_it_stays() {
+    let disk = &mut Disk::default();
+    let (mut journal, _) = open::<EventFraming>(disk, small(2)).unwrap();
+    journal.append_atomic(at(1), &[event("/a")]).unwrap();
+    drain(&mut journal, disk);
+    assert_eq!(versions::<EventFraming>(disk), [2]);
+    journal.append(at(1), event("/a")).unwrap();
+    assert_eq!(journal.append_atomic(at(1), &[event("/a"); 2]).unwrap().seq, Seq::new(4));
+    close(journal, disk);
+    let (mut journal, _) = open::<EventFraming>(disk, small(2)).unwrap();
+    journal.append(at(1), event("/a")).unwrap();
+    close(journal, disk);
+    assert_eq!(versions::<EventFraming>(disk), [2, 3]);
+    assert_eq!(disk.files.keys().last(), Some(&SegmentId(Seq::new(3))));
+}
+
+#[test]
+fn an_invalid_batch_is_refused_before_a_byte_is_written() {
+    let long = [0; 35];
+    let cases: [(u8, &[&[u8]], DraftError); 4] = [
+        (2, &[], DraftError::EmptyBatch),
+        (2, &[&long, &long[1..]], DraftError::BatchTooLong { len: 101, max: 100 }),
+        (2, &[b"", &[0; 101]], DraftError::PayloadTooLong { len: 101, max: 100 }),
+        (1, &[b"", b""], DraftError::BatchInVersion1),
+    ];
+    for (version, drafts, error) in cases {
+        let disk = &mut Disk::default();
+        let (mut journal, _) =
+            open::<RecordFraming>(disk, Config { payload_bytes_max: 100, ..small(version) }).unwrap();
+        let before = disk.files.clone();
+        assert_eq!(journal.append_atomic(at(1), drafts), Err(AppendError::Draft(error)));
+        drain(&mut journal, disk);
+        assert_eq!((journal.next_seq(), &disk.files), (Seq::ZERO, &before));
+    }
+}
+
+#[test]
+fn the_longest_batch_of_small_records_is_scanned_in_few_reads_and_is_dropped_whole() {
+    let disk = &mut Disk::default();
+    let (mut journal, _) = open::<RecordFraming>(disk, small(2)).unwrap();
+    journal.append_atomic(at(1), &vec![&[7; 1_008][..]; 16 * 1_024]).unwrap();
+    drain(&mut journal, disk);
+    let (view, report) = scan_all::<RecordFraming>(disk);
+    assert_eq!((report.verdict, report.end), (Verdict::Sound, Seq::new(16 * 1_024)));
+    assert_eq!(read_from(disk, &view, Seq::new(5), ReadUpTo::Written, |_| ()).len(), 16 * 1_024 - 5);
+    disk.last_file().truncate(16 << 20);
+    assert_eq!(scan_all::<RecordFraming>(disk).1.end, Seq::ZERO);
+}
+
+#[test]
+fn a_trim_keeps_a_whole_batch_also_in_a_segment_that_was_not_read() {
+    let (disk, payload) = (&mut Disk::default(), &[1; 100_000][..]);
+    let (mut journal, _) = open::<RecordFraming>(disk, small(2)).unwrap();
+    for _ in 0..5 {
+        journal.append_atomic(at(1), &[payload; 3]).unwrap();
+        drain(&mut journal, disk);
+    }
+    let ends = |view: &strandline_core::View<_>, seq| {
+        (view.batch_start(Seq::new(seq)).get(), view.batch_end(Seq::new(seq)).get())
+    };
+    for view in [journal.view(), &scan_all::<RecordFraming>(disk).0] {
+        assert_eq!(
+            [0, 2, 3, 4, 9, 14, 15].map(|seq| ends(view, seq)),
+            [(0, 0), (0, 3), (3, 3), (3, 6), (9, 9), (12, 15), (15, 15)]
+        );
+    }
+    let skipped = scan::<RecordFraming>(
+        disk,
+        disk.listing(),
+        ScanOptions { verify: Verify::Tail, ..ScanOptions::default() },
+    )
+    .0;
+    assert_eq!([0, 4, 10].map(|seq| ends(&skipped, seq)), [(0, 0), (0, 9), (9, 12)]);
+    journal.trim_to(Seq::new(5));
+    assert_eq!(journal.view().first(), Seq::new(3));
+}
+
+fn indexed(disk: &mut Disk, sync: SyncPolicy) -> Box<Journal<EventFraming>> {
+    open(disk, Config { index_events: true, sync, ..small(2) }).unwrap().0
+}
+
+fn append_if(journal: &mut Journal<EventFraming>, source: &str, after: u64) -> Result<u64, ConditionError> {
+    let unchanged = Condition::unchanged(Filter::all().source(source), Seq::new(after));
+    journal.append_if(at(1), &unchanged, &[event(source)]).map(|accepted| accepted.seq.get())
+}
+
+#[test]
+fn a_condition_sees_an_event_at_each_stage_and_other_sources_share_its_commit() {
+    let disk = &mut Disk::default();
+    let journal = &mut indexed(disk, SyncPolicy::Always);
+    assert_eq!((append_if(journal, "/a", 0), append_if(journal, "/b", 0)), (Ok(1), Ok(2)));
+    let pending = Err(ConditionError::Pending { seq: Seq::new(1), commit: journal.last_commit() });
+    assert_eq!(journal.last_commit().get(), 1);
+    for stage in ["write", "sync"] {
+        assert_eq!(append_if(journal, "/a", 0), pending, "before the {stage}");
+        let effect = take_one(journal);
+        assert_eq!(append_if(journal, "/a", 0), pending, "during the {stage}");
+        answer(journal, disk, effect);
+    }
+    assert_eq!(append_if(journal, "/a", 0), Err(Unmet::Conflict { seq: Seq::new(1) }.into()));
+    assert_eq!(append_if(journal, "/a", 1), Ok(3));
+}
+
+#[test]
+fn a_conflict_makes_its_event_durable_under_any_policy() {
+    let disk = &mut Disk::default();
+    let journal = &mut indexed(disk, SyncPolicy::Never);
+    append_if(journal, "/a", 0).unwrap();
+    drain(journal, disk);
+    let Err(ConditionError::Pending { commit, .. }) = append_if(journal, "/a", 0) else { panic!() };
+    assert_eq!(drain(journal, disk), [Output::Durable { end: Seq::new(2), commit }]);
+}
+
+#[test]
+fn a_condition_over_unknown_events_is_refused() {
+    let disk = &mut Disk::default();
+    let journal = &mut indexed(disk, SyncPolicy::Always);
+    let unknown = |through| Err(Unmet::Unknown { through: Seq::new(through) }.into());
+    journal.append_atomic(at(1), &[event("/a")]).unwrap();
+    journal.append(at(1), event("/b")).unwrap();
+    drain(journal, disk);
+    assert_eq!(append_if(journal, "/a", 3), Err(Unmet::PastEnd { last: Seq::new(2) }.into()));
+    journal.trim_to(Seq::new(2));
+    assert_eq!(append_if(journal, "/a", 0), unknown(1));
+    journal.append(at(1), EventDraft::lost()).unwrap();
+    assert_eq!(append_if(journal, "/a", 1), unknown(3));
+    drain(journal, disk);
+    assert_eq!((append_if(journal, "/a", 1), append_if(journal, "/a", 3)), (unknown(3), Ok(4)));
+    let mut without_index = open::<EventFraming>(disk, small(2)).unwrap().0;
+    assert_eq!(append_if(&mut without_index, "/c", 1), unknown(3));
+}
