@@ -169,7 +169,7 @@ fn a_seed_gives_the_same_settings_and_script_on_every_machine() {
         trace.hash()
     };
     assert_eq!(meaning(1), "e5ba13ffe0b98a78c4cde31a895c8e2bcc0b8f6f6eb3229a5e804289ac1fc872");
-    assert_eq!(meaning(u64::MAX), "f03eefbd090e23a1298c03b954b99591dfe24f99bb29f23fb95ef5b9f731a1a8");
+    assert_eq!(meaning(u64::MAX), "3aa47494e155e0542c330de3b3ffc3c1d804b94c907f7f60d3f3aea8d33ed43b");
 }
 
 #[test]

@@ -8,3 +8,5 @@ pub(crate) mod driven;
 pub(crate) mod explorer;
 pub(crate) mod oracle;
 pub(crate) mod workload;
+#[cfg(test)]
+mod writers_tests;

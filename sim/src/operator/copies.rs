@@ -163,7 +163,11 @@ impl World<'_> {
         let Some(saved) = self.saved.clone() else { return Ok(false) };
         let mut expected = if self.is_backup_sound { self.try_backup(&self.backup)? } else { saved };
         let until = expected.keys().choose(&mut self.choice).filter(|_| is_partial).map(|last| last + 1);
-        expected.retain(|seq, _| until.is_none_or(|end| *seq < end));
+        let divides = |end: &u64| expected.get(end).is_some_and(|next| next.starts_with(files::PAIR[1]));
+        let end = until.map(|end| end - u64::from(divides(&end)));
+        // Nothing can be restored before the oldest batch.
+        let (until, end) = if end.as_ref() == expected.keys().next() { (None, None) } else { (until, end) };
+        expected.retain(|seq, _| end.is_none_or(|end| *seq < end));
         let from = shared(&SimDisk::from_state(self.backup.clone()));
         let restored = match self
             .fill(|to| copy(CopyKind::Restore(until.map(Seq::new)), &from, shared(to)).map(drop))?

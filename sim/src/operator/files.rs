@@ -18,6 +18,9 @@ use crate::disk::{DiskState, SimDisk};
 /// The payloads of records by their numbers.
 pub(super) type Records = BTreeMap<u64, Vec<u8>>;
 
+/// The beginnings of the two payloads of an atomic batch.
+pub(super) const PAIR: [&[u8]; 2] = [b"debit ", b"credit"];
+
 pub(super) fn text(error: impl ToString) -> String {
     error.to_string()
 }
@@ -71,6 +74,12 @@ pub(super) fn records(state: &DiskState, is_session: bool) -> Checked<Records> {
             records.extend((event.event_type != LOST_TYPE).then(|| (event.seq.get(), event.payload.into())));
         })?;
     }
+    let is_part =
+        |seq: u64, part: usize| records.get(&seq).is_some_and(|payload| payload.starts_with(PAIR[part]));
+    let half = records
+        .keys()
+        .find(|&&seq| is_part(seq, 0) && !is_part(seq + 1, 1) || is_part(seq, 1) && !is_part(seq - 1, 0));
+    assert!(half.is_none(), "D1: event {half:?} is there without the rest of its atomic batch");
     Ok(records)
 }
 

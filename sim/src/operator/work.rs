@@ -10,7 +10,7 @@ use strandline_core::directory::{Accepts, BusLimits, EVENT_JOURNAL, Intent, SUBS
 use strandline_core::session::{OpenRequest, SessionJournal};
 use strandline_core::{Config, EventDraft, EventFraming, HistoryId, Retention, Seq, Timestamp, Verify};
 
-use super::files::{self, Records, name, shared, text};
+use super::files::{self, PAIR, Records, name, shared, text};
 use super::scenario::{OperatorScenario, Work};
 use super::{Checked, SECTOR_BYTES, World, first_lost};
 use crate::bus::machine::{Given, Machine as Bus};
@@ -205,8 +205,13 @@ impl Run {
         let (mut journal, mut waiting) = (opened.map_err(text)?, Vec::new());
         for left in (0..count).rev() {
             let (payload, time) = self.next_event();
-            let accepted = journal.core.append(time, EventDraft::new("t", "s", &payload)).map_err(text)?;
-            waiting.push((accepted.seq.get(), payload));
+            let is_pair = self.scenario.seed % 2 == 1 && left % 3 == 1;
+            let pair = || PAIR.map(|part| [part, &payload].concat()).into();
+            let payloads: Vec<_> = if is_pair { pair() } else { vec![payload] };
+            let drafts: Vec<_> = payloads.iter().map(|payload| EventDraft::new("t", "s", payload)).collect();
+            let first = journal.core.next_seq().get();
+            journal.core.append_atomic(time, &drafts).map_err(text)?;
+            waiting.extend((first..).zip(payloads));
             if left % 4 == 0 {
                 journal.drain().map_err(text)?;
                 self.acknowledged
@@ -216,6 +221,7 @@ impl Run {
         if trims {
             self.may_drop = journal.core.next_seq().get().saturating_sub(self.choice.random_range(0..8));
             journal.core.trim_to(Seq::new(self.may_drop));
+            self.may_drop = journal.core.view().batch_start(Seq::new(self.may_drop)).get();
             if self.choice.random() {
                 journal
                     .performer

@@ -135,6 +135,7 @@ fn check_corrupt_copy<F: SimFraming>(
     };
     check_agreement(&journal, &report, scan.as_ref())?;
     let end = journal.view().written_end();
+    copy.world.oracle.check_boundary("the recovered records end", end)?;
     if end < proven || end > sound.end {
         let detail = format!(
             "the journal had records up to {}, proven up to {proven}, and opened with those up to {end}",

@@ -34,9 +34,9 @@ pub fn small_scopes() -> Vec<Settings> {
         _ => 2,
     };
     let mut scopes: Vec<Settings> = Vec::new();
-    // There are two framings, two versions and three policies. A few dozen seeds cover each combination.
+    // There are two framings, three versions and three policies. A few dozen seeds cover each combination.
     let mut seeds = (0..).map(|seed| Settings::from_seed(seed, true));
-    while scopes.len() < 2 * 2 * 3 {
+    while scopes.len() < 2 * 3 * 3 {
         let Some(settings) = seeds.next() else { break };
         let is_known = scopes.iter().any(|known| {
             (known.framing, known.version, kind(known))
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn the_scopes_cover_every_framing_version_and_policy() {
         let scopes = small_scopes();
-        assert_eq!(scopes.len(), 12);
+        assert_eq!(scopes.len(), 18);
         assert!(
             scopes.iter().all(|scope| *scope == Settings::from_seed(scope.seed, true)),
             "a seed reproduces each scope"

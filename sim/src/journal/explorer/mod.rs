@@ -8,6 +8,7 @@
 //! crashes leave states that no reader can distinguish, the explorer checks only one of them.
 
 mod application;
+mod conditions;
 mod crash;
 mod damage;
 mod exhaustive;

@@ -114,6 +114,8 @@ impl<'a, F: SimFraming> Machine<'a, F> {
     ) -> Result<(), Broken> {
         let found = Recovered { first: journal.view().first(), end: journal.view().written_end() };
         check_agreement(journal, report, scanned.map(|(_, report)| report))?;
+        self.world.oracle.check_boundary("the recovered records begin", found.first)?;
+        self.world.oracle.check_boundary("the recovered records end", found.end)?;
         match lied {
             true => self.world.oracle.check_remains(found)?,
             false => {

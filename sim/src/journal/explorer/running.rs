@@ -1,18 +1,19 @@
 //! A simulated machine with an open journal. It performs the operations of a script, and the disk operations
 //! that the journal requests (effects). It reports the output of the journal to the oracle, which checks it.
 
-use std::rc::Rc;
+use std::any::Any;
 
 use rand::Rng;
 use strandline::Performer;
 use strandline_core::{
-    AppendError, Completion, Effect, EffectId, Journal, Mark, Monotonic, Output, ReadUpTo, Seq, Timestamp,
+    Accepted, AppendError, Completion, Effect, EffectId, Journal, Mark, Monotonic, Output, ReadUpTo, Seq,
+    Timestamp,
 };
 
-use super::damage;
 use super::machine::{Machine, describe, outcome};
 use super::opening::is_clean;
 use super::reading::read;
+use super::{conditions, damage};
 use crate::disk::{Call, DiskState, Fault, Survivors};
 use crate::journal::workload::{Operation, SimFraming, Submitted};
 use crate::violation::{Broken, Check, Loss, Stop};
@@ -135,29 +136,40 @@ impl<'a, F: SimFraming> Running<'a, F> {
     }
 
     fn append(&mut self, sizes: &[u32]) -> Result<(), Broken> {
-        for size in sizes {
-            let len = usize::try_from(*size).unwrap_or(usize::MAX);
-            let world = &mut self.machine.world;
-            // Every fifth record is earlier than the one before it.
-            let set_back = if world.submitted % 5 == 4 { 50 } else { 0 };
-            let at = Timestamp::from_millis(world.clock.as_millis() - set_back);
-            let record = Submitted::new(world.submitted, at, len, &recent::<F>(&self.machine.disk.state()));
-            world.submitted += 1;
-            world.clock = Timestamp::from_millis(world.clock.as_millis() + 1);
-            match self.journal.append(record.at, F::draft(&record)) {
-                Ok(accepted) => {
-                    self.machine.log(|| {
-                        format!("append {} of {len} bytes, commit {}", accepted.seq, accepted.commit.get())
-                    });
-                    self.machine.world.oracle.accepted(accepted.seq, accepted.commit, Rc::new(record))?;
+        let is_atomic = self.machine.settings.version == 3 && self.machine.world.submitted % 4 != 3;
+        for sizes in sizes.chunks(if is_atomic { sizes.len().max(1) } else { 1 }) {
+            let records: Vec<_> = sizes.iter().map(|size| self.submit(*size)).collect();
+            let Some(first) = records.first() else { continue };
+            let journal: &mut dyn Any = &mut *self.journal;
+            let accepted = match journal.downcast_mut().filter(|_| is_atomic) {
+                Some(events) => conditions::append(events, &self.machine.world.oracle, &records)?,
+                None => {
+                    self.journal.append_atomic(first.at, &records.iter().map(F::draft).collect::<Vec<_>>())
+                }
+            };
+            match accepted {
+                Ok(Accepted { seq, commit }) => {
+                    self.machine.log(|| format!("append {seq} of {sizes:?} bytes, commit {}", commit.get()));
+                    self.machine.world.oracle.accepted_batch(seq, commit, records)?;
                 }
                 Err(error @ (AppendError::Full { .. } | AppendError::Poisoned(_))) => {
-                    self.machine.log(|| format!("append of {len} bytes refused: {error}"));
+                    self.machine.log(|| format!("append of {sizes:?} bytes refused: {error}"));
                 }
                 Err(error) => return Err(Check::WorkCompletes.broken(format!("append: {error}"))),
             }
         }
         Ok(())
+    }
+
+    fn submit(&mut self, size: u32) -> Submitted {
+        let (world, len) = (&mut self.machine.world, usize::try_from(size).unwrap_or(usize::MAX));
+        // Every fifth record is earlier than the one before it.
+        let set_back = if world.submitted % 5 == 4 { 50 } else { 0 };
+        let at = Timestamp::from_millis(world.clock.as_millis() - set_back);
+        let record = Submitted::new(world.submitted, at, len, &recent::<F>(&self.machine.disk.state()));
+        world.submitted += 1;
+        world.clock = Timestamp::from_millis(world.clock.as_millis() + 1);
+        record
     }
 
     fn drain(&mut self) -> Result<(), Broken> {

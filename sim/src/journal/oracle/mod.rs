@@ -47,6 +47,8 @@ pub struct Oracle {
 struct Accepted {
     record: Rc<Submitted>,
     commit: CommitId,
+    /// Whether the record belongs to the same atomic batch as the one before it.
+    is_linked: bool,
 }
 
 /// The range of records that an opening found.
@@ -87,8 +89,40 @@ impl Oracle {
             let next = self.next();
             return Err(Check::NumbersNeverRestart.broken(format!("an append got {seq} instead of {next}")));
         }
-        self.line.push(Accepted { record, commit });
+        self.line.push(Accepted { record, commit, is_linked: false });
         Ok(())
+    }
+
+    /// Notes that the journal accepted an atomic batch whose last record has the number `last`.
+    pub(crate) fn accepted_batch(
+        &mut self,
+        last: Seq,
+        commit: CommitId,
+        records: Vec<Submitted>,
+    ) -> Result<(), Broken> {
+        let (first, at) = (last.next().get().saturating_sub(records.len() as u64), self.line.len());
+        for (seq, record) in (first..).zip(records) {
+            self.accepted(Seq::new(seq), commit, Rc::new(record))?;
+        }
+        self.line.iter_mut().skip(at + 1).for_each(|accepted| accepted.is_linked = true);
+        Ok(())
+    }
+
+    /// Checks that the journal does not begin or end at `seq` inside an atomic batch.
+    pub(crate) fn check_boundary(&self, what: &str, seq: Seq) -> Result<(), Broken> {
+        match seq.get().checked_sub(self.base).and_then(|at| self.line.get(index(at))) {
+            Some(Accepted { is_linked: true, .. }) => {
+                Err(Check::RecoveredIsSubmittedPrefix
+                    .broken(format!("{what} at {seq}, inside an atomic batch")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the numbers of the accepted events of a source after the number `after`.
+    pub(crate) fn events_after(&self, source: &str, after: Seq) -> Vec<Seq> {
+        let numbered = (self.base..).map(Seq::new).zip(&self.line);
+        numbered.filter(|(seq, it)| *seq > after && it.record.source == source).map(|(seq, _)| seq).collect()
     }
 
     /// Notes that the journal announced everything before `end` as durable, and with it every commit up to
@@ -159,6 +193,7 @@ impl Oracle {
             return Err(covered
                 .broken(format!("the rollback up to commit {commit} discards records of commit {later}")));
         }
+        self.check_boundary("a rollback begins", from)?;
         self.discard(from.get());
         Ok(())
     }
@@ -174,7 +209,7 @@ impl Oracle {
             return Err(Check::NumbersNeverRestart.broken(detail));
         }
         self.first_max = first.get();
-        Ok(())
+        self.check_boundary("a trim ends", first)
     }
 
     /// Notes that every file before the one that begins at `first` was durably removed.
@@ -336,6 +371,7 @@ impl Oracle {
     }
 
     fn check_watermark(&self, what: &str, end: Seq, commit: CommitId, before: u64) -> Result<(), Broken> {
+        self.check_boundary("a commit ends", end)?;
         let end = end.get();
         let covered = self.line.iter().filter(|accepted| accepted.commit <= commit).count();
         let needed = self.base + covered as u64;

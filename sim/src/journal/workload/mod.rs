@@ -26,6 +26,7 @@ pub(crate) enum Stream {
     /// unchanged.
     Additions = 4,
     Damage = 5,
+    Batches = 6,
 }
 
 /// Returns a random stream of a seed.

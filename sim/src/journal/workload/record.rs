@@ -87,7 +87,7 @@ impl SimFraming for EventFraming {
     fn draft(record: &Submitted) -> EventDraft<'_> {
         EventDraft {
             domain: record.domain,
-            ..EventDraft::new(&record.event_type, &record.source, &record.payload)
+            ..EventDraft::new(&record.event_type, &record.source, &record.payload).at(record.at)
         }
     }
 

@@ -11,7 +11,8 @@ use crate::disk::Survivors;
 /// One operation of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Append a record of each of these payload sizes. This writes nothing yet.
+    /// Append a record of each of these payload sizes. This writes nothing yet. In format version 3, three of
+    /// four such operations append an atomic batch.
     Append(Vec<u32>),
     /// Perform the disk operations that the journal requests, until none is left.
     Drain,

@@ -14,7 +14,8 @@ pub struct Settings {
     pub seed: u64,
     /// The framing of the journal.
     pub framing: FramingKind,
-    /// The format version of new segments.
+    /// The format version of new segments. With version 3, most appends are atomic batches, and those of
+    /// events have conditions.
     pub version: u8,
     /// The sync policy, which decides when appends are acknowledged.
     pub sync: SyncPolicy,
@@ -75,7 +76,8 @@ impl Settings {
     pub fn from_seed(seed: u64, smoke: bool) -> Self {
         let rng = &mut super::rng(seed, super::Stream::Settings);
         let framing = if rng.random_bool(0.5) { FramingKind::Record } else { FramingKind::Event };
-        let version = if rng.random_bool(0.25) { 1 } else { 2 };
+        let has_batches = super::rng(seed, super::Stream::Batches).random_bool(0.5);
+        let version = if rng.random_bool(0.25) { 1 } else { 2 + u8::from(has_batches) };
         let sync = match rng.random_range(0..4u32) {
             0 => SyncPolicy::Interval { ms: rng.random_range(1..100u64) },
             1 => SyncPolicy::Never,
@@ -123,7 +125,9 @@ impl Settings {
     pub fn config(&self, opening: u64, opened_at: Timestamp) -> Config {
         let mut config =
             Config::new(self.seed.rotate_left(17) ^ opening.wrapping_mul(0x9E37_79B9), opened_at);
-        config.version = self.version;
+        // Most journals reach version 3 through their first batch.
+        config.version = if self.seed % 4 == 3 { self.version } else { self.version.min(2) };
+        config.index_events = self.version == 3 && self.framing == FramingKind::Event;
         config.first_seq = Some(self.first_seq);
         config.sync = self.sync;
         config.recovery = self.recovery;
