@@ -40,7 +40,8 @@ pub(crate) struct Flags {
 /// acknowledgement. If a subscriber has acknowledged events that were not restored, the bus reports this to
 /// it as a gap (`past_end`).
 ///
-/// If `--until` is a time, the copy ends before the first event with this time or a later one.
+/// If `--until` is a time, the copy ends before the first event with this time or a later one. If the
+/// end would divide an atomic batch, the copy ends before that batch.
 ///
 /// Prints the same lines as `backup`.
 #[derive(Args)]

@@ -101,7 +101,16 @@ impl Settings {
                 "--through {last}: there is no such event; the newest one is {}",
                 events.durable_end().previous()
             ))),
-            last => Ok(last.map_or(Seq::ZERO, Seq::next)),
+            None => Ok(Seq::ZERO),
+            Some(last) => {
+                let first = events.batch_start(last.next());
+                if first <= last {
+                    warn(format_args!(
+                        "--through {last} ends inside an atomic batch, so its events from {first} on stay"
+                    ));
+                }
+                Ok(first)
+            }
         }
     }
 

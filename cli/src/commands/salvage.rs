@@ -24,6 +24,8 @@ use crate::output::progress::CopyProgress;
 /// which are only bytes, an empty record takes the place of a lost one. Only the output of this command shows
 /// which records were lost, so keep it. A session makes lost events again, and stops at a lost command.
 ///
+/// An atomic batch is copied whole or not at all. If one of its records is lost, all of them count as lost.
+///
 /// The last line for each journal is {"journal","first","last","records","lost","corrected","changed"}. Exit
 /// code 0 if all records were copied, 1 if some were lost or changed, 2 if the command could not run.
 #[derive(Args)]
@@ -37,6 +39,9 @@ pub(crate) struct Flags {
     /// Journal to copy; the default is all journals of the directory
     #[arg(long, value_name = "NAME")]
     journal: Option<String>,
+    /// Also copy the valid records of incomplete atomic batches, to look at them; the copy has no batches
+    #[arg(long)]
+    partial_batches: bool,
 }
 
 /// The last line for each journal.
@@ -88,7 +93,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     };
     // Opens all journals first, so that a wrong name creates no directory.
     let source = SalvageSource::new(disk, names)
-        .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?;
+        .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?
+        .keep_partial_batches(flags.partial_batches);
     if flags.to.canonicalize().is_ok_and(|to| flags.directory.canonicalize().is_ok_and(|from| from == to)) {
         let to = flags.to.display();
         return Err(Failure::cannot_run(anyhow::anyhow!(
@@ -144,6 +150,10 @@ fn describe(note: &SalvageNote<'_>) -> Vec<String> {
         SalvageNote::CorruptKept(file) => {
             format!("{file} is corrupt, and was copied as it is; replace it with its copy from a backup")
         }
+        SalvageNote::Partial(records) => format!(
+            "left out {}: valid, but other records of the same atomic batch are missing; to see them, salvage again with --partial-batches",
+            describe_records(records)
+        ),
         SalvageNote::Done(summary) => return describe_losses(summary),
         _ => return Vec::new(),
     }]

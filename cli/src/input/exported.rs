@@ -27,6 +27,9 @@ pub(crate) struct ExportedEvent<'a> {
     event_type: Cow<'a, str>,
     #[serde(borrow)]
     source: Cow<'a, str>,
+    /// The place of the event in its atomic batch, and the length of the batch: `[1,2]` is the first of two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) batch: Option<(usize, usize)>,
     /// A payload that is JSON, with its original text.
     #[serde(default, borrow, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
@@ -62,6 +65,7 @@ impl<'a> ExportedEvent<'a> {
             domain: event.domain,
             event_type: event.event_type.into(),
             source: event.source.into(),
+            batch: None,
             data,
             text: text.map(Into::into),
             data_base64: is_binary.then(|| BASE64_STANDARD.encode(event.payload).into()),

@@ -8,6 +8,7 @@ mod salvage;
 mod salvaged_record;
 mod split;
 mod switch;
+mod whole_batches;
 
 pub use crate::recovery::first_of_version_1;
 pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
@@ -17,3 +18,4 @@ pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};
 pub use salvaged_record::Copied;
 pub use split::{Split, SplitWriter};
 pub use switch::{Switch, names};
+pub use whole_batches::WholeBatches;

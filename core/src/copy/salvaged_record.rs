@@ -17,6 +17,9 @@ pub trait Copied: Framing {
     /// describes the change.
     fn copy<R>(record: Self::Record<'_>, append: impl FnOnce(Self::Draft<'_>) -> R) -> (R, Option<String>);
 
+    /// Returns the copy of a record, even if its fields are no longer allowed.
+    fn draft<'a: 'a>(record: Self::Record<'a>) -> Self::Draft<'a>;
+
     /// Returns a placeholder for a lost record, so that later records keep their numbers. `time` is the time
     /// of the last copied event.
     fn lost(time: Option<Timestamp>) -> Self::Draft<'static>;
@@ -30,6 +33,10 @@ impl Copied for RecordFraming {
         (append(record.payload), None)
     }
 
+    fn draft<'a: 'a>(record: OpaqueRecord<'a>) -> &'a [u8] {
+        record.payload
+    }
+
     fn lost(_: Option<Timestamp>) -> &'static [u8] {
         &[]
     }
@@ -41,8 +48,7 @@ impl Copied for RecordFraming {
 
 impl Copied for EventFraming {
     fn copy<R>(event: Event<'_>, append: impl FnOnce(EventDraft<'_>) -> R) -> (R, Option<String>) {
-        let Event { seq, timestamp, domain, event_type, source, payload } = event;
-        let draft = EventDraft { domain, event_type, source, payload, timestamp: Some(timestamp) };
+        let (Event { seq, domain, event_type, source, .. }, draft) = (event, Self::draft(event));
         let is_allowed = |draft| Self::measure(draft, PAYLOAD_BYTES_MAX).is_ok();
         if is_allowed(draft) {
             return (append(draft), None);
@@ -57,6 +63,11 @@ impl Copied for EventFraming {
             "event {seq} has a domain, type or source that is no longer allowed; its copy has domain {domain}, type {event_type:?} and source {source:?}"
         );
         (append(draft), Some(change))
+    }
+
+    fn draft<'a: 'a>(event: Event<'a>) -> EventDraft<'a> {
+        let Event { timestamp, domain, event_type, source, payload, .. } = event;
+        EventDraft { domain, event_type, source, payload, timestamp: Some(timestamp) }
     }
 
     fn lost(time: Option<Timestamp>) -> EventDraft<'static> {

@@ -4,7 +4,7 @@ use core::marker::PhantomData;
 
 use bytes::{Buf as _, Bytes};
 
-use crate::{Bounds, Framing, RecordFraming, Seq};
+use crate::{Bounds, Framing, Links, RecordFraming, Seq};
 
 /// Consecutive records. A batch owns its bytes, so it can outlive a lock or an await. Its frames were
 /// verified when it was created. Decoding them allocates nothing.
@@ -105,6 +105,12 @@ pub struct Records<'a, F: Framing> {
 }
 
 impl<'a, F: Framing> Records<'a, F> {
+    /// Returns the next record with its place in its atomic batch.
+    #[doc(hidden)]
+    pub fn next_linked(&mut self) -> Option<(Links, F::Record<'a>)> {
+        self.next_frame().map(|(frame, record)| (F::links(frame), record))
+    }
+
     /// Returns the next record with its frame.
     fn next_frame(&mut self) -> Option<(&'a [u8], F::Record<'a>)> {
         while self.next < self.end {

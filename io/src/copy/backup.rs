@@ -65,7 +65,8 @@ pub fn backup_directory(
         .map(CopyOutcome::logged)
 }
 
-/// Copies a backup to a new directory. With `until`, the copy contains only the events before event `until`.
+/// Copies a backup to a new directory. With `until`, the copy contains only the events before event `until`,
+/// and no part of an atomic batch.
 /// A bus that opens this copy reports a gap to each subscriber that has received later events. Journals of
 /// opaque records, such as `subscriptions`, are always copied completely.
 ///
@@ -207,7 +208,7 @@ impl CopyRequest {
         let (surveys, scans): (Vec<_>, Vec<_>) =
             survey_all(&from, &names, options, tries)?.into_iter().unzip();
         let surveys: Vec<_> = surveys.iter().collect();
-        let mut planned = Vec::new();
+        let (mut planned, mut notes) = (Vec::new(), Vec::new());
         for (survey, scanned) in
             surveys.iter().zip(scans).filter_map(|(survey, scanned)| Some((*survey, scanned?)))
         {
@@ -216,6 +217,14 @@ impl CopyRequest {
                 Scanned::Records(source) => self.plan(survey, source, &surveys, None)?,
                 Scanned::Events(source) => self.plan(survey, source, &surveys, until)?,
             };
+            if let (Scanned::Events(source), Some(end)) = (&scanned, until)
+                && source.view.batch_start(end) < end
+            {
+                let (last, first) = (end.previous(), plan.parts.end);
+                notes.push(format!(
+                    "event {last} is inside an atomic batch, so the copy ends before event {first}"
+                ));
+            }
             planned.push((survey, scanned, plan));
         }
         let faults = source_faults(&surveys, until);
@@ -223,8 +232,7 @@ impl CopyRequest {
             return Err(fault.clone().into());
         }
 
-        let (mut stage, mut journals) =
-            (Stage { to, switch: Switch::default(), notes: Vec::new() }, Vec::new());
+        let (mut stage, mut journals) = (Stage { to, switch: Switch::default(), notes }, Vec::new());
         for (survey, scanned, plan) in &mut planned {
             let report = match scanned {
                 Scanned::Records(source) => stage.add((survey, source), plan)?,

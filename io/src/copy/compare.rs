@@ -65,7 +65,7 @@ pub(super) fn compare_records<F: Copied>(
     let reader = source.reader(file.id.0.max(source.view.first()), ReadUpTo::Written);
     let mut ours = Fingerprints { reader, known: VecDeque::new() };
     let (mut has_equal, mut has_different, mut has_unknown) = (false, false, false);
-    let (found, left_out) = read_segment::<F, BackupError>((to, name), file, next, |found| {
+    let (found, search) = read_segment::<F, BackupError>((to, name), file, next, |found, _| {
         has_unknown |= match &found {
             Salvaged::Unreadable { .. } => true,
             Salvaged::Invalid(range) => !range.is_zero,
@@ -82,7 +82,7 @@ pub(super) fn compare_records<F: Copied>(
         }
         Ok(())
     })?;
-    let (id, salt, has_unknown) = (file.id, salt_of::<F>(to, name), has_unknown || left_out > 0);
+    let (id, salt, has_unknown) = (file.id, salt_of::<F>(to, name), has_unknown || search.left_out() > 0);
     Ok(EarlierFile { id, salt, end: found.end, is_current: false, has_equal, has_different, has_unknown })
 }
 

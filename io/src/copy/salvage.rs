@@ -1,9 +1,10 @@
 //! Copies every valid record of a corrupt directory into a new one.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, names, salvage_order};
+use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, WholeBatches, names, salvage_order};
 use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Manifest, STATE, Survey};
 use strandline_core::session::Setup;
 use strandline_core::{
@@ -45,6 +46,8 @@ pub enum SalvageNote<'a> {
     Tail(&'a str, u64),
     /// This trimmed segment was kept, and is corrupt. It was copied as it is.
     CorruptKept(&'a str),
+    /// These valid records were not copied, because other records of their atomic batch are missing.
+    Partial(Range<Seq>),
     /// All files were read.
     Done(&'a SalvageSummary),
 }
@@ -56,6 +59,7 @@ type Notes<'a> = &'a mut dyn FnMut(&JournalName, SalvageNote<'_>);
 pub struct SalvageSource {
     disk: Arc<dyn Disk>,
     journals: Vec<(JournalName, JournalSalvage)>,
+    keeps_partial: bool,
 }
 
 impl SalvageSource {
@@ -80,7 +84,14 @@ impl SalvageSource {
             }
             journals.push((name, files));
         }
-        Ok(Self { disk, journals })
+        Ok(Self { disk, journals, keeps_partial: false })
+    }
+
+    /// Sets whether the valid records of an incomplete atomic batch are copied too. No record of the copy is
+    /// then part of a batch.
+    #[must_use]
+    pub fn keep_partial_batches(self, keeps_partial: bool) -> Self {
+        Self { keeps_partial, ..self }
     }
 
     /// Copies every valid record. It uses the seed and the time in `config` unchanged. Returns the faults of
@@ -115,9 +126,12 @@ impl SalvageSource {
         for (name, files) in &self.journals {
             match files.kind() {
                 FramingKind::Record => {
-                    Writer::<RecordFraming>::new((name, files), to, config, notes)?.run()?;
+                    Writer::<RecordFraming>::new((name, files), to, config, notes)?
+                        .run(self.keeps_partial)?;
                 }
-                FramingKind::Event => Writer::<EventFraming>::new((name, files), to, config, notes)?.run()?,
+                FramingKind::Event => {
+                    Writer::<EventFraming>::new((name, files), to, config, notes)?.run(self.keeps_partial)?;
+                }
             }
         }
         let (mut faults, mut switch) = (faults_of(&staging)?, Switch::default());
@@ -203,7 +217,7 @@ impl<'a, F: Copied> Writer<'a, F> {
         })
     }
 
-    fn run(mut self) -> Result<(), BackupError> {
+    fn run(mut self, keeps_partial: bool) -> Result<(), BackupError> {
         let (source, to) = (self.source, self.to);
         for (index, file) in source.files().iter().enumerate() {
             let next = source.files().get(index + 1).map(SalvageFile::first);
@@ -211,15 +225,25 @@ impl<'a, F: Copied> Writer<'a, F> {
                 (self.notes)(self.name, SalvageNote::Foreign(&file.name));
                 continue;
             }
-            let (found, left_out) =
-                source.read_counting::<F, _>(file, |found| self.take(&file.name, found))?;
-            self.accounts.end_file::<F>(file.len, found, left_out);
+            let mut batches = WholeBatches::new(file.first());
+            let (mut found, search) = source.read_frames::<F, _>(file, |found, frame| match found {
+                Salvaged::Record(record) if keeps_partial => self.take(&[record]),
+                Salvaged::Record(_) => self.take(&batches.push::<F>(frame)),
+                other => {
+                    self.note(&file.name, &other);
+                    Ok(())
+                }
+            })?;
+            for partial in batches.finish(&mut found, search.proven_end()) {
+                (self.notes)(self.name, SalvageNote::Partial(partial));
+            }
+            self.accounts.end_file::<F>(file.len, found, search.left_out());
             if found.records + found.marks == 0 && file.len > 0 {
                 (self.notes)(self.name, SalvageNote::Invalid(&file.name));
             }
         }
         let placeholders = self.accounts.end_files().map_err(|error| self.impossible(error))?;
-        (0..placeholders).try_for_each(|_| self.append(F::lost(self.time)))?;
+        (0..placeholders).try_for_each(|_| self.append(&[F::lost(self.time)]))?;
 
         let mut summary = self.accounts.summary();
         (summary.corrected, summary.changed) = (self.corrected, self.changed);
@@ -257,21 +281,36 @@ impl<'a, F: Copied> Writer<'a, F> {
         Ok(())
     }
 
-    fn take(&mut self, file: &'a str, found: Salvaged<'_, F>) -> Result<(), BackupError> {
-        match found {
-            Salvaged::Record(record) => {
-                self.tail = None;
-                let take = self.accounts.take::<F>(record).map_err(|error| self.impossible(error))?;
-                let time = F::as_event(&record).map(|event| event.timestamp);
-                (0..take.placeholders).try_for_each(|_| self.append(F::lost(self.time.or(time))))?;
-                if take.is_copied {
-                    self.time = time;
-                    let (appended, change) = F::copy(record, |draft| self.append(draft));
-                    self.changed += u64::from(change.is_some());
-                    change.inspect(|change| (self.notes)(self.name, SalvageNote::Changed(change)));
-                    return appended;
-                }
+    /// Copies the records of a whole batch.
+    fn take(&mut self, records: &[F::Record<'_>]) -> Result<(), BackupError> {
+        let mut copied = Vec::new();
+        for record in records {
+            self.tail = None;
+            let take = self.accounts.take::<F>(*record).map_err(|error| self.impossible(error))?;
+            let time = F::as_event(record).map(|event| event.timestamp);
+            (0..take.placeholders).try_for_each(|_| self.append(&[F::lost(self.time.or(time))]))?;
+            if take.is_copied {
+                self.time = time;
+                copied.push(*record);
             }
+        }
+        if copied.len() > 1 {
+            let drafts: Vec<_> = copied.iter().map(|record| F::draft(*record)).collect();
+            if self.journal()?.core.check_atomic(&drafts).is_ok() {
+                return self.append(&drafts);
+            }
+        }
+        copied.into_iter().try_for_each(|record| {
+            let (appended, change) = F::copy(record, |draft| self.append(&[draft]));
+            self.changed += u64::from(change.is_some());
+            change.inspect(|change| (self.notes)(self.name, SalvageNote::Changed(change)));
+            appended
+        })
+    }
+
+    fn note(&mut self, file: &'a str, found: &Salvaged<'_, F>) {
+        match *found {
+            Salvaged::Record(_) => {}
             Salvaged::Corrected(bit) => {
                 self.corrected += 1;
                 (self.notes)(self.name, SalvageNote::Corrected(file, bit));
@@ -281,13 +320,12 @@ impl<'a, F: Copied> Writer<'a, F> {
                 (self.notes)(self.name, SalvageNote::Unreadable(file, offset, len, failure));
             }
         }
-        Ok(())
     }
 
-    fn append(&mut self, draft: F::Draft<'_>) -> Result<(), BackupError> {
+    fn append(&mut self, drafts: &[F::Draft<'_>]) -> Result<(), BackupError> {
         let (config, to) = (self.config, self.to);
         let journal = self.journal()?;
-        let appended = journal.core.append(config.opened_at, draft);
+        let appended = journal.core.append_atomic(config.opened_at, drafts);
         if journal.core.pending_bytes() >= config.commit_bytes_max {
             journal.drain().map_err(|poison| to.failed()(poison.failure))?;
         }

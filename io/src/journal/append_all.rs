@@ -5,6 +5,7 @@ use std::sync::Arc;
 use strandline_core::{Framing, Seq};
 
 use crate::clock::timestamp;
+use crate::journal::Journal;
 use crate::journal::commit::SharedOutcome;
 use crate::journal::error::AppendError;
 use crate::journal::shared::Shared;
@@ -27,12 +28,33 @@ struct Part {
     last: Seq,
 }
 
+impl<F: Framing> Journal<F> {
+    /// Works like [`append_all`](Self::append_all), but each item is an atomic batch.
+    ///
+    /// # Errors
+    /// Returns an [`AppendAllError`] with the number of records that were acknowledged before the failure.
+    #[doc(hidden)]
+    pub fn append_batches<'a>(
+        &self,
+        batches: impl Iterator<Item = impl AsRef<[F::Draft<'a>]>>,
+    ) -> Result<Option<Seq>, AppendAllError> {
+        append_batches(self.shared(), batches)
+    }
+}
+
 pub(crate) fn append_all<'a, F: Framing>(
     shared: &Shared<F>,
     drafts: impl IntoIterator<Item = F::Draft<'a>>,
 ) -> Result<Option<Seq>, AppendAllError> {
+    append_batches(shared, drafts.into_iter().map(|draft| [draft]))
+}
+
+fn append_batches<'a, F: Framing>(
+    shared: &Shared<F>,
+    batches: impl Iterator<Item = impl AsRef<[F::Draft<'a>]>>,
+) -> Result<Option<Seq>, AppendAllError> {
     let mut parts = Vec::new();
-    let refused = accept(shared, drafts.into_iter(), &mut parts);
+    let refused = accept(shared, batches, &mut parts);
     let mut appended = 0;
     let mut last = None;
     for part in parts {
@@ -49,16 +71,16 @@ pub(crate) fn append_all<'a, F: Framing>(
 /// Passes the records to the core. If too many bytes wait for a commit, this blocks until there is room.
 fn accept<'a, F: Framing>(
     shared: &Shared<F>,
-    drafts: impl Iterator<Item = F::Draft<'a>>,
+    batches: impl Iterator<Item = impl AsRef<[F::Draft<'a>]>>,
     parts: &mut Vec<Part>,
 ) -> Result<(), AppendError> {
     let mut state = shared.try_lock()?;
     let mut now = timestamp();
-    for draft in drafts {
+    for batch in batches {
         loop {
-            match state.append_with_timestamp(now, draft) {
-                Ok((seq, commit)) => {
-                    note(parts, seq, commit);
+            match state.append_with_timestamp(now, batch.as_ref()) {
+                Ok((last, commit)) => {
+                    note(parts, (batch.as_ref().len() as u64, last), commit);
                     break;
                 }
                 Err(refused @ AppendError::Full { .. }) => {
@@ -88,13 +110,13 @@ fn accept<'a, F: Framing>(
     Ok(())
 }
 
-fn note(parts: &mut Vec<Part>, seq: Seq, commit: &Arc<SharedOutcome>) {
+fn note(parts: &mut Vec<Part>, (records, last): (u64, Seq), commit: &Arc<SharedOutcome>) {
     match parts.last_mut() {
         Some(part) if Arc::ptr_eq(&part.commit, commit) => {
-            part.records += 1;
-            part.last = seq;
+            part.records += records;
+            part.last = last;
         }
-        _ => parts.push(Part { commit: Arc::clone(commit), records: 1, last: seq }),
+        _ => parts.push(Part { commit: Arc::clone(commit), records, last }),
     }
 }
 

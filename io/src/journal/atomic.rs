@@ -95,8 +95,8 @@ pub(crate) const fn batch_range(last: Seq, len: usize) -> Range<Seq> {
 impl<F: Framing> State<F> {
     pub(crate) fn append_atomic(&mut self, drafts: &[F::Draft<'_>]) -> Result<Pending, AppendError> {
         // The clock is read under the lock, so that timestamps rise with the sequence numbers.
-        let accepted = self.core()?.append_atomic(timestamp(), drafts)?;
-        Ok(Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit))))
+        let (last, commit) = self.append_with_timestamp(timestamp(), drafts)?;
+        Ok(Pending::stored(last, Arc::clone(commit)))
     }
 }
 

@@ -296,13 +296,13 @@ impl<F: Framing> State<F> {
         self.append_atomic(&[draft])
     }
 
-    /// Appends a record with the timestamp `now` to the core.
+    /// Appends an atomic batch with the timestamp `now` to the core. Returns the number of its last record.
     pub(crate) fn append_with_timestamp(
         &mut self,
         now: Timestamp,
-        draft: F::Draft<'_>,
+        drafts: &[F::Draft<'_>],
     ) -> Result<(Seq, &Arc<SharedOutcome>), AppendError> {
-        let accepted = self.core()?.append(now, draft)?;
+        let accepted = self.core()?.append_atomic(now, drafts)?;
         Ok((accepted.seq, self.note_accepted(accepted.commit)))
     }
 

@@ -144,17 +144,18 @@ impl JournalSalvage {
     pub fn read<F: Framing, E: From<InspectError>>(
         &self,
         file: &SalvageFile,
-        visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
+        mut visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
     ) -> Result<SalvagedSegment, E> {
-        self.read_counting(file, visit).map(|(found, _)| found)
+        self.read_frames(file, |found, _| visit(found)).map(|(found, _)| found)
     }
 
-    /// Works like [`read`](Self::read), and also returns the number of valid records that repeat a number.
-    pub(crate) fn read_counting<F: Framing, E: From<InspectError>>(
+    /// Works like [`read`](Self::read), but also passes the frame of each record, and returns the finished
+    /// search.
+    pub(crate) fn read_frames<F: Framing, E: From<InspectError>>(
         &self,
         file: &SalvageFile,
-        visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
-    ) -> Result<(SalvagedSegment, u64), E> {
+        visit: impl FnMut(Salvaged<'_, F>, &[u8]) -> Result<(), E>,
+    ) -> Result<(SalvagedSegment, SegmentSalvage<F>), E> {
         let first = file.first();
         let next = self.files.iter().filter_map(|file| file.proven_first).filter(|next| *next > first).min();
         read_segment(
@@ -179,13 +180,13 @@ impl JournalSalvage {
     }
 }
 
-/// Reads one segment like [`JournalSalvage::read_counting`]. `next` is the first number of the next segment.
+/// Reads one segment like [`JournalSalvage::read_frames`]. `next` is the first number of the next segment.
 pub(crate) fn read_segment<F: Framing, E: From<InspectError>>(
     (disk, name): (&dyn Disk, &str),
     segment: SegmentFile,
     next: Option<Seq>,
-    mut visit: impl FnMut(Salvaged<'_, F>) -> Result<(), E>,
-) -> Result<(SalvagedSegment, u64), E> {
+    mut visit: impl FnMut(Salvaged<'_, F>, &[u8]) -> Result<(), E>,
+) -> Result<(SalvagedSegment, SegmentSalvage<F>), E> {
     let mut bytes = FileBytes { disk, file: open(disk, name)?, failures: vec![] };
     let mut salvage = SegmentSalvage::<F>::new(segment, segment.id.0, next);
     let mut buffer = Vec::new();
@@ -197,13 +198,16 @@ pub(crate) fn read_segment<F: Framing, E: From<InspectError>>(
                 let n = bytes.read(request.offset, &mut buffer);
                 buffer.truncate(n);
                 for (offset, len, failure) in bytes.failures.iter().skip(known).copied() {
-                    visit(Salvaged::Unreadable { offset, len, failure })?;
+                    visit(Salvaged::Unreadable { offset, len, failure }, &[])?;
                 }
             }
-            SalvageStep::Record { record, .. } => visit(Salvaged::Record(record))?,
-            SalvageStep::Corrected(corrected) => visit(Salvaged::Corrected(corrected))?,
-            SalvageStep::Invalid(range) => visit(Salvaged::Invalid(range))?,
-            SalvageStep::End(end) => return Ok((end, salvage.left_out())),
+            SalvageStep::Record { offset, .. } => {
+                let frame = salvage.frame(&buffer, offset);
+                visit(Salvaged::Record(F::decode(frame).expect("the frame is a valid record")), frame)?;
+            }
+            SalvageStep::Corrected(corrected) => visit(Salvaged::Corrected(corrected), &[])?,
+            SalvageStep::Invalid(range) => visit(Salvaged::Invalid(range), &[])?,
+            SalvageStep::End(end) => return Ok((end, salvage)),
         }
     }
 }
@@ -311,7 +315,8 @@ fn confirm_firsts(disk: &dyn Disk, files: &mut [SalvageFile]) -> Result<(), Insp
     let others: Vec<_> = files.iter().filter(|file| !is_doubtful(file)).cloned().collect();
     let end_of = |file: &SalvageFile| {
         let segment = SegmentFile { id: SegmentId(file.first()), len: file.len };
-        let read = read_segment::<EventFraming, InspectError>((disk, &file.name), segment, None, |_| Ok(()));
+        let read =
+            read_segment::<EventFraming, InspectError>((disk, &file.name), segment, None, |_, _| Ok(()));
         read.ok().map(|(found, _)| found.end)
     };
     let mut adjoins = |first, end| {

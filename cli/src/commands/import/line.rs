@@ -17,6 +17,8 @@ pub(crate) struct Imported {
     pub(crate) line: u64,
     /// The sequence number of an exported event. `None` if the line is not from `export`.
     pub(crate) sequence: Option<u64>,
+    /// The place of the event in its atomic batch, starting with 1, and the length of the batch.
+    pub(crate) batch: (usize, usize),
     pub(crate) event: OwnedDraft,
 }
 
@@ -33,20 +35,22 @@ impl Fields {
         // Serde would also read an array as the members of an exported event.
         let is_object = line.trim_ascii_start().starts_with(b"{");
         let may_be_exported = is_object && self.type_member.is_none() && self.time_member.is_none();
-        let (sequence, event) = match serde_json::from_slice::<ExportedEvent<'_>>(line) {
+        let (sequence, batch, event) = match serde_json::from_slice::<ExportedEvent<'_>>(line) {
             Ok(exported) if may_be_exported => {
                 let payload = exported.payload().ok_or(NOT_EXPORTED)?;
                 let event = OwnedDraft::new(exported.draft(&payload).ok_or(NOT_EXPORTED)?);
-                (Some(exported.sequence), event)
+                let batch =
+                    Some(exported.batch.unwrap_or((1, 1))).filter(|(place, len)| (1..=*len).contains(place));
+                (Some(exported.sequence), batch.ok_or(NOT_EXPORTED)?, event)
             }
             _ => match self.parse_other(number, line)? {
                 Some(_) if may_be_exported && is_like_exported(line) => return Err(NOT_EXPORTED.into()),
-                Some(event) => (None, event),
+                Some(event) => (None, (1, 1), event),
                 None => return Ok(None),
             },
         };
         EventFraming::measure(event.as_draft(), PAYLOAD_BYTES_MAX).map_err(|error| error.to_string())?;
-        Ok(Some(Imported { line: number, sequence, event }))
+        Ok(Some(Imported { line: number, sequence, batch, event }))
     }
 
     /// Returns the event of a line that `export` has not written.

@@ -1,5 +1,6 @@
 //! `import`: appends events from JSON Lines with their numbers and times.
 
+mod batches;
 pub(crate) mod line;
 mod writer;
 
@@ -15,7 +16,8 @@ use crate::input::event_lines::Defaults;
 use crate::input::lines::{Line, Lines};
 use crate::input::lock_flags::LockFlags;
 use crate::outcome::{Failure, Outcome, first_missing, warn};
-use line::Fields;
+use batches::{OpenBatch, Refused};
+use line::{Fields, Imported};
 use writer::Writer;
 
 /// The maximum length of a line in bytes. Escapes and Base64 can make a payload twice as long.
@@ -25,7 +27,7 @@ const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
 ///
 /// Lines that `export` wrote become the same events again, with the same numbers and times. If the journal
 /// already has an event with the same number, `import` only compares the two. So you can repeat an
-/// interrupted import.
+/// interrupted import. An atomic batch is imported whole or not at all.
 ///
 /// Any other JSON becomes the payload of a new event, byte for byte. If you repeat the import, the event is
 /// appended again. A CloudEvents 1.0 object sets the type, the source and the time. For other objects, name
@@ -73,7 +75,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     let fields = Fields { defaults, type_member, time_member };
     let rejected = flags.salvage.map(Rejected::open).transpose()?;
     let writer = Writer::new(flags.directory, journal, flags.renumber, flags.lock);
-    let mut import = Import { fields, writer, rejected, has_skipped: false };
+    let mut import = Import { fields, batch: OpenBatch::default(), writer, rejected, has_skipped: false };
     let read = import.read();
     let written = import.writer.finish();
     let printed = import.writer.print_summary();
@@ -98,6 +100,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
 
 struct Import {
     fields: Fields,
+    batch: OpenBatch,
     writer: Writer,
     /// With `--salvage`, the file for everything that cannot be imported.
     rejected: Option<Rejected>,
@@ -115,16 +118,18 @@ impl Import {
                 Failure::cannot_run(anyhow::Error::new(error).context("standard input cannot be read"))
             })?;
             match (line, &self.rejected) {
-                (None, _) => return Ok(()),
+                (None, _) => {
+                    return self.batch.end_before(None).map_or(Ok(()), |refused| self.refuse(&refused));
+                }
                 (Some(Line::Whole(bytes)), Some(_)) => self.salvage(number, bytes)?,
                 (Some(Line::Whole(bytes)), None) => {
                     let imported = self.fields.parse(number, bytes);
-                    if let Some(event) = imported.map_err(|error| stopped(number, &error))? {
-                        self.writer.add(event)?;
+                    if let Some(event) = imported.map_err(|error| self.stopped(number, &error))? {
+                        self.add(event, None)?;
                     }
                 }
                 (Some(Line::TooLong), None) => {
-                    return Err(stopped(number, &format_args!("longer than {LINE_BYTES_MAX} bytes")));
+                    return Err(self.stopped(number, &format_args!("longer than {LINE_BYTES_MAX} bytes")));
                 }
                 (Some(Line::TooLong), Some(_)) => {
                     warn(format_args!("line {number}: longer than {LINE_BYTES_MAX} bytes; skipped"));
@@ -142,7 +147,7 @@ impl Import {
                 Piece::Unreadable(bytes) => (bytes, Ok(None)),
             };
             match (imported, &mut self.rejected) {
-                (Ok(Some(event)), _) => self.writer.add(event)?,
+                (Ok(Some(event)), _) => self.add(event, Some(bytes))?,
                 (Ok(None), Some(rejected)) => rejected.write(bytes)?,
                 (Err(error), Some(rejected)) => {
                     warn(format_args!("line {number}: {error}"));
@@ -153,11 +158,32 @@ impl Import {
         }
         Ok(())
     }
-}
 
-fn stopped(number: u64, error: &dyn std::fmt::Display) -> Failure {
-    let reason = format!("{error}; correct it, or continue past it with --salvage FILE");
-    Failure::problem(anyhow::anyhow!(first_missing(number, "imported", "import", &reason)))
+    /// Passes an event to the writer once its atomic batch is complete.
+    fn add(&mut self, event: Imported, text: Option<&[u8]>) -> Result<(), Failure> {
+        if let Some(refused) = self.batch.end_before(Some(&event)) {
+            self.refuse(&refused)?;
+        }
+        match self.batch.push(event, text) {
+            Ok(events) => self.writer.add(events),
+            Err(refused) => self.refuse(&refused),
+        }
+    }
+
+    fn refuse(&mut self, Refused { line, reason, text }: &Refused) -> Result<(), Failure> {
+        let Some(rejected) = &mut self.rejected else { return Err(self.stopped(*line, reason)) };
+        warn(format_args!("line {line}: {reason}"));
+        text.iter().try_for_each(|text| rejected.write(text))
+    }
+
+    fn stopped(&self, number: u64, error: &dyn std::fmt::Display) -> Failure {
+        let reason = format!("{error}; correct it, or continue past it with --salvage FILE");
+        let (first, reason) = match self.batch.first_line() {
+            Some(first) => (first, format!("line {number} belongs to the same atomic batch: {reason}")),
+            None => (number, reason),
+        };
+        Failure::problem(anyhow::anyhow!(first_missing(first, "imported", "import", &reason)))
+    }
 }
 
 /// The file for everything that cannot be imported.

@@ -35,8 +35,9 @@ pub(super) struct Writer {
     journal: Option<EventJournal>,
     /// The number that the next appended event gets.
     next: Seq,
-    /// Events that are not appended yet, and their size.
+    /// Events that are not appended yet, the lengths of their atomic batches, and their size.
     waiting: Vec<Imported>,
+    batches: Vec<usize>,
     waiting_bytes: usize,
     /// Reads the events that the journal already has, to compare them with the input.
     existing: Option<RecordIter<EventFraming>>,
@@ -55,6 +56,7 @@ impl Writer {
             journal: None,
             next: Seq::ZERO,
             waiting: Vec::new(),
+            batches: Vec::new(),
             waiting_bytes: 0,
             existing: None,
             repeated: 0,
@@ -62,8 +64,24 @@ impl Writer {
         }
     }
 
-    /// Adds an event. It is durable after [`finish`](Self::finish).
-    pub(super) fn add(&mut self, event: Imported) -> Result<(), Failure> {
+    /// Adds the events of an atomic batch, or none of them. They are durable after [`finish`](Self::finish).
+    pub(super) fn add(&mut self, events: Vec<Imported>) -> Result<(), Failure> {
+        let mut new = Vec::new();
+        for event in events {
+            if self.is_new(&event, new.len())? {
+                new.push(event);
+            }
+        }
+        self.next = Seq::new(self.next.get().saturating_add(new.len() as u64));
+        self.waiting_bytes += new.iter().map(|event| event.event.payload.len() + 256).sum::<usize>();
+        self.batches.extend(Some(new.len()).filter(|len| *len > 0));
+        self.waiting.append(&mut new);
+        if self.waiting_bytes >= BATCH_BYTES { self.append() } else { Ok(()) }
+    }
+
+    /// Checks the number of an event that follows `earlier` new events of its batch. Returns false if the
+    /// journal already has the event.
+    fn is_new(&mut self, event: &Imported, earlier: usize) -> Result<bool, Failure> {
         let number = event.sequence.filter(|_| !self.renumber).map(Seq::new);
         if number.is_some_and(|number| number == Seq::ZERO || number > Seq::LAST) {
             return Err(Failure::problem(anyhow::anyhow!(
@@ -75,21 +93,16 @@ impl Writer {
         if self.journal.is_none() {
             self.open(number)?;
         }
+        let next = Seq::new(self.next.get().saturating_add(earlier as u64));
         match number {
-            Some(number) if number < self.next => return self.compare(&event, number),
-            Some(number) if number > self.next => {
-                return Err(Failure::problem(anyhow::anyhow!(
-                    "line {}: event {number} cannot follow event {}, because the events between them are missing; import a complete export, or add --renumber",
-                    event.line,
-                    self.next.previous()
-                )));
-            }
-            _ => {}
+            Some(number) if number < next => self.compare(event, number).map(|()| false),
+            Some(number) if number > next => Err(Failure::problem(anyhow::anyhow!(
+                "line {}: event {number} cannot follow event {}, because the events between them are missing; import a complete export, or add --renumber",
+                event.line,
+                next.previous()
+            ))),
+            _ => Ok(true),
         }
-        self.next = self.next.next();
-        self.waiting_bytes += event.event.payload.len() + 256;
-        self.waiting.push(event);
-        if self.waiting_bytes >= BATCH_BYTES { self.append() } else { Ok(()) }
     }
 
     /// Makes all events durable and closes the journal.
@@ -119,11 +132,13 @@ impl Writer {
     }
 
     fn append(&mut self) -> Result<(), Failure> {
-        let waiting = std::mem::take(&mut self.waiting);
+        let (waiting, batches) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.batches));
         self.waiting_bytes = 0;
         let (Some(journal), Some(_)) = (&self.journal, waiting.first()) else { return Ok(()) };
         let first = journal.durable_end().get();
-        let appended = journal.append_all(waiting.iter().map(|imported| imported.event.as_draft()));
+        let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.as_draft()).collect();
+        let mut rest = drafts.as_slice();
+        let appended = journal.append_batches(batches.into_iter().filter_map(|len| rest.split_off(..len)));
         let count = appended.as_ref().map_or_else(|error| error.appended, |_| waiting.len() as u64);
         if count > 0 {
             self.summary.first.get_or_insert(first);

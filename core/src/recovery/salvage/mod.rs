@@ -117,6 +117,8 @@ pub struct SegmentSalvage<F: Framing> {
     /// The stated offset of the last moved mark minus its real one, wrapping.
     shift: u64,
     left_out: u64,
+    /// The highest durable end of all marks.
+    proven_end: Seq,
     found: SalvagedSegment,
     framing: PhantomData<F>,
 }
@@ -184,6 +186,7 @@ impl<F: Framing> SegmentSalvage<F> {
             runs: Runs::default(),
             shift: 0,
             left_out: 0,
+            proven_end: first,
             found: SalvagedSegment::default(),
             framing: PhantomData,
         }
@@ -225,6 +228,22 @@ impl<F: Framing> SegmentSalvage<F> {
     #[must_use]
     pub const fn left_out(&self) -> u64 {
         self.left_out
+    }
+
+    /// Returns the end of the records that the marks so far prove durable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn proven_end(&self) -> Seq {
+        self.proven_end.max(self.found.end)
+    }
+
+    /// Returns the frame of the record that [`poll`](Self::poll) has just returned with this offset.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn frame<'a>(&self, bytes: &'a [u8], offset: u64) -> &'a [u8] {
+        let at =
+            |offset: u64| usize::try_from(offset.saturating_sub(self.request.offset)).unwrap_or(usize::MAX);
+        bytes.get(at(offset)..at(self.position)).unwrap_or_default()
     }
 
     fn end(&self) -> SalvagedSegment {
@@ -273,6 +292,7 @@ impl<F: Framing> SegmentSalvage<F> {
                 // A mark after invalid bytes can prove that these bytes contained records. The next record
                 // then has a higher number.
                 self.expected = self.expected.max(mark.durable_end);
+                self.proven_end = self.proven_end.max(mark.durable_end);
                 self.found.marks += 1;
                 self.found.journal_first = mark.first;
                 Ok(Progress::Continue)
