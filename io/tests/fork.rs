@@ -150,7 +150,8 @@ fn check_journal(bus: &EventBus, root: &std::path::Path) {
     refused(journal.backup(root.join("copy")));
     refused(journal.close());
     refused(block_on(journal.close_async()));
-    refused(journal.events(..).next().unwrap());
+    refused(block_on(journal.collect_async(journal.events(..))));
+    refused(journal.check(event()));
     let mut reader = journal.reader(Seq::new(2), ReadUpTo::Durable);
     refused(reader.next_batch(None));
     refused(block_on(reader.next_batch_async()));

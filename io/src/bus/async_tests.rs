@@ -213,6 +213,33 @@ fn appends_wait_for_room() {
 }
 
 #[test]
+fn a_worker_builds_a_missing_index_and_collects_a_selection() {
+    let disk = TestDisk::new();
+    let open =
+        || Journal::open_with(&Directory::on(disk.clone()), EVENT_JOURNAL, Config::default()).unwrap().0;
+    let journal: Journal<EventFraming> = open();
+    journal.append_all([draft(b"old"); 2_048]).unwrap();
+    drop(journal);
+    let journal = open();
+    let (events, unchanged) = ([draft(b"new")], Condition::unchanged(Filter::all(), Seq::new(2_048)));
+    let held = hold_read(&disk);
+    let mut appended = pin!(journal.append_if_async(&unchanged, &events));
+    assert!(is_pending(appended.as_mut()));
+    drop(held);
+    assert_eq!(block_on(appended), Ok(Seq::new(2_049)..Seq::new(2_050)));
+    for len in [1, 1_024, 2_049] {
+        let held = hold_read(&disk);
+        let mut collected = pin!(journal.collect_async(journal.select(Filter::all()).take(len)));
+        assert!(is_pending(collected.as_mut()));
+        drop(held);
+        assert!(block_on(collected).unwrap().iter().map(|event| event.seq().get()).eq(1..=len as u64));
+    }
+    journal.trim_to(Seq::new(2)).unwrap();
+    let trimmed = block_on(journal.collect_async(journal.select(Filter::all())));
+    assert_eq!(trimmed, Err(ReadError::Trimmed { first: Seq::new(2) }));
+}
+
+#[test]
 fn a_task_with_borrowed_events_can_move_between_threads() {
     let disk = TestDisk::new();
     let bus = open(&disk);
@@ -224,6 +251,8 @@ fn a_task_with_borrowed_events_can_move_between_threads() {
         assert_eq!(bus.publish_if_async(&unchanged, &events).await, Ok(Seq::new(4)..Seq::new(6)));
         let conflict = bus.publish_if_async(&unchanged, &events).await;
         assert!(matches!(conflict, Err(AppendError::Conflict { .. })), "{conflict:?}");
+        let newest = bus.events().select(Filter::all()).rev().take(2);
+        assert_eq!(bus.events().collect_async(newest).await.unwrap()[1].seq(), Seq::new(4));
         bus.close_async().await.unwrap();
     };
     thread::spawn(move || block_on(task)).join().unwrap();

@@ -3,12 +3,16 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::{Condition, EventDraft, Framing, Seq};
+use strandline_core::{Condition, EventDraft, Framing, ReadError, Seq};
 
 use crate::journal::atomic::batch_range;
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::ticket::{Pending, Ticket};
 use crate::journal::{EventJournal, Journal};
+use crate::read::reader::forked;
+
+/// The most records that a worker collects before other work gets its turn.
+const RECORDS_PER_TURN: usize = 1_024;
 
 impl<F: Framing> Journal<F> {
     /// Works like [`append`](Self::append) without blocking the thread. It also waits for room, where
@@ -30,6 +34,40 @@ impl<F: Framing> Journal<F> {
     pub async fn append_atomic_async(&self, drafts: &[F::Draft<'_>]) -> Result<Range<Seq>, AppendError> {
         let last = self.append_with_room(|| self.append_atomic_nowait(drafts)).await?;
         Ok(batch_range(last, drafts.len()))
+    }
+
+    /// Collects the results of an iterator over this journal without blocking the thread. A thread of the
+    /// journal runs the iterator, and stops soon after the future is dropped.
+    ///
+    /// ```
+    /// use strandline::{EventJournal, Filter, OwnedEvent, ReadError};
+    ///
+    /// async fn last_ten(journal: &EventJournal) -> Result<Vec<OwnedEvent>, ReadError> {
+    ///     let account = journal.select(Filter::all().source("/accounts/7"));
+    ///     journal.collect_async(account.rev().take(10)).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns the first error of the iterator.
+    pub async fn collect_async<T: Send + 'static>(
+        &self,
+        records: impl Iterator<Item = Result<T, ReadError>> + Send + 'static,
+    ) -> Result<Vec<T>, ReadError> {
+        self.shared().process.check().map_err(|_| forked(Seq::ZERO))?;
+        let (mut rest, mut collected) = (Some(records), Vec::new());
+        while let Some(mut records) = rest {
+            let turn = self.shared().workers.run(move || {
+                let end = collected.len() + RECORDS_PER_TURN;
+                for record in records.by_ref().take(RECORDS_PER_TURN) {
+                    collected.push(record?);
+                }
+                // The worker also drops a finished iterator, because that closes files.
+                Ok::<_, ReadError>(((collected.len() == end).then_some(records), collected))
+            });
+            (rest, collected) = turn.await?;
+        }
+        Ok(collected)
     }
 
     /// Works like [`close`](Self::close) without blocking the thread. The close continues if the future is
@@ -75,7 +113,12 @@ impl EventJournal {
         condition: &Condition,
         drafts: &[EventDraft<'_>],
     ) -> Result<Range<Seq>, AppendError> {
-        let last = self.append_with_room(|| self.append_if_nowait(condition, drafts)).await?;
+        if self.needs_index()? {
+            let shared = Arc::clone(self.shared());
+            self.shared().workers.run(move || shared.ensure_index()).await?;
+        }
+        let append = || self.append_with_ticket(|state| state.append_if(condition, drafts));
+        let last = self.append_with_room(append).await?;
         Ok(batch_range(last, drafts.len()))
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use strandline_core::{Condition, ConditionError, EventDraft, EventFraming, Framing, Seq};
 
 use crate::clock::timestamp;
-use crate::journal::error::AppendError;
+use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::shared::{State, Watch};
 use crate::journal::ticket::{Pending, Ticket};
 use crate::journal::{EventJournal, Journal};
@@ -66,13 +66,17 @@ impl EventJournal {
         condition: &Condition,
         drafts: &[EventDraft<'_>],
     ) -> Result<Range<Seq>, AppendError> {
-        self.ensure_index()?;
+        if self.needs_index()? {
+            self.ensure_index()?;
+        }
         let last = self.append_waiting(|state| state.append_if(condition, drafts))?;
         Ok(batch_range(last, drafts.len()))
     }
 
     /// Works like [`append_if`](Self::append_if) without waiting for the commit. The ticket has the number of
     /// the last event. If the conflicting event is not durable yet, the ticket reports the conflict.
+    /// Without [`Config::index_events`](crate::Config::index_events), the first call blocks while it builds the
+    /// index. [`append_if_async`](Self::append_if_async) does not.
     ///
     /// # Errors
     /// Returns [`AppendError::Full`] where `append_if` would block until there is room. Other errors are those
@@ -82,8 +86,17 @@ impl EventJournal {
         condition: &Condition,
         drafts: &[EventDraft<'_>],
     ) -> Result<Ticket<EventFraming>, AppendError> {
-        self.ensure_index()?;
+        if self.needs_index()? {
+            self.ensure_index()?;
+        }
         self.append_with_ticket(|state| state.append_if(condition, drafts))
+    }
+
+    /// Returns whether the index of events has to be built first. A forked process must not try that.
+    pub(super) fn needs_index(&self) -> Result<bool, Poisoned> {
+        let shared = self.shared();
+        let is_indexed = shared.try_lock()?.view().is_indexed();
+        if is_indexed { Ok(false) } else { shared.process.check().map(|()| true) }
     }
 }
 

@@ -49,8 +49,8 @@ fn cancelled_receives_lose_no_event() {
                 };
                 match received.transpose().unwrap() {
                     Some(Received::Events(batch)) => seen.extend(batch.events().map(|event| event.seq.get())),
-                    Some(Received::Closed) if seen.len() >= 5 => return seen,
-                    Some(Received::Closed) | None => shuttle::thread::yield_now(),
+                    Some(Received::Closed) => return seen,
+                    None => shuttle::thread::yield_now(),
                     Some(other) => panic!("{other:?}"),
                 }
             }
