@@ -1,7 +1,7 @@
 //! The interface between the server and a bus. The bus runs on threads with a real disk, or in a simulation.
 
 use std::future::{Future, poll_fn};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use strandline::bus::{
@@ -10,9 +10,12 @@ use strandline::bus::{
 };
 use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, ReadStep, ReadUpTo, Ticket};
 use strandline_core::cluster::Health;
-use strandline_core::{Event, HistoryId, ReadError, Seq};
+use strandline_core::{Condition, Event, HistoryId, ReadError, Seq};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
+
+use crate::publish::BatchError;
+use crate::transport::BoxFuture;
 
 /// An open bus. Its methods do not block the calling thread.
 pub trait Backend: Clone + Send + Sync + 'static {
@@ -35,6 +38,18 @@ pub trait Backend: Clone + Send + Sync + 'static {
         event: EventDraft<'_>,
         previous: Option<&Self::Accepted>,
     ) -> Result<Self::Accepted, AppendError>;
+
+    /// Publishes events as one atomic batch, if `condition` holds. Passes them to the bus before it returns. The
+    /// future returns their numbers when they are durable.
+    ///
+    /// The default refuses every batch with [`BatchError::NotImplemented`].
+    fn publish_atomic(
+        &self,
+        _events: &[EventDraft<'_>],
+        _condition: Option<&Condition>,
+    ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
+        Box::pin(std::future::ready(Err(BatchError::NotImplemented)))
+    }
 
     /// Waits until the bus has the event `sequence`, which a client received from another node. Gives up
     /// after some seconds. A bus on one machine always has its events.
@@ -204,6 +219,22 @@ impl Backend for EventBus {
             None => self.publish_nowait(event),
             Some(previous) => self.events().append_nowait_after(previous, event),
         }
+    }
+
+    fn publish_atomic(
+        &self,
+        events: &[EventDraft<'_>],
+        condition: Option<&Condition>,
+    ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
+        let ticket = match condition {
+            None => self.publish_atomic_nowait(events),
+            Some(condition) => self.publish_if_nowait(condition, events),
+        };
+        let count = events.len() as u64;
+        Box::pin(async move {
+            let end = ticket?.await?.next();
+            Ok(Seq::new(end.get() - count)..end)
+        })
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> Result<Self::Subscriber, EventBusError> {

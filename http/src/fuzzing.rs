@@ -9,7 +9,7 @@ use crate::client::{ClientError, Received, missed, sse};
 use crate::fetch::batch::Batch;
 use crate::fetch::request::PageRequest;
 use crate::follow::subscriptions::Acknowledgement;
-use crate::publish::parse::{ParsedBody, parse};
+use crate::publish::parse::parse;
 use crate::{CompactRequest, Guard, Problem, follow};
 
 /// The fields `id`, `event` and `data` of an SSE message.
@@ -22,10 +22,7 @@ pub fn publish(
     body: &[u8],
     mut visit: impl FnMut(Option<&str>, EventDraft<'_>),
 ) -> Result<(), Problem> {
-    let events = match parse(headers, Some(query), body)? {
-        ParsedBody::One(event) => vec![event],
-        ParsedBody::Batch(events) => events,
-    };
+    let events = parse(headers, Some(query), body)?.events;
     events.iter().for_each(|event| visit(event.id.as_deref(), event.draft()));
     Ok(())
 }

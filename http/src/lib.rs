@@ -77,7 +77,7 @@ pub use follow::{FilterDescription, Gap, SubscriptionDescription, SubscriptionDo
 pub use guard::Guard;
 pub use observe::{DiskMeasures, MeasuredDisk};
 pub use problem::Problem;
-pub use publish::event_identity;
+pub use publish::{BatchError, event_identity};
 pub use server::{Server, ServerSettings};
 
 #[doc(hidden)]

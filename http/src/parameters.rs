@@ -42,6 +42,15 @@ impl Parameters {
         }
     }
 
+    /// Returns all values of a parameter, none of which may be empty.
+    pub(crate) fn texts(&self, name: &str) -> Result<Vec<&str>, Problem> {
+        let values: Vec<_> = self.all(name).collect();
+        if values.contains(&"") {
+            return Err(Problem::bad(format!("the parameter `{name}` is empty; set a value, or remove it")));
+        }
+        Ok(values)
+    }
+
     /// Returns the value of a required parameter. The error ends with `hint`, which names a remedy.
     pub(crate) fn required(&self, name: &str, hint: &str) -> Result<&str, Problem> {
         let value = self.one(name)?.filter(|value| !value.is_empty());

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use strandline::AppendError;
 use strandline::bus::{AcknowledgeError, EventBusError, SubscribeError};
-use strandline_core::DraftError;
+use strandline_core::{DraftError, Seq, Unmet};
 
 /// The reason why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +24,9 @@ struct Document<'a> {
     title: &'a str,
     status: u16,
     detail: &'a str,
+    /// The event that breaks the condition of a publish.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conflict: Option<u64>,
 }
 
 /// The time, in seconds, after which the client should try again.
@@ -47,16 +50,23 @@ impl Problem {
 
     /// Returns the JSON body of the answer.
     pub(crate) fn to_json(&self) -> Vec<u8> {
+        self.document(None)
+    }
+
+    /// Returns an answer that also names the event which breaks a condition.
+    pub(crate) fn with_conflict(&self, conflict: Seq) -> Response {
+        self.respond(self.document(Some(conflict.get())))
+    }
+
+    fn document(&self, conflict: Option<u64>) -> Vec<u8> {
         let Self { status, detail } = self;
         let title = status.canonical_reason().unwrap_or("Error");
-        serde_json::to_vec(&Document { title, status: status.as_u16(), detail }).unwrap_or_default()
+        serde_json::to_vec(&Document { title, status: status.as_u16(), detail, conflict }).unwrap_or_default()
     }
-}
 
-impl IntoResponse for Problem {
-    fn into_response(self) -> Response {
+    fn respond(&self, document: Vec<u8>) -> Response {
         let status = self.status;
-        let mut response = Response::new(Body::from(self.to_json()));
+        let mut response = Response::new(Body::from(document));
         *response.status_mut() = status;
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
@@ -67,10 +77,24 @@ impl IntoResponse for Problem {
     }
 }
 
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        self.respond(self.to_json())
+    }
+}
+
 impl From<AppendError> for Problem {
     fn from(error: AppendError) -> Self {
         let status = match error {
-            AppendError::Draft(DraftError::PayloadTooLong { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
+            AppendError::Draft(DraftError::PayloadTooLong { .. } | DraftError::BatchTooLong { .. }) => {
+                StatusCode::PAYLOAD_TOO_LARGE
+            }
+            AppendError::Draft(DraftError::BatchInVersion1) | AppendError::Unsupported => {
+                StatusCode::NOT_IMPLEMENTED
+            }
+            AppendError::Conflict { .. } => StatusCode::CONFLICT,
+            AppendError::Undecidable(Unmet::PastEnd { .. }) => StatusCode::UNPROCESSABLE_ENTITY,
+            AppendError::Undecidable(_) => StatusCode::GONE,
             AppendError::Draft(_) => StatusCode::BAD_REQUEST,
             AppendError::Full { .. } => StatusCode::TOO_MANY_REQUESTS,
             AppendError::NoSpace | AppendError::SequenceExhausted => StatusCode::INSUFFICIENT_STORAGE,

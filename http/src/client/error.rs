@@ -38,6 +38,13 @@ pub enum ClientError {
     /// Another connection took over the subscription, or the subscription was removed.
     #[error("another connection took over the subscription, or the subscription was removed")]
     Ended,
+    /// The condition of [`publish_if`](super::Client::publish_if) does not hold. No attempt has published the
+    /// batch, and none will.
+    #[error("event {sequence} breaks the condition, so nothing was published; read it, and decide again")]
+    Conflict {
+        /// The number of an event that breaks the condition.
+        sequence: u64,
+    },
 }
 
 impl From<SseError> for ClientError {
@@ -83,7 +90,7 @@ impl ClientError {
             Self::Refused { status, .. } => {
                 *status == StatusCode::TOO_MANY_REQUESTS || *status == StatusCode::SERVICE_UNAVAILABLE
             }
-            Self::Address { .. } | Self::Answer(_) | Self::Ended => false,
+            Self::Address { .. } | Self::Answer(_) | Self::Ended | Self::Conflict { .. } => false,
         }
     }
 }

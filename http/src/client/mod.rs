@@ -9,6 +9,7 @@ mod error;
 pub(crate) mod missed;
 mod nodes;
 mod operator;
+mod publish;
 mod readiness;
 mod route;
 pub(crate) mod sse;
@@ -37,7 +38,7 @@ use backoff::Backoff;
 pub use connect::{Address, Connect, Connecting};
 pub use error::ClientError;
 use nodes::{Node, Nodes};
-use route::{Failed, Route};
+use route::Route;
 pub use strandline::bus::SubscribeRequest;
 pub use subscriber::{Received, Subscriber};
 
@@ -53,8 +54,6 @@ pub use crate::deprecated::{Delivered, Follow};
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The maximum time to wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The maximum number of attempts to publish an event to a single server.
-const TRIES_MAX: u32 = 8;
 /// The longest pause before an attempt at another node.
 const MOVE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -106,15 +105,10 @@ impl fmt::Debug for Token {
     }
 }
 
-/// The answer to a published event.
-#[derive(Deserialize)]
-struct Published {
-    sequence: u64,
-}
-
 #[derive(Deserialize)]
 struct Detail {
     detail: String,
+    conflict: Option<u64>,
 }
 
 impl Client {
@@ -162,36 +156,6 @@ impl Client {
         Self { seed, ..self }
     }
 
-    /// Publishes a CloudEvent in JSON, waits until it is durable and returns its sequence number. If the
-    /// answer is lost, the client sends the event again. The server recognises it by source and id, and
-    /// stores it only once.
-    ///
-    /// # Errors
-    /// Returns a [`ClientError`] if the server refuses the event or does not answer. After
-    /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), the event may have been
-    /// published.
-    pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
-        if self.nodes.are_several() {
-            let published = self.at_any_node(|node| self.publish_at(node, event)).await;
-            return published.map_err(Failed::into_publish_error);
-        }
-        let mut backoff = Backoff::new(self.seed);
-        let mut tries = 0;
-        loop {
-            tries += 1;
-            match self.publish_at(0, event).await {
-                Ok(sequence) => return Ok(sequence),
-                Err(error) if error.is_temporary() && tries < TRIES_MAX => {
-                    if tries == 1 {
-                        tracing::warn!("{error}; trying to publish again for a few seconds");
-                    }
-                    backoff.pause().await;
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
     /// Acknowledges all events of a durable subscription up to `sequence`. The acknowledgement is durable
     /// when this returns. `connection` is the number of the connection that received the events: see
     /// [`Subscriber::connection`].
@@ -237,15 +201,6 @@ impl Client {
     #[must_use]
     pub fn address(&self) -> String {
         self.nodes.list.iter().map(|node| &*node.name).collect::<Vec<_>>().join(",")
-    }
-
-    async fn publish_at(&self, node: usize, event: &str) -> Result<u64, ClientError> {
-        let head = self.request(node, Method::POST, "/v1/events");
-        let head = head.header(CONTENT_TYPE, "application/cloudevents+json");
-        let answer = self.answer(node, head, Bytes::copy_from_slice(event.as_bytes())).await?;
-        let published: Published =
-            serde_json::from_slice(&answer).map_err(|error| ClientError::Answer(error.to_string()))?;
-        Ok(published.sequence)
     }
 
     async fn acknowledge_at(
@@ -359,7 +314,13 @@ fn no_answer() -> ClientError {
 }
 
 fn refused(status: StatusCode, body: &[u8]) -> ClientError {
-    let detail = serde_json::from_slice::<Detail>(body).map(|document| document.detail);
-    let detail = detail.unwrap_or_else(|_| String::from_utf8_lossy(body).chars().take(200).collect());
-    ClientError::Refused { status, detail }
+    match serde_json::from_slice(body) {
+        Ok(Detail { conflict: Some(sequence), .. }) if status == StatusCode::CONFLICT => {
+            ClientError::Conflict { sequence }
+        }
+        Ok(Detail { detail, .. }) => ClientError::Refused { status, detail },
+        Err(_) => {
+            ClientError::Refused { status, detail: String::from_utf8_lossy(body).chars().take(200).collect() }
+        }
+    }
 }

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use tokio::time::{Instant, timeout_at};
 
 use super::error::ClientError;
@@ -117,10 +116,9 @@ impl Client {
 
 impl Failed {
     /// Returns the error of a publish. A refusal by the last node does not prove that no node stored the
-    /// event, unless the event itself is invalid.
+    /// events. A conflict does, because a node recognises a repetition first.
     pub(super) fn into_publish_error(self) -> ClientError {
-        let invalid = [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE];
-        if self.is_uncertain && self.last.status().is_some_and(|status| !invalid.contains(&status)) {
+        if self.is_uncertain && self.last.status().is_some() {
             return io::Error::other(format!("no node confirmed the event: {}", self.last)).into();
         }
         self.last

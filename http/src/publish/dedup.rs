@@ -1,18 +1,21 @@
 //! Publishes each event once. If a new event has the source and the id of a retained event, it is not stored.
 //! Its publisher then gets the number of the retained event.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::{FutureExt as _, Shared};
 use sha2::{Digest as _, Sha256};
 use strandline::AppendError;
-use strandline_core::{Event, Seq};
+use strandline_core::{Condition, Event, Seq};
 use tokio::sync::oneshot;
 
+use super::atomic::{self, BatchError};
 use super::parse::Incoming;
 use crate::backend::{Backend, PublishTicket};
 use crate::cloud_event;
+use crate::transport::BoxFuture;
 
 /// A digest of the source and the id of an event. It has a fixed length, so that long ids need no more
 /// memory.
@@ -20,6 +23,9 @@ type Identity = [u8; 16];
 
 /// The outcome of an accepted event. Several requests can wait for it.
 type Outcome = Shared<oneshot::Receiver<Result<Seq, AppendError>>>;
+
+/// Completes when an atomic batch is stored or refused, and its events have their new states.
+pub(super) type Decided = Shared<oneshot::Receiver<atomic::Outcome>>;
 
 /// The maximum number of events that one request publishes before other requests get the lock.
 const CHUNK_EVENTS_MAX: usize = 64;
@@ -42,6 +48,32 @@ enum State {
     Durable(Seq),
     /// The event was accepted, but is not durable yet.
     InFlight(Outcome),
+    /// The event is in an atomic batch that may still be refused. Another request with this event waits, and then
+    /// looks again, because the reason for the refusal may not apply to it.
+    Undecided(Decided),
+}
+
+/// The events of a request that were passed to the bus so far.
+pub(super) struct Progress<S: Backend> {
+    pub(super) receipts: Vec<Receipt>,
+    /// The error of the first event that was not accepted.
+    pub(super) refused: Option<AppendError>,
+    previous: Option<S::Accepted>,
+}
+
+impl<S: Backend> Progress<S> {
+    pub(super) const fn new() -> Self {
+        Self { receipts: Vec::new(), refused: None, previous: None }
+    }
+}
+
+/// The state of an atomic request.
+pub(super) enum Attempt {
+    Done(atomic::Outcome),
+    /// The bus has the batch.
+    Submitted(Decided),
+    /// Another request is publishing one of the events. Try again after its outcome.
+    Blocked(BoxFuture<'static, ()>),
 }
 
 /// The state of an event in a request.
@@ -63,6 +95,10 @@ fn identity(source: &str, id: &str) -> Identity {
     digest.first_chunk().copied().unwrap_or_default()
 }
 
+fn identity_of(event: &Incoming) -> Option<Identity> {
+    event.id.as_ref().map(|id| identity(event.source(), id))
+}
+
 /// Returns a digest of the source and the `id` of a CloudEvent, as the server stores it. Two events with the
 /// same digest are the same event. Returns `None` if the payload is not a CloudEvent.
 #[must_use]
@@ -78,51 +114,109 @@ impl Published {
         Ok(Arc::new(Self { known: Mutex::new(known) }))
     }
 
-    /// Publishes events in order. Returns the receipts, and the error of the first event that was not
-    /// accepted. If the disk is full, the journal can roll back (discard) an accepted event. The bus then
-    /// refuses the later events of this call.
-    pub(crate) fn publish<S: Backend>(
+    /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is full,
+    /// the journal can roll back (discard) an accepted event. The bus then refuses the later events.
+    ///
+    /// Returns a future if the caller has to wait for it, and then call this again.
+    pub(super) fn publish<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
         events: &[Incoming],
-    ) -> (Vec<Receipt>, Option<AppendError>) {
-        let mut receipts = Vec::with_capacity(events.len());
-        let mut previous = None;
-        for chunk in events.chunks(CHUNK_EVENTS_MAX) {
+        progress: &mut Progress<S>,
+    ) -> Option<Decided> {
+        for chunk in events.get(progress.receipts.len()..)?.chunks(CHUNK_EVENTS_MAX) {
             let mut known = self.lock();
             known.forget_before(backend.first());
             for event in chunk {
-                match self.publish_one(&mut known, backend, event, &mut previous) {
-                    Ok(receipt) => receipts.push(receipt),
-                    Err(error) => return (receipts, Some(error)),
-                }
+                let identity = identity_of(event);
+                let receipt = match identity.and_then(|identity| known.by_identity.get(&identity)).cloned() {
+                    Some(State::Durable(seq)) => Receipt::Known(seq),
+                    Some(State::InFlight(outcome)) => Receipt::InFlight { outcome, is_new: false },
+                    Some(State::Undecided(decided)) => return Some(decided),
+                    None => {
+                        let accepted = backend.publish(event.draft(), progress.previous.as_ref());
+                        let accepted = accepted.map_err(|error| progress.refused = Some(error)).ok()?;
+                        progress.previous = Some(accepted.clone());
+                        let outcome = self.record_outcome(accepted, identity);
+                        if let Some(identity) = identity {
+                            known.by_identity.insert(identity, State::InFlight(outcome.clone()));
+                        }
+                        Receipt::InFlight { outcome, is_new: true }
+                    }
+                };
+                progress.receipts.push(receipt);
             }
         }
-        (receipts, None)
+        None
     }
 
-    fn publish_one<S: Backend>(
+    /// Publishes events as one atomic batch. A repetition is recognised before the condition is checked, so that
+    /// it does not conflict with itself.
+    pub(super) fn publish_atomic<S: Backend>(
+        self: &Arc<Self>,
+        backend: &S,
+        events: &[Incoming],
+        condition: Option<&Condition>,
+    ) -> Attempt {
+        let (identities, mut seen): (Vec<_>, _) = (events.iter().map(identity_of).collect(), HashSet::new());
+        if let Some(index) = identities.iter().position(|it| it.is_some_and(|it| !seen.insert(it))) {
+            return Attempt::Done(Err(BatchError::Duplicate { index }));
+        }
+        let mut known = self.lock();
+        known.forget_before(backend.first());
+        let mut numbers = Vec::with_capacity(events.len());
+        for identity in &identities {
+            numbers.push(match identity.and_then(|identity| known.by_identity.get(&identity)) {
+                Some(State::InFlight(outcome)) => {
+                    return Attempt::Blocked(Box::pin(outcome.clone().map(drop)));
+                }
+                Some(State::Undecided(decided)) => {
+                    return Attempt::Blocked(Box::pin(decided.clone().map(drop)));
+                }
+                Some(State::Durable(seq)) => Some(seq.get()),
+                None => None,
+            });
+        }
+        if let Some(&Some(first)) = numbers.first()
+            && numbers.iter().zip(first..).all(|(number, expected)| *number == Some(expected))
+        {
+            return Attempt::Done(Ok((Seq::new(first)..Seq::new(first + numbers.len() as u64), false)));
+        }
+        // The server of a node knows only the events of its own clients, so the node decides.
+        if let Some(index) = numbers.iter().position(Option::is_some).filter(|_| backend.health().is_none()) {
+            return Attempt::Done(Err(BatchError::Duplicate { index }));
+        }
+        let drafts: Vec<_> = events.iter().map(Incoming::draft).collect();
+        let stored = backend.publish_atomic(&drafts, condition);
+        let new =
+            identities.iter().zip(numbers).map(|(identity, number)| identity.filter(|_| number.is_none()));
+        Attempt::Submitted(self.record_batch(&mut known, stored, new.collect()))
+    }
+
+    /// Waits for the outcome of a batch in a new task, so that it is recorded even if the request is cancelled.
+    fn record_batch(
         self: &Arc<Self>,
         known: &mut Known,
-        backend: &S,
-        event: &Incoming,
-        previous: &mut Option<S::Accepted>,
-    ) -> Result<Receipt, AppendError> {
-        let identity = event.id.as_ref().map(|id| identity(event.source(), id));
-        let state = identity.and_then(|identity| known.by_identity.get(&identity)).cloned();
-        Ok(match state {
-            Some(State::Durable(seq)) => Receipt::Known(seq),
-            Some(State::InFlight(outcome)) => Receipt::InFlight { outcome, is_new: false },
-            None => {
-                let accepted = backend.publish(event.draft(), previous.as_ref())?;
-                *previous = Some(accepted.clone());
-                let outcome = self.record_outcome(accepted, identity);
-                if let Some(identity) = identity {
-                    known.by_identity.insert(identity, State::InFlight(outcome.clone()));
-                }
-                Receipt::InFlight { outcome, is_new: true }
+        stored: BoxFuture<'static, Result<Range<Seq>, BatchError>>,
+        identities: Vec<Option<Identity>>,
+    ) -> Decided {
+        let (sender, decided) = oneshot::channel();
+        let (decided, published) = (decided.shared(), Arc::clone(self));
+        known
+            .by_identity
+            .extend(identities.iter().flatten().map(|it| (*it, State::Undecided(decided.clone()))));
+        tokio::spawn(async move {
+            let result = stored.await;
+            // One lock for all events, so that no request finds a part of the batch.
+            let mut known = published.lock();
+            for (identity, index) in identities.into_iter().zip(0..) {
+                let seq = result.as_ref().ok().map(|numbers| Seq::new(numbers.start.get() + index));
+                identity.into_iter().for_each(|identity| known.settle(identity, seq));
             }
-        })
+            drop(known);
+            let _ = sender.send(result.map(|numbers| (numbers, true)));
+        });
+        decided
     }
 
     /// Waits for the outcome in a new task, so that it is recorded even if the request is cancelled.
@@ -132,7 +226,7 @@ impl Published {
         tokio::spawn(async move {
             let result = accepted.await;
             if let Some(identity) = identity {
-                published.lock().settle(identity, result);
+                published.lock().settle(identity, result.ok());
             }
             // Sending fails if no request waits for the result any more.
             let _ = sender.send(result);
@@ -156,9 +250,9 @@ impl Known {
         }
     }
 
-    fn settle(&mut self, identity: Identity, result: Result<Seq, AppendError>) {
-        match result {
-            Ok(seq) => {
+    fn settle(&mut self, identity: Identity, stored: Option<Seq>) {
+        match stored {
+            Some(seq) => {
                 self.by_identity.insert(identity, State::Durable(seq));
                 // Events with higher numbers may be in the list already, because the tasks for the events of
                 // one commit finish in any order.
@@ -166,7 +260,7 @@ impl Known {
                 self.durable.insert(at, (seq, identity));
             }
             // The event was not stored, so it can be published again.
-            Err(_) => _ = self.by_identity.remove(&identity),
+            None => _ = self.by_identity.remove(&identity),
         }
     }
 
@@ -194,3 +288,7 @@ impl Receipt {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "dedup_tests.rs"]
+mod tests;

@@ -1,5 +1,6 @@
 //! Publishes events: `POST /v1/events`.
 
+mod atomic;
 mod dedup;
 pub(crate) mod parse;
 pub(crate) mod validate;
@@ -18,23 +19,24 @@ use crate::backend::{Backend, blocking};
 use crate::body::ReceivedBody;
 use crate::problem::Problem;
 use crate::server::{ServerState, SharedState};
+use atomic::Atomic;
+pub use atomic::BatchError;
 pub(crate) use dedup::Published;
-use dedup::Receipt;
 pub use dedup::event_identity;
-use parse::ParsedBody;
+use dedup::{Attempt, Progress};
+use parse::Publication;
 
 /// The maximum length of a body that is parsed on the thread that received it, in bytes. Longer bodies are
 /// parsed on another thread, because they would delay other requests.
 const PARSED_INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// The result of publishing the events of a request, before they are durable.
-struct Submission {
-    receipts: Vec<Receipt>,
-    /// The error of the first event that was not accepted.
-    refused: Option<AppendError>,
-    /// The number of events in the request.
-    total: usize,
-    is_batch: bool,
+/// A request until the bus has its events.
+struct Request<S: Backend> {
+    server: Arc<ServerState<S>>,
+    publication: Publication,
+    progress: Progress<S>,
+    /// Counts towards the limit of all bodies while the request waits for another one.
+    body: ReceivedBody,
 }
 
 /// The sequence numbers of the published events: `sequence` for a single event, or `sequences` for a batch.
@@ -54,43 +56,106 @@ pub(crate) async fn publish<S: Backend>(
     body: Body,
 ) -> Result<Response, Problem> {
     let body = shared.bodies.read(&headers, body).await?;
-    let (is_long, publisher) = (body.bytes.len() > PARSED_INLINE_BYTES_MAX, Arc::clone(&shared));
-    let submit = move || publisher.submit(&headers, uri.query(), &body);
-    let submission = if is_long { blocking(submit).await } else { submit() };
-    let Submission { receipts, refused, total, is_batch } = submission?;
-    let accepted = receipts.len();
-    let mut sequences = Vec::with_capacity(accepted);
-    let (mut are_new, mut failed) = (0, None);
-    for receipt in receipts {
-        match receipt.wait().await {
-            Ok((seq, is_new)) => {
-                sequences.push(seq.get());
-                are_new += u64::from(is_new);
-            }
-            Err(error) => failed = failed.or(Some(error)),
+    let (is_long, server) = (body.bytes.len() > PARSED_INLINE_BYTES_MAX, Arc::clone(&shared));
+    let parse = move || {
+        let publication = parse::parse(&headers, uri.query(), &body.bytes)?;
+        if let Some(atomic) = &publication.atomic {
+            atomic.check_history(&server.backend, &headers)?;
         }
-    }
-    // An accepted event can be lost before it is durable. The bus then refuses the later events of the
-    // request, so report the error of the lost event first.
-    let failed = failed.or(refused);
-    shared.shortage.note(failed, are_new);
-    let metrics = &shared.streams.metrics;
-    metrics.published.inc_by(are_new);
-    metrics.deduplicated.inc_by(sequences.len() as u64 - are_new);
-    if let Some(error) = failed {
-        let mut problem = partial_failure(error, &sequences, accepted, total);
-        let health = shared.backend.health().filter(|_| error == AppendError::Unconfirmed);
-        if let Some(why) = health.as_ref().and_then(|health| health.trouble()) {
-            problem.detail = format!("{}. Cause: {why}", problem.detail);
-        }
-        return Err(problem);
-    }
-    let status = if are_new > 0 { StatusCode::CREATED } else { StatusCode::OK };
+        Ok::<_, Problem>(Request { server, publication, progress: Progress::new(), body })
+    };
+    let request = if is_long { blocking(parse).await } else { parse() }?;
+    let Publication { is_batch, .. } = request.publication;
+    let (sequences, is_new) = match request.publication.atomic {
+        None => request.publish_each().await?,
+        Some(_) => match request.publish_atomic().await {
+            Ok(published) => published,
+            Err(error) => return Ok(atomic::refusal(error, |error| shared.with_cause(error, error.into()))),
+        },
+    };
+    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let document = match sequences.first() {
         Some(first) if !is_batch => PublishedDocument { sequence: Some(*first), sequences: None },
         _ => PublishedDocument { sequence: None, sequences: Some(sequences) },
     };
     Ok((status, Json(document)).into_response())
+}
+
+impl<S: Backend> Request<S> {
+    /// Runs a step, on another thread if the body is long.
+    async fn run<T: Send + 'static>(mut self, step: fn(&mut Self) -> T) -> (T, Self) {
+        let is_long = self.body.bytes.len() > PARSED_INLINE_BYTES_MAX;
+        let run = move || (step(&mut self), self);
+        if is_long { blocking(run).await } else { run() }
+    }
+
+    /// Publishes one event after the other. Returns their numbers, and whether one of them is new.
+    async fn publish_each(mut self) -> Result<(Vec<u64>, bool), Problem> {
+        loop {
+            let blocked;
+            (blocked, self) = self
+                .run(|Self { server, publication, progress, .. }| {
+                    server.published.publish(&server.backend, &publication.events, progress)
+                })
+                .await;
+            let Some(decided) = blocked else { break };
+            let _ = decided.await;
+        }
+        let Self { server, publication, progress: Progress { receipts, refused, .. }, body } = self;
+        let (accepted, total) = (receipts.len(), publication.events.len());
+        drop((publication, body));
+        let mut sequences = Vec::with_capacity(accepted);
+        let (mut are_new, mut failed) = (0, None);
+        for receipt in receipts {
+            match receipt.wait().await {
+                Ok((seq, is_new)) => {
+                    sequences.push(seq.get());
+                    are_new += u64::from(is_new);
+                }
+                Err(error) => failed = failed.or(Some(error)),
+            }
+        }
+        // An accepted event can be lost before it is durable. The bus then refuses the later events of the
+        // request, so report the error of the lost event first.
+        let failed = failed.or(refused);
+        server.count(failed, are_new, sequences.len() as u64);
+        match failed {
+            Some(error) => Err(server.with_cause(error, partial_failure(error, &sequences, accepted, total))),
+            None => Ok((sequences, are_new > 0)),
+        }
+    }
+
+    /// Publishes all events or none. Returns their numbers, and whether they are new.
+    async fn publish_atomic(mut self) -> Result<(Vec<u64>, bool), BatchError> {
+        let server = Arc::clone(&self.server);
+        let after = self.publication.atomic.as_ref().and_then(Atomic::after);
+        let outcome = loop {
+            let attempt;
+            (attempt, self) = self
+                .run(|Self { server, publication, .. }| {
+                    let condition = publication.atomic.as_ref().and_then(|atomic| atomic.condition.as_ref());
+                    server.published.publish_atomic(&server.backend, &publication.events, condition)
+                })
+                .await;
+            match attempt {
+                Attempt::Done(outcome) => break outcome,
+                Attempt::Blocked(other) => other.await,
+                Attempt::Submitted(decided) => {
+                    drop(self);
+                    // The task ends early only when the runtime shuts down.
+                    break decided.await.unwrap_or(Err(AppendError::Closed.into()));
+                }
+            }
+        };
+        if let Err(BatchError::Append(error)) = outcome {
+            server.count(Some(error), 0, 0);
+        }
+        let (numbers, is_new) =
+            outcome.map_err(|error| atomic::proven(error, after, server.backend.first()))?;
+        let count = numbers.start.until(numbers.end);
+        server.count(None, if is_new { count } else { 0 }, count);
+        Ok(((numbers.start.get()..numbers.end.get()).collect(), is_new))
+    }
 }
 
 /// Describes a batch that was published only in part. `accepted` is the number of accepted events. It is
@@ -116,19 +181,20 @@ fn partial_failure(error: AppendError, sequences: &[u64], accepted: usize, total
 }
 
 impl<S: Backend> ServerState<S> {
-    /// Parses a body and publishes its events.
-    fn submit(
-        &self,
-        headers: &HeaderMap,
-        query: Option<&str>,
-        body: &ReceivedBody,
-    ) -> Result<Submission, Problem> {
-        let (events, is_batch) = match parse::parse(headers, query, &body.bytes)? {
-            ParsedBody::One(event) => (vec![event], false),
-            ParsedBody::Batch(events) => (events, true),
-        };
-        let (receipts, refused) = self.published.publish(&self.backend, &events);
-        Ok(Submission { receipts, refused, total: events.len(), is_batch })
+    /// Notes the outcome of a request, of whose `durable` events some are new.
+    fn count(&self, failed: Option<AppendError>, are_new: u64, durable: u64) {
+        self.shortage.note(failed, are_new);
+        self.streams.metrics.published.inc_by(are_new);
+        self.streams.metrics.deduplicated.inc_by(durable - are_new);
+    }
+
+    /// Adds the trouble of the node to the problem of an unconfirmed event.
+    fn with_cause(&self, error: AppendError, mut problem: Problem) -> Problem {
+        let health = self.backend.health().filter(|_| error == AppendError::Unconfirmed);
+        if let Some(why) = health.as_ref().and_then(|health| health.trouble()) {
+            problem.detail = format!("{}. Cause: {why}", problem.detail);
+        }
+        problem
     }
 }
 

@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 use strandline::AppendError;
 use strandline_core::{EventDraft, EventFraming, Framing as _, PAYLOAD_BYTES_MAX};
 
+use super::atomic::Atomic;
 use super::validate;
 use crate::cloud_event::{CloudEvent, Members};
 use crate::parameters::{Parameters, header};
@@ -32,12 +33,20 @@ pub(crate) struct Incoming {
 }
 
 /// The query parameters of a request to publish.
-const KNOWN: &[&str] = &["type", "source", "domain"];
+pub(super) const KNOWN: &[&str] =
+    &["type", "source", "domain", "atomic", "unchanged_after", "unchanged_source"];
 const SUPPORTED_TYPES: &str = "use application/cloudevents+json, application/cloudevents-batch+json, headers `ce-...`, or application/json with ?type= and ?source=";
 
-/// The events of one request.
+/// A request to publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ParsedBody {
+pub(crate) struct Publication {
+    pub(crate) events: Vec<Incoming>,
+    /// Whether the body is an array.
+    pub(super) is_batch: bool,
+    pub(super) atomic: Option<Atomic>,
+}
+
+enum ParsedBody {
     One(Incoming),
     Batch(Vec<Incoming>),
 }
@@ -80,9 +89,17 @@ impl Incoming {
     }
 }
 
-/// Parses the events of a request.
-pub(crate) fn parse(headers: &HeaderMap, query: Option<&str>, body: &[u8]) -> Result<ParsedBody, Problem> {
+/// Parses a request.
+pub(crate) fn parse(headers: &HeaderMap, query: Option<&str>, body: &[u8]) -> Result<Publication, Problem> {
     let parameters = Parameters::parse(query, KNOWN)?;
+    let (events, is_batch) = match parse_body(headers, &parameters, body)? {
+        ParsedBody::One(event) => (vec![event], false),
+        ParsedBody::Batch(events) => (events, true),
+    };
+    Ok(Publication { atomic: Atomic::parse(&parameters, &events)?, events, is_batch })
+}
+
+fn parse_body(headers: &HeaderMap, parameters: &Parameters, body: &[u8]) -> Result<ParsedBody, Problem> {
     let domain = parameters.domain()?;
     let content_type = header(headers, "Content-Type")?;
     check_encoding(headers)?;
@@ -92,7 +109,7 @@ pub(crate) fn parse(headers: &HeaderMap, query: Option<&str>, body: &[u8]) -> Re
         "application/cloudevents+json" => Ok(ParsedBody::One(Incoming::structured(text(body)?, domain)?)),
         "application/cloudevents-batch+json" => batch(text(body)?, domain).map(ParsedBody::Batch),
         _ if is_binary => binary(headers, content_type, body, domain).map(ParsedBody::One),
-        "application/json" | "text/json" => plain(&parameters, text(body)?, domain).map(ParsedBody::One),
+        "application/json" | "text/json" => plain(parameters, text(body)?, domain).map(ParsedBody::One),
         "" => Err(Problem::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             format!("the request has no content type; {SUPPORTED_TYPES}"),

@@ -1,6 +1,7 @@
 //! Tests the bus over HTTP, from the perspective of its clients.
 #![allow(clippy::unwrap_used, reason = "a test fails at the first error")]
 
+mod atomic; // Atomic batches and conditions.
 mod deprecated; // The names and requests of 249e39d.
 mod fetching; // Pages of past events.
 mod following; // Streams of events, and the client that reads them.

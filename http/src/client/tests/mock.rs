@@ -17,6 +17,7 @@ pub(super) enum Reply {
     Silence,
     Status(u16),
     Json(&'static str),
+    Problem(u16, &'static str),
     /// The same after this many seconds.
     Slow(u64, &'static str),
     /// These messages, then heartbeats.
@@ -60,6 +61,7 @@ impl Mock {
         let (status, body) = match reply {
             Reply::Silence => return std::future::pending().await,
             Reply::Status(status) => (status, ""),
+            Reply::Problem(status, body) => (status, body),
             Reply::Json(body) => (200, body),
             Reply::Slow(seconds, body) => {
                 sleep(Duration::from_secs(seconds)).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Client, ClientError, Received, SubscribeRequest, Subscriber};
-use mock::Reply::{self, Events, Json, Silence, Slow, Status};
+use mock::Reply::{self, Events, Json, Problem, Silence, Slow, Status};
 use mock::nodes;
 
 const LONG: Duration = Duration::from_secs(300);
@@ -89,6 +89,42 @@ async fn a_refusal_after_a_lost_answer_is_reported_as_uncertain() {
     for (status, is_certain) in [(401, false), (400, true)] {
         let error = nodes([&[Silence], &[Status(status)]]).0.publish("").await.unwrap_err();
         assert_eq!(error.status().is_some(), is_certain, "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_keeps_its_condition_at_the_next_node_and_a_conflict_is_final() {
+    let conflict = Problem(409, r#"{"detail":"","conflict":9}"#);
+    let (client, [_, b]) = nodes([&[Silence], &[Json(r#"{"sequences":[7,8]}"#)]]);
+    assert_eq!(client.publish_if(&["/a"], 6, &["1", "2"]).await.unwrap(), 7..9);
+    assert_eq!((b.count("?atomic=true&unchanged_source=%2Fa&unchanged_after=6 "), b.count("[1,2]")), (1, 1));
+    let error = nodes([&[Silence], &[conflict]]).0.publish_if(&[], 6, &["1"]).await.unwrap_err();
+    assert!(matches!(error, ClientError::Conflict { sequence: 9 }), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_other_refusal_of_a_batch_after_a_lost_answer_is_uncertain() {
+    for status in [400, 409, 410, 413, 501] {
+        let several = nodes([&[Silence], &[Status(status)]]).0;
+        for client in [several, nodes([&[Silence, Status(status)]]).0] {
+            let error = client.publish_atomic(&["1"]).await.unwrap_err();
+            assert!(matches!(error, ClientError::Connection(_)), "{error}");
+        }
+    }
+    let error = nodes([&[Status(507)]]).0.publish_atomic(&["1"]).await.unwrap_err();
+    assert_eq!(error.status().unwrap(), 507);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_batches_is_not_believed_to_be_atomic() {
+    let older = Problem(400, r#"{"detail":"there is no parameter `atomic`; use type, source, domain"}"#);
+    for (reply, words) in [
+        (older, "upgrade it"),
+        (Json(r#"{"sequences":[7,9]}"#), "not adjacent"),
+        (Json(r#"{"sequences":[]}"#), "not adjacent"),
+    ] {
+        let error = nodes([&[reply]]).0.publish_atomic(&["1", "2"]).await.unwrap_err();
+        assert!(error.to_string().contains(words), "{error}");
     }
 }
 

@@ -1,0 +1,161 @@
+//! Publishes events and atomic batches, and repeats a request whose answer is lost.
+
+use std::ops::Range;
+
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::backoff::Backoff;
+use super::route::Failed;
+use super::{Client, ClientError};
+
+/// The maximum number of attempts to publish to a single server.
+const TRIES_MAX: u32 = 8;
+
+/// The answer to a published event.
+#[derive(Deserialize)]
+struct Published {
+    sequence: u64,
+}
+
+/// The answer to a published batch.
+#[derive(Deserialize)]
+struct PublishedBatch {
+    sequences: Vec<u64>,
+}
+
+impl Client {
+    /// Publishes a CloudEvent in JSON, waits until it is durable and returns its sequence number. If the
+    /// answer is lost, the client sends the event again. The server recognises it by source and id, and
+    /// stores it only once.
+    ///
+    /// # Errors
+    /// Returns a [`ClientError`] if the server refuses the event or does not answer. After
+    /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), the event may have been
+    /// published.
+    pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
+        let body = Bytes::copy_from_slice(event.as_bytes());
+        match self.post_events("/v1/events", "application/cloudevents+json", body).await {
+            Ok(Published { sequence }) => Ok(sequence),
+            // A refusal of the event itself proves that no node has stored it.
+            Err(Failed { last, .. })
+                if !self.nodes.are_several()
+                    || matches!(
+                        last.status(),
+                        Some(StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE)
+                    ) =>
+            {
+                Err(last)
+            }
+            Err(failed) => Err(failed.into_publish_error()),
+        }
+    }
+
+    /// Publishes CloudEvents in JSON as one atomic batch: the bus stores all of them with adjacent numbers, or
+    /// none. Waits until they are durable, and returns their numbers. If the answer is lost, the client sends
+    /// the batch again, and the server stores it only once.
+    ///
+    /// # Errors
+    /// Returns a [`ClientError`] if the server refuses the batch or does not answer. A server or a cluster
+    /// without atomic batches refuses it. After [`Connection`](ClientError::Connection) or
+    /// [`Http`](ClientError::Http), the whole batch may have been published. Send the same events again to find
+    /// out.
+    pub async fn publish_atomic(&self, events: &[impl AsRef<str> + Sync]) -> Result<Range<u64>, ClientError> {
+        self.post_batch("/v1/events?atomic=true", batch_body(events)).await
+    }
+
+    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if no event of `sources` has a
+    /// higher number than `unchanged_after`. If `sources` is empty, the server checks the sources of `events`.
+    /// A repetition of a stored batch returns its numbers, and is not a conflict.
+    ///
+    /// ```no_run
+    /// use strandline_http::client::{Client, ClientError};
+    ///
+    /// # async fn withdraw(client: Client) -> Result<(), ClientError> {
+    /// let debit = r#"{"specversion":"1.0","id":"t-9","source":"/accounts/7","type":"debited","data":30}"#;
+    /// match client.publish_if(&["/accounts/7"], 41, &[debit]).await {
+    ///     Ok(numbers) => println!("stored as event {}", numbers.start),
+    ///     Err(ClientError::Conflict { sequence }) => println!("read event {sequence}, and decide again"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Conflict`] if there is such an event. Other errors are those of `publish_atomic`.
+    pub async fn publish_if(
+        &self,
+        sources: &[&str],
+        unchanged_after: u64,
+        events: &[impl AsRef<str> + Sync],
+    ) -> Result<Range<u64>, ClientError> {
+        let query = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(sources.iter().map(|source| ("unchanged_source", source)))
+            .append_pair("unchanged_after", &unchanged_after.to_string())
+            .finish();
+        self.post_batch(&format!("/v1/events?atomic=true&{query}"), batch_body(events)).await
+    }
+
+    /// The terms are in the query, because every earlier server refuses a parameter that it does not know.
+    async fn post_batch(&self, path: &str, body: Bytes) -> Result<Range<u64>, ClientError> {
+        let answer = self.post_events(path, "application/cloudevents-batch+json", body).await;
+        let PublishedBatch { sequences } = answer.map_err(|mut failed| {
+            if let ClientError::Refused { detail, .. } = &mut failed.last
+                && detail.starts_with("there is no parameter `atomic`")
+            {
+                *detail = "this server has no atomic batches or conditions; upgrade it".into();
+            }
+            failed.into_publish_error()
+        })?;
+        let numbers =
+            sequences.first().map_or(0..0, |first| *first..first.saturating_add(sequences.len() as u64));
+        if numbers.is_empty() || !numbers.clone().eq(sequences) {
+            return Err(ClientError::Answer("the numbers of an atomic batch are not adjacent".into()));
+        }
+        Ok(numbers)
+    }
+
+    /// Sends events until a server has answered, or until a further attempt is useless.
+    async fn post_events<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        content_type: &str,
+        body: Bytes,
+    ) -> Result<T, Failed> {
+        let attempt = |node| {
+            let head = self.request(node, Method::POST, path).header(CONTENT_TYPE, content_type);
+            let answer = self.answer(node, head, body.clone());
+            async {
+                serde_json::from_slice(&answer.await?).map_err(|error| ClientError::Answer(error.to_string()))
+            }
+        };
+        if self.nodes.are_several() {
+            return self.at_any_node(attempt).await;
+        }
+        let (mut backoff, mut tries, mut is_uncertain) = (Backoff::new(self.seed), 0, false);
+        loop {
+            let last = match attempt(0).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            // A full disk of a single server has stored nothing.
+            is_uncertain |= last.may_take_effect() && last.status() != Some(StatusCode::INSUFFICIENT_STORAGE);
+            tries += 1;
+            if !last.is_temporary() || tries == TRIES_MAX {
+                return Err(Failed { last, is_uncertain });
+            }
+            if tries == 1 {
+                tracing::warn!("{last}; trying to publish again for a few seconds");
+            }
+            backoff.pause().await;
+        }
+    }
+}
+
+fn batch_body(events: &[impl AsRef<str>]) -> Bytes {
+    format!("[{}]", events.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(",")).into()
+}

@@ -1,0 +1,121 @@
+//! Publishes the events of a request as one atomic batch, perhaps under a condition.
+
+use std::ops::Range;
+
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use strandline::AppendError;
+use strandline_core::{Condition, DraftError, Filter, Seq, Unmet};
+
+use super::parse::{Incoming, KNOWN};
+use crate::backend::Backend;
+use crate::history;
+use crate::parameters::{Parameters, sequence};
+use crate::problem::Problem;
+
+/// The reason why an atomic batch was not published.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BatchError {
+    /// The bus refused the batch, or could not store it.
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    /// An event has the source and the `id` of a retained event, or of an earlier one in the batch. The batch as
+    /// a whole is not a repetition.
+    #[error(
+        "event {index} of the batch, counted from 0, has the source and id of another event, but the batch as a whole was not published before; give each new event its own id"
+    )]
+    Duplicate {
+        /// The position of the event in the batch, counted from 0.
+        index: usize,
+    },
+    /// The backend does not implement [`Backend::publish_atomic`].
+    #[error(
+        "the backend of this server has no atomic batches or conditions; implement `Backend::publish_atomic`, or forward it to the bus"
+    )]
+    NotImplemented,
+}
+
+/// The numbers of a batch, and whether this request has published it.
+pub(super) type Outcome = Result<(Range<Seq>, bool), BatchError>;
+
+/// The terms of an atomic request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Atomic {
+    pub(super) condition: Option<Condition>,
+}
+
+impl Atomic {
+    /// Parses the parameters. Returns `None` if the request is not atomic.
+    pub(super) fn parse(parameters: &Parameters, events: &[Incoming]) -> Result<Option<Self>, Problem> {
+        let after = parameters.one("unchanged_after")?.map(|value| {
+            sequence("unchanged_after", value).map_err(|_| {
+                Problem::bad("`unchanged_after` is not a sequence number; use the number of the last event that you have read, or 0 if there was none")
+            })
+        });
+        let (after, named) = (after.transpose()?, parameters.texts("unchanged_source")?);
+        if after.is_none() && !named.is_empty() {
+            return Err(Problem::bad("`unchanged_source` has no effect alone; add `unchanged_after`"));
+        }
+        match (parameters.one("atomic")?, after) {
+            (None | Some("false"), None) => return Ok(None),
+            (None | Some("true"), _) => {}
+            (Some("false"), Some(_)) => {
+                return Err(Problem::bad(
+                    "`unchanged_after` makes the request atomic; remove `atomic=false`",
+                ));
+            }
+            (Some(_), _) => {
+                return Err(Problem::bad("the parameter `atomic` is not valid; use `true` or `false`"));
+            }
+        }
+        if events.is_empty() {
+            return Err(AppendError::Draft(DraftError::EmptyBatch).into());
+        }
+        let sources = if named.is_empty() { events.iter().map(Incoming::source).collect() } else { named };
+        let filter = || sources.iter().fold(Filter::all(), |filter, source| filter.source(source));
+        Ok(Some(Self { condition: after.map(|after| Condition::unchanged(filter(), after)) }))
+    }
+
+    /// The number of the condition.
+    pub(super) fn after(&self) -> Option<Seq> {
+        self.condition.as_ref().map(Condition::after)
+    }
+
+    /// Refuses a condition whose number belongs to other events, because the bus was restored since.
+    pub(super) fn check_history(&self, backend: &impl Backend, headers: &HeaderMap) -> Result<(), Problem> {
+        let Some(after) = self.after() else { return Ok(()) };
+        match history::followed(headers, None, KNOWN)? {
+            Some(history) if !backend.shares_history(history, after) => Err(Problem::new(
+                StatusCode::GONE,
+                format!(
+                    "the events up to {after} differ from those in the history {history}, because the bus was restored or replaced; read the events again"
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Reports a conflict only if it proves that the batch was never stored. The bus has forgotten the ids of the
+/// events before `first`, so an earlier attempt may be among them.
+pub(super) fn proven(error: BatchError, after: Option<Seq>, first: Seq) -> BatchError {
+    match (error, after) {
+        (BatchError::Append(AppendError::Conflict { .. }), Some(after)) if first > after.next() => {
+            AppendError::Undecidable(Unmet::Unknown { through: first.previous() }).into()
+        }
+        _ => error,
+    }
+}
+
+/// Returns the answer to a batch that was not published.
+pub(super) fn refusal(error: BatchError, problem: impl FnOnce(AppendError) -> Problem) -> Response {
+    match error {
+        BatchError::Append(error @ AppendError::Conflict { seq }) => problem(error).with_conflict(seq),
+        BatchError::Append(error) => problem(error).into_response(),
+        BatchError::Duplicate { .. } => Problem::new(StatusCode::CONFLICT, error.to_string()).into_response(),
+        BatchError::NotImplemented => {
+            Problem::new(StatusCode::NOT_IMPLEMENTED, error.to_string()).into_response()
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Requests that overlap. The runtime has one thread, so an outcome is recorded only when the test waits.
+
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderValue};
+use strandline::bus::EventBus;
+use strandline_core::{EventDraft, Filter};
+use tempfile::TempDir;
+
+use super::*;
+use crate::publish::parse::parse;
+
+fn events(ids: &[u8]) -> Vec<Incoming> {
+    let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
+    let body = format!("[{}]", ids.iter().map(event).collect::<Vec<_>>().join(","));
+    let batch = HeaderValue::from_static("application/cloudevents-batch+json");
+    parse(&HeaderMap::from_iter([(CONTENT_TYPE, batch)]), None, body.as_bytes()).unwrap().events
+}
+
+/// A bus whose event 1 has the source `/a`.
+struct Bus(Arc<Published>, EventBus, #[expect(dead_code, reason = "deleted last")] TempDir);
+
+impl Bus {
+    fn new() -> Self {
+        let root = TempDir::new().unwrap();
+        let bus = EventBus::open(root.path()).unwrap();
+        bus.publish(EventDraft::new("t", "/a", b"0")).unwrap();
+        Self(Arc::default(), bus, root)
+    }
+
+    fn attempt(&self, ids: &[u8], after: u64) -> Attempt {
+        let condition = Condition::unchanged(Filter::all().source("/a"), Seq::new(after));
+        self.0.publish_atomic(&self.1, &events(ids), Some(&condition))
+    }
+
+    fn submit(&self, ids: &[u8], after: u64) -> Decided {
+        let Attempt::Submitted(decided) = self.attempt(ids, after) else { panic!("not submitted") };
+        decided
+    }
+
+    async fn wait_for_other(&self, ids: &[u8], after: u64) {
+        let Attempt::Blocked(other) = self.attempt(ids, after) else { panic!("not blocked") };
+        other.await;
+    }
+}
+
+const CONFLICT: BatchError = BatchError::Append(AppendError::Conflict { seq: Seq::new(1) });
+
+#[tokio::test]
+async fn the_repetition_of_a_batch_in_flight_gets_its_numbers() {
+    let (bus, numbers) = (Bus::new(), Seq::new(2)..Seq::new(4));
+    let first = bus.submit(&[1, 2], 1);
+    bus.wait_for_other(&[1, 2], 1).await;
+    assert!(matches!(bus.attempt(&[1, 2], 1), Attempt::Done(Ok((found, false))) if found == numbers));
+    assert_eq!(first.await, Ok(Ok((numbers, true))));
+}
+
+#[tokio::test]
+async fn a_batch_does_not_inherit_the_conflict_of_another_with_the_same_ids() {
+    let bus = Bus::new();
+    let stale = bus.submit(&[1, 2], 0);
+    bus.wait_for_other(&[1, 2], 1).await;
+    assert_eq!(bus.submit(&[1, 2], 1).await, Ok(Ok((Seq::new(2)..Seq::new(4), true))));
+    assert_eq!(stale.await, Ok(Err(CONFLICT)));
+}
+
+#[tokio::test]
+async fn a_plain_batch_keeps_its_order_and_does_not_inherit_a_conflict() {
+    let (bus, plain, mut progress) = (Bus::new(), events(&[1, 2, 3]), Progress::new());
+    drop(bus.submit(&[2], 0));
+    let stale = bus.0.publish(&bus.1, &plain, &mut progress).unwrap();
+    assert_eq!((progress.receipts.len(), stale.await), (1, Ok(Err(CONFLICT))));
+    assert!(bus.0.publish(&bus.1, &plain, &mut progress).is_none());
+    let outcomes = futures_util::future::join_all(progress.receipts.into_iter().map(Receipt::wait)).await;
+    assert_eq!(outcomes, [2, 3, 4].map(|seq| Ok((Seq::new(seq), true))));
+}
+
+#[tokio::test]
+async fn a_batch_is_refused_once_a_plain_request_has_stored_a_part_of_it() {
+    let bus = Bus::new();
+    assert!(bus.0.publish(&bus.1, &events(&[2]), &mut Progress::new()).is_none());
+    bus.wait_for_other(&[1, 2], 2).await;
+    assert!(matches!(bus.attempt(&[1, 2], 2), Attempt::Done(Err(BatchError::Duplicate { index: 1 }))));
+}

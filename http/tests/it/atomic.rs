@@ -1,0 +1,143 @@
+//! Tests atomic batches and conditions.
+
+use serde_json::json;
+use strandline::Seq;
+use strandline_http::client::ClientError;
+
+use crate::server::{Answer, Running, with_server};
+
+const BATCH: &str = "Content-Type: application/cloudevents-batch+json";
+
+/// Returns the event `a1`, which has the source `/a` and the id `a1`.
+fn event(name: &str) -> String {
+    format!(r#"{{"specversion":"1.0","id":"{name}","source":"/{}","type":"t"}}"#, &name[..1])
+}
+
+fn body(names: &str) -> String {
+    format!("[{}]", names.split_whitespace().map(event).collect::<Vec<_>>().join(","))
+}
+
+async fn post(running: &Running, query: &str, names: &str) -> Answer {
+    running.send("POST", &format!("/v1/events?{query}"), &[BATCH], body(names).as_bytes()).await
+}
+
+#[track_caller]
+fn assert_stored(answer: &Answer, status: u16, sequences: &[u64]) {
+    assert_eq!((answer.status, answer.json()), (status, json!({ "sequences": sequences })));
+}
+
+#[track_caller]
+fn assert_conflict(answer: &Answer, event: u64) {
+    answer.refuses(409, &format!("event {event} "));
+    assert_eq!(answer.json()["conflict"], event);
+}
+
+#[test]
+fn only_a_complete_repetition_of_an_atomic_batch_gets_its_numbers() {
+    with_server(|running| async move {
+        assert_stored(&post(&running, "atomic=true", "a1 b1 a2").await, 201, &[1, 2, 3]);
+        assert_eq!(running.bus.events().view().batch_start(Seq::new(3)), Seq::new(1));
+        let running = running.restart().await;
+        assert_stored(&post(&running, "atomic=true", "a1 b1 a2").await, 200, &[1, 2, 3]);
+        for (names, index) in [("a3 b1", 1), ("a2 a3", 0), ("a1 a2", 0), ("b1 a1", 0), ("a3 a4 a3", 2)] {
+            let answer = post(&running, "atomic=true", names).await;
+            answer.refuses(409, &format!("event {index} of the batch"));
+            assert_eq!(answer.json().get("conflict"), None, "reading again would not help");
+        }
+        assert_stored(&post(&running, "atomic=false", "a3 b1").await, 201, &[4, 2]);
+    });
+}
+
+#[test]
+fn a_condition_covers_the_written_or_the_named_sources() {
+    with_server(|running| async move {
+        assert_stored(&post(&running, "unchanged_after=0", "a1").await, 201, &[1]);
+        assert_stored(&post(&running, "unchanged_after=0", "b1").await, 201, &[2]);
+        assert_conflict(&post(&running, "unchanged_after=1", "a2 b2").await, 2);
+        assert_conflict(
+            &post(&running, "unchanged_after=1&unchanged_source=/c&unchanged_source=/b", "a2").await,
+            2,
+        );
+        let query = "unchanged_after=1&unchanged_source=/a";
+        assert_stored(&post(&running, query, "a2 b2").await, 201, &[3, 4]);
+        assert_stored(&post(&running, query, "a2 b2").await, 200, &[3, 4]);
+
+        // Without an id, the server cannot recognise a repetition.
+        let path = "/v1/events?type=t&source=/a&unchanged_after=3";
+        let plain = || running.send("POST", path, &["Content-Type: application/json"], b"1");
+        assert_eq!(plain().await.json(), json!({"sequence": 5}));
+        assert_conflict(&plain().await, 5);
+    });
+}
+
+#[test]
+fn a_condition_that_cannot_be_checked_is_not_a_conflict() {
+    with_server(|running| async move {
+        assert_stored(&post(&running, "", "a1 a2 a3").await, 201, &[1, 2, 3]);
+        post(&running, "unchanged_after=4", "b1").await.refuses(422, "the last event, which is 3");
+        running.bus.trim_to(Seq::new(3)).unwrap();
+        post(&running, "unchanged_after=1", "b1").await.refuses(410, "up to 2 were trimmed");
+        // Event 3 conflicts, but this request may repeat event 2.
+        post(&running, "unchanged_after=1", "a2").await.refuses(410, "up to 2 were trimmed");
+        assert_conflict(&post(&running, "unchanged_after=2", "a4").await, 3);
+
+        let history = running.bus.history().unwrap().to_string();
+        let other = history.chars().map(|digit| if digit == '1' { '2' } else { '1' }).collect();
+        for (history, status) in [(other, 410), (history, 201)] {
+            let (header, body) = (format!("Strandline-History: {history}"), body("b1"));
+            let answer = running
+                .send("POST", "/v1/events?unchanged_after=3", &[BATCH, &header], body.as_bytes())
+                .await;
+            assert_eq!(answer.status, status, "{answer:?}");
+        }
+    });
+}
+
+#[test]
+fn a_bad_atomic_request_stores_nothing() {
+    with_server(|running| async move {
+        for (query, names, words) in [
+            ("atomic", "a1", "use `true` or `false`"),
+            ("atomic=1&unchanged_after=0", "a1", "use `true` or `false`"),
+            ("atomic=true&atomic=false", "a1", "present twice"),
+            ("atomic=false&unchanged_after=0", "a1", "remove `atomic=false`"),
+            ("unchanged_after=", "a1", "not a sequence number"),
+            ("unchanged_after=-1", "a1", "not a sequence number"),
+            ("unchanged_after=0&unchanged_after=1", "a1", "present twice"),
+            ("unchanged_after=0&unchanged_source=", "a1", "`unchanged_source` is empty"),
+            ("atomic=true&unchanged_source=/a", "a1", "add `unchanged_after`"),
+            ("atomic=true", "", "batch is empty"),
+            ("unchanged_after=0", "", "batch is empty"),
+        ] {
+            post(&running, query, names).await.refuses(400, words);
+        }
+        let long = |name| event(name).replace('}', &format!(r#","data":"{}"}}"#, "x".repeat(8 << 20)));
+        let body = format!("[{},{}]", long("a1"), long("a2"));
+        let answer = running.send("POST", "/v1/events?atomic=true", &[BATCH], body.as_bytes()).await;
+        answer.refuses(413, "but the limit is ");
+        assert_stored(&post(&running, "atomic=true", "a1 a2").await, 201, &[1, 2]);
+    });
+}
+
+#[test]
+fn of_clients_with_the_same_condition_one_succeeds() {
+    with_server(|running| async move {
+        let client = running.client();
+        assert_eq!(client.publish_atomic(&[event("a0"), event("b0")]).await.unwrap(), 1..3);
+        let batches: Vec<_> =
+            (1..=8).map(|id| [event(&format!("a{id}")), event(&format!("c{id}"))]).collect();
+        // In the second round, each client repeats its request.
+        for _ in 0..2 {
+            let attempts = batches.iter().map(|batch| client.publish_if(&["/a", "/d&e"], 1, batch));
+            let (stored, refused): (Vec<_>, Vec<_>) =
+                futures_util::future::join_all(attempts).await.into_iter().partition(Result::is_ok);
+            assert!(matches!(&stored[..], [Ok(numbers)] if *numbers == (3..5)), "{stored:?}");
+            assert!(
+                refused.iter().all(|it| matches!(it, Err(ClientError::Conflict { sequence: 3 }))),
+                "{refused:?}"
+            );
+        }
+        let refused = client.publish_if(&[], 1, &[event("b1")]).await;
+        assert!(matches!(refused, Err(ClientError::Conflict { sequence: 2 })), "{refused:?}");
+    });
+}
