@@ -1,0 +1,77 @@
+//! Tests of the bank without real files: in memory, and on a disk that crashes at every byte.
+
+use strandline::{Config, Directory, Seq};
+use strandline_sim::disk::SimDisk;
+use strandline_sim::{Application, Options, Promises, explore_application};
+use tokio::runtime::Builder;
+use tokio::task::JoinSet;
+
+use crate::bank::{Bank, BankError};
+
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    Builder::new_current_thread().build().expect("a runtime").block_on(work)
+}
+
+/// Opens two accounts and moves money between them.
+struct Transfers;
+
+impl Application for Transfers {
+    /// The number of a stored credit.
+    type Promise = Seq;
+
+    fn run(&self, disk: SimDisk, promises: &mut Promises<Seq>) {
+        let bank = Bank::open(&Directory::on(disk), Config { preallocate_bytes: 512, ..Config::default() });
+        let bank = bank.expect("an empty disk opens");
+        block_on(async {
+            bank.open_account("ann", 100).await?;
+            bank.open_account("bob", 0).await?;
+            for (from, to, amount) in [("ann", "bob", 70), ("bob", "ann", 20)] {
+                promises.promise(bank.transfer(from, to, amount, "rent").await?);
+            }
+            Ok::<_, BankError>(())
+        })
+        .expect("the disk works");
+    }
+
+    fn check(&self, disk: SimDisk, promised: &[Seq]) -> Result<(), String> {
+        let bank = Bank::open(&Directory::on(disk), Config { preallocate_bytes: 0, ..Config::default() });
+        let bank = bank.map_err(|error| error.to_string())?;
+        if let Some(lost) = promised.iter().find(|credit| **credit >= bank.journal.durable_end()) {
+            return Err(format!("the transfer that ends with event {lost} is lost"));
+        }
+        let sum = block_on(async {
+            bank.open_account("ann", 100).await?;
+            bank.open_account("bob", 0).await?;
+            Ok::<_, BankError>(bank.load("ann").await?.0 + bank.load("bob").await?.0)
+        });
+        match sum {
+            Ok(100) => Ok(()),
+            other => Err(format!("the sum is {other:?}")),
+        }
+    }
+}
+
+#[test]
+fn the_sum_survives_a_crash_at_every_byte() {
+    let options = Options { deeper_every: 0, ..Options::default() };
+    let statistics = explore_application(&Transfers, 64, options).unwrap_or_else(|loss| panic!("{loss}"));
+    assert!(statistics.states > 500, "{statistics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn eight_writers_never_overdraw_one_account() -> anyhow::Result<()> {
+    let bank = Bank::open(&Directory::in_memory(), Config::default())?;
+    bank.open_account("ann", 100).await?;
+    bank.open_account("bob", 0).await?;
+    let drain = |bank: Bank| async move {
+        loop {
+            if let Err(error) = bank.transfer("ann", "bob", 3, "").await {
+                return error;
+            }
+        }
+    };
+    let errors = (0..8).map(|_| drain(bank.clone())).collect::<JoinSet<_>>().join_all().await;
+    assert!(errors.iter().all(|error| matches!(error, BankError::TooLittle(_))), "{errors:?}");
+    assert_eq!((bank.load("ann").await?.0, bank.load("bob").await?.0), (1, 99));
+    Ok(bank.journal.close_async().await?)
+}

@@ -1,0 +1,95 @@
+//! An account service on tokio. Eight tasks move money between eight accounts until the transfers are done or
+//! you press Ctrl-C. Kill it at any time: the sum of all balances stays 8,000.
+//!
+//! ```sh
+//! cargo run --release -p strandline-examples --bin accounts -- ./accounts --transfers 1000
+//! ```
+
+mod balances;
+mod bank;
+#[cfg(test)]
+mod crash_tests;
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+use clap::Parser;
+use strandline::{Config, Directory};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use balances::Balances;
+use bank::{Bank, BankError};
+
+const ACCOUNTS: u32 = 8;
+const OPENING_BALANCE: i64 = 1_000;
+
+#[derive(Clone, Parser)]
+struct Flags {
+    /// Directory of the journal; created if it is missing
+    directory: PathBuf,
+    /// Number of transfers to try
+    #[arg(long, default_value_t = 1_000)]
+    transfers: u32,
+    /// Length of the memo of each transfer
+    #[arg(long, default_value_t = 0)]
+    memo_bytes: usize,
+}
+
+fn account(number: u32) -> String {
+    format!("/accounts/{}", number % ACCOUNTS)
+}
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let flags = Flags::parse();
+    let bank = Bank::open(&Directory::open(&flags.directory)?, Config::default())?;
+    let (table, balances) = watch::channel(Balances::new());
+    let read_model = tokio::spawn(balances::follow(bank.journal.clone(), table));
+
+    let served = serve(&bank, &flags).await;
+
+    // The writers have stopped. The close lets the read model end after the last event.
+    bank.journal.close_async().await?;
+    read_model.await??;
+    served?;
+    let balances = balances.borrow();
+    let summary = serde_json::json!({ "sum": balances.values().sum::<i64>(), "balances": *balances });
+    Ok(writeln!(io::stdout(), "{summary}")?)
+}
+
+/// Runs the writers until they are done, one of them fails, or the user interrupts them.
+async fn serve(bank: &Bank, flags: &Flags) -> anyhow::Result<()> {
+    for number in 0..ACCOUNTS {
+        bank.open_account(&account(number), OPENING_BALANCE).await?;
+    }
+    let mut writers: JoinSet<_> =
+        (0..ACCOUNTS).map(|writer| write(bank.clone(), flags.clone(), writer)).collect();
+    let all_done = async {
+        while let Some(done) = writers.join_next().await {
+            done??;
+        }
+        Ok(())
+    };
+    let result = tokio::select! {
+        result = all_done => result,
+        interrupted = tokio::signal::ctrl_c() => interrupted.map_err(Into::into),
+    };
+    // A cancelled transfer is stored whole or not at all.
+    writers.shutdown().await;
+    result
+}
+
+/// Makes every eighth transfer, and prints the number of each durable one.
+async fn write(bank: Bank, flags: Flags, writer: u32) -> anyhow::Result<()> {
+    let memo = "m".repeat(flags.memo_bytes);
+    for number in (writer..flags.transfers).step_by(ACCOUNTS as usize) {
+        let mixed = number.wrapping_mul(0x9e37_79b9);
+        match bank.transfer(&account(mixed >> 29), &account(mixed >> 20), 1 + mixed % 400, &memo).await {
+            Ok(credit) => writeln!(io::stdout(), r#"{{"stored":{credit}}}"#)?,
+            Err(BankError::TooLittle(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
