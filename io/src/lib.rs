@@ -122,6 +122,7 @@ pub use crate::deprecated::{Cut, OfflineStep, Pcpj, Pryj, PryjRecord, config};
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 #[doc = include_str!("../../docs/journal.md")]
+#[doc = include_str!("../../docs/event-sourcing.md")]
 #[doc = include_str!("../../docs/event-bus.md")]
 #[doc = include_str!("../../docs/sessions.md")]
 struct Readme;

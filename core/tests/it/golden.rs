@@ -2,7 +2,7 @@
 //! bytes.
 
 use strandline_core::{
-    Bounds, Event, EventDraft, EventFraming, Frame, Framing, Mark, OpaqueRecord, RecordFraming, Seq,
+    Bounds, Event, EventDraft, EventFraming, Frame, Framing, Links, Mark, OpaqueRecord, RecordFraming, Seq,
     Timestamp,
 };
 
@@ -171,4 +171,32 @@ fn zeros_are_not_a_valid_frame() {
         assert!(!matches!(RecordFraming::check(RecordFraming::layout(2), &zeros[..16]), Frame::Record(..)));
         assert_eq!(EventFraming::bounds(&zeros), Bounds::Unreadable);
     }
+}
+
+#[test]
+fn an_atomic_batch_has_the_documented_bytes() {
+    let golden = bytes(
+        "50 52 59 4a 03 00 03 00    magic, and version 3 twice
+         07 00 00 00 00 00 00 00    first sequence number 7
+         02 00 00 40                payload of 2 bytes; a record follows
+         07 00 00 00 00 00 00 00    sequence number 7
+         68 69 a1 3f 4c d2          hi, CRC
+         02 00 00 20                payload of 2 bytes; a record precedes
+         08 00 00 00 00 00 00 00    sequence number 8
+         68 6f 59 45 c3 01          ho, CRC
+         50 43 50 4a 03 03          an event of version 3 and domain 3
+         04 00 02 00 07 00 00 60    its lengths; events precede and follow
+         01 00 00 00 00 00 00 00    sequence number 1
+         00 68 e5 cf 8b 01 00 00    the timestamp
+         bd cc 2f 6d                CRC
+         74 69 63 6b 2f 61          tick, /a
+         7b 22 6e 22 3a 31 7d       the payload",
+    );
+    let (mut out, layout) = (bytes::BytesMut::new(), RecordFraming::layout(3));
+    RecordFraming::encode_header(3, Seq::new(7), &mut out);
+    RecordFraming::encode_linked((layout, Links::at(0, 2)), Seq::new(7), NOW, b"hi", &mut out);
+    RecordFraming::encode_linked((layout, Links::at(1, 2)), Seq::new(8), NOW, b"ho", &mut out);
+    let event = EventDraft { domain: 3, ..EventDraft::new("tick", "/a", br#"{"n":1}"#) };
+    EventFraming::encode_linked((layout, Links::at(1, 3)), Seq::new(1), NOW, event, &mut out);
+    assert_eq!(out, golden);
 }
