@@ -1,6 +1,6 @@
 //! The interface between the server and a bus. The bus runs on threads with a real disk, or in a simulation.
 
-use std::future::{Future, poll_fn};
+use std::future::Future;
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use strandline::bus::{
 use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, ReadStep, ReadUpTo, Ticket};
 use strandline_core::cluster::Health;
 use strandline_core::{Condition, Event, HistoryId, ReadError, Seq};
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::task::{JoinError, JoinHandle, spawn_blocking};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 use crate::publish::BatchError;
 use crate::transport::BoxFuture;
@@ -238,8 +238,7 @@ impl Backend for EventBus {
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> Result<Self::Subscriber, EventBusError> {
-        let bus = self.clone();
-        blocking(move || Self::subscribe(&bus, request)).await.map(ThreadedSubscriber::from)
+        self.subscribe_async(request).await.map(ThreadedSubscriber::from)
     }
 
     fn history(&self) -> Option<HistoryId> {
@@ -255,13 +254,11 @@ impl Backend for EventBus {
         history: HistoryId,
         request: SubscribeRequest,
     ) -> Result<Self::Subscriber, EventBusError> {
-        let bus = self.clone();
-        blocking(move || Self::subscribe_in(&bus, history, request)).await.map(ThreadedSubscriber::from)
+        self.subscribe_in_async(Some(history), request).await.map(ThreadedSubscriber::from)
     }
 
     async fn acknowledge(&self, ack: AckRequest) -> Result<(), EventBusError> {
-        let bus = self.clone();
-        blocking(move || Self::acknowledge(&bus, ack)).await
+        self.acknowledge_async(ack).await
     }
 
     async fn force_acknowledge(&self, name: &str, sequence: Seq) -> Result<(), EventBusError> {
@@ -365,11 +362,7 @@ impl Backend for EventBus {
 
 /// Runs blocking work on a thread that may block. If the work panics, so does the caller.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    joined(spawn_blocking(work).await)
-}
-
-fn joined<T>(joined: Result<T, JoinError>) -> T {
-    match joined {
+    match spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -382,75 +375,24 @@ fn joined<T>(joined: Result<T, JoinError>) -> T {
 /// Limits how many requests read files at once, because each of them may need memory for an event of 16 MiB.
 static READS: Semaphore = Semaphore::const_new(4);
 
-/// A subscriber that receives new events from memory. It reads older events from files, on a thread that may
-/// block.
+/// A subscriber of an [`EventBus`]. It receives new events from memory, and a thread of the bus reads older
+/// events from files.
 pub struct ThreadedSubscriber {
-    connection: u64,
-    /// The subscriber of the bus, or the read from files that currently uses this subscriber. `None` only
-    /// while [`begin_read`](Self::begin_read) starts such a read.
-    state: Option<ReadState>,
+    subscriber: bus::Subscriber,
 }
 
 impl From<bus::Subscriber> for ThreadedSubscriber {
     fn from(subscriber: bus::Subscriber) -> Self {
-        let connection = subscriber.connection().number;
-        Self { connection, state: Some(ReadState::Idle(Box::new(subscriber))) }
-    }
-}
-
-type Read = (Box<bus::Subscriber>, Result<Received, ReadError>);
-
-enum ReadState {
-    Idle(Box<bus::Subscriber>),
-    /// A thread that may block is reading files.
-    Reading {
-        read: JoinHandle<Read>,
-        _permit: SemaphorePermit<'static>,
-    },
-}
-
-impl ThreadedSubscriber {
-    /// Waits for the next delivery from memory. Returns `None` if the next events have to be read from files,
-    /// or if a read from files is in progress.
-    async fn recv_in_memory(&mut self) -> Result<Option<Received>, ReadError> {
-        let Some(ReadState::Idle(subscription)) = &mut self.state else { return Ok(None) };
-        poll_fn(|context| subscription.poll_recv_in_memory(context)).await
-    }
-
-    /// Starts to read files, unless a read is in progress.
-    async fn begin_read(&mut self) {
-        if matches!(self.state, Some(ReadState::Reading { .. })) {
-            return;
-        }
-        let Ok(permit) = READS.acquire().await else { return };
-        if let Some(ReadState::Idle(mut subscription)) = self.state.take() {
-            let read = spawn_blocking(move || {
-                let received = subscription.recv(Some(Duration::ZERO));
-                (subscription, received)
-            });
-            self.state = Some(ReadState::Reading { read, _permit: permit });
-        }
+        Self { subscriber }
     }
 }
 
 impl Subscriber for ThreadedSubscriber {
-    async fn recv(&mut self) -> Result<Received, ReadError> {
-        loop {
-            if let Some(received) = self.recv_in_memory().await? {
-                return Ok(received);
-            }
-            self.begin_read().await;
-            let Some(ReadState::Reading { read, .. }) = &mut self.state else { return Ok(Received::Ended) };
-            let (subscription, received) = joined(read.await);
-            self.state = Some(ReadState::Idle(subscription));
-            match received {
-                Ok(Received::TimedOut) => {}
-                received => return received,
-            }
-        }
+    fn recv(&mut self) -> impl Future<Output = Result<Received, ReadError>> + Send {
+        self.subscriber.recv_async()
     }
 
     fn connection(&self) -> u64 {
-        self.connection
+        self.subscriber.connection().number
     }
 }
