@@ -63,17 +63,20 @@ async fn serve(bank: &Bank, flags: &Flags) -> anyhow::Result<()> {
     for number in 0..ACCOUNTS {
         bank.open_account(&account(number), OPENING_BALANCE).await?;
     }
-    let mut writers: JoinSet<_> =
-        (0..ACCOUNTS).map(|writer| write(bank.clone(), flags.clone(), writer)).collect();
+    let mut writers = JoinSet::new();
     let all_done = async {
+        for writer in 0..ACCOUNTS {
+            writers.spawn(write(bank.clone(), flags.clone(), writer));
+        }
         while let Some(done) = writers.join_next().await {
             done??;
         }
         Ok(())
     };
     let result = tokio::select! {
-        result = all_done => result,
+        biased; // listens for Ctrl-C before the first writer starts
         interrupted = tokio::signal::ctrl_c() => interrupted.map_err(Into::into),
+        result = all_done => result,
     };
     // A cancelled transfer is stored whole or not at all.
     writers.shutdown().await;
