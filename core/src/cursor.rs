@@ -108,10 +108,8 @@ pub enum ReadError {
         /// The last durable event.
         last: Seq,
     },
-    /// The journal has no index of events, and cannot build one, because it stopped or its process forked.
-    #[error(
-        "the journal stopped or the process forked before the events were indexed; open the journal again"
-    )]
+    /// The journal has no index of events, and cannot build one, because it stopped after a failure.
+    #[error("the journal stopped before its events were indexed; open the journal again")]
     NotIndexed,
 }
 

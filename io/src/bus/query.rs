@@ -51,7 +51,7 @@ impl EventBus {
     ) -> Result<(), ReadError> {
         let events = self.events();
         let mut files = OpenJournalFiles::new(Arc::clone(events.shared()));
-        let mut cursor = events.with_view(|view| QueryCursor::new(query, view));
+        let mut cursor = files.with_view(|view| QueryCursor::new(query, view))?;
         loop {
             let passed = match events.with_view(|view| cursor.poll(view)) {
                 QueryStep::Events(batch) => {

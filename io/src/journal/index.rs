@@ -2,16 +2,20 @@
 
 use std::sync::Arc;
 
-use strandline_core::{EventFraming, IndexBuilder, ReadError};
+use strandline_core::{EventFraming, IndexBuilder, ReadError, Seq};
 
 use crate::journal::EventJournal;
 use crate::journal::shared::Shared;
 use crate::read::open_journal::OpenJournalFiles;
+use crate::read::reader::forked;
 
 impl EventJournal {
     /// Blocks until the journal has an index of its events. Other threads can append meanwhile.
     pub(crate) fn ensure_index(&self) -> Result<(), ReadError> {
-        self.shared().ensure_index()
+        // The append itself reports a fork, as any other append does.
+        self.shared()
+            .ensure_index()
+            .or_else(|error| if self.shared().is_forked() { Ok(()) } else { Err(error) })
     }
 }
 
@@ -27,10 +31,10 @@ impl Shared<EventFraming> {
 
     /// Returns the builder of the next segment, or `None` if all are indexed. Waits while another thread has one.
     fn next_builder(&self) -> Result<Option<IndexBuilder>, ReadError> {
-        let mut state = self.lock();
+        let mut state = self.try_lock().map_err(|_| forked(Seq::ZERO))?;
         while !state.view().is_indexed() {
-            let core = state.core().ok().filter(|_| !self.is_forked()).ok_or(ReadError::NotIndexed)?;
-            let builder = core.index_builder();
+            self.process.check().map_err(|_| forked(Seq::ZERO))?;
+            let builder = state.core().map_err(|_| ReadError::NotIndexed)?.index_builder();
             if builder.is_some() || state.view().is_indexed() {
                 return Ok(builder);
             }

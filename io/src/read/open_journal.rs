@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline_core::{Framing, IoFailure, ReadRequest, View};
+use strandline_core::{Framing, IoFailure, ReadError, ReadRequest, Seq, View};
 
 use crate::journal::shared::Shared;
-use crate::read::reader::ReadBuffer;
+use crate::read::reader::{ReadBuffer, forked};
 use crate::read::segment_reader::{SegmentReader, Target};
 
 /// The view and the files of a journal. This does not keep the journal open for writing.
@@ -23,9 +23,10 @@ impl<F: Framing> OpenJournalFiles<F> {
         Self { shared, files: None, buffer: ReadBuffer::default() }
     }
 
-    /// Calls `look` with the view, under the journal's lock.
-    pub(crate) fn with_view<R>(&self, look: impl FnOnce(&View<F>) -> R) -> R {
-        look(self.shared.lock().view())
+    /// Calls `look` with the view, under the journal's lock. Fails in a forked process, whose view is stale.
+    pub(crate) fn with_view<R>(&self, look: impl FnOnce(&View<F>) -> R) -> Result<R, ReadError> {
+        self.shared.process.check().map_err(|_| forked(Seq::ZERO))?;
+        Ok(look(self.shared.lock().view()))
     }
 
     /// Returns the requested bytes, or fewer at the end of the file. Call this without the journal's lock.

@@ -155,27 +155,30 @@ impl<F: Framing> RecordIter<F> {
 
     /// Returns the frame of the next record.
     fn next_frame(&mut self) -> Option<Result<Bytes, ReadError>> {
+        self.read_frame().inspect_err(|_| self.end = Seq::ZERO).transpose()
+    }
+
+    fn read_frame(&mut self) -> Result<Option<Bytes>, ReadError> {
         loop {
             if let Some(frame) = self.batch.as_mut().and_then(Batch::pop_frame) {
                 self.continues = F::continues(&frame);
-                return Some(Ok(frame));
+                return Ok(Some(frame));
             }
             // Drop the batch, so that the next read can reuse its buffer.
             self.batch = None;
             if self.cursor.next_seq() >= self.end {
-                return None;
+                return Ok(None);
             }
-            match self.files.with_view(|view| self.cursor.poll_before(view, self.end)) {
+            match self.files.with_view(|view| self.cursor.poll_before(view, self.end))? {
                 CursorStep::Records(batch) => self.batch = Some(batch),
                 CursorStep::Read(request) => {
                     let read = self.cursor.handle_read(self.files.read(request));
                     if let Some(error) = read.err().filter(|error| !self.is_trim(error)) {
-                        self.end = Seq::ZERO;
-                        return Some(Err(error));
+                        return Err(error);
                     }
                 }
                 CursorStep::Trimmed { .. } => {}
-                CursorStep::CaughtUp | CursorStep::PastEnd { .. } => return None,
+                CursorStep::CaughtUp | CursorStep::PastEnd { .. } => return Ok(None),
             }
         }
     }
@@ -183,7 +186,7 @@ impl<F: Framing> RecordIter<F> {
     /// Whether a read failed because a trim removed its segment.
     fn is_trim(&self, error: &ReadError) -> bool {
         matches!(error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
-            && self.files.with_view(View::first) > self.cursor.next_seq()
+            && self.files.with_view(View::first).is_ok_and(|first| first > self.cursor.next_seq())
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use strandline_core::{EventFraming, Filter, ReadError, SelectionCursor, SelectionEnd, SelectionStep, Seq};
 
+use crate::fork::empty_view;
 use crate::journal::Journal;
 use crate::read::open_journal::OpenJournalFiles;
 use crate::read::record_iter::OwnedEvent;
@@ -23,6 +24,8 @@ pub struct Selection {
     files: OpenJournalFiles<EventFraming>,
     cursor: SelectionCursor,
     is_indexed: bool,
+    /// Why the selection could not be made.
+    failed: Option<ReadError>,
 }
 
 impl Journal<EventFraming> {
@@ -53,9 +56,11 @@ impl Journal<EventFraming> {
     /// ```
     pub fn select(&self, filter: Filter) -> Selection {
         let files = OpenJournalFiles::new(Arc::clone(self.shared()));
+        let started = files.with_view(|view| (SelectionCursor::new(filter, view), view.is_indexed()));
+        let failed = started.as_ref().err().copied();
         let (cursor, is_indexed) =
-            files.with_view(|view| (SelectionCursor::new(filter, view), view.is_indexed()));
-        Selection { files, cursor, is_indexed }
+            started.unwrap_or_else(|_| (SelectionCursor::new(Filter::all(), &empty_view()), true));
+        Selection { files, cursor, is_indexed, failed }
     }
 }
 
@@ -91,15 +96,20 @@ impl Selection {
         self.cursor.last_seen()
     }
 
-    fn next_at(&mut self, end: SelectionEnd) -> Result<Option<OwnedEvent>, ReadError> {
+    fn next_at(&mut self, end: SelectionEnd) -> Option<Result<OwnedEvent, ReadError>> {
+        self.read_at(end).inspect_err(|_| self.cursor.abandon()).transpose()
+    }
+
+    fn read_at(&mut self, end: SelectionEnd) -> Result<Option<OwnedEvent>, ReadError> {
+        self.failed.take().map_or(Ok(()), Err)?;
         loop {
             match self.cursor.poll(end) {
                 SelectionStep::Event(frame) => return Ok(Some(OwnedEvent { frame })),
                 SelectionStep::Plan if !self.is_indexed => {
-                    self.files.shared.ensure_index().inspect_err(|_| self.cursor.abandon())?;
+                    self.files.shared.ensure_index()?;
                     self.is_indexed = true;
                 }
-                SelectionStep::Plan => self.files.with_view(|view| self.cursor.plan(end, view))?,
+                SelectionStep::Plan => self.files.with_view(|view| self.cursor.plan(end, view))??,
                 SelectionStep::Read(request) => self.cursor.handle_read(end, self.files.read(request)),
                 SelectionStep::End => return Ok(None),
             }
@@ -111,13 +121,13 @@ impl Iterator for Selection {
     type Item = Result<OwnedEvent, ReadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.next_at(SelectionEnd::Oldest).transpose()
+        self.next_at(SelectionEnd::Oldest)
     }
 }
 
 impl DoubleEndedIterator for Selection {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.next_at(SelectionEnd::Newest).transpose()
+        self.next_at(SelectionEnd::Newest)
     }
 }
 
