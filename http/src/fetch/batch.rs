@@ -1,6 +1,6 @@
 //! Encodes a page of events as a batch of CloudEvents.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 
 use strandline::bus::Found;
 use strandline_core::Seq;
@@ -17,55 +17,96 @@ pub(crate) const GAP_TYPE: &str = "strandline.gap";
 /// The source of a CloudEvent that describes missing events.
 pub(crate) const GAP_SOURCE: &str = "/v1/events";
 
+/// An event or a gap in a page.
+#[derive(Debug)]
+pub(super) struct Item {
+    pub(super) json: String,
+    /// The numbers that it stands for.
+    covers: RangeInclusive<Seq>,
+}
+
+impl From<Found<'_>> for Item {
+    fn from(found: Found<'_>) -> Self {
+        match found {
+            Found::Event(event) => {
+                Self { json: with_sequence(&to_json(&event), event.seq), covers: event.seq..=event.seq }
+            }
+            Found::Missing(gap) => {
+                let id = format!("{}-{}", gap.from, gap.to);
+                let data = serde_json::to_vec(&Gap::from(gap)).unwrap_or_default();
+                let event = Envelope::new(id, GAP_TYPE, GAP_SOURCE, &data).to_json();
+                Self { json: with_sequence(&event, gap.resume_after), covers: gap.from..=gap.resume_after }
+            }
+        }
+    }
+}
+
 /// A JSON array of CloudEvents, up to a limit of events and bytes.
 #[derive(Debug)]
 pub(crate) struct Batch {
     json: String,
     /// The number of events and gaps that can be added.
     left: usize,
+    /// The length of the array with all reserved items, without its closing bracket.
+    bytes: usize,
     bytes_max: usize,
-    /// The last event or gap in the page.
-    last: Option<Seq>,
-    /// Whether there is another event or gap after the page.
+    /// The first and the last number that the page covers.
+    covers: Option<(Seq, Seq)>,
+    /// Whether another event or gap did not fit into the page.
     is_full: bool,
 }
 
 impl Batch {
     pub(crate) fn new(events_max: usize, bytes_max: usize) -> Self {
-        Self { json: "[".to_string(), left: events_max, bytes_max, last: None, is_full: false }
+        Self { json: "[".to_string(), left: events_max, bytes: 0, bytes_max, covers: None, is_full: false }
     }
 
     /// Adds an event or a gap. Returns `Break` if the page has no room for it.
     pub(crate) fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
-        if self.left == 0 {
-            self.is_full = true;
+        let item = Item::from(found);
+        if !self.reserve(&item) {
             return ControlFlow::Break(());
         }
-        let (json, seq) = match found {
-            Found::Event(event) => (with_sequence(&to_json(&event), event.seq), event.seq),
-            Found::Missing(gap) => {
-                let id = format!("{}-{}", gap.from, gap.to);
-                let data = serde_json::to_vec(&Gap::from(gap)).unwrap_or_default();
-                let event = Envelope::new(id, GAP_TYPE, GAP_SOURCE, &data).to_json();
-                (with_sequence(&event, gap.resume_after), gap.resume_after)
-            }
-        };
-        if self.last.is_some() && self.json.len() + json.len() > self.bytes_max {
-            self.is_full = true;
-            return ControlFlow::Break(());
+        self.write(&item);
+        ControlFlow::Continue(())
+    }
+
+    /// Takes the room for an item. Returns whether there was enough.
+    pub(super) fn reserve(&mut self, item: &Item) -> bool {
+        self.is_full |= self.left == 0 || self.bytes > 0 && self.bytes + item.json.len() > self.bytes_max;
+        if !self.is_full {
+            (self.left, self.bytes) = (self.left - 1, self.bytes + item.json.len() + 1);
         }
-        if self.last.is_some() {
+        !self.is_full
+    }
+
+    /// Appends an item whose room is reserved.
+    pub(super) fn write(&mut self, item: &Item) {
+        if self.covers.is_some() {
             self.json.push(',');
         }
-        self.json += &json;
-        self.last = Some(seq);
-        self.left -= 1;
-        ControlFlow::Continue(())
+        self.json += &item.json;
+        self.covers =
+            Some((self.covers.map_or(*item.covers.start(), |(first, _)| first), *item.covers.end()));
+    }
+
+    /// Returns how many more events and bytes fit.
+    pub(super) const fn room(&self) -> (usize, usize) {
+        (self.left, self.bytes_max.saturating_sub(self.bytes))
+    }
+
+    pub(super) const fn is_full(&self) -> bool {
+        self.is_full
     }
 
     /// Returns the number after which the next page starts. `None` if this is the last page.
     pub(crate) fn next_after(&self) -> Option<Seq> {
-        self.last.filter(|_| self.is_full)
+        self.covers.filter(|_| self.is_full).map(|(_, last)| last)
+    }
+
+    /// Returns the number before which the previous page ends. `None` if this is the first page.
+    pub(super) fn previous_before(&self) -> Option<Seq> {
+        self.covers.filter(|_| self.is_full).map(|(first, _)| first)
     }
 
     /// Returns the complete array.

@@ -2,6 +2,7 @@
 //! one page, and names the next one.
 
 pub(crate) mod batch;
+mod newest;
 pub(crate) mod request;
 
 use std::time::Duration;
@@ -27,6 +28,11 @@ use crate::problem::Problem;
 
 /// The media type of a page.
 pub(crate) const BATCH: &str = "application/cloudevents-batch+json";
+
+/// The header with the last number of the requested range that the journal had.
+const LAST_SEEN: &str = "strandline-last-seen";
+/// The header with the oldest retained event.
+const FIRST: &str = "strandline-first";
 
 /// The number of bytes that one permit of [`MEMORY`] stands for.
 const UNIT: usize = 64 << 10;
@@ -97,8 +103,10 @@ pub(crate) async fn answer<S: Backend>(
     if let Some(known) = request.newest_named() {
         backend.confirm(known).await?;
     }
-    let request = request.before(backend.last().next());
+    let last = backend.last();
+    let request = request.before(last.next());
     let mut query = request.to_query();
+    let last_seen = query.before.map_or(last, Seq::previous);
     if followed.zip(query.after).is_some_and(|(followed, after)| !backend.shares_history(followed, after)) {
         // The position gets the same gap as one after the last event.
         query.after = Some(Seq::LAST);
@@ -108,18 +116,27 @@ pub(crate) async fn answer<S: Backend>(
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let batch = Batch::new(request.limit, BYTES_MAX);
-    let batch = backend.query(query, batch, Batch::add).await.map_err(|error| {
+    let batch = match request.is_backwards && query.after <= Some(last) {
+        true => newest::read(backend, &query, batch).await,
+        false => backend.query(query, batch, Batch::add).await,
+    };
+    let batch = batch.map_err(|error| {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("the events cannot be read now: {error}"))
     })?;
     let parameter = followed.and(backend.history()).map(|id| format!("&history={id}")).unwrap_or_default();
-    let next = batch.next_after().and_then(|after| {
-        HeaderValue::try_from(format!("<{}{parameter}>; rel=\"next\"", request.next_page(after))).ok()
+    let (beyond, relation) =
+        if request.is_backwards { (batch.previous_before(), "prev") } else { (batch.next_after(), "next") };
+    let next = beyond.and_then(|seq| {
+        HeaderValue::try_from(format!("<{}{parameter}>; rel=\"{relation}\"", request.next_page(seq))).ok()
     });
     let page = Page::new(batch.finish(), permit.ok());
     let mut response = Response::new(Body::from(Bytes::from_owner(page)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(BATCH));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(LAST_SEEN, last_seen.get().into());
+    // This is read after the events, so it shows every trim that the page has met.
+    headers.insert(FIRST, backend.first().get().into());
     history::write(headers, backend.history());
     if let Some(next) = next {
         headers.insert(LINK, next);

@@ -10,7 +10,7 @@ use crate::problem::Problem;
 
 /// The query parameters of a request for a page.
 pub(crate) const PARAMETERS: &[&str] =
-    &["after", "before", "limit", "since", "until", "source", "type", "domain", "history"];
+    &["after", "before", "limit", "last", "since", "until", "source", "type", "domain", "history"];
 
 /// The default number of events in a page.
 const LIMIT_DEFAULT: usize = 1_000;
@@ -25,6 +25,8 @@ pub(crate) struct PageRequest {
     /// The number after the last event.
     before: Option<Seq>,
     pub(crate) limit: usize,
+    /// Whether the page has the newest events of the range instead of the oldest.
+    pub(crate) is_backwards: bool,
     filter: Filter,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
@@ -36,12 +38,26 @@ impl PageRequest {
         let number = |name| parameters.one(name)?.map(|value| sequence(name, value)).transpose();
         let time = |name| parameters.one(name)?.map(|value| parse_time(name, value, now)).transpose();
         let (after, before) = (number("after")?, number("before")?);
+        let (limit, last) = (parameters.one("limit")?, parameters.one("last")?);
+        let limit = match (limit, last) {
+            (None, None) => LIMIT_DEFAULT,
+            (Some(limit), None) => parse_limit("limit", limit)?,
+            (None, Some(last)) => parse_limit("last", last)?,
+            (Some(_), Some(_)) => {
+                return Err(Problem::bad(
+                    "`limit` selects the oldest events, and `last` the newest; send only one of them",
+                ));
+            }
+        };
+        // Reading backwards always reports the events that are no longer retained, if it reaches them.
+        let after = after.or(last.map(|_| Seq::ZERO));
         Ok(Self {
             // `after=0` alone selects all retained events. With `before`, the client names a range, and the
             // page also reports the events of this range that are no longer retained.
-            after: after.filter(|after| *after > Seq::ZERO || before.is_some()),
+            after: after.filter(|after| *after > Seq::ZERO || before.is_some() || last.is_some()),
             before,
-            limit: parameters.one("limit")?.map_or(Ok(LIMIT_DEFAULT), parse_limit)?,
+            limit,
+            is_backwards: last.is_some(),
             filter: parameters.filter()?,
             since: time("since")?,
             until: time("until")?,
@@ -67,13 +83,19 @@ impl PageRequest {
         EventQuery { after, before, filter: filter.clone(), times }
     }
 
-    /// Returns the URL of the page that starts after `after`. It is relative to the URL of this page, because
-    /// the bus can be mounted under any path.
-    pub(crate) fn next_page(&self, after: Seq) -> String {
+    /// Returns the URL of the page that continues beyond the event `seq`, in the direction of this request. It
+    /// is relative to the URL of this page, because the bus can be mounted under any path.
+    pub(crate) fn next_page(&self, seq: Seq) -> String {
+        let (after, before) = match self.is_backwards {
+            true => (self.after.filter(|after| *after > Seq::ZERO), Some(seq)),
+            false => (Some(seq), self.before),
+        };
         let mut query = Serializer::new(String::new());
-        query.append_pair("after", &after.to_string());
-        query.extend_pairs(self.before.map(|before| ("before", before.to_string())));
-        if self.limit != LIMIT_DEFAULT {
+        query.extend_pairs(after.map(|after| ("after", after.to_string())));
+        query.extend_pairs(before.map(|before| ("before", before.to_string())));
+        if self.is_backwards {
+            query.append_pair("last", &self.limit.to_string());
+        } else if self.limit != LIMIT_DEFAULT {
             query.append_pair("limit", &self.limit.to_string());
         }
         for (name, time) in [("since", self.since), ("until", self.until)] {
@@ -98,9 +120,9 @@ pub(crate) fn page_url(from: u64, to: u64, filter: &Filter) -> String {
     query.finish()
 }
 
-fn parse_limit(value: &str) -> Result<usize, Problem> {
+fn parse_limit(name: &str, value: &str) -> Result<usize, Problem> {
     let limit = value.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
-    limit.ok_or_else(|| Problem::bad(format!("`limit` is not a number from 1 to {LIMIT_MAX}")))
+    limit.ok_or_else(|| Problem::bad(format!("`{name}` is not a number from 1 to {LIMIT_MAX}")))
 }
 
 /// Parses a time, or an age such as `1h`.

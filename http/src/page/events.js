@@ -21,16 +21,45 @@ export class EventList {
   #characters = 0;
   #seen = 0;
   #frame = null;
+  #rowsMax = ROWS_MAX; // grows if the user loads more
+  #hasOlder = false; // whether the journal may have events before the last row
+
+  /** The first number that the last row stands for, or null if no row has one. */
+  get oldest() {
+    return [...this.#list.children].findLast((made) => 'from' in made.dataset)?.dataset.from ?? null;
+  }
 
   add(message) {
     const at = new Date();
     this.#waiting.push({ message, at });
-    if (this.#waiting.length > ROWS_MAX) this.#waiting.shift();
+    // The waiting rows alone then fill the list, so no older row stays behind the one that is dropped here.
+    if (this.#waiting.length > this.#rowsMax) {
+      this.#waiting.shift();
+      this.#hasOlder = true;
+    }
     if (!isNotice(message)) this.#seen += 1;
     this.#frame ??= requestAnimationFrame(() => this.#draw());
   }
 
+  /** Appends a page of events. Ignores it if the list no longer ends with the event `before`. */
+  addOlder({ messages, hasOlder }, before) {
+    this.#draw();
+    if (this.oldest !== before) return;
+    const at = new Date();
+    for (const message of messages) {
+      this.#characters += message.data.length;
+      if (!isNotice(message)) this.#seen += 1;
+    }
+    this.#list.append(...messages.map((message) => row(message, at)).reverse());
+    this.#hasOlder = hasOlder;
+    // Leave room for new events, so that they do not displace the loaded ones at once.
+    if (before !== null) this.#rowsMax = this.#list.childElementCount + ROWS_MAX;
+    this.#drawCount();
+  }
+
   clear() {
+    this.#rowsMax = ROWS_MAX;
+    this.#hasOlder = false;
     this.#waiting = [];
     this.#characters = 0;
     this.#seen = 0;
@@ -39,6 +68,7 @@ export class EventList {
   }
 
   #draw() {
+    cancelAnimationFrame(this.#frame);
     this.#frame = null;
     const rows = this.#waiting.map(({ message, at }) => row(message, at));
     for (const { message } of this.#waiting) this.#characters += message.data.length;
@@ -51,16 +81,18 @@ export class EventList {
   /** Drops the oldest rows that are too many, but never the newest. */
   #drop() {
     const list = this.#list;
-    const isTooLong = () => list.childElementCount > ROWS_MAX || this.#characters > CHARACTERS_MAX;
+    const isTooLong = () => list.childElementCount > this.#rowsMax || this.#characters > CHARACTERS_MAX;
     while (list.childElementCount > 1 && isTooLong()) {
       this.#characters -= Number(list.lastElementChild.dataset.characters);
       list.lastElementChild.remove();
+      this.#hasOlder = true;
     }
   }
 
   #drawCount() {
     const shown = this.#list.querySelectorAll('.event').length;
     byId('no-events').hidden = this.#list.childElementCount > 0;
+    byId('older').hidden = !this.#hasOlder || this.oldest === null;
     setText(byId('event-count'), this.#seen === 0 ? '' : `${count(shown)} of ${plural(this.#seen, 'event')} shown`);
   }
 }
@@ -68,6 +100,10 @@ export class EventList {
 function row(message, at) {
   const made = isNotice(message) ? noticeRow(message, at) : eventRow(message, at);
   made.dataset.characters = message.data.length;
+  const isGap = message.type === 'strandline.gap' || message.type === 'strandline.missing';
+  made.classList.toggle('gap', isGap);
+  const from = isGap ? members(message.data).get('from') : message.id;
+  if (from !== null) made.dataset.from = from;
   return made;
 }
 
@@ -136,7 +172,6 @@ function clock(date) {
 
 function noticeRow(message, at) {
   const made = element('li', 'notice');
-  made.classList.toggle('gap', message.type === 'strandline.gap');
   const [title, text] = notice(message);
   made.append(element('strong', '', title), time(null, at), element('span', '', text));
   return made;
@@ -147,6 +182,10 @@ function notice({ type, data }) {
   switch (type) {
     case 'strandline.gap':
       return ['Gap', gap(JSON.parse(data))];
+    case 'strandline.missing': {
+      const { from, to, reason } = JSON.parse(data);
+      return ['Gap', `events ${count(from)} to ${count(to)} are missing: ${REASONS[reason] ?? reason}.`];
+    }
     case 'strandline.awaiting':
     case 'strandline.awaiting_ack':
       return ['Awaiting', `the server waits until event ${JSON.parse(data).sequence} is acknowledged`];

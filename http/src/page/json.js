@@ -55,6 +55,18 @@ export function members(text) {
   return found;
 }
 
+/** Returns the texts of the objects in a JSON array of objects. */
+export function elements(text) {
+  const found = [];
+  let depth = 0;
+  let from = 0;
+  for (const token of tokens(text)) {
+    if (token.text === '{' && depth++ === 0) from = token.at;
+    if (token.text === '}' && --depth === 0) found.push(text.slice(from, token.at + 1));
+  }
+  return found;
+}
+
 /** Returns the value of a JSON string, or null if the text is not a string. */
 export function string(text) {
   if (text === undefined || text[0] !== '"') return null;

@@ -18,7 +18,7 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
-const FILES: [(&str, &str, &str); 16] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("/", HTML, include_str!("index.html")),
     ("/page/icon.svg", "image/svg+xml", include_str!("icon.svg")),
     ("/page/page.css", CSS, include_str!("page.css")),
@@ -26,6 +26,7 @@ const FILES: [(&str, &str, &str); 16] = [
     ("/page/api.js", SCRIPT, include_str!("api.js")),
     ("/page/dom.js", SCRIPT, include_str!("dom.js")),
     ("/page/events.js", SCRIPT, include_str!("events.js")),
+    ("/page/history.js", SCRIPT, include_str!("history.js")),
     ("/page/journal.js", SCRIPT, include_str!("journal.js")),
     ("/page/json.js", SCRIPT, include_str!("json.js")),
     ("/page/metrics.js", SCRIPT, include_str!("metrics.js")),

@@ -3,6 +3,7 @@
 import { json, request } from './api.js';
 import { byId, setText } from './dom.js';
 import { EventList } from './events.js';
+import { fetchLast } from './history.js';
 import { JournalStrip } from './journal.js';
 import * as publish from './publish.js';
 import { Rates } from './rates.js';
@@ -45,23 +46,48 @@ function filter() {
   return wanted;
 }
 
-/** Returns a function that computes the event before the first one to show, from the status of the journal. */
-function before() {
+let shown = null; // the filter of the list, and the controller that aborts its requests
+
+/** Returns a function that finds the event after which the stream begins. */
+function start(wanted) {
   switch (form.elements.begin.value) {
     case 'start':
-      return ({ first }) => Math.max(first - 1, 0);
+      return async () => ({ lastSeen: Math.max((await json('v1/journal')).first - 1, 0) });
     case 'sequence': {
       const sequence = BigInt(form.elements.sequence.value || 1);
-      return () => (sequence > 0n ? sequence - 1n : 0n);
+      return () => ({ lastSeen: sequence > 0n ? sequence - 1n : 0n });
     }
+    case 'live':
+      return async () => ({ lastSeen: (await json('v1/journal')).next - 1 });
     default:
-      return ({ next }) => next - 1;
+      // The stream continues exactly where the page ends.
+      return async (signal) => {
+        const page = await fetchLast(wanted, null, signal);
+        signal.throwIfAborted();
+        events.addOlder(page, null);
+        return page;
+      };
   }
 }
 
 function begin() {
+  shown?.requests.abort();
+  shown = { filter: filter(), requests: new AbortController() };
   events.clear();
-  stream.start(filter(), before());
+  setText(byId('older-problem'), '');
+  stream.start(shown.filter, start(shown.filter));
+}
+
+async function loadOlder() {
+  const { signal } = shown.requests;
+  const before = events.oldest;
+  try {
+    const page = await fetchLast(shown.filter, before, signal);
+    if (!signal.aborted) events.addOlder(page, before);
+    setText(byId('older-problem'), '');
+  } catch (error) {
+    if (!signal.aborted) setText(byId('older-problem'), `The older events could not be loaded: ${error.message}`);
+  }
 }
 
 function showBegin() {
@@ -75,6 +101,7 @@ form.addEventListener('submit', (event) => {
   event.preventDefault();
   begin();
 });
+byId('older').addEventListener('click', loadOlder);
 byId('pause').addEventListener('click', () => (stream.isRunning ? stream.pause() : stream.resume()));
 
 // The data that is refreshed regularly.

@@ -1,6 +1,6 @@
 // Receives the stream of events. EventSource cannot send a token, so the page reads the stream itself.
 
-import { Refused, json, request } from './api.js';
+import { Refused, request } from './api.js';
 import { SseParser } from './sse.js';
 
 const WAIT_MS_MAX = 30_000;
@@ -34,7 +34,10 @@ export class EventStream {
     return this.#run !== null;
   }
 
-  /** Starts a new stream with a filter. `begin` computes the last event to skip, from the status of the journal. */
+  /**
+   * Starts a new stream with a filter. `begin` gets an abort signal, and resolves to the last event to skip and
+   * its history, as `{ lastSeen, history }`. It is called again after a failure.
+   */
   start(filter, begin) {
     this.#filter = filter;
     this.#begin = begin;
@@ -85,12 +88,15 @@ export class EventStream {
   /** Reads one connection until it ends. */
   async #read(outer, onBytes) {
     // Fix the start position first. The stream then includes the events that are published before it is open.
-    const last = this.#after ?? String(this.#begin(await json('v1/journal')));
-    outer.throwIfAborted();
-    this.#after = last;
+    if (this.#after === null) {
+      const { lastSeen, history = null } = await this.#begin(outer);
+      outer.throwIfAborted();
+      this.#after = String(lastSeen);
+      this.#history = history;
+    }
     const connection = new AbortController();
     const signal = AbortSignal.any([outer, connection.signal]);
-    const headers = { Accept: 'text/event-stream', 'Last-Event-ID': last };
+    const headers = { Accept: 'text/event-stream', 'Last-Event-ID': this.#after };
     if (this.#history !== null) headers['Strandline-History'] = this.#history;
     const response = await request(`v1/events?${this.#filter}`, { headers, signal });
     const reported = response.headers.get('Strandline-History');

@@ -11,9 +11,9 @@ use strandline_http::client::{Client, Received, SubscribeRequest, Subscriber};
 use crate::following::{SwitchableConnection, event, publish};
 use crate::server::{Answer, Running, with_server};
 
-const BATCH: &str = "Accept: application/cloudevents-batch+json";
+pub(crate) const BATCH: &str = "Accept: application/cloudevents-batch+json";
 
-async fn page(running: &Running, query: &str) -> Answer {
+pub(crate) async fn page(running: &Running, query: &str) -> Answer {
     let answer = running.send("GET", &format!("/v1/events{query}"), &[BATCH], b"").await;
     assert_eq!(answer.status, 200, "{answer:?}");
     assert!(answer.head.contains("content-type: application/cloudevents-batch+json"), "{answer:?}");
@@ -27,7 +27,7 @@ fn next(answer: &Answer) -> Option<String> {
 }
 
 /// Returns the sequence numbers of a page.
-fn numbers(answer: &Answer) -> Vec<u64> {
+pub(crate) fn numbers(answer: &Answer) -> Vec<u64> {
     let number = |event: &Value| event["strandlineseq"].as_str().unwrap().parse().unwrap();
     answer.json().as_array().unwrap().iter().map(number).collect()
 }

@@ -4,6 +4,7 @@
 mod atomic; // Atomic batches and conditions.
 mod deprecated; // The names and requests of 249e39d.
 mod fetching; // Pages of past events.
+mod fetching_last; // Pages of the newest events.
 mod following; // Streams of events, and the client that reads them.
 mod guarding; // Access control and connection limits.
 mod observing; // Readiness, failures of the journal, and metrics.

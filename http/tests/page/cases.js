@@ -68,6 +68,7 @@ async ({ sse, json, metrics }) => {
   same('indented', json.indented('{"a":[1.50,{}],"b":[],"c":"x, {y"}').split('\n'), [
     '{', '  "a": [', '    1.50,', '    {}', '  ],', '  "b": [],', '  "c": "x, {y"', '}',
   ]);
+  same('elements', [json.elements('[{"a":"}","b":[{}]} , {"n":1.50}]'), json.elements('[]')], [['{"a":"}","b":[{}]}', '{"n":1.50}'], []]);
   same('a string', [json.string('"a\\n"'), json.string('7'), json.string('"'), json.string(undefined)], ['a\n', null, null, null]);
 
   // Metrics.

@@ -125,6 +125,53 @@ fn a_gap_is_shown_and_the_list_has_a_maximum_length() {
 }
 
 #[test]
+fn the_page_opens_with_the_newest_events_and_loads_older_ones_without_gaps_or_repeats() {
+    let running = Running::new();
+    let draft = strandline::EventDraft::new("t", "/test", b"12345678901234567890.10");
+    let publish =
+        |running: &Running, events| running.bus.publish_all(std::iter::repeat_n(draft, events)).unwrap();
+    publish(&running, 2_000);
+    running.bus.trim_to(1_881.into()).unwrap();
+    let shows = |page: &mut Page, oldest: u64, newest: u64| {
+        let seq = |which| format!("[...document.querySelectorAll('#events .seq')].at({which})?.textContent");
+        page.wait_for(&format!("{} === '{newest}' && {} === '{oldest}'", seq(0), seq(-1)));
+        let expected: Vec<_> = (oldest..=newest).rev().map(|seq| seq.to_string()).collect();
+        assert_eq!(page.texts("#events .seq"), expected);
+    };
+    with_page(running, |running, page| {
+        shows(page, 1_951, 2_000);
+        assert_eq!(page.texts("#events .preview")[0], "12345678901234567890.10");
+        // This event is published after the page was read, and before the stream is requested.
+        page.evaluate(
+            "{ const original = fetch;
+               globalThis.fetch = async (path, options) => {
+                 const response = await original(path, options);
+                 if (path.includes('last=')) {
+                   globalThis.fetch = original;
+                   const headers = { 'Content-Type': 'application/json' };
+                   await original('v1/events?type=t&source=s', { method: 'POST', headers, body: '1' });
+                 }
+                 return response;
+               }; }",
+        );
+        page.submit("#wanted");
+        shows(page, 1_951, 2_001);
+        // New events displace the oldest rows, which can be loaded again. A second click loads no page twice.
+        publish(&running, 160);
+        shows(page, 1_962, 2_161);
+        page.evaluate("[1, 2].forEach(() => document.getElementById('older').click())");
+        shows(page, 1_912, 2_161);
+        page.click("#older");
+        publish(&running, 1);
+        shows(page, 1_881, 2_162);
+        let last = page.texts("#events > li:last-child").join("");
+        assert!(last.contains("events 1 to 1,880 are missing: retention has dropped them"), "{last}");
+        assert_eq!(page.evaluate("document.getElementById('older').hidden"), true);
+        running
+    });
+}
+
+#[test]
 fn each_notice_has_a_title_and_a_text() {
     with_page(Running::new(), |running, page| {
         page.evaluate(

@@ -180,7 +180,10 @@ fn check_page_request(request: &Request<'_>) -> Result<(), Problem> {
     assert_eq!(query.filter, request.filter());
     assert_eq!(query.after.unwrap_or_default().get(), request.number("after").unwrap_or(0));
     assert_eq!(query.before.map(Seq::get), request.number("before"));
-    assert_eq!(limit as u64, request.number("limit").unwrap_or(1_000).clamp(1, 10_000));
+    assert_eq!(
+        limit as u64,
+        request.number("limit").or(request.number("last")).unwrap_or(1_000).clamp(1, 10_000)
+    );
     let times = query.times.clone().unwrap_or_default();
     for (name, time) in [("since", times.start), ("until", times.end)] {
         if let Some(wanted) = request.value(name).as_deref().and_then(nanoseconds) {
@@ -189,7 +192,10 @@ fn check_page_request(request: &Request<'_>) -> Result<(), Problem> {
         }
     }
     let next = parsers::page_request(&link[1..], Timestamp::default(), last);
-    let wanted = (EventQuery { after: Some(last), ..query }, limit, link);
+    let wanted = match request.value("last") {
+        Some(_) => (EventQuery { before: Some(last), ..query }, limit, link),
+        None => (EventQuery { after: Some(last), ..query }, limit, link),
+    };
     assert_eq!(next, Ok(wanted), "the next page selects other events");
     Ok(())
 }

@@ -37,6 +37,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ),
     ("POST /v1/events?type=t&source=/s", "Content-Type: application/json", "{}"),
     ("GET /v1/events?after=2&before=20&limit=3", PAGE, ""),
+    ("GET /v1/events?before=20&last=3", PAGE, ""),
     (
         "GET /v1/events?since=2001-01-01T00:00:00Z&until=2999-01-01T00:00:00Z&source=/shop&type=t0&domain=1",
         PAGE,

@@ -1,0 +1,72 @@
+//! Finds the newest events of a query, although a backend reads only forwards.
+//!
+//! The search reads ranges of numbers from the end, each twice as long as the one before, until the page is
+//! full. If a range has far too many matches, the page begins in that range, and the search bisects it. A
+//! backend reads only matching events, so empty ranges cost almost nothing.
+
+use std::ops::ControlFlow;
+
+use strandline::bus::{EventQuery, Found};
+use strandline_core::{ReadError, Seq};
+
+use super::batch::{Batch, Item};
+use crate::backend::Backend;
+
+/// The events and gaps in a range of numbers, unless they are too many.
+struct Part {
+    items: Vec<Item>,
+    bytes: usize,
+    /// The number of events and of bytes above which the range has too many.
+    max: (usize, usize),
+}
+
+impl Part {
+    fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
+        let item = Item::from(found);
+        self.bytes += item.json.len();
+        self.items.push(item);
+        if self.has_too_many() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    /// Whether the page cannot take all of these. A single event always fits into an empty page.
+    fn has_too_many(&self) -> bool {
+        self.items.len() > self.max.0 || self.items.len() > 1 && self.bytes > self.max.1
+    }
+}
+
+/// Fills a page with the newest events of a query, whose range must lie within the journal.
+pub(super) async fn read<S: Backend>(
+    backend: &S,
+    query: &EventQuery,
+    mut page: Batch,
+) -> Result<Batch, ReadError> {
+    let (from, mut end) = (query.after.unwrap_or_default().next(), query.before.unwrap_or_default());
+    // One more event shows whether there is an earlier page.
+    let mut width = page.room().0 as u64 + 1;
+    // The start of a range that had too many matches.
+    let mut floor = None;
+    let mut newest_first = Vec::new();
+    while from < end {
+        let start = Seq::new(end.get().saturating_sub(width)).max(from);
+        // All trimmed events are one gap.
+        let start = if floor.is_none() && start < backend.first() { from } else { start };
+        let range = EventQuery { after: Some(start.previous()), before: Some(end), ..query.clone() };
+        let (events, bytes) = page.room();
+        let part = Part { items: Vec::new(), bytes: 0, max: (2 * (events + 1), bytes) };
+        let part = backend.query(range, part, Part::add).await?;
+        if part.has_too_many() && start.next() < end {
+            floor = Some(start.max(backend.first().previous()).min(end.previous()));
+        } else {
+            newest_first
+                .extend(part.items.into_iter().rev().map_while(|item| page.reserve(&item).then_some(item)));
+            if page.is_full() {
+                break;
+            }
+            end = start;
+        }
+        floor = floor.filter(|floor| *floor < end);
+        width = floor.map_or(width.saturating_mul(2), |floor| floor.until(end).div_ceil(2));
+    }
+    newest_first.iter().rev().for_each(|item| page.write(item));
+    Ok(page)
+}
