@@ -23,6 +23,7 @@
 //! | `recovery/` | opens a journal after a crash; `scan/` reads its files and judges the first invalid byte, `salvage/` finds the valid records after it |
 //! | `journal/` | appends, commits, rotates, rolls back and closes |
 //! | `index/` | the [`View`] of a journal, which finds records and matching events |
+//! | `follow/` | follows a journal that another process writes |
 //! | `directory/` | keeps the manifest of each journal, judges a whole directory, and decides whether it may open |
 //! | `copy/` | plans backups, restores and salvages, and splits large segments |
 //! | `bus/` | subscriptions, delivery, gaps and acknowledgements; `retention/` trims old events |
@@ -91,6 +92,8 @@ mod effect;
 mod failure;
 mod files;
 mod filter;
+#[doc(hidden)]
+pub mod follow;
 mod framing;
 mod history;
 mod index;

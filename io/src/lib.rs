@@ -31,6 +31,8 @@
 //! | change settings | the fields of [`Config`] |
 //! | read while the same process writes | [`Journal::events`], [`Journal::records`], [`Journal::reader`] |
 //! | read a closed journal, or one that another process writes | [`inspect()`], [`inspect_file`], [`inspect_at_rest`], [`Inspection::reader`] |
+//! | wait for the records of another process | [`Follower`] |
+//! | wait for another writer, or test without files | [`Directory::open_waiting`], [`Directory::in_memory`] |
 //! | copy journals while they are open | [`Journal::backup`], or [`backup_directory`] from another process |
 //! | read the valid records of a corrupt journal | [`JournalSalvage`] |
 //!
@@ -53,6 +55,7 @@
 //! | `Never` | written | no acknowledged record | records since the last flush or the last new segment |
 //!
 //! Under every policy, readers receive only durable records unless they ask for [`ReadUpTo::Written`]. The
+//! exceptions are [`VerifyingReader`] and [`JournalSalvage`], which return all valid records of the files. The
 //! crate is tested on Linux, but not on macOS or Windows.
 
 pub mod bus;
@@ -92,6 +95,7 @@ pub use journal::ticket::Ticket;
 pub use journal::{EventJournal, Journal, RecordJournal};
 pub use read::as_opened::open_to_read;
 pub use read::examine::{Evidence, Problem};
+pub use read::follower::{FollowError, Follower};
 pub use read::inspect::{
     InspectError, Inspection, detect, detect_file, inspect, inspect_at_rest, inspect_file, inspect_on,
 };

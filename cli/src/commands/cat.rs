@@ -21,7 +21,8 @@ use crate::output::verdict::report_verdict;
 /// is text.
 ///
 /// Every record is verified before it is printed. A corrupt journal is printed up to the corruption. The
-/// command changes nothing, and works while another process writes to the journal.
+/// command changes nothing, and works while another process writes to the journal. It then also prints
+/// records that are not durable yet, which a power loss can remove. --durable leaves them out.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
@@ -65,13 +66,17 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     mut print: impl FnMut(F::Record<'_>, &mut W) -> io::Result<()>,
 ) -> Result<Outcome, Failure> {
     let from = flags.after.map(|after| Seq::new(after).next());
+    // The proof comes first, because a rollback can replace a record until then.
+    let durable_end = flags.durable.then(|| source.durable_end::<F>()).transpose()?;
     let mut reader = source.read::<F>(from, flags.time.since)?;
     let (mut left, mut has_read, mut has_lost) = (flags.limit.unwrap_or(u64::MAX), false, false);
     while left > 0 {
         let next = reader.next_seq();
         match reader.next_batch() {
             ReadStep::Records(batch) => {
-                for record in batch.records() {
+                for record in
+                    batch.records().take_while(|record| durable_end.is_none_or(|end| F::seq(*record) < end))
+                {
                     if left > 0 && F::matches(record, filter) && flags.time.select(F::timestamp(record)) {
                         left -= 1;
                         print(record, out)?;

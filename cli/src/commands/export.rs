@@ -18,7 +18,8 @@ use crate::output::terminal::Output;
 /// payload. This member is "data" if the payload is JSON, "text" if it is other text, and "data_base64"
 /// otherwise. `import` gives back the same events with their numbers and times.
 ///
-/// The command changes nothing, and works while another process writes to the journal.
+/// The command changes nothing, and works while another process writes to the journal. It then also
+/// writes events that are not durable yet, which a power loss can remove. --durable leaves them out.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]

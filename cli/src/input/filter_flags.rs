@@ -43,6 +43,9 @@ pub(crate) struct RangeFlags {
     /// Maximum number of records; the default is all
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
+    /// Only records that the files prove durable
+    #[arg(long)]
+    pub(crate) durable: bool,
     #[command(flatten)]
     pub(crate) time: TimeFlags,
 }

@@ -4,6 +4,7 @@ pub mod damaged_lines;
 pub mod event_lines;
 pub(crate) mod exported;
 pub(crate) mod filter_flags;
+pub(crate) mod following;
 pub mod lines;
 pub(crate) mod lock_flags;
 pub(crate) mod membership;

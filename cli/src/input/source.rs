@@ -7,13 +7,13 @@ use std::sync::{Arc, Once};
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
 use strandline::tools::{faults_of, manifest_of};
 use strandline::{
-    Access, Disk, InspectError, Inspection, JournalFiles, StdDisk, Target, VerifyingReader, detect,
-    detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
+    Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, StdDisk, Target, VerifyingReader,
+    detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
 };
 use strandline_core::directory::{Fault, Manifest};
 use strandline_core::{
-    FileKind, Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, RecoveryPolicy,
-    ScanOptions, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
+    FileKind, Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, ReadUpTo,
+    RecoveryPolicy, ScanOptions, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
 };
 
 use crate::outcome::{Failure, Outcome, is_denied, warn};
@@ -211,12 +211,6 @@ impl Source {
         }
     }
 
-    /// Reads a few bytes of a segment without a scan.
-    pub(crate) fn peek(&self, segment: SegmentId, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let file = self.disk.open(&self.listed_name(segment), Access::Read)?;
-        self.disk.read_at(&file, offset, buffer)
-    }
-
     /// Returns the segment files in order, and the sizes of the other files.
     pub(crate) fn files(&self) -> Result<JournalFiles, Failure> {
         let mut files = match &self.target {
@@ -280,6 +274,11 @@ impl Source {
         self.finish(self.read(Some(Seq::LAST), None)?)
     }
 
+    /// Returns the end (exclusive) of the records that a mark, a later segment or the manifest proves durable.
+    pub(crate) fn durable_end<F: Framing>(&self) -> Result<Seq, Failure> {
+        Ok(self.inspect_end::<F>()?.report.proven_end.max(self.manifest().unwrap_or_default().end))
+    }
+
     /// Like [`read`](Self::read), but the reader also builds an index of the events that it reads.
     pub(crate) fn read_indexed<F: Framing>(
         &self,
@@ -325,16 +324,17 @@ impl Source {
         }
     }
 
-    /// Reads and verifies one segment without its neighbours. Returns `None` if the segment was removed.
-    pub(crate) fn inspect_segment<F: Framing>(
-        &self,
-        segment: SegmentId,
-    ) -> Result<Option<Inspection<F>>, Failure> {
-        let file = Target::File(self.listed_name(segment));
-        match inspect_on::<F>(self.disk.clone(), file, ScanOptions::default()) {
-            Ok(inspection) => Ok(Some(inspection)),
-            Err(InspectError::NotAFile { .. }) => Ok(None),
-            Err(error) => Err(at(&self.path, error)),
+    /// Returns a follower of the durable records.
+    pub(crate) fn follow<F: Framing>(&self, from: Seq) -> Result<Follower<F>, Failure> {
+        Follower::on(self.disk.clone(), self.target.clone(), from, ReadUpTo::Durable)
+            .map_err(|error| self.failure(error))
+    }
+
+    /// Adds the place to the error of a follower.
+    pub(crate) fn failure(&self, error: FollowError) -> Failure {
+        match error {
+            FollowError::Inspect(error) => at(&self.path, error),
+            error => Failure::problem(error).context(self.name().to_string()),
         }
     }
 
@@ -376,7 +376,7 @@ impl Source {
 }
 
 /// Returns whether reading failed because a segment was removed after the files were listed.
-pub(crate) fn is_removal(error: &ReadError) -> bool {
+fn is_removal(error: &ReadError) -> bool {
     matches!(error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
 }
 

@@ -69,6 +69,33 @@ fn a_second_writer_can_wait_for_the_first() {
 }
 
 #[test]
+fn cat_and_export_can_leave_out_events_that_are_not_durable() {
+    let place = Place::new();
+    place.record("1\n");
+    let config = Config { sync: strandline::SyncPolicy::Never, preallocate_bytes: 0, ..Config::default() };
+    let directory = strandline::Directory::open(&place.journal).unwrap();
+    let (journal, _) = strandline::EventJournal::open_with(&directory, "event-journal", config).unwrap();
+    journal.append(strandline::EventDraft::new("t", "/s", b"2")).unwrap();
+    let count = |flags| ["cat", "export"].map(|command| place.run(command, flags).lines().len());
+    assert_eq!((count(&[][..]), count(&["--durable"])), ([2, 2], [1, 1]));
+    journal.close().unwrap();
+    assert_eq!(count(&["--durable"]), [2, 2]);
+}
+
+#[test]
+fn a_follower_reports_that_printed_events_were_truncated() {
+    let place = Place::new();
+    place.record("1\n");
+    let earlier = std::fs::metadata(place.segment()).unwrap().len();
+    place.record("2\n");
+    let tail = Running::start(program("tail").arg(place.segment()).arg("-f"));
+    assert_eq!([sequence(&tail.line()), sequence(&tail.line())], [1, 2]);
+    std::fs::File::options().write(true).open(place.segment()).unwrap().set_len(earlier).unwrap();
+    let (code, _, err) = tail.finish();
+    assert!(code == 1 && err.contains("now ends before record 2"), "{err}");
+}
+
+#[test]
 fn a_follower_prints_only_matching_events() {
     let place = Place::new();
     place.feed("record", &["--source", "/a"], b"1\n2\n").succeeds();

@@ -3,6 +3,9 @@
 pub(crate) mod as_opened;
 pub(crate) mod background_read;
 pub(crate) mod examine;
+pub(crate) mod follower;
+#[cfg(test)]
+mod follower_tests;
 pub(crate) mod inspect;
 #[cfg(test)]
 mod inspect_tests;

@@ -18,6 +18,11 @@ use crate::read::segment_reader::{SegmentReader, Target};
 /// reads nothing before the first needed one. So it returns the first records at once, even from a journal of
 /// many gigabytes.
 ///
+/// It returns every valid record, also one that is written but not durable yet. A power loss or a full disk
+/// can remove such a record, and give its number to another one. The records before
+/// [`proven_end`](crate::Report::proven_end) in the report of [`finish`](Self::finish) are durable. To read
+/// only durable records, use a [`Follower`](crate::Follower).
+///
 /// ```
 /// use std::sync::Arc;
 /// use strandline::{EventDraft, EventFraming, EventJournal, ReadStep, ScanOptions, StdDisk, Target};

@@ -3,16 +3,16 @@
 use async_nats::HeaderMap;
 use bytes::Bytes;
 use strandline::session::{EVENTS, INPUT};
-use strandline::{OfflineReader, ReadStep};
+use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
-use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, ReadError, RecordFraming, Seq};
+use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
 use strandline_http::cloud_event::CloudEvent;
 use tokio::runtime::Runtime;
 
 use super::Flags;
-use crate::commands::tail::follow::{Follower, FollowerStep};
+use crate::input::following::Following;
 use crate::input::server_flags::{log_connection_failures, runtime};
-use crate::input::source::{Source, is_removal};
+use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::{Printable, rfc3339};
 
@@ -55,7 +55,7 @@ impl<'a, F: Printable> Copier<'a, F> {
         headers: fn(F::Record<'_>) -> HeaderMap,
     ) -> Result<Self, Failure> {
         let first = match source.files()?.listing {
-            Listing::Segments(segments) => segments.first().map_or(F::FIRST_SEQ, |segment| segment.id.0),
+            Listing::Segments(_) => source.read::<F>(None, None)?.next_seq(),
             Listing::Bare { .. } => F::FIRST_SEQ,
         };
         if first == Seq::ZERO {
@@ -90,64 +90,49 @@ impl<'a, F: Printable> Copier<'a, F> {
     }
 
     fn run(mut self, once: bool) -> Result<Outcome, Failure> {
-        let mut follower = Follower::new(self.source, self.relay.next());
-        loop {
-            let problem = match follower.step::<F>()? {
-                FollowerStep::Records(mut reader) => {
-                    let error = self.copy(&mut reader)?;
-                    follower.printed_up_to(self.relay.next(), error.is_none());
-                    match error {
-                        Some(error) if !is_removal(&error) => error.to_string(),
-                        _ => continue,
-                    }
-                }
-                FollowerStep::Nothing if once => return Ok(Outcome::Sound),
-                FollowerStep::Nothing => {
-                    std::thread::sleep(follower.pause());
-                    continue;
-                }
-                FollowerStep::Torn(message) => {
-                    warn(format_args!("{}: {message}; waiting for a writer", self.source.name()));
-                    continue;
-                }
-                FollowerStep::Trimmed { from, first } => {
+        let mut following = Following::<F>::start(self.source, self.relay.next())?;
+        let problem = loop {
+            let next = following.next_seq();
+            match following.next_batch(!once) {
+                Ok(ReadStep::Records(records)) => self.copy(&records)?,
+                Ok(ReadStep::TimedOut | ReadStep::Closed) if once => return Ok(Outcome::Sound),
+                Ok(ReadStep::TimedOut | ReadStep::Closed) => {}
+                Ok(ReadStep::Trimmed { first }) => {
                     let last = first.previous();
-                    format!(
-                        "the events from {from} to {last} were removed before they were copied; copy to a new stream"
-                    )
+                    break format!(
+                        "the events from {next} to {last} were removed before they were copied; copy to a new stream"
+                    );
                 }
-                FollowerStep::Corrupt { next } => format!("event {next} is corrupt; run `strandline verify`"),
-                FollowerStep::Replaced { .. } => "the journal was replaced; start again".to_owned(),
-            };
-            return Err(Failure::problem(anyhow::anyhow!("{}: {problem}", self.source.name())));
-        }
-    }
-
-    /// Copies all records of a reader. Returns the error that ended it early.
-    fn copy(&mut self, reader: &mut OfflineReader<F>) -> Result<Option<ReadError>, Failure> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        let history = self.history.map(|history| history.to_string());
-        let error = loop {
-            let records = match reader.next_batch() {
-                Ok(ReadStep::Records(records)) => records,
-                Ok(_) => break None,
-                Err(error) => break Some(error),
-            };
-            for record in records.records() {
-                let payload = Bytes::copy_from_slice(F::payload(record));
-                bytes += payload.len();
-                let mut headers = (self.headers)(record);
-                history.iter().for_each(|history| headers.insert(HISTORY, history.as_str()));
-                batch.push(RelayedEvent { number: F::seq(record), headers, payload });
-                if batch.len() == BATCH || bytes >= BATCH_BYTES {
-                    self.runtime.block_on(self.relay.copy(&batch))?;
-                    batch.clear();
-                    bytes = 0;
+                Err(FollowError::Refused(refusal)) if !matches!(refusal, Refusal::Unreadable { .. }) => {
+                    break format!("event {next} is corrupt; run `strandline verify`");
                 }
+                Ok(ReadStep::PastEnd { .. })
+                | Err(FollowError::Replaced { .. } | FollowError::Inspect(InspectError::NoJournal(_))) => {
+                    break "the journal was replaced; start again".to_owned();
+                }
+                Err(error) => return Err(self.source.failure(error)),
             }
         };
+        Err(Failure::problem(anyhow::anyhow!("{}: {problem}", self.source.name())))
+    }
+
+    fn copy(&mut self, records: &Batch<F>) -> Result<(), Failure> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let history = self.history.map(|history| history.to_string());
+        for record in records.records() {
+            let payload = Bytes::copy_from_slice(F::payload(record));
+            bytes += payload.len();
+            let mut headers = (self.headers)(record);
+            history.iter().for_each(|history| headers.insert(HISTORY, history.as_str()));
+            batch.push(RelayedEvent { number: F::seq(record), headers, payload });
+            if batch.len() == BATCH || bytes >= BATCH_BYTES {
+                self.runtime.block_on(self.relay.copy(&batch))?;
+                batch.clear();
+                bytes = 0;
+            }
+        }
         self.runtime.block_on(self.relay.copy(&batch))?;
-        Ok(error)
+        Ok(())
     }
 }
 

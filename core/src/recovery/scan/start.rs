@@ -1,5 +1,7 @@
 //! Finds the place in a journal where a reader can start, so that it need not read everything before.
 
+mod place;
+
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 use core::ops::Range;

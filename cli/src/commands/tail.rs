@@ -1,20 +1,15 @@
 //! `tail`: prints the last records, and follows a writer in another process.
 
-pub(crate) mod follow;
-
 use std::collections::VecDeque;
 use std::io::Write;
 
 use clap::Args;
-use follow::{Follower, FollowerStep};
-use strandline::{Inspection, OfflineReader, ReadStep, VerifyingReader};
-use strandline_core::{
-    EventFraming, Filter, FramingKind, ReadError, ReadUpTo, RecordFraming, Report, Seq, Verdict,
-};
+use strandline::{FollowError, InspectError, Inspection, ReadStep, VerifyingReader};
+use strandline_core::{EventFraming, Filter, FramingKind, ReadUpTo, RecordFraming, Report, Seq, Verdict};
 
 use crate::input::filter_flags::{Selection, SelectionFlags};
-use crate::input::source::is_removal;
-use crate::outcome::{Failure, Outcome, warn};
+use crate::input::following::Following;
+use crate::outcome::{Failure, Outcome};
 use crate::output::records::{Printable, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
@@ -29,6 +24,8 @@ const SEARCH_MIN: u64 = 4_096;
 ///
 /// The command verifies the records that it prints, and changes nothing. Without a filter, it reads only the
 /// end of the journal, so it also works if older records are corrupt.
+///
+/// Without --follow, the last records need not be durable yet.
 ///
 /// With --follow, the command also prints the records that another process writes later. It prints them once
 /// a mark in the file proves that they are durable. If no more records follow, the writer adds this mark
@@ -76,7 +73,7 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
     if !flags.follow || (matches!(last.report.verdict, Verdict::Refused(_)) && !last.in_flight) {
         return Ok(report_verdict(source, &last));
     }
-    print_new_records(&mut printer, &mut Follower::new(source, end))
+    print_new_records(&mut printer, Following::start(source, end)?)
 }
 
 /// Returns which records `--follow` prints: durable ones, or written ones in format version 1, which has no
@@ -125,45 +122,44 @@ fn first_of_last<F: Printable>(
 
 fn print_new_records<F: Printable>(
     printer: &mut Printer<'_, F>,
-    follower: &mut Follower<'_>,
+    mut following: Following<'_, F>,
 ) -> Result<Outcome, Failure> {
-    let source = &printer.selection.source;
-    loop {
-        match follower.step::<F>()? {
-            FollowerStep::Records(mut reader) => {
-                let error = printer.print_all(&mut reader)?;
-                follower.printed_up_to(reader.next_seq(), error.is_none());
-                match error {
-                    // If a segment was removed after it was listed, the next step reports its records. Any
-                    // other error ends the command.
-                    Some(error) if !is_removal(&error) => {
-                        return Err(Failure::problem(error).context(source.name().to_string()));
-                    }
-                    _ => {}
+    let Selection { source, filter, format } = printer.selection;
+    let reason = loop {
+        let next = following.next_seq();
+        match following.next_batch(true) {
+            Ok(ReadStep::Records(batch)) => {
+                for record in batch.records().filter(|record| F::matches(*record, filter)) {
+                    print::<F>(record, *format, &mut printer.out)?;
                 }
+                printer.out.flush()?;
             }
-            FollowerStep::Trimmed { from, first } => source.report_removed(from, first),
-            FollowerStep::Torn(message) => {
-                warn(format_args!("{}: {message}; waiting for a writer", source.name()));
+            Ok(ReadStep::Trimmed { first }) => source.report_removed(next, first),
+            Ok(ReadStep::TimedOut | ReadStep::Closed) => {}
+            Ok(ReadStep::PastEnd { end }) | Err(FollowError::Replaced { end: Some(end), .. }) => {
+                break format!("now ends before record {end}, but later records were printed");
             }
-            FollowerStep::Nothing => std::thread::sleep(follower.pause()),
-            FollowerStep::Corrupt { next } => {
+            Err(FollowError::Replaced { .. }) => {
+                break "no longer has the records that were printed".to_string();
+            }
+            Err(FollowError::Inspect(InspectError::NoJournal(_))) => {
+                break "no longer has a segment".to_string();
+            }
+            Err(FollowError::Refused(refusal)) => {
                 let inspection = source.finish(source.read::<F>(Some(next), None)?)?;
+                if inspection.is_sound() {
+                    return Err(source.failure(refusal.into()));
+                }
                 report_verdict(source, &inspection);
                 return Ok(Outcome::Problem);
             }
-            FollowerStep::Replaced { end } => {
-                let reason = match end {
-                    Some(end) => format!("now ends before record {end}, but later records were printed"),
-                    None => "no longer has a segment".to_string(),
-                };
-                return Err(Failure::problem(anyhow::anyhow!(
-                    "{}: the journal {reason}; it was replaced, truncated or removed",
-                    source.name()
-                )));
-            }
+            Err(error) => return Err(source.failure(error)),
         }
-    }
+    };
+    Err(Failure::problem(anyhow::anyhow!(
+        "{}: the journal {reason}; it was replaced, truncated or removed",
+        source.name()
+    )))
 }
 
 /// Prints the selected records on standard output.
@@ -206,31 +202,5 @@ impl<'a, F: Printable> Printer<'a, F> {
         }
         self.out.flush()?;
         Ok(has_lost)
-    }
-
-    /// Prints all records of a reader and flushes the output. Returns the error that stopped the reader, if
-    /// any.
-    fn print_all(&mut self, reader: &mut OfflineReader<F>) -> Result<Option<ReadError>, Failure> {
-        let Selection { source, filter, format } = self.selection;
-        loop {
-            match reader.next_batch() {
-                Ok(ReadStep::Records(batch)) => {
-                    for record in batch.records().filter(|record| F::matches(*record, filter)) {
-                        print::<F>(record, *format, &mut self.out)?;
-                    }
-                }
-                Ok(ReadStep::Trimmed { first }) => {
-                    warn(format_args!("{}: the journal starts at record {first}", source.name()));
-                }
-                Ok(_) => {
-                    self.out.flush()?;
-                    return Ok(None);
-                }
-                Err(error) => {
-                    self.out.flush()?;
-                    return Ok(Some(error));
-                }
-            }
-        }
     }
 }

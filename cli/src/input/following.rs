@@ -1,0 +1,42 @@
+//! Follows a journal for `tail` and `relay`, and reports a torn tail.
+
+use std::time::Duration;
+
+use strandline::{FollowError, Follower, ReadStep};
+use strandline_core::{Framing, Seq, TornTail};
+
+use crate::input::source::Source;
+use crate::outcome::{Failure, warn};
+
+/// The longest time before a torn tail is reported.
+const WAIT: Duration = Duration::from_millis(500);
+
+/// A follower of durable records. In format version 1, which has no marks, it follows written records.
+pub(crate) struct Following<'a, F: Framing> {
+    source: &'a Source,
+    follower: Follower<F>,
+    reported: Option<TornTail>,
+}
+
+impl<'a, F: Framing> Following<'a, F> {
+    pub(crate) fn start(source: &'a Source, from: Seq) -> Result<Self, Failure> {
+        let mut follower = source.follow(from)?;
+        follower.trust_unmarked();
+        Ok(Self { source, follower, reported: None })
+    }
+
+    pub(crate) const fn next_seq(&self) -> Seq {
+        self.follower.next_seq()
+    }
+
+    /// Returns the next records, or a timeout. Unless it `waits`, it takes only the time that distinguishes a
+    /// torn tail from a running write.
+    pub(crate) fn next_batch(&mut self, waits: bool) -> Result<ReadStep<F>, FollowError> {
+        let step = self.follower.next_batch(Some(if waits { WAIT } else { Duration::from_millis(20) }))?;
+        if let Some(torn) = self.follower.torn_tail().filter(|torn| self.reported != Some(*torn)) {
+            warn(format_args!("{}: {torn}; waiting for a writer", self.source.name()));
+            self.reported = Some(torn);
+        }
+        Ok(step)
+    }
+}

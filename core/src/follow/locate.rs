@@ -1,0 +1,126 @@
+//! The segments of one listing, and the searches in them that a follower needs only rarely.
+
+use alloc::vec::Vec;
+
+use super::walk::{Place, read};
+use super::{Files, Setback};
+use crate::directory::Manifest;
+use crate::files::Naming;
+use crate::{
+    Framing, Listing, Scan, ScanOptions, ScanStep, SegmentFile, SegmentId, Seq, StartPoint, Verdict,
+};
+
+/// This many zeros probably follow the last frame of a file.
+const PROBE_BYTES: usize = 4096;
+
+/// The files of a journal at one moment.
+pub(super) struct Listed {
+    segments: Vec<SegmentFile>,
+    naming: Naming,
+    pub(super) manifest: Option<Manifest>,
+}
+
+/// The result of [`Listed::locate`].
+pub(super) struct Located {
+    pub(super) segment: SegmentId,
+    /// `None` if the segment has no valid beginning.
+    pub(super) place: Option<Place>,
+    /// The first needed record that is retained.
+    pub(super) first: Seq,
+    /// The newest segment, and an offset after which it has a byte that is not zero, or 0.
+    pub(super) written: (SegmentId, u64),
+}
+
+impl Listed {
+    pub(super) fn new(listing: Listing, manifest: Option<Manifest>) -> Self {
+        let (segments, naming) = listing.into_ordered();
+        Self { segments, naming, manifest }
+    }
+
+    /// Returns the first record of the next segment. All earlier records are durable if there is one.
+    pub(super) fn successor(&self, segment: SegmentId) -> Option<Seq> {
+        self.segments.iter().map(|file| file.id).find(|id| *id > segment).map(|id| id.0)
+    }
+
+    pub(super) fn start_of<F: Framing>(
+        &self,
+        files: &mut dyn Files,
+        segment: SegmentId,
+    ) -> Result<Option<Place>, Setback> {
+        Place::start::<F>(files, segment, self.naming)
+    }
+
+    /// Finds a place at or before the record `from`, or else the first retained one. With `even_trimmed`, the
+    /// place precedes `from` as long as a file has that record.
+    pub(super) fn locate<F: Framing>(
+        &self,
+        files: &mut dyn Files,
+        from: Seq,
+        even_trimmed: bool,
+    ) -> Result<Located, Setback> {
+        let mut segments = self.segments.clone();
+        let newest = segments.last_mut().ok_or(Setback::Stale)?;
+        // The search would read all preallocated zeros. If it misses marks, it only finds an earlier place.
+        let written = (newest.id, last_written(files, *newest)?);
+        newest.len = newest.len.min(written.1 + 2 * PROBE_BYTES as u64);
+        let listing = self.listing(segments);
+        let start = StartPoint::find_with::<F>(self.manifest.as_ref(), &listing, (from, None), |request| {
+            files.read(request)
+        });
+        let containing = self.segments.iter().rfind(|file| file.id.0 <= from);
+        let (segment, offset, seq) = match containing.filter(|_| even_trimmed && start.from() > from) {
+            Some(file) => (file.id, 0, from),
+            None => start.place(),
+        };
+        let head = self.start_of::<F>(files, segment)?;
+        let first = head.map_or(start.from(), |head| head.seq.max(start.from()));
+        let place = match head {
+            Some(head) if offset >= head.offset && offset > 0 => {
+                Some(head.after_mark::<F>(files, offset, seq)?)
+            }
+            head => head,
+        };
+        Ok(Located { segment, place, first, written })
+    }
+
+    /// Returns the verdict of a scan on the rest of a segment, and on the number of the next one.
+    pub(super) fn judge<F: Framing>(&self, files: &mut dyn Files, start: StartPoint) -> Verdict {
+        let segments = self.segments.iter().filter(|file| file.id >= start.place().0).take(2);
+        let options = ScanOptions { has_writer: true, ..ScanOptions::default() };
+        let mut step = Scan::<F>::start_at(self.listing(segments.copied().collect()), options, start);
+        loop {
+            step = match step {
+                ScanStep::Read(request, _) if request.segment != start.place().0 => return Verdict::Sound,
+                ScanStep::Read(request, scan) => scan.resume(files.read(request).as_deref().map_err(|e| *e)),
+                ScanStep::Done(_, report) => return report.verdict,
+            };
+        }
+    }
+
+    /// Returns whether a file was listed with at least this length.
+    pub(super) fn reaches(&self, segment: SegmentId, offset: u64) -> bool {
+        self.segments.iter().any(|file| file.id == segment && file.len >= offset)
+    }
+
+    fn listing(&self, segments: Vec<SegmentFile>) -> Listing {
+        match (self.naming, segments.first()) {
+            (Naming::Bare, Some(file)) => Listing::Bare { len: file.len },
+            _ => Listing::Segments(segments),
+        }
+    }
+}
+
+/// Returns the offset of a block that is not zero and that zeros follow, or 0. It is the last such block,
+/// unless a payload has many zeros.
+fn last_written(files: &mut dyn Files, file: SegmentFile) -> Result<u64, Setback> {
+    let block = PROBE_BYTES as u64;
+    let (mut low, mut high) = (0, file.len.div_ceil(block));
+    while low + 1 < high {
+        let middle = low.midpoint(high);
+        match read(files, file.id, middle * block, PROBE_BYTES)?.iter().any(|byte| *byte != 0) {
+            true => low = middle,
+            false => high = middle,
+        }
+    }
+    Ok(low * block)
+}

@@ -1,0 +1,448 @@
+//! Follows a journal that another process writes. The caller lists and reads the files, and waits.
+//!
+//! The files can change between any two reads. These rules keep the results right:
+//!
+//! 1. A *scout* reads ahead to the end of the newest segment, and collects the proofs of its marks. A durable
+//!    record is read again *after* its proof, because a rollback can replace it until then.
+//! 2. Each place remembers the frame before it, which is checked after each read. If that frame has changed,
+//!    the follower searches its position again by number.
+//! 3. After that search, an *audit* compares the last returned records with the files. Records that were
+//!    returned without a proof are audited again when their proof appears.
+//! 4. The history in the manifest must share all records before the position.
+//! 5. Only a scan declares corruption. An error counts only if a second attempt from scratch has it too.
+
+mod locate;
+mod walk;
+
+use core::hash::Hasher as _;
+use core::marker::PhantomData;
+
+use bytes::Bytes;
+use locate::Listed;
+use siphasher::sip::SipHasher13;
+use walk::{Chunk, Place, Stop, add_frame};
+
+use crate::directory::Manifest;
+use crate::{
+    Batch, Framing, HistoryId, IoCause, IoFailure, Listing, ReadRequest, ReadUpTo, Refusal, SegmentId, Seq,
+    StartPoint, TornTail, Verdict,
+};
+
+/// The number of attempts of one poll. The next poll continues if the files change during all of them.
+const ATTEMPTS_MAX: u32 = 8;
+/// The number of polls after which unchanged invalid bytes are scanned again. A later mark may prove them
+/// corrupt.
+const POLLS_PER_SCAN: u32 = 64;
+const NO_LIMIT: Seq = Seq::new(u64::MAX);
+
+/// The files of one journal, as they are at the moment of each call.
+pub trait Files {
+    /// Lists the segments, and forgets all open files. Returns `None` if that fails.
+    fn list(&mut self) -> Option<Listing>;
+
+    /// Returns the manifest, if there is a valid one.
+    fn manifest(&mut self) -> Option<Manifest>;
+
+    /// Reads bytes, possibly more than [`ReadRequest::LEN_MAX`]. Returns fewer only at the end of the file.
+    ///
+    /// # Errors
+    /// Returns the failure if the file cannot be opened or read.
+    fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure>;
+}
+
+/// The result of [`Follow::poll`].
+#[derive(Debug)]
+pub enum FollowStep<F: Framing> {
+    /// The next records.
+    Records(Batch<F>),
+    /// The records before this one were trimmed.
+    Trimmed(Seq),
+    /// The journal ends here, before the position.
+    PastEnd(Seq),
+    /// There is nothing new.
+    CaughtUp,
+}
+
+/// The reason why a follower cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The files cannot be listed, or there are none.
+    Unlisted,
+    /// The next record is corrupt or unreadable.
+    Refused(Refusal),
+    /// The journal has lost or replaced records before the position. The number is its end, if that is
+    /// before the position.
+    Replaced(Option<Seq>),
+}
+
+/// The reason why an attempt ends without a result.
+enum Setback {
+    /// The files have changed.
+    Stale,
+    Obstacle(Obstacle),
+}
+
+impl From<Refusal> for Setback {
+    fn from(refusal: Refusal) -> Self {
+        Self::Obstacle(Obstacle::Refused(refusal))
+    }
+}
+
+/// The position of a reader in a journal that another process writes.
+#[derive(Debug)]
+pub struct Follow<F: Framing> {
+    /// The next record to return.
+    next: Seq,
+    until: ReadUpTo,
+    trusts_unmarked: bool,
+    history: Option<HistoryId>,
+    returned: Option<Returned>,
+    /// The highest trim for which the position was searched.
+    checked_trim: Seq,
+    /// Everything that is known about the files. `None` if it is stale.
+    position: Option<Position>,
+    doubt: Option<Doubt>,
+    framing: PhantomData<fn() -> F>,
+}
+
+/// The last returned records, from `first` to the position.
+#[derive(Clone, Copy, Debug)]
+struct Returned {
+    first: Seq,
+    /// A place at or before `first`.
+    place: Place,
+    digest: SipHasher13,
+    /// Whether they were read after their proof. Otherwise, the next records join them.
+    is_proven: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Position {
+    /// A place at or before the next record.
+    place: Place,
+    /// A later place in the same segment, after all valid frames that were seen.
+    scout: Place,
+    /// The newest durable end and the newest start of the journal that the scout has seen.
+    proven: Seq,
+    trimmed: Seq,
+    /// The first retained record when the position was searched.
+    first: Seq,
+    /// A segment, and an offset before which zeros cannot be its end.
+    written: (SegmentId, u64),
+    /// The returned records as far as they were read again.
+    audit: Option<Returned>,
+}
+
+/// Invalid bytes that a scan did not refuse.
+#[derive(Clone, Copy, Debug)]
+struct Doubt {
+    at: (StartPoint, Stop),
+    torn: Option<TornTail>,
+    polls: u32,
+}
+
+impl<F: Framing> Follow<F> {
+    /// Creates a follower whose first record is `from`.
+    #[must_use]
+    pub fn new(from: Seq, until: ReadUpTo, manifest: Option<&Manifest>) -> Self {
+        Self {
+            next: from,
+            until,
+            trusts_unmarked: false,
+            history: manifest.and_then(|manifest| manifest.history.current()),
+            returned: None,
+            checked_trim: Seq::ZERO,
+            position: None,
+            doubt: None,
+            framing: PhantomData,
+        }
+    }
+
+    /// Also returns the written records of version 1 segments, which have no marks.
+    pub const fn trust_unmarked(&mut self) {
+        self.trusts_unmarked = true;
+    }
+
+    /// The next record to return.
+    #[must_use]
+    pub const fn next_seq(&self) -> Seq {
+        self.next
+    }
+
+    /// The torn tail that the last polls have found unchanged.
+    #[must_use]
+    pub fn torn_tail(&self) -> Option<TornTail> {
+        self.doubt.filter(|doubt| doubt.polls > 0)?.torn
+    }
+
+    /// Checks once for new records.
+    ///
+    /// # Errors
+    /// Returns an [`Obstacle`], and keeps the position.
+    pub fn poll(&mut self, files: &mut dyn Files) -> Result<FollowStep<F>, Obstacle> {
+        let mut before = None;
+        for _ in 0..ATTEMPTS_MAX {
+            let setback = match self.attempt(files) {
+                Ok(FollowStep::CaughtUp) => return Ok(FollowStep::CaughtUp),
+                Ok(step) => {
+                    self.doubt = None;
+                    return Ok(step);
+                }
+                Err(setback) => setback,
+            };
+            (self.position, self.doubt) = (None, None);
+            match setback {
+                Setback::Obstacle(obstacle) if before == Some(obstacle) => return Err(obstacle),
+                Setback::Obstacle(obstacle) => before = Some(obstacle),
+                Setback::Stale => before = None,
+            }
+        }
+        // A busy writer can remove a segment during each attempt. Other obstacles do not pass.
+        before.filter(|obstacle| !is_removal(obstacle)).map_or(Ok(FollowStep::CaughtUp), Err)
+    }
+
+    fn attempt(&mut self, files: &mut dyn Files) -> Result<FollowStep<F>, Setback> {
+        let manifest = files.manifest();
+        self.check_history(manifest.as_ref())?;
+        let listed = Listed::new(files.list().ok_or(Setback::Obstacle(Obstacle::Unlisted))?, manifest);
+        let Some(mut position) =
+            self.position.map_or_else(|| self.locate(files, &listed), |at| Ok(Some(at)))?
+        else {
+            return Ok(FollowStep::CaughtUp);
+        };
+        let step = loop {
+            if let Some(step) = self.advance(files, &listed, &mut position)? {
+                break step;
+            }
+        };
+        // An empty file of version 1 has no frame that could show its replacement.
+        let is_kept = position.place.offset > 0 && !matches!(step, FollowStep::Trimmed(_));
+        self.position = is_kept.then_some(position);
+        Ok(step)
+    }
+
+    /// Adopts the current history if it shares all records before the position.
+    fn check_history(&mut self, manifest: Option<&Manifest>) -> Result<(), Setback> {
+        let Some(Manifest { history, .. }) = manifest.filter(|known| known.history.current().is_some())
+        else {
+            return Ok(());
+        };
+        let shared = self.history.map(|id| history.shared_end(id).unwrap_or_default().max(F::FIRST_SEQ));
+        if shared.is_some_and(|shared| shared < self.next) {
+            return Err(Setback::Obstacle(Obstacle::Replaced(None)));
+        }
+        let is_new = core::mem::replace(&mut self.history, history.current()) != history.current();
+        // The proofs that the scout has collected belong to the old history.
+        if is_new && shared.is_some() { Err(Setback::Stale) } else { Ok(()) }
+    }
+
+    /// Searches the position by number. Returns `None` if its segment has no complete beginning yet.
+    fn locate(&mut self, files: &mut dyn Files, listed: &Listed) -> Result<Option<Position>, Setback> {
+        let from = self.returned.map_or(self.next, |returned| returned.first);
+        let found = listed.locate::<F>(files, from, self.returned.is_some())?;
+        let Some(place) = found.place else {
+            self.judge(files, listed, (StartPoint::at(found.segment, 0, found.segment.0), Stop::End))?;
+            return match self.returned {
+                Some(_) => Err(Setback::Obstacle(Obstacle::Replaced(Some(found.segment.0)))),
+                None => Ok(None),
+            };
+        };
+        // Records whose file is gone cannot be compared.
+        self.returned = self.returned.filter(|returned| place.seq <= returned.first);
+        Ok(Some(Position {
+            place,
+            scout: place,
+            proven: Seq::ZERO,
+            trimmed: Seq::ZERO,
+            first: found.first,
+            written: found.written,
+            audit: self.returned.map(|returned| Returned::new(returned.first, place)),
+        }))
+    }
+
+    /// Reads one chunk, or moves to the next segment. Returns `None` if there is no result yet.
+    fn advance(
+        &mut self,
+        files: &mut dyn Files,
+        listed: &Listed,
+        position: &mut Position,
+    ) -> Result<Option<FollowStep<F>>, Setback> {
+        // Events start with 1, so a follower at 0 has missed no record.
+        if position.audit.is_none() && position.first > self.next.max(F::FIRST_SEQ) {
+            (self.next, self.returned) = (position.first, None);
+            return Ok(Some(FollowStep::Trimmed(position.first)));
+        }
+        let successor = listed.successor(position.place.segment);
+        let stop = if successor.is_some() { Stop::End } else { position.scout::<F>(files)? };
+        let (stored_trim, stored_end) =
+            listed.manifest.as_ref().map(|manifest| (manifest.trimmed, manifest.end)).unwrap_or_default();
+        let trimmed = position.trimmed.max(stored_trim);
+        if trimmed > self.next.max(self.checked_trim).max(F::FIRST_SEQ) {
+            self.checked_trim = trimmed;
+            return Err(Setback::Stale);
+        }
+        let end = successor.unwrap_or(position.scout.seq);
+        let proven = successor.unwrap_or(position.proven.max(stored_end).min(end));
+        if let Some(returned) = self.returned.filter(|returned| !returned.is_proven && proven >= self.next)
+            && position.audit.is_none()
+        {
+            position.place = returned.place;
+            position.audit = Some(Returned::new(returned.first, returned.place));
+            return Ok(None);
+        }
+        let is_trusted = self.trusts_unmarked && !position.place.layout.has_marks();
+        let wanted = if self.until == ReadUpTo::Written || is_trusted { end } else { proven };
+        let limit = if position.audit.is_some() { self.next } else { wanted.max(self.next) }.min(end);
+        if position.place.seq < limit {
+            let chunk = position.place.read::<F>(files, limit)?;
+            match chunk.stop {
+                _ if chunk.after_records.offset > position.place.offset => {
+                    return self.take(files, position, chunk, proven);
+                }
+                Stop::Limit if successor.is_none() || limit < end => {}
+                // The scout has seen these records, so they have changed.
+                _ if successor.is_none() => return Err(Setback::Stale),
+                stop => {
+                    return self
+                        .judge(files, listed, (chunk.after_marks.point(), stop))
+                        .and(Err(Setback::Stale));
+                }
+            }
+        } else if successor == Some(position.place.seq) {
+            return self.enter_next(files, listed, position);
+        }
+        let scout = position.scout;
+        let has_hole = position.written.0 == scout.segment && scout.offset < position.written.1;
+        if successor.is_none() && (stop != Stop::End || has_hole || end < stored_end) {
+            self.judge(files, listed, (scout.point(), stop))?;
+        } else {
+            self.doubt = None;
+        }
+        let short = Some(end).filter(|end| *end < self.next);
+        if position.audit.is_some() || (short.is_some() && self.returned.is_some()) {
+            return Err(Setback::Obstacle(Obstacle::Replaced(short)));
+        }
+        Ok(Some(short.map_or(FollowStep::CaughtUp, FollowStep::PastEnd)))
+    }
+
+    /// Audits, skips or returns the records of a chunk.
+    fn take(
+        &mut self,
+        files: &mut dyn Files,
+        position: &mut Position,
+        chunk: Chunk<F>,
+        proven: Seq,
+    ) -> Result<Option<FollowStep<F>>, Setback> {
+        let before = core::mem::replace(&mut position.place, chunk.after_records);
+        if let Some(audit) = &mut position.audit {
+            audit.add(chunk.records.clone().since(audit.first), proven);
+            if position.place.seq == self.next {
+                if self.returned.is_some_and(|returned| returned.digest.finish() != audit.digest.finish()) {
+                    return Err(Setback::Obstacle(Obstacle::Replaced(None)));
+                }
+                self.returned = position.audit.take();
+            }
+            return Ok(None);
+        }
+        let records = chunk.records.since(self.next);
+        if records.is_empty() {
+            return Ok(None);
+        }
+        // A restore may have replaced the files since the first check.
+        self.check_history(files.manifest().as_ref())?;
+        let unproven = self.returned.filter(|returned| !returned.is_proven);
+        let mut returned = unproven.unwrap_or(Returned::new(records.first(), before));
+        returned.add(records.clone(), proven);
+        (self.next, self.returned) = (records.end(), Some(returned));
+        Ok(Some(FollowStep::Records(records)))
+    }
+
+    /// Moves from the end of a sealed segment to the next one.
+    fn enter_next(
+        &mut self,
+        files: &mut dyn Files,
+        listed: &Listed,
+        position: &mut Position,
+    ) -> Result<Option<FollowStep<F>>, Setback> {
+        let rest = position.place.read::<F>(files, position.place.seq)?;
+        if rest.stop != Stop::End {
+            return self.judge(files, listed, (rest.after_marks.point(), rest.stop)).and(Err(Setback::Stale));
+        }
+        let next = SegmentId(position.place.seq);
+        match listed.start_of::<F>(files, next)? {
+            Some(place) => (position.place, position.scout) = (place, place),
+            None => self.judge(files, listed, (StartPoint::at(next, 0, next.0), Stop::End))?,
+        }
+        let has_entered = position.place.segment == next;
+        match position.audit {
+            _ if has_entered => Ok(None),
+            Some(_) => Err(Setback::Obstacle(Obstacle::Replaced(Some(next.0)))),
+            None => Ok(Some(FollowStep::CaughtUp)),
+        }
+    }
+
+    /// Fails if a scan refuses the bytes at a place. Unchanged bytes are scanned only now and then.
+    fn judge(
+        &mut self,
+        files: &mut dyn Files,
+        listed: &Listed,
+        at: (StartPoint, Stop),
+    ) -> Result<(), Setback> {
+        let (segment, offset, _) = at.0.place();
+        let polls = self.doubt.filter(|doubt| doubt.at == at).map_or(0, |doubt| doubt.polls.wrapping_add(1));
+        let torn = match self.doubt {
+            Some(doubt) if !polls.is_multiple_of(POLLS_PER_SCAN) => doubt.torn,
+            // The file has grown since it was listed.
+            _ if !listed.reaches(segment, offset) => return Ok(()),
+            _ => match listed.judge::<F>(files, at.0) {
+                Verdict::Sound => None,
+                Verdict::TornTail(torn) => Some(torn),
+                Verdict::Refused(Refusal::Shrank { .. }) => return Err(Setback::Stale),
+                Verdict::Refused(refusal) => return Err(refusal.into()),
+            },
+        };
+        self.doubt = Some(Doubt { at, torn, polls });
+        Ok(())
+    }
+}
+
+impl Position {
+    /// Moves the scout to the end of the valid frames, and returns what follows them.
+    fn scout<F: Framing>(&mut self, files: &mut dyn Files) -> Result<Stop, Setback> {
+        let mut may_return = true;
+        loop {
+            let chunk = match self.scout.read::<F>(files, NO_LIMIT) {
+                // A rollback or a recovery has removed frames. If the place has survived, no search is needed.
+                Err(Setback::Stale) if core::mem::take(&mut may_return) => {
+                    (self.scout, self.proven) = (self.place, Seq::ZERO);
+                    continue;
+                }
+                chunk => chunk?,
+            };
+            self.scout = chunk.after_marks;
+            if let Some(mark) = chunk.last_mark {
+                (self.proven, self.trimmed) = (self.proven.max(mark.durable_end), mark.first);
+            }
+            if !matches!(chunk.stop, Stop::More(_)) {
+                return Ok(chunk.stop);
+            }
+        }
+    }
+}
+
+impl Returned {
+    fn new(first: Seq, place: Place) -> Self {
+        Self { first, place, digest: SipHasher13::new(), is_proven: true }
+    }
+
+    fn add<F: Framing>(&mut self, mut records: Batch<F>, proven: Seq) {
+        self.is_proven &= records.end() <= proven;
+        while let Some(frame) = records.pop_frame() {
+            add_frame(&mut self.digest, &frame);
+        }
+    }
+}
+
+fn is_removal(obstacle: &Obstacle) -> bool {
+    matches!(obstacle, Obstacle::Refused(Refusal::Unreadable { failure, .. }) if failure.cause == IoCause::NotFound)
+}
