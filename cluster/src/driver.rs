@@ -155,7 +155,7 @@ impl<E: Engine + Send + 'static> Driver<E> {
                 return replica.handle_reread(position, record.as_ref());
             }
             Event::Link(LinkEvent::Last(last)) => replica.handle_last(now, last),
-            Event::Link(LinkEvent::Status(status)) => return replica.handle_status(now, &status),
+            Event::Link(LinkEvent::Status { status, .. }) => return replica.handle_status(now, &status),
             Event::Link(LinkEvent::Message(message)) => replica.handle_forwarded(message),
             Event::Submitted(commands) => {
                 commands.into_iter().for_each(|command| replica.submit(now, command));

@@ -59,7 +59,11 @@ pub(crate) enum LinkEvent {
     /// The number of the last record of the log.
     Last(Seq),
     /// The report of a node.
-    Status(Status),
+    Status {
+        status: Status,
+        #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only a bus has batches"))]
+        reads_batches: bool,
+    },
     /// Another message of a node.
     Message(Bytes),
 }
@@ -227,7 +231,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 self.monitor.handle_health(&status, &health);
             }
         }
-        LinkEvent::Status(status)
+        LinkEvent::Status { status, reads_batches: Health::states_batches(&message) }
     }
 
     /// Waits for the next event, but for a record only if `reads`. Dropping the future loses no event.

@@ -98,7 +98,7 @@
     <field name="instance" id="1" type="uint64" offset="0"/>
     <field name="firstEvent" id="2" type="uint64" offset="8"/>
     <field name="previous" id="3" type="uint32" offset="16"/>
-    <!-- Each one is a message Event. -->
+    <!-- Each one is a message Event or ContinuedEvent. The last one is an Event. -->
     <group name="events" id="4" blockLength="0" dimensionType="groupSizeEncoding">
       <data name="event" id="5" type="varBytes"/>
     </group>
@@ -160,5 +160,18 @@
       <data name="monitor" id="5" type="varString"/>
     </group>
     <data name="name" id="6" type="varString"/>
+  </sbe:message>
+  <!-- Like Event, but the next event of the record belongs to the same atomic batch. An Event ends the batch. -->
+  <sbe:message name="ContinuedEvent" id="14" blockLength="9">
+    <field name="time" id="1" type="int64" offset="0"/>
+    <field name="domain" id="2" type="uint8" offset="8"/>
+    <data name="type" id="3" type="varString"/>
+    <data name="source" id="4" type="varString"/>
+    <data name="payload" id="5" type="varBytes"/>
+  </sbe:message>
+  <!-- Follows Health in the same message between nodes. Nothing stores it. A node that omits it has no features. -->
+  <sbe:message name="Features" id="15" blockLength="8">
+    <!-- Bit 0: the node reads ContinuedEvent. Ignore unknown bits. -->
+    <field name="features" id="1" type="uint64" offset="0"/>
   </sbe:message>
 </sbe:messageSchema>

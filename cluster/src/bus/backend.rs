@@ -1,16 +1,17 @@
 //! Serves the bus over HTTP. Reads come from the bus of this node, and changes go through the log.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use strandline::bus::{
     AckMode, AckRequest, AcknowledgeError, EventBus, EventBusError, EventQuery, Found, GapReason,
     RetentionPlan, SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
-use strandline::{AppendError, CommitCounts, EventDraft, Seq};
+use strandline::{AppendError, CommitCounts, Condition, EventDraft, Seq};
 use strandline_core::cluster::{Health, SubscriptionChange};
 use strandline_core::{Event, HistoryId, ReadError};
-use strandline_http::{Backend, JournalStatus, ThreadedSubscriber};
+use strandline_http::{Backend, BatchError, JournalStatus, ThreadedSubscriber};
 use tokio::time::timeout;
 
 use super::requests::Change;
@@ -26,6 +27,14 @@ impl Backend for ReplicatedBus {
     fn publish(&self, event: EventDraft<'_>, _: Option<&Self::Accepted>) -> Result<EventTicket, AppendError> {
         // The node appends all events in order, and never rolls one back.
         Self::publish(self, event)
+    }
+
+    fn publish_atomic(
+        &self,
+        events: &[EventDraft<'_>],
+        condition: Option<&Condition>,
+    ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
+        Box::pin(self.publish_batch(events, condition))
     }
 
     async fn catch_up(&self, sequence: Seq) {

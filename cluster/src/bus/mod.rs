@@ -6,6 +6,7 @@ mod own;
 mod recorder;
 mod requests;
 
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,15 +14,16 @@ use std::task::{Context, Poll};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use strandline::bus::{EventBus, EventBusError, Subscriber};
 use strandline::{AppendError, EventDraft, Seq};
 use strandline_core::cluster::{
-    BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_event,
+    BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_batch, encode_event,
 };
 use strandline_core::{DraftError, Monotonic};
-use strandline_http::event_identity;
+use strandline_http::{BatchError, event_identity};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -109,13 +111,21 @@ impl Stop {
 /// event is then also durable on this node. After 20 seconds, it returns [`AppendError::Unconfirmed`].
 #[derive(Clone, Debug)]
 #[must_use = "the event may not be published yet"]
-pub struct EventTicket(Shared<oneshot::Receiver<Result<Seq, AppendError>>>);
+pub struct EventTicket(Shared<Answered>);
+
+/// Receives the number of an event, or of the first one of a batch.
+type Answered = oneshot::Receiver<Result<Seq, BatchError>>;
 
 impl Future for EventTicket {
     type Output = Result<Seq, AppendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.poll_unpin(context).map(|answered| answered.unwrap_or(Err(AppendError::Closed)))
+        self.0.poll_unpin(context).map(|answered| match answered {
+            Ok(Ok(number)) => Ok(number),
+            Ok(Err(BatchError::Append(error))) => Err(error),
+            // The node has stopped. Only a batch has other errors.
+            _ => Err(AppendError::Closed),
+        })
     }
 }
 
@@ -126,19 +136,79 @@ impl ReplicatedBus {
     /// # Errors
     /// Returns an [`AppendError`] if the node does not accept the event.
     pub fn publish(&self, event: EventDraft<'_>) -> Result<EventTicket, AppendError> {
-        if event.payload.len() > COMMAND_BYTES_MAX {
-            let (len, max) = (event.payload.len(), COMMAND_BYTES_MAX);
-            return Err(AppendError::Draft(DraftError::PayloadTooLong { len, max }));
-        }
-        let shared = &self.shared;
-        shared.bus.events().check(event)?;
-        match shared.vitals.refusal() {
-            None => {}
-            Some(Condition::DiskFull) => return Err(AppendError::NoSpace),
-            Some(_) => return Err(AppendError::Unconfirmed),
-        }
+        self.admit(&[event])?;
         let event = encode_event(event, strandline::timestamp());
-        let (len, (sender, receiver)) = (event.len(), oneshot::channel());
+        let receiver = self.submit(event.len(), |answer| Request::Publish(event, answer))?;
+        Ok(EventTicket(receiver.shared()))
+    }
+
+    /// Publishes an atomic batch: every node stores all events with adjacent numbers, or none. The node takes
+    /// the events at this call. The future returns their numbers when they are durable on this node. If they are
+    /// CloudEvents that any node has published before as adjacent events, it returns the numbers that they have.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::Unsupported`] while another node runs a release without batches. After
+    /// [`AppendError::Unconfirmed`], the whole batch may still be published.
+    pub fn publish_atomic(
+        &self,
+        events: &[EventDraft<'_>],
+    ) -> impl Future<Output = Result<Range<Seq>, BatchError>> + Send + use<> {
+        self.publish_batch(events, None)
+    }
+
+    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if the condition holds for the
+    /// events of all nodes. The repetition of a published batch is not a conflict.
+    ///
+    /// # Errors
+    /// Returns [`AppendError::Conflict`] when this node can read an event that breaks the condition, and
+    /// [`AppendError::Undecidable`] if it cannot check the condition. Other errors are those of `publish_atomic`.
+    pub fn publish_if(
+        &self,
+        condition: &strandline::Condition,
+        events: &[EventDraft<'_>],
+    ) -> impl Future<Output = Result<Range<Seq>, BatchError>> + Send + use<> {
+        self.publish_batch(events, Some(condition))
+    }
+
+    fn publish_batch(
+        &self,
+        events: &[EventDraft<'_>],
+        condition: Option<&strandline::Condition>,
+    ) -> impl Future<Output = Result<Range<Seq>, BatchError>> + Send + use<> {
+        let submit = || {
+            let encoded = encode_batch(events, strandline::timestamp())?;
+            self.admit(events)?;
+            let (len, condition) = (encoded.iter().map(Bytes::len).sum(), condition.cloned().map(Box::new));
+            self.submit(len, |answer| Request::Batch(encoded, condition, answer))
+        };
+        let (receiver, count) = (submit(), events.len() as u64);
+        async move {
+            let first = receiver?.await.map_err(|_| AppendError::Closed)??;
+            Ok(first..Seq::new(first.get() + count))
+        }
+    }
+
+    /// Refuses events that this node could not record, now or ever.
+    fn admit(&self, events: &[EventDraft<'_>]) -> Result<(), AppendError> {
+        if let Some(len) = events.iter().map(|event| event.payload.len()).find(|len| *len > COMMAND_BYTES_MAX)
+        {
+            return Err(AppendError::Draft(DraftError::PayloadTooLong { len, max: COMMAND_BYTES_MAX }));
+        }
+        self.shared.bus.events().check_atomic(events)?;
+        match self.shared.vitals.refusal() {
+            None => Ok(()),
+            Some(Condition::DiskFull) => Err(AppendError::NoSpace),
+            Some(_) => Err(AppendError::Unconfirmed),
+        }
+    }
+
+    /// Passes events with this many bytes to the task of the node.
+    fn submit(
+        &self,
+        len: usize,
+        request: impl FnOnce(EventAnswer) -> Request,
+    ) -> Result<Answered, AppendError> {
+        let (shared, (sender, receiver)) = (&self.shared, oneshot::channel());
         let pending = shared.waiting.fetch_add(len, Ordering::SeqCst);
         let answer = EventAnswer {
             sender: Some(sender),
@@ -149,9 +219,9 @@ impl ReplicatedBus {
         if pending > WAITING_BYTES_MAX {
             return Err(AppendError::Full { pending, max: WAITING_BYTES_MAX });
         }
-        // If the node has stopped, the ticket reports it.
-        let _ = shared.requests.send(Request::Publish(event, answer));
-        Ok(EventTicket(receiver.shared()))
+        // If the node has stopped, the receiver reports it.
+        let _ = shared.requests.send(request(answer));
+        Ok(receiver)
     }
 
     /// Waits until the log and this node have a change.
@@ -218,7 +288,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             Monotonic::default(),
         );
         remember_events(&bus, &mut replica)?;
-        let (bus, began) = (self.start_bus(bus, BusMember::new(replica))?, Instant::now());
+        let mut member = BusMember::new(replica);
+        bus.with_core(|_, events| member.remember_batches(events));
+        let (bus, began) = (self.start_bus(bus, member)?, Instant::now());
         while bus.health().condition == Condition::CatchingUp && began.elapsed() < JOIN_WITHIN {
             thread::sleep(Duration::from_millis(5));
         }

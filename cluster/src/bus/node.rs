@@ -126,7 +126,10 @@ impl Node {
             LinkEvent::Unavailable => replica.handle_unavailable(now),
             LinkEvent::Last(last) => replica.handle_last(now, last),
             LinkEvent::Reread(position, record) => replica.handle_reread(position, record.as_ref())?,
-            LinkEvent::Status(status) => replica.handle_status(now, &status)?,
+            LinkEvent::Status { status, reads_batches } => {
+                replica.handle_status(now, &status)?;
+                self.member.handle_features(now, &status, reads_batches);
+            }
             LinkEvent::Message(_) => {}
         }
         Ok(())
@@ -162,6 +165,8 @@ impl Node {
                 }
                 MemberStep::Reread(position) => link.reread(position),
                 MemberStep::Share => self.bus.with_core(|core, _| self.member.share(core)),
+                MemberStep::Judge => self.bus.with_core(|_, events| self.member.judge(link.now(), events)),
+                MemberStep::Refused(token, refused) => self.requests.refuse(token, refused),
             }
         }
     }

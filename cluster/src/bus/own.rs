@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use strandline::bus::EventBus;
 use strandline::{ReadError, Seq};
-use strandline_core::cluster::{LogPlace, OwnBus, encode_event};
+use strandline_core::cluster::{LogPlace, OwnBus, encode_in_batch};
 
 /// The bus of this node.
 pub(super) struct Own<'a>(pub(super) &'a EventBus);
@@ -16,8 +16,15 @@ impl OwnBus for Own<'_> {
     }
 
     fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>> {
-        self.0.events().events(range).map(|event| {
-            event.map(|event| (event.seq(), encode_event(event.as_event().into(), event.timestamp())))
+        // A copy of the view keeps the boundaries of batches that are trimmed while the events are read.
+        let (view, mut batch_end) = (self.0.events().view(), Seq::ZERO);
+        self.0.events().events(range).map(move |event| {
+            let event = event?;
+            let next = event.seq().next();
+            if batch_end < next {
+                batch_end = view.batch_end(next);
+            }
+            Ok((event.seq(), encode_in_batch(event.as_event().into(), event.timestamp(), next < batch_end)))
         })
     }
 

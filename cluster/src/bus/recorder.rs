@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use strandline::bus::{EventBus, EventBusError};
 use strandline::{AppendError, DraftError, EventDraft, Seq, timestamp};
-use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, compare, decode_event};
+use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, batches, compare, decode_event};
 use tokio::sync::{mpsc, watch};
 
 use super::Stop;
@@ -50,8 +50,10 @@ impl From<AppendError> for Failure {
             | AppendError::TooManyFiles
             | AppendError::Full { .. }
             | AppendError::NotNext { .. } => Self::Full(error),
-            AppendError::Draft(DraftError::PayloadTooLong { len, max }) => Self::Stopped(format!(
-                "the cluster has an event of {len} bytes, but the limits of this node allow {max}; start it with a larger `--max-size`, or higher limits in its settings"
+            AppendError::Draft(
+                DraftError::PayloadTooLong { len, max } | DraftError::BatchTooLong { len, max },
+            ) => Self::Stopped(format!(
+                "the cluster has an event or a batch of {len} bytes, but the limits of this node allow {max}; start it with a larger `--max-size`, or higher limits in its settings"
             )),
             error => Self::Stopped(error.to_string()),
         }
@@ -129,26 +131,30 @@ impl Recorder {
     fn record(&self, block: &EventBlock) -> Result<(), Failure> {
         let new = compare(&Own(&self.bus), block)
             .map_err(|error| Failure::Stopped(ClusterOpenError::from(error).to_string()))?;
-        let mut last = None;
-        for (event, number) in new.iter().zip(block.end().get() - new.len() as u64..) {
-            let draft = decode_event(event).map_err(|error| Failure::Stopped(error.to_string()))?;
-            last = Some(self.append(Seq::new(number), draft, last)?);
+        let (mut number, mut last, mut drafts) = (block.end().get() - new.len() as u64, None, Vec::new());
+        for batch in batches(new) {
+            drafts.clear();
+            for event in batch {
+                drafts.push(decode_event(event).map_err(|error| Failure::Stopped(error.to_string()))?);
+            }
+            last = Some(self.append(Seq::new(number), &drafts, last)?);
+            number += batch.len() as u64;
         }
         last.map_or(Ok(()), |last| last.wait().map(drop))?;
         Ok(())
     }
 
-    /// Appends an event. If too many wait for a commit, first waits for the previous one.
+    /// Appends an event or an atomic batch. If too many wait for a commit, first waits for the previous one.
     fn append(
         &self,
         number: Seq,
-        draft: EventDraft<'_>,
+        drafts: &[EventDraft<'_>],
         previous: Option<Ticket>,
     ) -> Result<Ticket, AppendError> {
-        match (self.bus.events().append_nowait_if_next(number, draft), previous) {
+        match (self.bus.events().append_atomic_at(number, drafts), previous) {
             (Err(AppendError::Full { .. }), Some(previous)) => {
                 previous.wait()?;
-                self.bus.events().append_nowait_if_next(number, draft)
+                self.bus.events().append_atomic_at(number, drafts)
             }
             (appended, _) => appended,
         }

@@ -7,13 +7,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use strandline::bus::{AckRequest, EventBus, EventBusError, SubscribeRequest, Subscriber};
-use strandline::{AppendError, Seq};
-use strandline_core::cluster::{BusMember, SubscriptionChange, Token};
+use strandline::{AppendError, Condition, Seq};
+use strandline_core::cluster::{BatchRefused, BusMember, SubscriptionChange, Token};
+use strandline_http::BatchError;
 use tokio::sync::oneshot;
 
 /// A request of a client to the task of the node.
 pub(super) enum Request {
     Publish(Bytes, EventAnswer),
+    Batch(Vec<Bytes>, Option<Box<Condition>>, EventAnswer),
     Change(Box<ChangeRequest>),
 }
 
@@ -33,16 +35,16 @@ pub(super) enum Change {
     Confirm(Seq),
 }
 
-/// Answers the publisher of an event. The event counts as waiting until this is dropped.
+/// Answers the publisher of an event or a batch with the first number. The events count as waiting until this is dropped.
 pub(super) struct EventAnswer {
-    pub(super) sender: Option<oneshot::Sender<Result<Seq, AppendError>>>,
+    pub(super) sender: Option<oneshot::Sender<Result<Seq, BatchError>>>,
     pub(super) deadline: Instant,
     pub(super) len: usize,
     pub(super) waiting: Arc<AtomicUsize>,
 }
 
 impl EventAnswer {
-    fn send(&mut self, outcome: Result<Seq, AppendError>) {
+    fn send(&mut self, outcome: Result<Seq, BatchError>) {
         // The publisher may be gone.
         let _ = self.sender.take().map(|sender| sender.send(outcome));
     }
@@ -61,12 +63,18 @@ pub(super) struct Requests {
     pub(super) changes: HashMap<Token, ChangeRequest>,
     /// The changes that wait until the node has joined.
     held: VecDeque<ChangeRequest>,
+    /// The last node that was logged as too old for batches.
+    older_node: Option<Box<str>>,
 }
 
 impl Requests {
     pub(super) fn take(&mut self, request: Request, member: &mut BusMember) {
         match request {
             Request::Publish(event, answer) => _ = self.events.insert(member.publish(event), answer),
+            Request::Batch(events, condition, answer) => {
+                self.events
+                    .insert(member.publish_batch(events, condition.map(|condition| *condition)), answer);
+            }
             Request::Change(request) => self.held.push_back(*request),
         }
     }
@@ -97,11 +105,30 @@ impl Requests {
         }
     }
 
+    pub(super) fn refuse(&mut self, token: Token, refused: BatchRefused) {
+        let error = match refused {
+            BatchRefused::Unmet(unmet) => AppendError::from(unmet).into(),
+            BatchRefused::Duplicate(index) => BatchError::Duplicate { index },
+            BatchRefused::OlderNode(node) => {
+                if self.older_node.replace(node.clone()).as_ref() != Some(&node) {
+                    let node = node.escape_debug();
+                    tracing::warn!(
+                        "refusing atomic batches and conditions, because node `{node}` runs an older release; upgrade it"
+                    );
+                }
+                AppendError::Unsupported.into()
+            }
+        };
+        if let Some(mut answer) = self.events.remove(&token) {
+            answer.send(Err(error));
+        }
+    }
+
     /// Answers the publishers that have waited too long. Their events stay, so that no later one overtakes
     /// them.
     pub(super) fn expire(&mut self, now: Instant) {
         let late = self.events.values_mut().filter(|answer| now >= answer.deadline);
-        late.for_each(|answer| answer.send(Err(AppendError::Unconfirmed)));
+        late.for_each(|answer| answer.send(Err(AppendError::Unconfirmed.into())));
     }
 }
 

@@ -1,5 +1,6 @@
 //! An event bus on several nodes in one process, with a log in memory.
 
+mod atomic;
 mod operating;
 
 use std::time::Duration;

@@ -7,15 +7,19 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::record::SCHEMA;
+use super::tail::BLOCK_BYTES;
 use crate::bus::record::{get_filter, put_filter};
 use crate::sbe::{Fields, LEN_MAX, SbeError, Template, put_data, put_long_data};
-use crate::{Event, EventDraft, Filter, Seq, Timestamp};
+use crate::{DraftError, Event, EventDraft, Filter, Seq, Timestamp};
 
 pub(crate) const EVENTS: Template = Template { id: 7, block_len: 20 };
 pub(crate) const EVENT: Template = Template { id: 8, block_len: 9 };
 pub(crate) const SUBSCRIBED: Template = Template { id: 9, block_len: 9 };
 pub(crate) const ACKNOWLEDGED: Template = Template { id: 10, block_len: 8 };
 pub(crate) const REMOVED: Template = Template { id: 11, block_len: 0 };
+/// An event that another one of its atomic batch follows. It has its own id, so that a node of an earlier
+/// release stops before the record.
+pub(crate) const CONTINUED_EVENT: Template = Template { id: 14, block_len: 9 };
 /// The value of an optional field that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -56,7 +60,7 @@ impl EventBlock {
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
         let parts = [&self.events, &self.changes];
-        out.reserve(parts.iter().flat_map(|group| *group).map(|part| part.len() + 4).sum::<usize>() + 48);
+        out.reserve(len_in_record(parts.into_iter().flatten()) + 48);
         SCHEMA.put_header(EVENTS, out);
         out.put_u64_le(self.instance);
         out.put_u64_le(self.first.get());
@@ -86,9 +90,15 @@ impl EventBlock {
 /// Returns the bytes of an event in the log. `timestamp` is the time of the event if the draft has none.
 #[must_use]
 pub fn encode_event(draft: EventDraft<'_>, timestamp: Timestamp) -> Bytes {
+    encode_in_batch(draft, timestamp, false)
+}
+
+/// Returns the bytes of an event in the log. If `continues`, another event of its atomic batch follows.
+#[must_use]
+pub fn encode_in_batch(draft: EventDraft<'_>, timestamp: Timestamp, continues: bool) -> Bytes {
     let EventDraft { domain, event_type, source, payload, timestamp: own } = draft;
     let mut out = BytesMut::with_capacity(event_type.len() + source.len() + payload.len() + 25);
-    SCHEMA.put_header(EVENT, &mut out);
+    SCHEMA.put_header(if continues { CONTINUED_EVENT } else { EVENT }, &mut out);
     out.put_i64_le(own.unwrap_or(timestamp).as_millis());
     out.put_u8(domain);
     put_data(event_type.as_bytes(), &mut out);
@@ -97,12 +107,43 @@ pub fn encode_event(draft: EventDraft<'_>, timestamp: Timestamp) -> Bytes {
     out.freeze()
 }
 
+/// Returns the bytes of the events of an atomic batch.
+///
+/// # Errors
+/// Returns a [`DraftError`] if the batch is empty, or does not fit into one record.
+pub fn encode_batch(drafts: &[EventDraft<'_>], timestamp: Timestamp) -> Result<Vec<Bytes>, DraftError> {
+    let encode =
+        |(draft, count): (&EventDraft<'_>, usize)| encode_in_batch(*draft, timestamp, count < drafts.len());
+    let events: Vec<_> = drafts.iter().zip(1..).map(encode).collect();
+    match (events.len(), len_in_record(&events)) {
+        (0, _) => Err(DraftError::EmptyBatch),
+        (2.., len) if len > BLOCK_BYTES => Err(DraftError::BatchTooLong { len, max: BLOCK_BYTES }),
+        _ => Ok(events),
+    }
+}
+
+/// Returns the bytes that events or changes take in a record, which also has the length of each.
+pub(super) fn len_in_record<'a>(parts: impl IntoIterator<Item = &'a Bytes>) -> usize {
+    parts.into_iter().map(|part| part.len() + 4).sum()
+}
+
+/// Returns whether another event of the same atomic batch follows this encoded event.
+#[must_use]
+pub fn continues(event: &[u8]) -> bool {
+    SCHEMA.open(event, &[CONTINUED_EVENT]).is_ok()
+}
+
+/// Splits encoded events into their atomic batches. Any other event is a batch of its own.
+pub fn batches(events: &[Bytes]) -> impl Iterator<Item = &[Bytes]> {
+    events.split_inclusive(|event| !continues(event))
+}
+
 /// Decodes an event of the log.
 ///
 /// # Errors
 /// Returns an [`SbeError`] if the bytes are not an event.
 pub fn decode_event(bytes: &[u8]) -> Result<EventDraft<'_>, SbeError> {
-    let (_, mut block, mut rest) = SCHEMA.open(bytes, &[EVENT])?;
+    let (_, mut block, mut rest) = SCHEMA.open(bytes, &[EVENT, CONTINUED_EVENT])?;
     let timestamp = Some(Timestamp::from_millis(block.i64("time")?));
     let domain = block.u8("domain")?;
     let (event_type, source) = (rest.text("type")?, rest.text("source")?);

@@ -7,12 +7,15 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::bus_record::{EventBlock, decode_event};
+use super::bus_record::{EventBlock, continues, decode_event};
+use super::judge::{BatchRefused, Judge};
 use super::log::{AppendFailure, RecordId};
 use super::outbox::{Identify, Outbox, Taken, Token, Tokens};
 use super::position::LogEnd;
 use super::record::{Checked, LogRecord, Role, Status};
+use super::support::Support;
 use super::tail::{ALIVE_FOR, CHECK_AFTER, Next, ReplicaError, STATUS_EVERY, Tail};
+use crate::sbe::SbeError;
 use crate::{Monotonic, Seq};
 
 /// The pause after an append if another node waits, in milliseconds.
@@ -33,13 +36,14 @@ const RECALL_AFTER: u64 = 500;
 /// events was published before.
 #[derive(Debug)]
 pub struct BusReplica {
-    node: Box<str>,
+    pub(super) node: Box<str>,
     instance: u64,
     tail: Tail,
     pub(super) outbox: Outbox,
+    pub(super) support: Support,
     status_due: Monotonic,
     /// The end of this node's own journal of events.
-    journal_end: Seq,
+    pub(super) journal_end: Seq,
     others: BTreeMap<Box<str>, Other>,
     /// Whether another process has appeared since this was reset.
     pub(super) has_newcomer: bool,
@@ -114,6 +118,7 @@ impl BusReplica {
             instance,
             tail: Tail::new(log),
             outbox: Outbox::new(identify),
+            support: Support::default(),
             status_due: now,
             journal_end,
             others: BTreeMap::new(),
@@ -154,7 +159,7 @@ impl BusReplica {
     /// Publishes an [encoded](super::encode_event) event. [`BusStep::Apply`] or [`BusStep::Repeated`] reports
     /// its number.
     pub fn publish(&mut self, token: Token, event: Bytes) {
-        self.outbox.push_event(token, event);
+        self.outbox.push_events(token, [event], None);
     }
 
     /// Changes a subscription on all nodes. `change` is an encoded
@@ -192,15 +197,27 @@ impl BusReplica {
     pub fn handle_unavailable(&mut self, now: Monotonic) {
         self.append_due = now.after(LISTEN_FOR);
         self.tail.check_soon(now);
+        self.support.handle_unavailable(now);
     }
 
-    /// Moves events and changes from the outbox to a new record, if this node may append one.
-    fn fill_block(&mut self, now: Monotonic) {
+    /// Whether something waits, and this node may append a new record.
+    pub(super) fn may_fill(&self, now: Monotonic) -> bool {
         let has_lost = self.journal_end > self.tail.end.next_command;
-        if self.outbox.is_empty() || self.tail.appends() || has_lost || !self.may_append(now) {
-            return;
-        }
-        let Taken { events, changes, repeated } = self.outbox.take();
+        !self.outbox.is_empty() && !self.tail.appends() && !has_lost && self.may_append(now)
+    }
+
+    /// Whether the next record must wait for a judge of its batches.
+    pub(super) fn needs_judge(&self, now: Monotonic) -> bool {
+        !self.support.is_listening(now) && self.outbox.has_batch()
+    }
+
+    /// Moves events and changes from the outbox to a new record. Returns the batches that need no record.
+    pub(super) fn fill_block(
+        &mut self,
+        now: Monotonic,
+        judge: Option<Judge<'_>>,
+    ) -> Vec<(Token, Result<Seq, BatchRefused>)> {
+        let Taken { events, changes, repeated, judged } = self.outbox.take(judge);
         self.steps.extend(
             repeated
                 .into_iter()
@@ -209,6 +226,7 @@ impl BusReplica {
         if !events.is_empty() || !changes.is_empty() {
             self.append(now, self.instance, events, changes);
         }
+        judged
     }
 
     /// Takes the number of the last record, as the log reports it. Call this about once a second, so that an
@@ -290,6 +308,12 @@ impl BusReplica {
         if block.first != self.tail.end.next_command {
             return Err(ReplicaError::WrongOrder(position));
         }
+        if block.events.last().is_some_and(|event| continues(event)) {
+            return Err(ReplicaError::Invalid { position, error: SbeError::Short("atomic batch") });
+        }
+        if block.events.iter().any(|event| continues(event)) {
+            self.support.settle();
+        }
         self.tail.end.next_command = block.end();
         for (event, number) in block.events.iter().zip(block.first.get()..) {
             let event = decode_event(event).map_err(|error| ReplicaError::Invalid { position, error })?;
@@ -315,7 +339,9 @@ impl BusReplica {
 
     /// Returns the next request. Call this after each event, and at least every 50 ms.
     pub fn poll(&mut self, now: Monotonic) -> Option<BusStep> {
-        self.fill_block(now);
+        if self.may_fill(now) && !self.needs_judge(now) {
+            self.fill_block(now, None);
+        }
         if let Some((step, record)) = self.steps.pop_front() {
             self.polled = record;
             return Some(step);

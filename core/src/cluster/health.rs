@@ -10,6 +10,9 @@ use crate::bus::record::{group, put_group};
 use crate::sbe::{SbeError, Template, put_data};
 
 pub(super) const HEALTH: Template = Template { id: 12, block_len: 9 };
+pub(super) const FEATURES: Template = Template { id: 15, block_len: 8 };
+/// The bit of a node that reads atomic batches in the log.
+const ATOMIC_BATCHES: u64 = 1;
 
 /// Whether a node can store events or commands, or why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +90,8 @@ impl Health {
         (self.condition != Condition::Ready).then_some(&self.reason)
     }
 
-    /// Returns a message with the status, followed by the health. [`Status::decode`] ignores the health.
+    /// Returns a message with the status, followed by the health and the features of this release.
+    /// [`Status::decode`] ignores both.
     #[doc(hidden)]
     #[must_use]
     pub fn encode_after(&self, status: &Status) -> Bytes {
@@ -98,6 +102,8 @@ impl Health {
         put_group(self.missing.iter().map(|node| &**node), &mut out);
         put_data(self.reason.as_bytes(), &mut out);
         put_data(self.warning.as_deref().unwrap_or_default().as_bytes(), &mut out);
+        SCHEMA.put_header(FEATURES, &mut out);
+        out.put_u64_le(ATOMIC_BATCHES);
         out.freeze()
     }
 
@@ -107,6 +113,19 @@ impl Health {
     /// Returns an [`SbeError`] if the message has none, as in those of an earlier release.
     #[doc(hidden)]
     pub fn decode_after_status(message: &[u8]) -> Result<Self, SbeError> {
+        Self::decode_with_rest(message).map(|(health, _)| health)
+    }
+
+    /// Returns whether the sender of a message states that it reads atomic batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn states_batches(message: &[u8]) -> bool {
+        let features = Self::decode_with_rest(message)
+            .and_then(|(_, rest)| SCHEMA.open(rest, &[FEATURES])?.1.u64("features"));
+        features.is_ok_and(|features| features & ATOMIC_BATCHES != 0)
+    }
+
+    fn decode_with_rest(message: &[u8]) -> Result<(Self, &[u8]), SbeError> {
         let bytes = message.get(Status::decode(message)?.encode().len()..).unwrap_or_default();
         let (_, mut block, mut rest) = SCHEMA.open(bytes, &[HEALTH])?;
         let (behind, value) = (block.u64("behind")?, block.u8("condition")?);
@@ -114,12 +133,7 @@ impl Health {
             *Condition::ALL.get(usize::from(value)).ok_or(SbeError::Value { field: "condition", value })?;
         let missing = group(&mut rest, "missing")?.into_iter().map(Into::into).collect();
         let (reason, warning) = (rest.text("reason")?.into(), rest.text("warning")?);
-        Ok(Self {
-            condition,
-            reason,
-            warning: (!warning.is_empty()).then(|| warning.into()),
-            behind,
-            missing,
-        })
+        let warning = (!warning.is_empty()).then(|| warning.into());
+        Ok((Self { condition, reason, warning, behind, missing }, rest.rest))
     }
 }

@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::bus_record::EventBlock;
+use super::bus_record::{EventBlock, continues};
 use super::log::{LogUnavailable, SharedLog};
 use super::position::{LogEnd, PositionError, begin_log, end_of, find_bus_position};
 use super::record::{Block, LogRecord, checksum};
@@ -27,7 +27,8 @@ pub trait OwnBus {
     /// Returns the numbers of the retained events.
     fn retained(&self) -> Range<Seq>;
 
-    /// Returns the retained events of a range with their numbers, [encoded](super::encode_event).
+    /// Returns the retained events of a range with their numbers, [encoded](super::encode_in_batch) with
+    /// the boundaries of their batches.
     fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>>;
 
     /// Returns the place of the subscriptions in the log, and the number from which they need it otherwise.
@@ -281,24 +282,32 @@ fn check_appendable(own: &impl OwnBus, mut from: Seq) -> Result<(), JoinError> {
     Ok(())
 }
 
-/// Reads events that the log lacks: at least one, and as many as fit into a record.
+/// Reads events that the log lacks: at least one, and as many as fit into a record. Never splits a batch.
 ///
 /// # Errors
 /// Returns a [`JoinError`] if the log cannot get the first one.
 pub fn recall(own: &impl OwnBus, range: Range<Seq>) -> Result<Vec<Bytes>, JoinError> {
-    let (mut events, mut bytes) = (Vec::new(), 0);
+    // `whole` is the number of events in complete batches.
+    let (mut events, mut bytes, mut whole) = (Vec::new(), 0, 0);
     for (event, expected) in own.read(range.clone()).zip(range.start.get()..) {
         let (number, event) = event.map_err(JoinError::Read)?;
         bytes += event.len() + 4;
-        if number.get() != expected || bytes > BLOCK_BYTES && !events.is_empty() {
+        if number.get() != expected || bytes > BLOCK_BYTES && whole > 0 {
             break;
         }
         if event.len() > EVENT_BYTES_MAX {
             let why = alloc::format!("it has {} bytes, and the log accepts {EVENT_BYTES_MAX}", event.len());
             return Err(JoinError::CannotAppend(number, why.into()));
         }
+        if bytes > BLOCK_BYTES && !events.is_empty() {
+            let why =
+                alloc::format!("its atomic batch has more than the {BLOCK_BYTES} bytes that the log accepts");
+            return Err(JoinError::CannotAppend(range.start, why.into()));
+        }
+        whole = if continues(&event) { whole } else { events.len() + 1 };
         events.push(event);
     }
+    events.truncate(whole);
     if events.is_empty() {
         return Err(JoinError::CannotAppend(range.start, "it was dropped from the journal".into()));
     }

@@ -13,14 +13,15 @@ use super::bus_record::SubscriptionChange;
 use super::bus_replica::{BusReplica, BusStep};
 use super::changes::{ReadBlock, changes_of};
 use super::join::Joining;
+use super::judge::{BatchRefused, Judge};
 use super::log::RecordId;
 use super::monitor::Activity;
-use super::outbox::{Token, Tokens};
+use super::outbox::{Batch, Token, Tokens};
 use super::record::Status;
 use crate::bus::record::LogPlace;
 use crate::bus::shared::Step;
 use crate::bus::{EventBus, SubscribeError, SubscribeRequest};
-use crate::{EventFraming, Monotonic, Seq, View};
+use crate::{Condition, EventFraming, Monotonic, Seq, Unmet, View};
 
 /// The time for which a node that may lack changes lets the others share their subscriptions first, in
 /// milliseconds.
@@ -34,6 +35,8 @@ pub struct BusMember {
     phase: Phase,
     newest: Token,
     unapplied: VecDeque<Unapplied>,
+    /// The outcomes of batches that need no record, each with the end that the journal must reach first.
+    judged: Vec<(Seq, Token, Result<Seq, BatchRefused>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +50,7 @@ enum Phase {
 #[derive(Debug)]
 struct Unapplied {
     first: Seq,
+    events: Vec<Bytes>,
     tokens: Tokens,
     removed: BTreeSet<Box<str>>,
 }
@@ -64,19 +68,30 @@ pub enum MemberStep {
     Reread(Seq),
     /// Call [`BusMember::share`].
     Share,
+    /// Call [`BusMember::judge`], before anything else.
+    Judge,
+    /// The batch is not published.
+    Refused(Token, BatchRefused),
 }
 
 impl BusMember {
     /// Creates a node. Call [`join`](Self::join) or [`run_alone`](Self::run_alone) before the first poll.
     #[must_use]
     pub const fn new(replica: BusReplica) -> Self {
-        Self { replica, phase: Phase::Sharing { until: 0 }, newest: 0, unapplied: VecDeque::new() }
+        Self {
+            replica,
+            phase: Phase::Sharing { until: 0 },
+            newest: 0,
+            unapplied: VecDeque::new(),
+            judged: Vec::new(),
+        }
     }
 
     /// Continues at a position in the log. Everything that was read before must be applied.
     pub fn join(&mut self, now: Monotonic, joining: Joining, bus: &mut EventBus, journal_end: Seq) {
         debug_assert!(self.unapplied.is_empty(), "the position depends on the applied records");
         self.replica.restart(joining.after, journal_end);
+        self.replica.support.listen(now);
         if !joining.has_begun {
             // Another node may have events that the log lacks.
             self.replica.handle_unavailable(now);
@@ -94,7 +109,22 @@ impl BusMember {
     pub fn run_alone(&mut self, joining: Joining, bus: &mut EventBus, journal_end: Seq) {
         bus.confirm_loss();
         self.replica.restart(joining.after, journal_end);
+        self.replica.support.settle();
         self.phase = Phase::Joined;
+    }
+
+    /// Notes whether the journal had got an atomic batch before the node started.
+    pub fn remember_batches(&mut self, stored: &View<EventFraming>) {
+        if stored.segments().any(|segment| segment.layout().has_batches()) {
+            self.replica.support.settle();
+        }
+    }
+
+    /// Takes the report of a node, and whether it [states](super::Health::states_batches) that it reads batches.
+    pub fn handle_features(&mut self, now: Monotonic, status: &Status, reads_batches: bool) {
+        if status.node != self.replica.node {
+            self.replica.support.hear(now, status, reads_batches);
+        }
     }
 
     /// Whether the log has the subscriptions of this node. Clients may change them only then.
@@ -125,6 +155,41 @@ impl BusMember {
         self.newest += 1;
         self.replica.publish(self.newest, event);
         self.newest
+    }
+
+    /// Publishes an [encoded](super::encode_batch) atomic batch, if the condition holds at its place in the log.
+    /// The first number that is reported for the token is that of the first event.
+    pub fn publish_batch(&mut self, events: Vec<Bytes>, condition: Option<Condition>) -> Token {
+        let is_unread =
+            condition.as_ref().is_some_and(|it| it.after() >= self.replica.log_end().next_command);
+        let probe = is_unread.then(|| self.change(&SubscriptionChange::nothing()));
+        self.newest += 1;
+        self.replica.outbox.push_events(self.newest, events, Some(Batch { condition, probe }));
+        self.newest
+    }
+
+    /// Fills the next record, and decides its batches. `stored` is the journal, with its index.
+    pub fn judge(&mut self, now: Monotonic, stored: &View<EventFraming>) {
+        if !self.replica.may_fill(now) {
+            return;
+        }
+        let first = self.replica.log_end().next_command;
+        let mut judge = Judge::new(stored, first, self.replica.support.older_node(now));
+        for Unapplied { first, events, .. } in &self.unapplied {
+            events
+                .iter()
+                .zip(first.get()..)
+                .for_each(|(event, number)| judge.add_read(Seq::new(number), event));
+        }
+        for (token, outcome) in self.replica.fill_block(now, Some(judge)) {
+            // The client will read the event that the answer names, probably from this node. A journal has only
+            // whole batches, so the first event of a repeated one is enough.
+            let end = match outcome {
+                Ok(seq) | Err(BatchRefused::Unmet(Unmet::Conflict { seq })) => seq.next(),
+                Err(_) => Seq::ZERO,
+            };
+            self.judged.push((end, token, outcome));
+        }
     }
 
     /// Changes a subscription on all nodes. A position is for the subscription that the bus has now.
@@ -211,7 +276,17 @@ impl BusMember {
 
     /// Returns the next request. Take all of them after each event, and at least every 50 ms.
     pub fn poll(&mut self, now: Monotonic) -> Option<MemberStep> {
+        if let Some(index) = self.judged.iter().rposition(|(end, ..)| *end <= self.replica.journal_end) {
+            return Some(match self.judged.swap_remove(index) {
+                (_, token, Ok(number)) => MemberStep::Repeated(token, number),
+                (_, token, Err(refused)) => MemberStep::Refused(token, refused),
+            });
+        }
         let Some(step) = self.replica.poll(now) else {
+            // The replica has no step left, so each record that it has read is stored or in `unapplied`.
+            if self.replica.may_fill(now) && self.replica.needs_judge(now) {
+                return Some(MemberStep::Judge);
+            }
             // A node that starts may have lost subscriptions that the log no longer has.
             let is_due = matches!(self.phase, Phase::SharesAt(due) if now >= due)
                 || self.is_joined() && self.replica.has_newcomer;
@@ -221,7 +296,8 @@ impl BusMember {
             BusStep::Apply { block, tokens } => {
                 let RecordId { number: position, checksum } = self.replica.polled;
                 let (first, changes) = (block.first, tokens.changes.clone());
-                self.unapplied.push_back(Unapplied { first, tokens, removed: block.removed() });
+                let (events, removed) = (block.events.clone(), block.removed());
+                self.unapplied.push_back(Unapplied { first, events, tokens, removed });
                 MemberStep::Apply(ReadBlock {
                     block,
                     tokens: changes,
@@ -238,6 +314,10 @@ impl BusMember {
         })
     }
 }
+
+#[cfg(test)]
+#[path = "batch_tests.rs"]
+mod batch_tests;
 
 #[cfg(test)]
 mod tests {
@@ -275,7 +355,7 @@ mod tests {
         let mut member = member(1);
         read_removal(&mut member);
         member.change(&ack());
-        assert_eq!(member.replica.outbox.take().changes, [SubscriptionChange::nothing().encode()]);
+        assert_eq!(member.replica.outbox.take(None).changes, [SubscriptionChange::nothing().encode()]);
     }
 
     #[test]
@@ -290,7 +370,7 @@ mod tests {
         member.replica.handle_record(START, first, &LogRecord::Events(block).encode()).unwrap();
         member.replica.handle_recorded(Seq::new(2), Seq::new(2));
         member.publish(event);
-        let taken = member.replica.outbox.take();
+        let taken = member.replica.outbox.take(None);
         assert_eq!((taken.repeated, taken.events.len()), (vec![(token, first)], 1));
     }
 
@@ -321,7 +401,7 @@ mod tests {
         let (mut member, removed) = (member(1), SubscriptionChange::Removed { name: "x".into() });
         let [.., abandoned] = [ack(), ack(), removed, ack(), ack()].map(|change| member.change(&change));
         assert!(member.cancel(abandoned));
-        assert_eq!([(); 3].map(|()| member.replica.outbox.take().changes.len()), [2, 1, 1]);
+        assert_eq!([(); 3].map(|()| member.replica.outbox.take(None).changes.len()), [2, 1, 1]);
     }
 
     #[test]

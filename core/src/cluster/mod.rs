@@ -22,6 +22,7 @@
 //! | `by_client.rs` | a map by the names of clients |
 //! | `bus_replica.rs` | the decisions of a node of an event bus |
 //! | `outbox.rs` | what a node of an event bus has to append, and which events were published before |
+//! | `judge.rs`, `support.rs` | whether it may append an atomic batch: the condition, and the releases of the others |
 //! | `join.rs`, `member.rs` | whether a bus belongs to a log, and how its node joins |
 //! | `join_session.rs` | whether a session belongs to a log |
 //! | `changes.rs` | what a record does to the subscriptions |
@@ -35,6 +36,7 @@ mod changes;
 mod health;
 mod join;
 mod join_session;
+mod judge;
 mod log;
 mod member;
 mod membership;
@@ -44,6 +46,7 @@ mod outbox;
 mod position;
 mod record;
 mod replica;
+mod support;
 mod tail;
 
 pub use bus_record::{EventBlock, SubscriptionChange, decode_event, encode_event};
@@ -63,9 +66,11 @@ pub use tail::ReplicaError;
 pub use {
     crate::bus::record::LogPlace,
     crate::bus::shared::ChangeRefused,
+    bus_record::{batches, continues, encode_batch, encode_in_batch},
     changes::{AppliedChanges, ReadBlock},
     join::{JoinError, Joining, OwnBus, compare, join_bus, recall},
     join_session::{OwnCommands, begin_session_log, compare_commands, join_session, recall_commands},
+    judge::BatchRefused,
     member::{BusMember, MemberStep},
     membership::{ClusterAddress, Membership},
     monitor::{Activity, Monitor},

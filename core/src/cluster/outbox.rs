@@ -8,9 +8,10 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::bus_record::{EventBlock, SubscriptionChange, decode_event};
+use super::bus_record::{EventBlock, SubscriptionChange, decode_event, len_in_record};
+use super::judge::{BatchRefused, Judge, Ruling};
 use super::tail::BLOCK_BYTES;
-use crate::Seq;
+use crate::{Condition, Seq};
 
 /// A digest that identifies an event. It stays the same if the event is published again.
 pub type Identity = [u8; 16];
@@ -51,21 +52,88 @@ pub(super) struct Taken {
     pub(super) changes: Vec<Bytes>,
     /// Events that were published before, with their numbers. They are not in the record.
     pub(super) repeated: Vec<(Token, Seq)>,
+    /// Batches that are not in the record: the first number of a repeated one, or the reason for a refusal.
+    pub(super) judged: Vec<(Token, Result<Seq, BatchRefused>)>,
 }
 
+/// One event, or the events of an atomic batch.
 #[derive(Debug)]
 struct Waiting {
     token: Token,
+    events: Vec<WaitingEvent>,
+    batch: Option<Batch>,
+    /// Whether it is left out of the record that the node appends, and only keeps its place in the order.
+    is_deferred: bool,
+}
+
+/// The terms of an atomic batch.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) condition: Option<Condition>,
+    /// A change that shows, once the log has it, whether the event exists that the condition names.
+    pub(super) probe: Option<Token>,
+}
+
+#[derive(Debug)]
+struct WaitingEvent {
     bytes: Bytes,
     identity: Option<Identity>,
     /// The number of an equal event that the journal has dropped while this one waited.
     dropped_as: Option<Seq>,
 }
 
-impl Waiting {
+impl WaitingEvent {
     /// Returns the number of an equal event that was published before.
     fn number_in(&self, known: &BTreeMap<Identity, Seq>) -> Option<Seq> {
         self.dropped_as.or_else(|| known.get(&self.identity?).copied())
+    }
+}
+
+impl Waiting {
+    /// Returns the first number if all events were published before, in this order and without others between
+    /// them. Returns an error if only some were, or if two events are equal.
+    fn repeats(&self, known: &BTreeMap<Identity, Seq>) -> Result<Option<Seq>, BatchRefused> {
+        let numbers = || self.events.iter().map(|event| event.number_in(known));
+        if let Some(first) = numbers().next().flatten()
+            && numbers().zip(first.get()..).all(|(number, expected)| number == Some(Seq::new(expected)))
+        {
+            return Ok(Some(first));
+        }
+        let mut seen = BTreeSet::new();
+        let is_duplicate = |event: &WaitingEvent| {
+            event.number_in(known).is_some() || event.identity.is_some_and(|identity| !seen.insert(identity))
+        };
+        self.events
+            .iter()
+            .position(is_duplicate)
+            .map_or(Ok(None), |index| Err(BatchRefused::Duplicate(index)))
+    }
+
+    fn identities(&self) -> impl Iterator<Item = Identity> {
+        self.events.iter().filter_map(|event| event.identity)
+    }
+
+    fn bytes(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        self.events.iter().map(|event| &event.bytes)
+    }
+}
+
+/// The size of a new record.
+#[derive(Default)]
+struct Size {
+    bytes: usize,
+    count: usize,
+}
+
+impl Size {
+    /// Adds parts that must stay together. Returns false if the record is too full for them.
+    fn add<'a>(&mut self, parts: impl IntoIterator<Item = &'a Bytes> + Clone) -> bool {
+        let bytes = self.bytes + len_in_record(parts.clone());
+        let fits = self.count == 0 || bytes <= BLOCK_BYTES && self.count < EventBlock::COUNT_MAX / 2;
+        if fits {
+            (self.bytes, self.count) = (bytes, self.count + parts.into_iter().count());
+        }
+        fits
     }
 }
 
@@ -103,9 +171,24 @@ impl Outbox {
         self.events.is_empty() && self.changes.is_empty()
     }
 
-    pub(super) fn push_event(&mut self, token: Token, bytes: Bytes) {
-        let identity = decode_event(&bytes).ok().and_then(|event| (self.identify)(event.payload));
-        self.events.push_back(Waiting { token, bytes, identity, dropped_as: None });
+    /// Whether an atomic batch waits.
+    pub(super) fn has_batch(&self) -> bool {
+        self.events.iter().any(|waiting| waiting.batch.is_some())
+    }
+
+    /// Adds one event, or the events of a batch.
+    pub(super) fn push_events(
+        &mut self,
+        token: Token,
+        events: impl IntoIterator<Item = Bytes>,
+        batch: Option<Batch>,
+    ) {
+        let identified = |bytes: Bytes| {
+            let identity = decode_event(&bytes).ok().and_then(|event| (self.identify)(event.payload));
+            WaitingEvent { bytes, identity, dropped_as: None }
+        };
+        let events = events.into_iter().map(identified).collect();
+        self.events.push_back(Waiting { token, events, batch, is_deferred: false });
     }
 
     pub(super) fn push_change(&mut self, token: Token, parts: Vec<Bytes>) {
@@ -141,7 +224,9 @@ impl Outbox {
     /// number of its equal, because its client may have published it through another node meanwhile.
     pub(super) fn forget_before(&mut self, first: Seq) {
         if self.by_number.front().is_some_and(|(oldest, _)| *oldest < first) {
-            for event in self.events.iter_mut().filter(|event| event.dropped_as.is_none()) {
+            let waiting =
+                self.events.iter_mut().chain(&mut self.sent.0).flat_map(|waiting| &mut waiting.events);
+            for event in waiting.filter(|event| event.dropped_as.is_none()) {
                 event.dropped_as = event.number_in(&self.known).filter(|number| *number < first);
             }
         }
@@ -151,54 +236,88 @@ impl Outbox {
         }
     }
 
-    /// Moves waiting events and changes to a new record.
-    pub(super) fn take(&mut self) -> Taken {
-        let (mut bytes, mut repeated, mut identities) = (0, Vec::new(), BTreeSet::new());
-        let (mut events, mut changes) = (Vec::new(), Vec::new());
-        let mut fits = |parts: &[Bytes], count: usize| {
-            // The record also has the length of each event.
-            bytes += parts.iter().map(|part| part.len() + 4).sum::<usize>();
-            count == 0 || bytes <= BLOCK_BYTES && count < EventBlock::COUNT_MAX / 2
-        };
+    /// Moves waiting events and changes to a new record. Without a judge, it ends before the first batch.
+    pub(super) fn take(&mut self, judge: Option<Judge<'_>>) -> Taken {
+        let mut size = Size::default();
+        self.sent = (Vec::new(), self.take_changes(&mut size));
+        let changes = self.sent.1.iter().flat_map(|change| change.parts.iter().cloned()).collect();
+        let mut taken = Taken { events: Vec::new(), changes, repeated: Vec::new(), judged: Vec::new() };
+        self.take_events(judge, size, &mut taken);
+        taken
+    }
+
+    fn take_changes(&mut self, size: &mut Size) -> Vec<Change> {
         let (skips_changes, mut names) = (mem::take(&mut self.needs_own_record), BTreeMap::new());
+        let mut changes = Vec::new();
         while let Some(Change { parts, decoded, .. }) = self.changes.front().filter(|_| !skips_changes) {
             // Only acknowledgements of a subscription share a record. So a record that a crash has
             // interrupted can be applied again.
             let is_ack = matches!(decoded, SubscriptionChange::Acknowledged { .. });
             let earlier = names.insert(Box::<str>::from(decoded.name()), is_ack);
-            if earlier.is_some_and(|was_ack| !(was_ack && is_ack)) || !fits(parts, changes.len()) {
+            if earlier.is_some_and(|was_ack| !(was_ack && is_ack)) || !size.add(parts) {
                 break;
             }
             changes.extend(self.changes.pop_front());
         }
-        while let Some(event) = self.events.front() {
-            if let Some(number) = event.number_in(&self.known) {
-                repeated.push((event.token, number));
-                self.events.pop_front();
-                continue;
+        changes
+    }
+
+    fn take_events(&mut self, mut judge: Option<Judge<'_>>, mut size: Size, taken: &mut Taken) {
+        let mut identities = BTreeSet::new();
+        while let Some(waiting) = self.events.front() {
+            let token = waiting.token;
+            let ruling = match (waiting.repeats(&self.known), &waiting.batch, &judge) {
+                (_, Some(_), None) => break,
+                (Ok(Some(number)), batch, _) => {
+                    match batch {
+                        Some(_) => taken.judged.push((token, Ok(number))),
+                        None => taken.repeated.push((token, number)),
+                    }
+                    self.events.pop_front();
+                    continue;
+                }
+                (Err(refused), ..) => Ruling::Refuse(refused),
+                // If the same event waits twice, the second one waits until the first has a number.
+                _ if waiting.identities().any(|identity| identities.contains(&identity)) => break,
+                (_, Some(batch), Some(judge)) => {
+                    let mut unconfirmed = self.sent.1.iter().chain(&self.changes);
+                    let is_current = batch.probe.is_none_or(|probe| unconfirmed.all(|it| it.token != probe));
+                    judge.rule(batch.condition.as_ref(), is_current)
+                }
+                (_, None, _) => Ruling::Append,
+            };
+            match ruling {
+                Ruling::Wait => break,
+                Ruling::Refuse(refused) => {
+                    taken.judged.push((token, Err(refused)));
+                    self.events.pop_front();
+                    continue;
+                }
+                Ruling::Append if !size.add(waiting.bytes()) => {
+                    self.needs_own_record = taken.events.is_empty();
+                    break;
+                }
+                Ruling::Append => {
+                    identities.extend(waiting.identities());
+                    taken.events.extend(waiting.bytes().cloned());
+                    if let Some(judge) = &mut judge {
+                        waiting.bytes().for_each(|event| judge.add_taken(event));
+                    }
+                }
+                Ruling::Defer => {}
             }
-            // If the same event waits twice, the second one waits until the first has a number.
-            let is_new = event.identity.is_none_or(|identity| identities.insert(identity));
-            if !is_new || !fits(core::slice::from_ref(&event.bytes), events.len() + changes.len()) {
-                self.needs_own_record = is_new && events.is_empty();
-                break;
-            }
-            events.extend(self.events.pop_front());
+            let is_deferred = matches!(ruling, Ruling::Defer);
+            self.sent.0.extend(self.events.pop_front().map(|waiting| Waiting { is_deferred, ..waiting }));
         }
-        let taken = Taken {
-            events: events.iter().map(|event| event.bytes.clone()).collect(),
-            changes: changes.iter().flat_map(|change| change.parts.iter().cloned()).collect(),
-            repeated,
-        };
-        self.sent = (events, changes);
-        taken
     }
 
     /// Returns the tokens of the events and changes that the log has now.
     pub(super) fn confirm(&mut self) -> Tokens {
         let (events, changes) = mem::take(&mut self.sent);
+        let (deferred, events): (Vec<_>, Vec<_>) = events.into_iter().partition(|it| it.is_deferred);
+        deferred.into_iter().rev().for_each(|batch| self.events.push_front(batch));
         Tokens {
-            events: events.iter().map(|event| event.token).collect(),
+            events: events.iter().flat_map(|it| it.events.iter().map(|_| it.token)).collect(),
             changes: changes.iter().flat_map(|change| change.parts.iter().map(|_| change.token)).collect(),
         }
     }

@@ -132,6 +132,8 @@ fn ids_offsets_and_lengths_match_the_schema() {
         ("Removed", REMOVED),
         ("Health", super::super::health::HEALTH),
         ("Membership", super::super::membership::MEMBERSHIP),
+        ("ContinuedEvent", super::super::bus_record::CONTINUED_EVENT),
+        ("Features", super::super::health::FEATURES),
     ];
     let messages: Vec<_> = root.children().filter(|node| node.tag_name().name() == "message").collect();
     assert_eq!(messages.len(), templates.len());

@@ -12,6 +12,7 @@ pub(crate) mod housekeeping;
 mod index;
 pub(crate) mod open;
 pub(crate) mod opening;
+mod replicate;
 
 #[cfg(test)]
 mod open_directory_tests;

@@ -12,6 +12,8 @@
 //! | C6 | no record moves a subscription past its own place, and all nodes get the changes that one made alone |
 //! | C7 | a node never says that an answered event does not exist |
 //! | C8 | a node without a log is not ready, and all are ready after the last fault |
+//! | C9 | at every moment, each journal has all events of an atomic batch next to each other, or none |
+//! | C10 | no condition passes on stale state; a conflict names an event that its node has, and never follows the batch itself |
 //!
 //! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a
 //! model. It loses answers, appends records after their senders have given up, and gives stale answers. It

@@ -2,7 +2,7 @@
 //! and uses the same journals as a real bus, but a task replaces the threads.
 
 use std::future::{Future, pending};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
@@ -16,8 +16,10 @@ use strandline::bus::{
 };
 use strandline::{AppendError, EventDraft, Poisoned};
 use strandline_core::bus::{SubscriptionId, Urgency};
-use strandline_core::{Accepted, CommitId, Event, Output, ReadError, Seq, Shortage};
-use strandline_http::{Backend, JournalStatus};
+use strandline_core::{
+    Accepted, CommitId, Condition, ConditionError, Event, Output, ReadError, Seq, Shortage,
+};
+use strandline_http::{Backend, BatchError, JournalStatus};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -288,6 +290,38 @@ impl Backend for SimBackend {
         let accepted = state.machine.events.journal.append(wall, event)?;
         self.inner.wake(state);
         Ok(SimAccepted { accepted, inner: Arc::clone(&self.inner), outcome: None })
+    }
+
+    fn publish_atomic(
+        &self,
+        events: &[EventDraft<'_>],
+        condition: Option<&Condition>,
+    ) -> Pin<Box<dyn Future<Output = Result<Range<Seq>, BatchError>> + Send>> {
+        let mut state = self.inner.now();
+        let (wall, is_over) = (state.machine.wall(), state.is_over);
+        let journal = &mut state.machine.events.journal;
+        let accepted = match condition {
+            _ if is_over => Err(strandline_core::AppendError::Closed.into()),
+            None => journal.append_atomic(wall, events).map_err(ConditionError::from),
+            Some(condition) => journal.append_if(wall, condition, events),
+        };
+        self.inner.wake(state);
+        let (inner, count) = (Arc::clone(&self.inner), events.len() as u64);
+        Box::pin(async move {
+            let error = match accepted {
+                Ok(accepted) => {
+                    let end = inner.outcome(accepted).await?.next();
+                    return Ok(Seq::new(end.get() - count)..end);
+                }
+                Err(ConditionError::Pending { seq, commit }) => {
+                    AppendError::Conflict { seq: inner.outcome(Accepted { seq, commit }).await? }
+                }
+                Err(ConditionError::Unmet(unmet)) => unmet.into(),
+                Err(ConditionError::Append(error)) => error.into(),
+                Err(other) => unreachable!("the core has no other error: {other}"),
+            };
+            Err(error.into())
+        })
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> Result<SimSubscriber, EventBusError> {

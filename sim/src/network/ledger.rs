@@ -32,6 +32,12 @@ pub(super) struct Sent {
     pub(super) source: &'static str,
     /// The CloudEvent in JSON.
     pub(super) text: String,
+    /// The text of the next event of its atomic batch.
+    pub(super) next: Option<String>,
+    /// Whether it is not the first event of its atomic batch.
+    pub(super) is_later: bool,
+    /// The number after which no event of the source may have come.
+    pub(super) unchanged_after: Option<u64>,
 }
 
 /// The retained events of a journal, starting at a given one.
@@ -107,6 +113,8 @@ pub(super) struct Ledger {
     /// The sequence numbers of each event id. If an event is sent again after it was trimmed, it gets a
     /// second number.
     numbers: BTreeMap<String, Vec<u64>>,
+    /// The ids of the events whose publishers got a conflict.
+    conflicts: BTreeSet<String>,
     /// The first event of the running server's journal.
     first: u64,
     /// The end of the durable events.
@@ -134,6 +142,7 @@ impl Ledger {
             sent: BTreeMap::new(),
             unidentified: BTreeSet::new(),
             numbers: BTreeMap::new(),
+            conflicts: BTreeSet::new(),
             first: 1,
             end: 1,
             replay_max,
@@ -190,6 +199,53 @@ impl Ledger {
                 self.add_event(*number, text);
             }
         }
+        self.check_last_batch(retained);
+    }
+
+    /// Returns the text of the event that must follow this one, because both are in one batch.
+    fn next_in_batch(&self, number: u64) -> Option<&str> {
+        self.sent.get(&self.events.get(&number)?.0)?.next.as_deref()
+    }
+
+    fn check_last_batch(&mut self, retained: &Retained) {
+        if let Some((last, _)) =
+            retained.events.last().filter(|(last, _)| self.next_in_batch(*last).is_some())
+        {
+            self.report_violation(format!("N7: the journal ends inside a batch, with event {last}"));
+        }
+    }
+
+    /// Checks the batch and the condition of a new event.
+    fn check_terms(&mut self, number: u64, sent: &Sent) {
+        if self.next_in_batch(number - 1) != sent.is_later.then_some(&*sent.text) {
+            self.report_violation(format!("N7: event {number} is not next to the others of its batch"));
+        }
+        let is_stale = |after: u64| {
+            let mut unseen = self.events.range(after + 1..).take_while(|(other, _)| **other < number);
+            unseen.any(|(_, (_, source))| *source == sent.source)
+        };
+        if sent.unchanged_after.is_some_and(is_stale) || self.conflicts.contains(&sent.id) {
+            self.report_violation(format!("N8: event {number} was stored although its condition is false"));
+        }
+    }
+
+    /// Notes that a publisher got a conflict with an event, for the batch that begins with `sent`.
+    pub(super) fn conflicted(&mut self, sent: &Sent, number: u64) {
+        self.note(format_args!("conflict {} {number}", sent.id));
+        let matches = self.events.get(&number).is_some_and(|(_, source)| *source == sent.source);
+        if !matches || sent.unchanged_after.is_none_or(|after| number <= after) {
+            self.report_violation(format!(
+                "N8: {} conflicts with {number}, which is not a durable event of its condition",
+                sent.id
+            ));
+        }
+        if self.numbers.contains_key(&sent.id) {
+            self.report_violation(format!(
+                "N8: {} conflicts with event {number}, although it is stored",
+                sent.id
+            ));
+        }
+        self.conflicts.insert(sent.id.clone());
     }
 
     fn add_event(&mut self, number: u64, text: &str) {
@@ -199,6 +255,7 @@ impl Ledger {
             return self.report_violation(format!("N1: event {number} was never sent: {text}"));
         };
         self.note(format_args!("durable {number} {}", sent.id));
+        self.check_terms(number, &sent);
         self.events.insert(number, (text.to_string(), sent.source));
         let first = self.first;
         let numbers = self.numbers.entry(sent.id.clone()).or_default();
@@ -241,6 +298,7 @@ impl Ledger {
                 None => self.add_event(*number, text),
             }
         }
+        self.check_last_batch(retained);
         let count = retained.events.len() as u64;
         if count != retained.end - retained.first {
             self.report_violation(format!("N1: {count} events in {}..{}", retained.first, retained.end));

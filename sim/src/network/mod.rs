@@ -11,6 +11,8 @@
 //! | N4 | a gap is reported until it is acknowledged |
 //! | N5 | a gap is reported only if a replay would be too long, or if retention trimmed its events |
 //! | N6 | once all faults have ended, every subscriber receives every matching event |
+//! | N7 | after every commit and crash, the journal has all events of an atomic batch next to each other, or none |
+//! | N8 | no condition passes on stale state, and a batch that got a conflict is never stored |
 //!
 //! A seed determines the whole run: its hosts, messages, delays, crashes and trace.
 

@@ -1,7 +1,8 @@
-//! A publisher that sends its events in order. It repeats each event until it has an answer, even after a
+//! A publisher that sends its events and batches in order. It repeats each one until it has an answer, even after a
 //! restart.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,16 +22,26 @@ pub(super) struct Publisher {
     number: usize,
     plan: PublisherPlan,
     ledger: SharedLedger,
-    /// The number of the event that it is sending, or sends next.
+    /// The number of the request that it is sending, or sends next.
     next: Rc<Cell<u64>>,
-    /// Whether it has sent the event `next` without receiving an answer.
+    /// Whether it has sent the request `next` without receiving an answer.
     retries: Rc<Cell<bool>>,
+    /// The last event that was durable when it first sent `next`.
+    read: Rc<Cell<u64>>,
     starts: Rc<Cell<u64>>,
 }
 
 impl Publisher {
     pub(super) fn new(number: usize, plan: PublisherPlan, ledger: SharedLedger) -> Self {
-        Self { number, plan, ledger, next: Rc::default(), retries: Rc::default(), starts: Rc::default() }
+        Self {
+            number,
+            plan,
+            ledger,
+            next: Rc::default(),
+            retries: Rc::default(),
+            read: Rc::default(),
+            starts: Rc::default(),
+        }
     }
 
     /// Runs the publisher after each of its starts.
@@ -40,17 +51,30 @@ impl Publisher {
         let mut choice = ChaCha8Rng::seed_from_u64(seed);
         let client = Client::on(ToServer { connections }, "localhost").with_seed(seed);
         while self.retries.get() || now_ms() < self.plan.until_ms {
-            self.retries.set(true);
-            let event = self.event(self.next.get());
-            self.ledger.lock().sends(&event);
-            // An impatient publisher repeats the event while the first request may still be in progress.
+            if !self.retries.replace(true) {
+                self.read.set(self.ledger.lock().end() - 1);
+            }
+            let events = self.events(self.next.get());
+            events.iter().for_each(|event| self.ledger.lock().sends(event));
+            // An impatient publisher repeats the events while the first request may still be in progress.
             let patience_ms = if choice.random_bool(0.2) { choice.random_range(1..40) } else { 1_000_000 };
-            let published = timeout(Duration::from_millis(patience_ms), client.publish(&event.text));
+            let published = timeout(Duration::from_millis(patience_ms), publish(&client, &events));
             let Ok(published) = published.await else { continue };
             match published {
-                Ok(number) => self.ledger.lock().answered(&event.id, number),
+                Ok(numbers) => {
+                    assert_eq!(numbers.clone().count(), events.len(), "each event gets a number");
+                    events
+                        .iter()
+                        .zip(numbers)
+                        .for_each(|(event, number)| self.ledger.lock().answered(&event.id, number));
+                }
+                Err(ClientError::Conflict { sequence }) => {
+                    self.ledger.lock().conflicted(&events[0], sequence)
+                }
+                // Retention has dropped events that the condition covers.
+                Err(ClientError::Refused { status, .. }) if status == 410 => {}
                 Err(error) => {
-                    self.refused(&event.id, &error);
+                    self.refused(&events[0].id, &error);
                     sleep(Duration::from_millis(500)).await;
                     continue;
                 }
@@ -66,18 +90,37 @@ impl Publisher {
         Ok(())
     }
 
-    /// Returns the event with this number, which is always the same.
-    fn event(&self, number: u64) -> Sent {
+    /// Returns the events of the request with this number, which are always the same.
+    fn events(&self, number: u64) -> Vec<Sent> {
         let mut choice = ChaCha8Rng::seed_from_u64(self.plan.seed ^ number);
-        let source = SOURCES[choice.random_range(0..SOURCES.len())];
-        let id = format!("p{}-{number}", self.number);
-        let data = "x".repeat(choice.random_range(0..100));
-        let text =
-            format!(r#"{{"specversion":"1.0","id":"{id}","source":"{source}","type":"t","data":"{data}"}}"#);
-        Sent { id, source, text }
+        let len = if choice.random_bool(0.2) { choice.random_range(2..4) } else { 1 };
+        let unchanged_after = choice.random_bool(0.2).then(|| self.read.get());
+        let mut events = Vec::<Sent>::new();
+        for index in 0..len {
+            let source = SOURCES[choice.random_range(0..SOURCES.len())];
+            let id = format!("p{}-{number}-{index}", self.number);
+            let data = "x".repeat(choice.random_range(0..100 / len));
+            let text = format!(
+                r#"{{"specversion":"1.0","id":"{id}","source":"{source}","type":"t","data":"{data}"}}"#
+            );
+            events.last_mut().into_iter().for_each(|before| before.next = Some(text.clone()));
+            let unchanged_after = unchanged_after.filter(|_| index == 0);
+            events.push(Sent { id, source, text, next: None, is_later: index > 0, unchanged_after });
+        }
+        events
     }
 
     fn refused(&self, id: &str, error: &ClientError) {
         self.ledger.lock().note(format_args!("{id} has no answer: {error}"));
+    }
+}
+
+/// Publishes the events of a request. A condition covers the source of the first one.
+async fn publish(client: &Client, events: &[Sent]) -> Result<Range<u64>, ClientError> {
+    let texts: Vec<_> = events.iter().map(|event| &*event.text).collect();
+    match (events[0].unchanged_after, &*texts) {
+        (Some(after), _) => client.publish_if(&[events[0].source], after, &texts).await,
+        (None, [text]) => client.publish(text).await.map(|number| number..number + 1),
+        (None, _) => client.publish_atomic(&texts).await,
     }
 }

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use strandline::core::cluster::{
-    Health, LogRecord, Membership, Numbered, NumberedCommand, Status, SubscriptionChange, decode_event,
-    encode_event,
+    Health, LogRecord, Membership, Numbered, NumberedCommand, Status, SubscriptionChange, continues,
+    decode_event, encode_in_batch,
 };
 use strandline::core::copy::Switch;
 use strandline::core::directory::ManifestFile;
@@ -28,7 +28,11 @@ const CODECS: [Codec; 7] = [
     |bytes| NumberedCommand::decode(bytes).map(|it| described(&it, it.encode())),
     |bytes| Status::decode(bytes).map(|it| described(&it, it.encode())),
     |bytes| SubscriptionChange::decode(bytes).map(|it| described(&it, it.encode())),
-    |bytes| decode_event(bytes).map(|it| described(&it, encode_event(it, Timestamp::default()))),
+    |bytes| {
+        let continues = continues(bytes);
+        decode_event(bytes)
+            .map(|it| described(&(it, continues), encode_in_batch(it, Timestamp::default(), continues)))
+    },
     |bytes| {
         let bytes = Bytes::copy_from_slice(bytes);
         LogRecord::decode(&bytes).map(|it| described(&(&it, it.next_number()), it.encode()))
@@ -49,8 +53,10 @@ pub(super) fn run(mut bytes: &[u8]) {
     check_saved_engine(&records);
     check_directory_files(records[0]);
     if let (Ok(status), Ok(health)) = (Status::decode(records[0]), Health::decode_after_status(records[0])) {
-        assert_eq!(Health::decode_after_status(&health.encode_after(&status)), Ok(health));
+        assert_eq!(Health::decode_after_status(&health.encode_after(&status)), Ok(health.clone()));
+        assert!(Health::states_batches(&health.encode_after(&status)));
     }
+    assert!(!Health::states_batches(records[0]) || Health::decode_after_status(records[0]).is_ok());
 }
 
 /// Decodes a manifest, a membership and a switch. They also get the right checksum, which a fuzzer would

@@ -1,9 +1,10 @@
 //! The publishers, subscribers and readers of a simulated bus. They change between the nodes.
 
 use rand::Rng as _;
-use strandline_core::cluster::{SubscriptionChange, Token, encode_event};
-use strandline_core::{EventDraft, Filter, Seq, Timestamp};
+use strandline_core::cluster::{SubscriptionChange, Token};
+use strandline_core::{Filter, Seq, Timestamp};
 
+use super::batches::Order;
 use super::{BusWorld, Event};
 
 /// A durable subscriber that sometimes connects to another node.
@@ -24,7 +25,8 @@ pub(super) struct Subscriber {
 
 #[derive(Clone, Copy)]
 pub(super) enum Waiting {
-    Publisher { publisher: usize, number: u64 },
+    Publisher { publisher: usize, number: u64, order: Order },
+    Misuse,
     Connection { subscriber: usize, connection: u64 },
     Acknowledgement { subscriber: usize, sequence: u64 },
     Reader { event: u64 },
@@ -36,7 +38,8 @@ impl BusWorld<'_> {
     pub(super) fn answer(&mut self, node: usize, token: Token, outcome: Option<u64>) -> Result<(), String> {
         match (self.waiting.remove(&(self.nodes[node].instance, token)), outcome) {
             (Some(Waiting::Reader { event }), _) => return self.check_known(node, event),
-            (Some(Waiting::Publisher { publisher, number }), Some(event)) => {
+            (Some(Waiting::Misuse), _) => return Err("C10: a batch that must be refused got a number".into()),
+            (Some(Waiting::Publisher { publisher, number, .. }), Some(event)) => {
                 self.send(Event::Published { publisher, number, event });
             }
             (Some(Waiting::Connection { subscriber, connection }), Some(_)) => {
@@ -61,20 +64,19 @@ impl BusWorld<'_> {
         }
     }
 
-    /// Publishes an event through one of the nodes, and again after some time.
+    /// Publishes an order through one of the nodes, and again after some time.
     pub(super) fn publish(&mut self, publisher: usize, number: u64) {
         if !self.publishers[publisher].is_waiting_for(number) {
             return;
         }
         self.statistics.repeats += u64::from(self.publishers[publisher].sends(number));
         self.schedule.add(1_500, Event::Publish { publisher, number });
+        let (order, time) =
+            (self.order(publisher, number), Timestamp::from_millis(self.schedule.now.cast_signed()));
         let node = &mut self.nodes[self.random.random_range(0..self.scenario.nodes)];
-        let payload = format!("p{publisher},{number}");
-        let event = EventDraft::new("order", "/shop", payload.as_bytes());
-        let event = encode_event(event, Timestamp::from_millis(self.schedule.now.cast_signed()));
         if let Some(member) = &mut node.member {
-            self.waiting
-                .insert((node.instance, member.publish(event)), Waiting::Publisher { publisher, number });
+            let token = order.publish(member, order.encode(&format!("p{publisher},{number}"), time));
+            self.waiting.insert((node.instance, token), Waiting::Publisher { publisher, number, order });
         }
     }
 

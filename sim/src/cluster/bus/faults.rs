@@ -2,9 +2,10 @@
 
 use rand::Rng as _;
 use strandline_core::bus::SubscribeRequest;
-use strandline_core::cluster::{ClusterAddress, Membership, encode_event};
-use strandline_core::{EventDraft, Monotonic, Seq};
+use strandline_core::cluster::{ClusterAddress, Membership};
+use strandline_core::{Monotonic, Seq};
 
+use super::batches::Order;
 use super::node::{BusNode, WALL};
 use super::{BusWorld, Event, TICK};
 use crate::cluster::scenario::{Fault, Operation};
@@ -118,8 +119,8 @@ impl BusWorld<'_> {
         let node = &mut self.nodes[at];
         if Membership::new(ClusterAddress::default()).leave(Ok(running), node.end()).is_ok() {
             for _ in 0..self.random.random_range(0..3) {
-                let payload = format!("alone {}", node.end());
-                node.append(&[encode_event(EventDraft::new("order", "/shop", payload.as_bytes()), WALL)]);
+                let order = Order { source: "/shop", len: Some(self.random.random_range(1..4)), after: None };
+                node.append(&order.encode(&format!("alone {}", node.end()), WALL));
             }
         }
         // A writer that cannot reach the servers does this even while the others run.

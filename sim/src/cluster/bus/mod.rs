@@ -1,5 +1,6 @@
 //! An event bus on several simulated machines. Publishers and subscribers change between the nodes.
 
+mod batches;
 mod clients;
 mod faults;
 mod node;
@@ -15,6 +16,7 @@ use strandline_core::cluster::{
     SharedLog as _, Status, Token, decode_event, recall, reread,
 };
 
+use self::batches::Outcomes;
 use self::clients::{Subscriber, Waiting};
 use self::node::BusNode;
 use super::ClusterStatistics;
@@ -37,6 +39,9 @@ pub(super) struct BusWorld<'a> {
     log: ModelLog,
     nodes: Vec<BusNode>,
     publishers: Vec<Client>,
+    /// The last event that a publisher has read, by the publisher and the number of its conditional order.
+    reads: BTreeMap<(usize, u64), u64>,
+    outcomes: Outcomes,
     subscribers: Vec<Subscriber>,
     /// Until when a node can confirm an acknowledgement that the log has lost.
     forgets_until: u64,
@@ -111,6 +116,8 @@ impl<'a> BusWorld<'a> {
             nodes: (0..scenario.nodes).map(BusNode::new).collect(),
             publishers: (0..scenario.clients).map(|client| Client::new(format!("p{client}"))).collect(),
             subscribers: (0..2).map(|_| Subscriber::default()).collect(),
+            reads: BTreeMap::new(),
+            outcomes: Outcomes::default(),
             forgets_until: 0,
             waiting: BTreeMap::new(),
             operated: BTreeMap::new(),
@@ -150,6 +157,7 @@ impl<'a> BusWorld<'a> {
     pub(super) fn run(&mut self, end: u64) -> Result<(), String> {
         while let Some(event) = self.schedule.next(end) {
             self.handle(event)?;
+            self.nodes.iter_mut().try_for_each(BusNode::check_batches)?;
         }
         Ok(())
     }
@@ -193,6 +201,7 @@ impl<'a> BusWorld<'a> {
             Event::Status { to, status } => {
                 let now = self.time();
                 self.nodes[to].monitor.handle_status(now, &status);
+                self.nodes[to].reading().into_iter().for_each(|it| it.handle_features(now, &status, true));
                 self.tell(to, |replica, now| replica.handle_status(now, &status))?;
             }
             Event::Record { node, instance } if self.nodes[node].instance == instance => {
@@ -201,19 +210,25 @@ impl<'a> BusWorld<'a> {
             }
             Event::Tick(..) | Event::Appended { .. } | Event::Record { .. } => {}
             Event::Publish { publisher, number } => self.publish(publisher, number),
-            Event::Published { publisher, number, event } => {
-                if self.publishers[publisher].answer(number, event)? {
-                    self.statistics.events += 1;
-                    self.ask_elsewhere(event)?;
-                    let pause = self.random.random_range(0..100);
-                    self.schedule.add(pause, Event::Publish { publisher, number: number + 1 });
-                }
-            }
+            Event::Published { publisher, number, event } => self.published(publisher, number, event)?,
             Event::Connect(subscriber) => self.connect(subscriber),
             Event::Receive { subscriber, connection } => self.receive(subscriber, connection)?,
             Event::LogUp => self.log.set_down(false),
             Event::Fault(fault) => self.inject(fault)?,
             Event::LogFresh => self.log.set_stale(None),
+        }
+        Ok(())
+    }
+
+    fn published(&mut self, publisher: usize, number: u64, event: u64) -> Result<(), String> {
+        if self.publishers[publisher].answer(number, event)? {
+            self.statistics.events += 1;
+            self.ask_elsewhere(event)?;
+            if self.random.random_bool(0.05) {
+                self.misuse(publisher, number);
+            }
+            let pause = self.random.random_range(0..100);
+            self.schedule.add(pause, Event::Publish { publisher, number: number + 1 });
         }
         Ok(())
     }
@@ -356,6 +371,8 @@ impl<'a> BusWorld<'a> {
                 }
             }
             MemberStep::Share => member.share(&mut own.bus),
+            MemberStep::Judge => member.judge(now, own.index.view()),
+            MemberStep::Refused(token, refused) => self.refuse(node, token, &refused)?,
         }
         Ok(())
     }

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use strandline_core::bus::{BusConfig, BusRequest, EventBus, Restore};
 use strandline_core::cluster::{
     BusMember, BusReplica, Condition, Identity, JoinError, LogEnd, LogPlace, Monitor, OwnBus, ReadBlock,
-    Status, Token, compare, decode_event, join_bus,
+    Status, Token, batches, compare, decode_event, join_bus,
 };
 use strandline_core::{
     Answer, Completion, Config, EventFraming, Journal, Listing, Monotonic, Output, ReadError, Recovery,
     RecoveryStep, Seq, Timestamp,
 };
 
+use super::batches::check_batches;
 use crate::cluster::log::ModelLog;
 use crate::cluster::node::run;
 
@@ -36,6 +37,8 @@ pub(super) struct BusNode {
     pub(super) instance: u64,
     /// The encoded events. The first one has the number 1.
     pub(super) journal: Vec<Bytes>,
+    /// The number of events that the oracle has seen.
+    checked: usize,
     /// The journal `subscriptions`.
     pub(super) records: Vec<Bytes>,
     /// The same events for the bus. Nothing reads its files, so they are not stored.
@@ -103,6 +106,7 @@ impl BusNode {
             // No two processes have the same number.
             instance: (node as u64 + 1) << 32,
             journal: Vec::new(),
+            checked: 0,
             records: Vec::new(),
             bus: open(&[], &index),
             index,
@@ -140,8 +144,9 @@ impl BusNode {
         for (event, number) in self.journal.iter().zip(1..) {
             replica.remember(Seq::new(number), decode_event(event).map_or(&[][..], |event| event.payload));
         }
-        (self.member, self.monitor, self.searches) =
-            (Some(BusMember::new(replica)), Monitor::default(), true);
+        let mut member = BusMember::new(replica);
+        member.remember_batches(self.index.view());
+        (self.member, self.monitor, self.searches) = (Some(member), Monitor::default(), true);
     }
 
     /// Returns the report of a process that searches.
@@ -173,7 +178,8 @@ impl BusNode {
             self.flush();
             self.records.truncate(kept);
             let new = compare(self, &read.block).unwrap_or_default();
-            self.append(&new[..new.len().min(kept - self.records.len())]);
+            // The journal keeps or loses each of its appends as a whole.
+            self.append(&new[..batches(new).take(kept - self.records.len()).map(<[_]>::len).sum()]);
         }
         (self.member, self.instance, self.condition) = (None, self.instance + 1, Condition::Stopped);
         self.work.clear();
@@ -184,6 +190,7 @@ impl BusNode {
     pub(super) fn replace(&mut self, journal: &[Bytes], records: Vec<Bytes>) {
         (self.journal, self.records, self.index, self.work) =
             (Vec::new(), records, empty_index(), VecDeque::new());
+        self.checked = 0;
         self.append(journal);
         self.crash(0);
     }
@@ -198,13 +205,23 @@ impl BusNode {
 
     pub(super) fn append(&mut self, events: &[Bytes]) {
         self.journal.extend_from_slice(events);
-        for event in events {
-            self.index.append(WALL, decode_event(event).expect("the event is valid")).expect("there is room");
+        for batch in batches(events) {
+            let drafts: Vec<_> =
+                batch.iter().map(|event| decode_event(event).expect("the event is valid")).collect();
+            self.index.append_atomic(WALL, &drafts).expect("there is room");
         }
         while let Some(output) = self.index.poll_output() {
             if let Output::Effect { id, .. } = output {
                 self.index.handle_completion(Completion { id, result: Ok(()) });
             }
+        }
+    }
+
+    /// Checks the batches and conditions of the new events.
+    pub(super) fn check_batches(&mut self) -> Result<(), String> {
+        match std::mem::replace(&mut self.checked, self.journal.len()) {
+            old if old == self.checked => Ok(()),
+            old => check_batches(&self.journal, old).map_err(|why| format!("{why}, at {}", self.name)),
         }
     }
 

@@ -1,0 +1,146 @@
+//! Atomic batches and conditions on several nodes.
+
+use std::ops::Range;
+
+use strandline::bus::Filter;
+use strandline::{AppendError, Condition, DraftError};
+use strandline_cluster::Network as _;
+use strandline_cluster::core::Status;
+use strandline_http::client::ClientError;
+use strandline_http::{Backend, BatchError};
+
+use super::*;
+
+/// Publishes the events with these ids as a batch, if `/shop` has not changed after the given event.
+async fn batch(bus: &ReplicatedBus, ids: &str, after: Option<u64>) -> Result<Range<u64>, BatchError> {
+    let events: Vec<_> = ids.split(' ').map(event).collect();
+    let drafts: Vec<_> = events.iter().map(|it| EventDraft::new("placed", "/shop", it.as_bytes())).collect();
+    let unchanged = |after| Condition::unchanged(Filter::all().source("/shop"), Seq::new(after));
+    let numbers = match after {
+        None => bus.publish_atomic(&drafts).await?,
+        Some(after) => bus.publish_if(&unchanged(after), &drafts).await?,
+    };
+    Ok(numbers.start.get()..numbers.end.get())
+}
+
+/// Returns the first number of the batch of each event, once the node has `count` events.
+fn batch_starts(bus: &ReplicatedBus, count: usize) -> Vec<u64> {
+    let (events, view) = (events(bus, count), bus.local().events().view());
+    events.iter().map(|(number, ..)| view.batch_start(Seq::new(*number)).get()).collect()
+}
+
+/// Lets two clients for each node append pairs of events. Each event has the number of events that its client
+/// has seen, so a stale condition shows in the journal.
+async fn compete(buses: &[ReplicatedBus], pairs: u64) {
+    let mut writers = tokio::task::JoinSet::new();
+    for (writer, bus) in buses.iter().chain(buses).cloned().enumerate() {
+        let client = serve(&bus).await;
+        writers.spawn(async move {
+            while let Some(seen) = Some(bus.last().get()).filter(|seen| *seen < 2 * pairs) {
+                let pair = [0, 1].map(|index| event(&format!("{}/{writer}", seen + index)));
+                match client.publish_if(&[], seen, &pair).await {
+                    Ok(numbers) => assert_eq!(numbers, seen + 1..seen + 3),
+                    Err(ClientError::Conflict { sequence }) => {
+                        assert!((seen + 1..=bus.last().get()).contains(&sequence))
+                    }
+                    Err(error) => panic!("{error}"),
+                }
+            }
+        });
+    }
+    writers.join_all().await;
+}
+
+fn check_competition(buses: &[ReplicatedBus]) {
+    Runtime::new().unwrap().block_on(compete(buses, 20));
+    for bus in buses {
+        assert_eq!(batch_starts(bus, 40), (0..40).map(|index| index / 2 * 2 + 1).collect::<Vec<_>>());
+        assert_eq!(events(bus, 40), events(&buses[0], 40));
+    }
+    for (number, _, payload) in events(&buses[0], 40) {
+        assert!(payload.contains(&format!(r#""id":"{}/"#, number - 1)), "{number}: {payload}");
+    }
+}
+
+#[test]
+fn writers_at_all_nodes_never_append_on_stale_state() {
+    let nodes = Nodes::new(3);
+    check_competition(&[0, 1, 2].map(|node| nodes.open(node)));
+}
+
+#[cfg(feature = "nats")]
+#[test]
+fn writers_at_all_nodes_never_append_on_stale_state_with_nats() {
+    use strandline_cluster::nats::{NatsSettings, connect, connect_options};
+
+    let servers = crate::servers::Servers::start(strandline_testkit::need!(Nats), "always");
+    let nodes = Nodes::new(3);
+    check_competition(&[0, 1, 2].map(|node| {
+        let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
+        let cluster = connect(&servers.addresses(), connect_options(), ("bus", &node.to_string()), settings);
+        cluster.unwrap().bus(EventBus::open(nodes.directories[node].path()).unwrap()).unwrap()
+    }));
+}
+
+#[test]
+fn a_batch_is_recognised_at_another_node() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    runtime.block_on(async {
+        assert_eq!(batch(&a, "1 2", Some(0)).await, Ok(1..3));
+        // The server of node b gets to know only one event of the batch.
+        let client = serve(&b).await;
+        assert_eq!(client.publish(&event("2")).await.unwrap(), 2);
+        assert_eq!(client.publish_if(&[], 0, &["1", "2"].map(event)).await.unwrap(), 1..3);
+        assert_eq!(batch(&b, "3 2", Some(2)).await, Err(BatchError::Duplicate { index: 1 }));
+        assert_eq!(batch(&b, "3", Some(1)).await, Err(AppendError::Conflict { seq: Seq::new(2) }.into()));
+        let past_end = batch(&b, "3", Some(3)).await.unwrap_err().to_string();
+        assert!(past_end.contains("the last event, which is 2"), "{past_end}");
+        let payload = vec![0; 500_000];
+        let refused = b.publish_atomic(&[EventDraft::new("t", "/s", &payload); 2]).await;
+        assert!(matches!(
+            refused,
+            Err(BatchError::Append(AppendError::Draft(DraftError::BatchTooLong { .. })))
+        ));
+        assert_eq!(batch(&b, "3", Some(2)).await, Ok(3..4));
+    });
+}
+
+#[test]
+fn batches_keep_their_boundaries_when_a_node_appends_them_again() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let a = nodes.open(0);
+    let end = nodes.log.end();
+    assert_eq!(runtime.block_on(batch(&a, "1 2 3", None)), Ok(1..4));
+    assert_eq!(runtime.block_on(publish(&a, "4")), Ok(Seq::new(4)));
+    drop(a);
+    nodes.log.lose_after(end);
+    let alone = EventBus::open(nodes.directories[0].path()).unwrap();
+    alone.publish_atomic(&[EventDraft::new("t", "/s", b"alone"); 2]).unwrap();
+    drop(alone);
+    let a = nodes.open(0);
+    assert_eq!(runtime.block_on(batch(&a, "7 8", Some(4))), Ok(7..9));
+    assert_eq!(batch_starts(&nodes.open(1), 8), [1, 1, 1, 4, 5, 5, 7, 7]);
+}
+
+#[test]
+fn batches_are_refused_while_an_older_node_reports() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let a = nodes.open(0);
+    runtime.block_on(async {
+        // An earlier release sends no features.
+        let older = Status { node: "node 1".into(), instance: 1, ..a.status().unwrap() };
+        nodes.network.send(older.encode()).await;
+        // A node counts as missing only after it was heard.
+        while a.health().missing.is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        let error = serve(&a).await.publish_atomic(&["1", "2"].map(event)).await.unwrap_err();
+        assert!(matches!(error, ClientError::Refused { status, .. } if status == 501), "{error}");
+        assert_eq!(batch(&a, "1", Some(0)).await, Err(AppendError::Unsupported.into()));
+        assert_eq!(publish(&a, "1").await, Ok(Seq::new(1)));
+    });
+    let b = nodes.open(1);
+    crate::nodes::until(|| runtime.block_on(batch(&a, "2 3", Some(1))) == Ok(2..4));
+    assert_eq!(batch_starts(&b, 3), [1, 2, 2]);
+}

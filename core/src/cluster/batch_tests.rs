@@ -1,0 +1,246 @@
+//! Atomic batches and conditions at one node, with a log that the test controls.
+
+use alloc::vec;
+use core::ops::Range;
+
+use super::super::{
+    EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, batches, decode_event,
+    encode_batch, recall,
+};
+use super::*;
+use crate::bus::{BusConfig, Restore};
+use crate::{DraftError, EventDraft, Filter, ReadError, Timestamp};
+
+const FIRST: Seq = Seq::new(1);
+const WALL: Timestamp = Timestamp::from_millis(0);
+
+/// A node whose journal is not visible, so each event that it has read must stay unapplied.
+struct Node {
+    member: BusMember,
+    now: Monotonic,
+    appending: Option<Bytes>,
+    answers: Vec<(Token, Result<Seq, BatchRefused>)>,
+}
+
+/// Returns a batch. The name of an event is its identity, and begins with its source.
+fn batch(names: &str) -> Vec<Bytes> {
+    let drafts: Vec<_> =
+        names.split(' ').map(|name| EventDraft::new("t", &name[..1], name.as_bytes())).collect();
+    encode_batch(&drafts, WALL).unwrap()
+}
+
+fn conflict(seq: u64) -> Result<Seq, BatchRefused> {
+    Err(BatchRefused::Unmet(Unmet::Conflict { seq: Seq::new(seq) }))
+}
+
+impl Node {
+    fn new() -> Self {
+        let identify = |payload: &[u8]| payload.repeat(8).try_into().ok();
+        let (log, now) = (LogEnd { next_command: FIRST, ..LogEnd::default() }, Monotonic::default());
+        let member = BusMember::new(BusReplica::new(("a", 1), identify, log, FIRST, now));
+        Self { member, now, appending: None, answers: Vec::new() }
+    }
+
+    fn publish_if(&mut self, names: &str, after: u64) -> Token {
+        let condition = Condition::unchanged(Filter::all().source(&names[..1]), Seq::new(after));
+        self.member.publish_batch(batch(names), Some(condition))
+    }
+
+    /// Returns the events of the record that the node appends, with a bar between batches.
+    fn poll(&mut self) -> Option<alloc::string::String> {
+        while let Some(step) = self.member.poll(self.now) {
+            match step {
+                MemberStep::Judge => self.member.judge(self.now, &View::empty(FIRST)),
+                MemberStep::Append(_, records) => self.appending = records.first().cloned(),
+                MemberStep::Repeated(token, number) => self.answers.push((token, Ok(number))),
+                MemberStep::Refused(token, refused) => self.answers.push((token, Err(refused))),
+                _ => {}
+            }
+        }
+        let Ok(LogRecord::Events(block)) = LogRecord::decode(self.appending.as_ref()?) else { panic!() };
+        let name = |event| str::from_utf8(decode_event(event).unwrap().payload).unwrap();
+        let names =
+            batches(&block.events).map(|batch| batch.iter().map(|it| name(it)).collect::<Vec<_>>().join(" "));
+        Some(names.collect::<Vec<_>>().join("|"))
+    }
+
+    fn read(&mut self, record: &Bytes) -> Result<(), ReplicaError> {
+        self.appending = None;
+        self.member.replica.handle_record(self.now, self.member.replica.log_end().position.next(), record)
+    }
+
+    fn wins(&mut self) {
+        self.read(&self.appending.clone().unwrap()).unwrap();
+    }
+
+    fn read_other(&mut self, events: Vec<Bytes>) -> Result<(), ReplicaError> {
+        let LogEnd { checksum: previous, next_command: first, .. } = self.member.replica.log_end();
+        self.read(
+            &LogRecord::Events(EventBlock { previous, instance: 2, first, events, changes: vec![] }).encode(),
+        )
+    }
+
+    /// Lets the journal reach the end of the log, and returns the answers.
+    fn answers_when_stored(&mut self) -> Vec<(Token, Result<Seq, BatchRefused>)> {
+        assert_eq!(self.answers, [], "the client could not read the event yet");
+        self.member.replica.handle_recorded(FIRST, self.member.replica.log_end().next_command);
+        self.poll();
+        self.answers.sort_by_key(|(token, _)| *token);
+        core::mem::take(&mut self.answers)
+    }
+
+    fn hear(&mut self, instance: u64, reads_batches: bool) {
+        let status = Status { node: "b".into(), instance, ..self.member.replica.status() };
+        self.member.handle_features(self.now, &status, reads_batches);
+    }
+
+    /// Returns whether the node refuses a batch because of node b.
+    fn refuses(&mut self) -> bool {
+        let token = self.publish_if("z1 z2", 0);
+        let refuses = self.poll().is_none();
+        let expected = refuses.then(|| (token, Err(BatchRefused::OlderNode("b".into()))));
+        assert_eq!(self.answers.pop(), expected);
+        refuses
+    }
+}
+
+#[test]
+fn a_batch_that_loses_its_place_is_judged_against_the_unrecorded_winner() {
+    let mut node = Node::new();
+    let [loses, _, repeats] = ["a1 a2", "b1 b2", "c1 c2"].map(|names| node.publish_if(names, 0));
+    assert_eq!(node.poll().unwrap(), "a1 a2|b1 b2|c1 c2");
+    node.read_other([batch("c1 c2"), batch("a3")].concat()).unwrap();
+    assert_eq!(node.poll().unwrap(), "b1 b2");
+    assert_eq!(node.answers_when_stored(), [(loses, conflict(3)), (repeats, Ok(FIRST))]);
+}
+
+#[test]
+fn a_conflict_inside_a_record_counts_only_when_the_log_has_the_record() {
+    let mut node = Node::new();
+    let [_, second, _] = ["a1", "a2", "b1"].map(|names| node.publish_if(names, 0));
+    assert_eq!(node.poll().unwrap(), "a1|b1");
+    node.read_other(batch("c1")).unwrap();
+    assert_eq!(node.poll().unwrap(), "a1|b1");
+    node.wins();
+    assert_eq!(node.poll(), None);
+    assert_eq!(node.answers_when_stored(), [(second, conflict(2))]);
+}
+
+#[test]
+fn a_number_is_past_the_end_only_after_an_own_append() {
+    let mut node = Node::new();
+    let [_, future] = [("a2", 1), ("b1", 9)].map(|(names, after)| node.publish_if(names, after));
+    assert_eq!(node.poll().unwrap(), "");
+    node.read_other(batch("a1")).unwrap();
+    assert_eq!((node.poll().unwrap(), &node.answers[..]), ("a2".into(), &[][..]));
+    node.wins();
+    assert_eq!(node.poll(), None);
+    assert_eq!(node.answers, [(future, Err(BatchRefused::Unmet(Unmet::PastEnd { last: Seq::new(2) })))]);
+}
+
+#[test]
+fn a_batch_with_a_known_or_repeated_event_is_refused() {
+    let mut node = Node::new();
+    node.read_other(batch("a1 a2 a3")).unwrap();
+    for (names, index) in [("b1 a2", 1), ("a1 a3", 0), ("b1 b2 b1", 2)] {
+        let token = node.member.publish_batch(batch(names), None);
+        assert_eq!(
+            (node.poll(), node.answers.pop()),
+            (None, Some((token, Err(BatchRefused::Duplicate(index)))))
+        );
+    }
+}
+
+#[test]
+fn an_older_node_blocks_batches_until_it_is_upgraded_gone_or_stopped_anyway() {
+    let blocked = || {
+        let mut node = Node::new();
+        node.hear(1, false);
+        assert!(node.refuses());
+        node
+    };
+    let mut upgraded = blocked();
+    upgraded.hear(2, true);
+    upgraded.hear(1, false);
+    assert!(!upgraded.refuses());
+
+    let mut gone = blocked();
+    gone.now = gone.now.after(29_000);
+    gone.member.replica.handle_unavailable(gone.now);
+    gone.now = gone.now.after(29_000);
+    assert!(gone.refuses());
+    gone.now = gone.now.after(1_000);
+    assert!(!gone.refuses());
+
+    let mut stopped = blocked();
+    stopped.read_other(batch("a1 a2")).unwrap();
+    stopped.hear(2, false);
+    assert!(!stopped.refuses());
+}
+
+#[test]
+fn a_node_that_joins_listens_before_its_first_batch() {
+    let mut node = Node::new();
+    let mut bus = Restore::new().start(BusConfig::default(), node.now, WALL, &View::empty(FIRST));
+    let after = node.member.replica.log_end();
+    let joining =
+        Joining { after, resumes_at: Some(FIRST), has_begun: true, log_end: FIRST, log_start: FIRST };
+    node.member.join(node.now, joining, &mut bus, FIRST);
+    node.publish_if("a1 a2", 0);
+    assert_eq!(node.poll().unwrap(), "");
+    node.wins();
+    assert_eq!(node.poll(), None);
+    node.now = node.now.after(1_000);
+    assert_eq!(node.poll().unwrap(), "a1 a2");
+}
+
+#[test]
+fn only_a_report_with_features_states_batches() {
+    let status = Node::new().member.replica.status();
+    let message = Health::new(super::super::Condition::Ready, "").encode_after(&status);
+    let (earlier, features) = message.split_at(message.len() - 16);
+    assert_eq!(features, b"\x08\0\x0f\0\x87\x1c\0\0\x01\0\0\0\0\0\0\0");
+    assert_eq!([&message, earlier, &status.encode()].map(Health::states_batches), [true, false, false]);
+}
+
+#[test]
+fn a_continued_event_has_its_own_id_and_cannot_end_a_record() {
+    let events = batch("a1 a1");
+    assert_eq!(events[0], &b"\x09\0\x0e\0\x87\x1c\0\0\0\0\0\0\0\0\0\0\x01\x01\0t\x01\0a\x02\0\0\0a1"[..]);
+    assert_eq!((events[1][2], &events[1][3..]), (8, &events[0][3..]));
+    assert!(matches!(Node::new().read_other(events[..1].to_vec()), Err(ReplicaError::Invalid { .. })));
+}
+
+struct Stored(Vec<Bytes>);
+
+impl OwnBus for Stored {
+    fn retained(&self) -> Range<Seq> {
+        FIRST..Seq::new(self.0.len() as u64 + 1)
+    }
+
+    fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>> {
+        (1..).map(Seq::new).zip(self.0.clone()).filter(move |(number, _)| range.contains(number)).map(Ok)
+    }
+
+    fn place(&self) -> (Option<LogPlace>, Seq) {
+        (None, FIRST)
+    }
+}
+
+#[test]
+fn no_record_gets_a_part_of_a_batch() {
+    let payload = vec![0; 300_000];
+    let long = |len| encode_batch(&vec![EventDraft::new("t", "a", &payload); len], WALL);
+    assert_eq!(long(0), Err(DraftError::EmptyBatch));
+    assert!(matches!(long(4), Err(DraftError::BatchTooLong { max: 921_600, .. })));
+    let pair = long(2).unwrap();
+    let mut node = Node::new();
+    (0..2).for_each(|_| _ = node.member.publish_batch(pair.clone(), None));
+    assert_eq!(node.poll().unwrap().len(), 600_001);
+
+    let stored = Stored([&pair[..], &pair].concat());
+    assert_eq!(recall(&stored, stored.retained()).unwrap(), pair);
+    // A node that ran alone can have a longer batch.
+    let stored = Stored([&pair[..1], &pair[..1], &pair].concat());
+    assert!(matches!(recall(&stored, stored.retained()), Err(JoinError::CannotAppend(FIRST, _))));
+}

@@ -1,0 +1,105 @@
+//! Decides whether a node of a bus may append an atomic batch after the last record that it has read.
+//!
+//! The log accepts the new record only directly after that one. So a condition that holds here also holds in
+//! the log. If another node is faster, the batch is judged again.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::bus_record::decode_event;
+use crate::{Condition, EventFraming, Seq, Unmet, View};
+
+/// The reason why an atomic batch was not published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BatchRefused {
+    /// The condition does not hold, or cannot be decided.
+    Unmet(Unmet),
+    /// The event at this index has the identity of another one, and the batch as a whole is not a repetition.
+    Duplicate(usize),
+    /// The node with this name runs a release without batches.
+    OlderNode(Box<str>),
+}
+
+/// What to do with a batch that was not published before.
+pub(super) enum Ruling {
+    Append,
+    /// The condition names an event that this node may not have read yet.
+    Wait,
+    /// An earlier event of the new record conflicts. That counts only if the log accepts the record.
+    Defer,
+    Refuse(BatchRefused),
+}
+
+/// All events before the place of the next batch.
+pub(super) struct Judge<'a> {
+    stored: &'a View<EventFraming>,
+    /// The events that the journal may not have yet, by their sources and in the order of their numbers.
+    recent: BTreeMap<Box<str>, Vec<(Seq, Bytes)>>,
+    /// The number of the first event of the new record.
+    first: Seq,
+    /// The number of the next event of the new record.
+    next: Seq,
+    older_node: Option<Box<str>>,
+}
+
+impl<'a> Judge<'a> {
+    /// Creates a judge of a record that begins with the event `first`.
+    pub(super) fn new(stored: &'a View<EventFraming>, first: Seq, older_node: Option<&str>) -> Self {
+        Self { stored, recent: BTreeMap::new(), first, next: first, older_node: older_node.map(Into::into) }
+    }
+
+    /// Adds an event of the log that the node has read, but not recorded.
+    pub(super) fn add_read(&mut self, number: Seq, event: &Bytes) {
+        if let Ok(draft) = decode_event(event) {
+            self.recent.entry(draft.source.into()).or_default().push((number, event.clone()));
+        }
+    }
+
+    /// Adds the next event of the new record.
+    pub(super) fn add_taken(&mut self, event: &Bytes) {
+        self.add_read(self.next, event);
+        self.next = self.next.next();
+    }
+
+    /// Judges a batch. `is_current` states whether an append of this node has succeeded since it got the batch.
+    pub(super) fn rule(&self, condition: Option<&Condition>, is_current: bool) -> Ruling {
+        if let Some(node) = &self.older_node {
+            return Ruling::Refuse(BatchRefused::OlderNode(node.clone()));
+        }
+        let Some(condition) = condition else { return Ruling::Append };
+        let refuse = |unmet| Ruling::Refuse(BatchRefused::Unmet(unmet));
+        if condition.after() >= self.first {
+            return if is_current {
+                refuse(Unmet::PastEnd { last: self.first.previous() })
+            } else {
+                Ruling::Wait
+            };
+        }
+        match (self.last_conflict(condition), condition.check(self.stored)) {
+            (Some(seq), _) if seq >= self.first => Ruling::Defer,
+            (Some(seq), _) => refuse(Unmet::Conflict { seq }),
+            // The recent events cover everything after the end of the journal.
+            (None, Ok(()) | Err(Unmet::PastEnd { .. })) => Ruling::Append,
+            (None, Err(unmet)) => refuse(unmet),
+        }
+    }
+
+    /// Returns the last of the recent events that breaks a condition.
+    fn last_conflict(&self, condition: &Condition) -> Option<Seq> {
+        let filter = condition.filter();
+        let matches = |event: &Bytes| {
+            decode_event(event).is_ok_and(|it| filter.selects(it.domain, it.source, it.event_type))
+        };
+        let last = |events: &Vec<(Seq, Bytes)>| {
+            let mut later = events.iter().rev().take_while(|(number, _)| *number > condition.after());
+            later.find(|(_, event)| matches(event)).map(|(number, _)| *number)
+        };
+        match filter.sources().len() {
+            0 => self.recent.values().filter_map(last).max(),
+            _ => filter.sources().filter_map(|source| last(self.recent.get(source)?)).max(),
+        }
+    }
+}
