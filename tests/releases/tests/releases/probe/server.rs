@@ -36,6 +36,16 @@ const REQUESTS: &[(&str, &str, &str)] = &[
         "x",
     ),
     ("POST /v1/events?type=t&source=/s", "Content-Type: application/json", "{}"),
+    (
+        "POST /v1/events?atomic=true",
+        "Content-Type: application/cloudevents-batch+json",
+        r#"[{"specversion":"1.0","id":"b","source":"/s","type":"t"}]"#,
+    ),
+    (
+        "POST /v1/events?type=t&source=/t&unchanged_after=24&unchanged_source=/s",
+        "Content-Type: application/json",
+        "{}",
+    ),
     ("GET /v1/events?after=2&before=20&limit=3", PAGE, ""),
     ("GET /v1/events?before=20&last=3", PAGE, ""),
     (
