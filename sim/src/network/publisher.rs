@@ -69,7 +69,7 @@ impl Publisher {
                         .for_each(|(event, number)| self.ledger.lock().answered(&event.id, number));
                 }
                 Err(ClientError::Conflict { sequence }) => {
-                    self.ledger.lock().conflicted(&events[0], sequence)
+                    self.ledger.lock().conflicted(&events[0], sequence);
                 }
                 // Retention has dropped events that the condition covers.
                 Err(ClientError::Refused { status, .. }) if status == 410 => {}

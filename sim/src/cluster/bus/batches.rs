@@ -145,7 +145,7 @@ impl BusWorld<'_> {
         match (self.waiting.remove(&(node.instance, token)), refused) {
             (Some(Waiting::Misuse), BatchRefused::Duplicate(1)) => self.outcomes.duplicates += 1,
             (Some(Waiting::Misuse), BatchRefused::Unmet(Unmet::PastEnd { .. })) => {
-                self.outcomes.past_end += 1
+                self.outcomes.past_end += 1;
             }
             (
                 Some(Waiting::Publisher {
