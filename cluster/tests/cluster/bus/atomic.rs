@@ -41,7 +41,7 @@ async fn compete(buses: &[ReplicatedBus], pairs: u64) {
                 match client.publish_if(&[], seen, &pair).await {
                     Ok(numbers) => assert_eq!(numbers, seen + 1..seen + 3),
                     Err(ClientError::Conflict { sequence }) => {
-                        assert!((seen + 1..=bus.last().get()).contains(&sequence))
+                        assert!((seen + 1..=bus.last().get()).contains(&sequence));
                     }
                     Err(error) => panic!("{error}"),
                 }
