@@ -176,6 +176,42 @@ fn another_history_is_noticed_although_the_last_record_is_equal() {
 }
 
 #[test]
+fn a_restore_during_a_check_is_noticed() {
+    struct Restoring(Directory, Directory, AtomicUsize);
+    impl DiskLayer for Restoring {
+        fn below(&self) -> &dyn Disk {
+            &**self.0.disk()
+        }
+
+        /// The first listing opens the follower. The second one follows its first look at the manifest.
+        fn list(&self) -> io::Result<Vec<crate::Entry>> {
+            if self.2.fetch_add(1, Ordering::Relaxed) == 1 {
+                replace(&self.0, &self.1);
+            }
+            self.below().list()
+        }
+    }
+    let (directory, other) = (Directory::in_memory(), Directory::in_memory());
+    write(&directory, config(), &["a", "b"]);
+    write(&other, config(), &["A", "B"]);
+    let disk: Arc<dyn Disk> = Arc::new(Restoring(directory, other, AtomicUsize::new(0)));
+    let mut follower = follow(&disk, 1, ReadUpTo::Durable);
+    assert_eq!(drain(&mut follower), replaced(1, None));
+}
+
+#[test]
+fn overlapping_segments_are_not_joined() {
+    let (directory, other) = (Directory::in_memory(), Directory::in_memory());
+    write(&directory, Config { segment_bytes: 100, ..config() }, &["a", "b"]);
+    write(&other, config(), &["A", "B"]);
+    let (disk, mut bytes) = (other.disk(), [0; 1_000]);
+    let len = disk.read_at(&disk.open(FIRST_FILE, Access::Read).unwrap(), 0, &mut bytes).unwrap();
+    overwrite(&directory, FIRST_FILE, 0, &bytes[..len]);
+    let error = drain(&mut follow(directory.disk(), 0, ReadUpTo::Durable)).unwrap_err();
+    assert!(matches!(error, FollowError::Refused(Refusal::Overlap { .. })), "{error}");
+}
+
+#[test]
 fn a_replaced_written_record_is_noticed_although_the_last_one_is_equal() {
     let (directory, copy) = (Directory::in_memory(), Directory::in_memory());
     let unsynced = Config { sync: SyncPolicy::Never, ..config() };

@@ -1,13 +1,13 @@
 //! A journal on the simulated disk that performs one effect (disk operation) at a time.
 
-#[cfg(feature = "network")]
+#[cfg(any(test, feature = "network"))]
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline::Performer;
 use strandline::tools::{Opened, open_journal};
-#[cfg(feature = "network")]
+#[cfg(any(test, feature = "network"))]
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
 use strandline_core::{
@@ -92,7 +92,7 @@ impl<F: Framing> Driven<F> {
     }
 }
 
-#[cfg(feature = "network")]
+#[cfg(any(test, feature = "network"))]
 impl Driven<strandline_core::EventFraming> {
     /// Calls `take` for every event that `query` selects, and for every range of events that are missing.
     /// Stops when `take` returns [`ControlFlow::Break`].
