@@ -80,13 +80,19 @@ fn a_receive_that_is_cancelled_during_a_read_loses_nothing() {
 fn a_reader_that_is_cancelled_during_a_read_loses_nothing() {
     let disk = TestDisk::new();
     let bus = with_old_events(&disk);
-    let mut reader = bus.events().reader(Seq::new(1), ReadUpTo::Durable);
-    let held = hold_read(&disk);
-    assert!(is_pending(pin!(reader.next_batch_async())) && is_pending(pin!(reader.next_batch_async())));
-    assert_eq!(reader.next_seq(), Seq::new(1));
-    drop(held);
-    let Ok(ReadStep::Records(batch)) = block_on(reader.next_batch_async()) else { panic!("no records") };
-    assert_eq!((batch.first(), batch.end()), (Seq::new(1), Seq::new(4)));
+    for continues_as_task in [true, false] {
+        let mut reader = bus.events().reader(Seq::new(1), ReadUpTo::Durable);
+        let held = hold_read(&disk);
+        assert!(is_pending(pin!(reader.next_batch_async())) && is_pending(pin!(reader.next_batch_async())));
+        assert_eq!(reader.next_seq(), Seq::new(1));
+        drop(held);
+        let step =
+            if continues_as_task { block_on(reader.next_batch_async()) } else { reader.next_batch(None) };
+        let Ok(ReadStep::Records(batch)) = step else { panic!("expected records, not {step:?}") };
+        assert_eq!((batch.first(), batch.end()), (Seq::new(1), Seq::new(4)));
+        bus.close().unwrap();
+        assert!(matches!(block_on(reader.next_batch_async()), Ok(ReadStep::Closed)));
+    }
 }
 
 #[test]
