@@ -6,6 +6,7 @@
 
 use std::fmt::Debug;
 use std::future::Future;
+use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::mpsc::channel;
@@ -43,9 +44,11 @@ fn in_child<T>(inherited: T, child: impl FnOnce(T)) -> T {
         });
         std::process::exit(catch_unwind(AssertUnwindSafe(|| child(inherited))).is_err().into());
     };
+    // After a failure, a destructor would wait for the locks that the test holds.
+    let inherited = ManuallyDrop::new(inherited);
     let status = fork::waitpid(id).unwrap();
     assert_eq!(status, 0, "256 is a failed assertion, which `--nocapture` shows; 512 is a hang");
-    inherited
+    ManuallyDrop::into_inner(inherited)
 }
 
 /// Runs `during` while another thread is inside the function that it passes to `hold`.
