@@ -6,6 +6,7 @@ use bytes::BytesMut;
 
 use super::is_zero;
 use crate::config::BLOCK_BYTES;
+use crate::framing::BATCH_VERSION;
 use crate::{Framing, Seq};
 
 /// The likely cause of a problem.
@@ -133,8 +134,15 @@ pub fn cause_of_missing(file_bytes: u64, records: u64, missing: u64, file_bytes_
 /// checksum. Returns the offset of the first wrong byte, and the wrong bit if there is only one.
 #[must_use]
 pub fn wrong_header<F: Framing>(head: &[u8], first: Seq, has_marks: bool) -> Option<(u64, Option<u8>)> {
-    let mut header = BytesMut::with_capacity(F::HEADER_LEN);
-    F::encode_header(if has_marks { 2 } else { 1 }, first, &mut header);
+    // Marks are the same in versions 2 and 3, so the header that is most alike counts.
+    let versions: &[u8] = if has_marks { &[2, BATCH_VERSION] } else { &[1] };
+    let headers = versions.iter().map(|version| {
+        let mut header = BytesMut::with_capacity(F::HEADER_LEN);
+        F::encode_header(*version, first, &mut header);
+        header
+    });
+    let header = headers
+        .min_by_key(|header| header.iter().zip(head).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>())?;
     let mut wrong = header.iter().zip(head).map(|(a, b)| a ^ b).zip(0..).filter(|(bits, _)| *bits != 0);
     let (bits, offset) = wrong.next()?;
     let is_single = bits.count_ones() == 1 && wrong.next().is_none();
