@@ -15,12 +15,21 @@ pub fn import<T>(
     time_member: Option<&str>,
     visit: impl FnOnce(Option<u64>, EventDraft<'_>) -> T,
 ) -> Result<Option<T>, String> {
-    let fields = Fields {
+    let imported = fields(type_member, time_member).parse(1, line)?;
+    Ok(imported.map(|imported| visit(imported.sequence, imported.event.as_draft())))
+}
+
+/// Returns the place that `import` gives a line in its atomic batch, and the length of the batch.
+pub fn place_in_batch(line: &[u8]) -> Option<(usize, usize)> {
+    Some(fields(None, None).parse(1, line).ok()??.batch)
+}
+
+fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {
+    Fields {
         defaults: Defaults { domain: 1, event_type: "event".into(), source: "import".into() },
         type_member: type_member.map(Into::into),
         time_member: time_member.map(Into::into),
-    };
-    Ok(fields.parse(1, line)?.map(|imported| visit(imported.sequence, imported.event.as_draft())))
+    }
 }
 
 /// Returns the line that `export` prints, without its line feed.

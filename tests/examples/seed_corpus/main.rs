@@ -8,6 +8,7 @@
 //! - `begun-by-the-fuzzer`: The target makes the header, the first mark and nine frames valid.
 //! - `bare`: The target uses a single file without a number in its name.
 
+mod batches;
 mod parsers;
 
 use std::error::Error;
@@ -35,6 +36,7 @@ const VERSION_1: u8 = 16;
 
 fn main() -> Outcome {
     let root = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: seed_corpus FOLDER")?);
+    batches::all(&root)?;
     exchange_messages(&root.join("exchange_messages"))?;
     frames(&root.join("frames"))?;
     journals(&root.join("journal_bytes"))?;

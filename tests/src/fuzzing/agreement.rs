@@ -62,7 +62,7 @@ impl Known for EventFraming {
 pub struct CheckSettings {
     /// The recovery policy.
     pub policy: RecoveryPolicy,
-    /// The format version of new segments, 1 or 2. Any other value means 2.
+    /// The format version of new segments, 1 to 3. Any other value means 2.
     pub version: u8,
     /// Whether new segments are preallocated.
     pub preallocate: bool,
@@ -137,6 +137,7 @@ fn check_as<F: Known>(files: &BTreeMap<u64, Vec<u8>>, settings: CheckSettings) -
                 found.records,
                 "open and verify read different records"
             );
+            check_batches(&journal, &expected);
             check_repairs(&report, &before, &files_on(disk.simulated()));
             reopen::<F>(disk.simulated(), settings, &found.records);
             append(&mut journal, &performer, &disk, &found.records);
@@ -298,7 +299,7 @@ fn open<F: Known>(
 ) -> Result<Opened<F>, RecoveryError> {
     let preallocate_bytes = if settings.preallocate { 4_096 } else { 0 };
     let config = Config {
-        version: if settings.version == 1 { 1 } else { 2 },
+        version: if matches!(settings.version, 1 | 3) { settings.version } else { 2 },
         recovery: settings.policy,
         preallocate_bytes,
         ..Config::new(opening, Timestamp::from_millis(1_000))
@@ -342,6 +343,16 @@ fn read<F: Known>(
             }
         }
     })
+}
+
+/// Checks that the journal knows where each atomic batch begins and ends.
+fn check_batches<F: Known>(journal: &Journal<F>, expected: &Expected) {
+    let view = journal.view();
+    for batch in expected.batches.iter().filter(|batch| batch.start >= expected.first) {
+        for seq in batch.clone().map(Seq::new) {
+            assert_eq!(view.batch_start(seq).get()..view.batch_end(seq.next()).get(), *batch);
+        }
+    }
 }
 
 /// Checks that recovery removed only the torn tail, and saved a copy of it.
@@ -407,7 +418,7 @@ fn append<F: Known>(journal: &mut Journal<F>, performer: &Performer, disk: &Watc
     assert_eq!(more, wanted);
 }
 
-fn segments(disk: &SimDisk) -> BTreeMap<u64, Vec<u8>> {
+pub(super) fn segments(disk: &SimDisk) -> BTreeMap<u64, Vec<u8>> {
     let mut files = BTreeMap::new();
     for (name, bytes) in files_on(disk) {
         if let FileKind::Segment { segment, .. } = FileKind::of(&name) {

@@ -2,17 +2,17 @@
 
 use bytes::BytesMut;
 use strandline::core::{
-    Bounds, Checksum, EventDraft, EventFraming, Frame, Framing, FramingKind, Layout, PAYLOAD_BYTES_MAX,
-    RecordFraming, Timestamp,
+    Bounds, Checksum, EventDraft, EventFraming, Frame, Framing, FramingKind, Layout, Links,
+    PAYLOAD_BYTES_MAX, RecordFraming, Timestamp,
 };
 
 use super::agreement::Known;
-use super::plain::{Owned, Plain, PlainMark, Sum, frame as plain_frame};
+use super::plain::{NEXT, Owned, PREVIOUS, Plain, PlainMark, Sum, frame as plain_frame, links};
 use super::plain_encode::seal;
 
 pub(super) fn run(bytes: &[u8]) {
     let Some((control, bytes)) = bytes.split_first() else { return };
-    let version = 1 + (control >> 1 & 1);
+    let version = if control & 2 == 0 { 1 } else { 2 + (control >> 3 & 1) };
     match control & 1 {
         0 => decode::<RecordFraming>(version, control & 4 != 0, bytes),
         _ => decode::<EventFraming>(version, control & 4 != 0, bytes),
@@ -39,6 +39,13 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
         "a frame of {len} bytes is too long"
     );
     let layout = F::layout(version);
+    let (stated, wanted) = (F::links(&bytes), links(F::KIND, &bytes));
+    assert_eq!((stated.previous, F::continues(&bytes)), (wanted & PREVIOUS != 0, wanted & NEXT != 0));
+    if version == 1 && wanted != 0 {
+        // `bounds` does not know the version, in which this length is unreadable.
+        let found = bytes.get(..len).map(|held| F::check(layout, held));
+        return assert!(matches!(found, None | Some(Frame::Foreign | Frame::Corrupt)), "{found:?}");
+    }
     let Some(held) = bytes.get(..len) else {
         let plain = plain_frame(F::KIND, version, &mut Sum::default(), &bytes);
         assert_eq!(plain, Plain::CutShort);
@@ -59,7 +66,8 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
             assert_eq!(F::parse_mark(held), Some(mark));
             assert!(F::decode(held).is_none(), "a mark was decoded as a record");
             let mut again = vec![0; F::MARK_LEN];
-            F::encode_mark(&mark, F::stamp(held), &mut again);
+            let version = if F::KIND == FramingKind::Event { held[4] } else { version };
+            F::encode_mark_in(F::layout(version), &mark, F::stamp(held), &mut again);
             assert_eq!(again, held);
             check_truncations::<F>(layout, held);
         }
@@ -73,14 +81,14 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
 fn call_all<F: Known>(bytes: &[u8]) {
     let _ = (F::decode(bytes), F::parse_mark(bytes), FramingKind::detect(bytes));
     let _ = (F::stated_version(bytes), F::stated_first(bytes));
-    for version in [1, 2] {
+    for version in [1, 2, 3] {
         let _ = F::check(F::layout(version), bytes);
     }
 }
 
 fn check_encoding<F: Writable>(layout: Layout, record: &Owned, held: &[u8]) {
     let mut again = BytesMut::new();
-    if F::write(layout, record, &mut again) {
+    if F::write((layout, F::links(held)), record, &mut again) {
         assert_eq!(again, held, "the record encodes to different bytes");
     }
 }
@@ -107,7 +115,7 @@ trait Writable: Known {
     /// Returns the timestamp of a frame.
     fn stamp(frame: &[u8]) -> Timestamp;
     /// Encodes the record. Returns whether the result must be equal to the original frame.
-    fn write(layout: Layout, record: &Owned, out: &mut BytesMut) -> bool;
+    fn write(place: (Layout, Links), record: &Owned, out: &mut BytesMut) -> bool;
 }
 
 impl Writable for RecordFraming {
@@ -115,10 +123,10 @@ impl Writable for RecordFraming {
         Timestamp::from_millis(0)
     }
 
-    fn write(layout: Layout, record: &Owned, out: &mut BytesMut) -> bool {
+    fn write(place: (Layout, Links), record: &Owned, out: &mut BytesMut) -> bool {
         let measured =
             Self::measure(&record.payload, PAYLOAD_BYTES_MAX).expect("a decoded record is within the limits");
-        Self::encode(layout, record.seq.into(), Self::stamp(&[]), &record.payload, out);
+        Self::encode_linked(place, record.seq.into(), Self::stamp(&[]), &record.payload, out);
         assert_eq!(out.len(), measured);
         true
     }
@@ -129,14 +137,14 @@ impl Writable for EventFraming {
         Timestamp::from_millis(super::plain::number::<8>(frame, 22).cast_signed())
     }
 
-    fn write(layout: Layout, record: &Owned, out: &mut BytesMut) -> bool {
+    fn write(place: (Layout, Links), record: &Owned, out: &mut BytesMut) -> bool {
         let Owned { domain, event_type, source, payload, .. } = record;
         let draft = EventDraft { domain: *domain, ..EventDraft::new(event_type, source, payload) };
         let measured = Self::measure(draft, PAYLOAD_BYTES_MAX);
-        Self::encode(layout, record.seq.into(), Timestamp::from_millis(record.timestamp), draft, out);
+        Self::encode_linked(place, record.seq.into(), Timestamp::from_millis(record.timestamp), draft, out);
         assert!(measured.is_err() || measured == Ok(out.len()));
         // The encoder writes CRC-32/ISO-HDLC if the checksum algorithm of a version 1 file is undecided. The
         // frame may contain CRC-32C instead. The two are certainly equal only for an empty payload.
-        layout.version == 2 || layout.checksum != Checksum::Undecided || payload.is_empty()
+        place.0.version > 1 || place.0.checksum != Checksum::Undecided || payload.is_empty()
     }
 }

@@ -4,7 +4,7 @@
 use serde_json::Value;
 use serde_json::value::RawValue;
 use strandline::core::{Event, EventDraft, EventFraming, Framing, PAYLOAD_BYTES_MAX, Seq, Timestamp};
-use strandline_cli::fuzzing::{cat, export, import};
+use strandline_cli::fuzzing::{cat, export, import, place_in_batch};
 use strandline_cli::input::damaged_lines::{Piece, split};
 use strandline_cli::input::units::parse_time;
 
@@ -21,6 +21,9 @@ pub(super) fn run(bytes: &[u8]) {
             let Some((time, payload)) = rest.split_first_chunk() else { return };
             let time = Timestamp::from_millis(i64::from_le_bytes(*time));
             check_export(7, EventDraft::new("t\"", "/ä", payload).at(time));
+            check_place(
+                payload.first_chunk().map_or([1, 2], |bytes| bytes.map(|byte| usize::from(byte % 5))),
+            );
         }
     }
 }
@@ -42,6 +45,8 @@ fn check_line(line: &[u8], type_member: Option<&str>, time_member: Option<&str>)
         if sequence.is_some() {
             assert_eq!(value["sequence"].as_u64(), sequence, "the line is not from `export`");
             assert_eq!(value["domain"], draft.domain);
+            let stated: Option<_> = serde_json::from_value(value["batch"].clone()).expect("two numbers");
+            assert_eq!(place_in_batch(line), stated.or(Some((1, 1))));
         }
         assert_eq!(Some(draft.source), if has_labels { value["source"].as_str() } else { Some("import") });
         match type_member.or(has_labels.then_some("type")).map(|name| &value[name]) {
@@ -93,6 +98,18 @@ fn check_export(sequence: u64, draft: EventDraft<'_>) {
     if let Ok(printed) = serde_json::from_slice::<Value>(&printed) {
         assert_eq!(printed.get("data").is_some(), is_json(payload), "{printed}");
     }
+}
+
+/// Checks that an exported line is accepted exactly if its place is inside its atomic batch.
+fn check_place([place, len]: [usize; 2]) {
+    let line = format!(
+        r#"{{"sequence":7,"time":"2026-01-02","domain":1,"type":"t","source":"s","batch":[{place},{len}],"data":1}}"#
+    );
+    assert_eq!(
+        place_in_batch(line.as_bytes()),
+        (0 < place && place <= len).then_some((place, len)),
+        "{line}"
+    );
 }
 
 /// Checks that the pieces are parts of the line in their order, and that only padding is between them.

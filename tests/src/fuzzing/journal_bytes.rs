@@ -43,12 +43,12 @@ impl Control {
         let bit = |n: u8| flags & (1 << n) != 0;
         let settings = CheckSettings {
             policy: if bit(1) { RecoveryPolicy::Strict } else { RecoveryPolicy::Standard },
-            version: if bit(2) { 1 } else { 2 },
+            version: if bit(2) { 1 } else { 2 + u8::from(bit(7) && bit(6)) },
             preallocate: bit(3),
             // True for one input in eight.
             bare: more & 7 == 7,
         };
-        let version = if bit(4) { 1 } else { 2 };
+        let version = if bit(4) { 1 } else { 2 + u8::from(bit(7)) };
         // The start of a file is made valid in most inputs.
         let (head, wrong) = (!(bit(5) && bit(6)), more >> 3 & 7);
         let fixup = Fixup { version, head, wrong, frames: usize::from(frames) };

@@ -1,4 +1,4 @@
-//! Journals made of valid and invalid pieces in any order: records, marks, zeros and corruption.
+//! Journals made of valid and invalid pieces in any order: records, batches, marks, zeros and corruption.
 //!
 //! A scan of arbitrary bytes rarely gets past the first frame. So these files start with a valid header, and
 //! mostly with a valid first mark.
@@ -10,8 +10,8 @@ use strandline::core::FramingKind;
 
 use super::agreement::check_agreement;
 use super::journal_bytes::Control;
-use super::plain::{Owned, PlainMark};
-use super::plain_encode::{Fixup, header, mark, record};
+use super::plain::{NEXT, Owned, PREVIOUS, PlainMark};
+use super::plain_encode::{Fixup, header, links_at, mark, record};
 
 const PIECES_MAX: usize = 200;
 const FILES_MAX: usize = 8;
@@ -57,6 +57,13 @@ pub enum Piece {
     Copy(u16, u8),
     /// Overwrites the last block of 512 bytes with zeros.
     LoseBlock,
+    /// A whole atomic batch: the number of its records, and the length of each payload.
+    Batch(u8, usize),
+    /// A record with any links: their bits, and the length of its payload. Other pieces then complete or break
+    /// its batch.
+    Linked(u32, u8),
+    /// Uses this version for the following frames and files, whatever the header of the file says.
+    Version(u8),
 }
 
 pub(super) fn run(bytes: &[u8]) {
@@ -75,7 +82,7 @@ pub(super) fn build_files(
     let mut builder = Builder::new(control, bytes_max);
     let mut pieces = 0;
     while !input.is_empty() && pieces < PIECES_MAX {
-        let Ok(piece) = Piece::read(input) else { break };
+        let Ok(piece) = Piece::read(input, control.fixup.version == 3) else { break };
         builder.add(piece);
         pieces += 1;
     }
@@ -85,12 +92,12 @@ pub(super) fn build_files(
 impl Piece {
     /// Reads a piece. Every piece has three bytes, so that a fuzzer can easily remove, insert and repeat
     /// pieces.
-    fn read(input: &mut Unstructured<'_>) -> Result<Self> {
+    fn read(input: &mut Unstructured<'_>, has_batches: bool) -> Result<Self> {
         let [what, a, b]: [u8; 3] = input.arbitrary()?;
         let (signed, both) = (b.cast_signed(), u16::from_le_bytes([a, b]));
         // Only one in 256 large pieces can be longer than one read of a scan (256 KiB).
         let large = usize::from(a) * if b == u8::MAX { 4_096 } else { 16 };
-        Ok(match what % 20 {
+        Ok(match what % if has_batches { 28 } else { 20 } {
             0..=3 => Self::Record(a, b),
             4 | 5 => Self::Mark(if b < 128 { 0 } else { a }),
             6 => Self::Zeros(a),
@@ -106,7 +113,11 @@ impl Piece {
             16 => Self::Hole(u16::from(a) * 4, b),
             17 => Self::Imitation(a),
             18 => Self::Copy(u16::from(a) * 4, b),
-            _ => Self::LoseBlock,
+            19 => Self::LoseBlock,
+            20..=22 => Self::Batch(2 + b % 4, a.into()),
+            23 => Self::Batch(2 + b % 4, large),
+            24..=26 => Self::Linked([NEXT, NEXT | PREVIOUS, PREVIOUS][usize::from(b % 3)], a),
+            _ => Self::Version(1 + a % 3),
         })
     }
 }
@@ -137,7 +148,7 @@ impl Builder {
 
     fn begin(&mut self, fixup: Fixup) {
         self.file = header(self.kind, self.version, self.first);
-        if self.version == 2 {
+        if self.version > 1 {
             let mark = fixup.first_mark(self.kind, self.salt, self.start, self.first);
             self.push_mark(&mark);
         }
@@ -147,6 +158,11 @@ impl Builder {
         match piece {
             Piece::Record(len, byte) => self.push_record(vec![byte; usize::from(len)]),
             Piece::Large(len) => self.push_record(vec![b'L'; len]),
+            Piece::Batch(count, len) => {
+                (0..count).for_each(|index| self.push_linked(links_at(index, count), vec![b'B'; len]));
+            }
+            Piece::Linked(links, len) => self.push_linked(links, vec![len; usize::from(len)]),
+            Piece::Version(version) => self.version = version,
             Piece::Mark(fewer) => {
                 let end = self.next.saturating_sub(u64::from(fewer)).max(self.start);
                 let mark = PlainMark { durable_end: end, ..self.mark() };
@@ -197,7 +213,7 @@ impl Builder {
     fn push_wrong_number(&mut self, step: i64) {
         let seq = self.next.saturating_add_signed(step);
         let wrong = Owned { seq, ..self.record(b"wrong".to_vec()) };
-        self.push(&record(self.kind, self.version, &wrong));
+        self.push(&record(self.kind, self.version, 0, &wrong));
     }
 
     fn push_wrong_mark(&mut self, field: u8, step: i64) {
@@ -216,7 +232,7 @@ impl Builder {
         let payload_at = if self.kind == FramingKind::Record { 12 } else { 34 + 5 };
         let offset = (self.file.len() + payload_at) as u64;
         let durable_end = self.next.saturating_add(ahead);
-        self.push_record(mark(self.kind, &PlainMark { durable_end, offset, ..self.mark() }));
+        self.push_record(mark(self.kind, self.version, &PlainMark { durable_end, offset, ..self.mark() }));
     }
 
     fn finish(mut self, only_one: bool) -> BTreeMap<u64, Vec<u8>> {
@@ -236,7 +252,7 @@ impl Builder {
         self.done.insert(self.first, std::mem::take(&mut self.file));
         (self.first, self.next) = (first, first);
         // Most segments have the same version as the previous one.
-        self.version = if other % 8 == 1 { 3 - self.version } else { self.version };
+        self.version = if other % 8 == 1 { 1 + self.version % 2 } else { self.version };
         self.salt += 1;
         self.start = self.start.min(first);
         let wrong = if other < 192 { 0 } else { other >> 4 & 3 };
@@ -254,13 +270,17 @@ impl Builder {
     }
 
     fn push_record(&mut self, payload: Vec<u8>) {
-        let frame = record(self.kind, self.version, &self.record(payload));
+        self.push_linked(0, payload);
+    }
+
+    fn push_linked(&mut self, links: u32, payload: Vec<u8>) {
+        let frame = record(self.kind, self.version, links, &self.record(payload));
         self.push(&frame);
         self.next = self.next.saturating_add(1);
     }
 
     fn push_mark(&mut self, stated: &PlainMark) {
-        let frame = mark(self.kind, stated);
+        let frame = mark(self.kind, self.version, stated);
         self.push(&frame);
     }
 

@@ -31,7 +31,11 @@ fn settings(input: &mut Unstructured<'_>) -> Result<Settings> {
     let bit = |n: u8| kind & (1 << n) != 0;
     Ok(Settings {
         framing: if bit(0) { FramingKind::Event } else { FramingKind::Record },
-        version: if bit(1) && bit(2) { 1 } else { 2 },
+        version: match (bit(2), bit(1)) {
+            (true, true) => 1,
+            (true, false) => 3,
+            (false, _) => 2,
+        },
         recovery: if bit(3) { RecoveryPolicy::Strict } else { RecoveryPolicy::Standard },
         first_seq: Seq::new(pick(kind >> 4, [0, 1, 1_000])),
         sync: match sync % 4 {

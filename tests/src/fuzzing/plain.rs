@@ -54,8 +54,13 @@ pub(super) enum Plain {
     Corrupt(usize),
 }
 
-const PAYLOAD_MAX: usize = 16 << 20;
+/// The maximum length of a payload, and of all frames of an atomic batch.
+pub(super) const PAYLOAD_MAX: usize = 16 << 20;
 const MARK_WORD: u32 = 0x8000_0018;
+/// The bit of the payload length that links a record to the next one of its atomic batch.
+pub(super) const NEXT: u32 = 1 << 30;
+/// The bit that links a record to the previous one.
+pub(super) const PREVIOUS: u32 = 1 << 29;
 
 pub(super) fn header_len(kind: FramingKind) -> usize {
     if kind == FramingKind::Record { 16 } else { 0 }
@@ -86,18 +91,30 @@ fn size(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 
-/// Returns the length that the first frame states, or the reason why it states none.
-pub(super) fn stated_len(kind: FramingKind, bytes: &[u8]) -> Result<usize, Plain> {
+/// Returns the bits [`NEXT`] and [`PREVIOUS`] of the first frame. An event has them only if it states version 3.
+pub(super) fn links(kind: FramingKind, bytes: &[u8]) -> u32 {
+    let length = match kind {
+        FramingKind::Record if bytes.len() >= 4 => word(bytes, 0),
+        FramingKind::Event if bytes.len() >= 14 && bytes[4] == 3 => word(bytes, 10),
+        _ => 0,
+    };
+    length & (NEXT | PREVIOUS)
+}
+
+/// Returns the length that the first frame states in a file of this version, or the reason why it states none.
+pub(super) fn stated_len(kind: FramingKind, version: u8, bytes: &[u8]) -> Result<usize, Plain> {
+    let links = if version == 1 { 0 } else { links(kind, bytes) };
+    let payload = |at| size(u64::from(word(bytes, at) & !links));
     match kind {
         FramingKind::Record if bytes.len() < 4 => Err(Plain::NoLength),
         FramingKind::Record => match word(bytes, 0) {
             MARK_WORD => Ok(40),
-            length if size(u64::from(length)) <= PAYLOAD_MAX => Ok(16 + size(u64::from(length))),
+            _ if payload(0) <= PAYLOAD_MAX => Ok(16 + payload(0)),
             _ => Err(Plain::Unreadable),
         },
         FramingKind::Event if bytes.len() < 14 => Err(Plain::NoLength),
         FramingKind::Event => {
-            let payload = size(number::<4>(bytes, 10));
+            let payload = payload(10);
             if !bytes.starts_with(b"PCPJ") || payload > PAYLOAD_MAX {
                 return Err(Plain::Unreadable);
             }
@@ -108,18 +125,18 @@ pub(super) fn stated_len(kind: FramingKind, bytes: &[u8]) -> Result<usize, Plain
 
 /// Decodes the first frame. `sum` is the kind of checksum that earlier events of the file have decided.
 pub(super) fn frame(kind: FramingKind, version: u8, sum: &mut Sum, bytes: &[u8]) -> Plain {
-    let len = match stated_len(kind, bytes) {
+    let len = match stated_len(kind, version, bytes) {
         Ok(len) => len,
         Err(plain) => return plain,
     };
     match (bytes.get(..len), kind) {
         (None, _) => Plain::CutShort,
-        (Some(frame), FramingKind::Record) => pryj(frame),
+        (Some(frame), FramingKind::Record) => pryj(version, frame),
         (Some(frame), FramingKind::Event) => pcpj(version, sum, frame),
     }
 }
 
-fn pryj(frame: &[u8]) -> Plain {
+fn pryj(version: u8, frame: &[u8]) -> Plain {
     let len = frame.len();
     if crc32c::crc32c(&frame[..len - 4]) != word(frame, len - 4) {
         return Plain::Corrupt(len);
@@ -128,6 +145,9 @@ fn pryj(frame: &[u8]) -> Plain {
     if word(frame, 0) == MARK_WORD {
         let (salt, offset) = (number::<8>(frame, 12), number::<8>(frame, 20));
         return Plain::Mark(len, PlainMark { durable_end: seq, salt, offset, first: number::<8>(frame, 28) });
+    }
+    if version != 3 && links(FramingKind::Record, frame) != 0 {
+        return Plain::Foreign(len);
     }
     Plain::Record(len, Owned { seq, payload: frame[12..len - 4].to_vec(), ..Owned::default() })
 }
@@ -144,7 +164,7 @@ fn pcpj(version: u8, sum: &mut Sum, frame: &[u8]) -> Plain {
     if crc32c::crc32c(&covered) != word(frame, 30) {
         return Plain::Corrupt(len);
     }
-    if frame[4] == 2 && frame[5] == 0 && frame[6..14] == [0, 0, 0, 0, 24, 0, 0, 0] {
+    if matches!(frame[4], 2 | 3) && frame[5] == 0 && frame[6..14] == [0, 0, 0, 0, 24, 0, 0, 0] {
         let (salt, offset, first) = (number::<8>(frame, 34), number::<8>(frame, 42), number::<8>(frame, 50));
         return Plain::Mark(len, PlainMark { durable_end: number::<8>(frame, 14), salt, offset, first });
     }

@@ -2,22 +2,28 @@
 
 use strandline::core::FramingKind;
 
-use super::plain::{Owned, PlainMark, header_len, magic, stated_len};
+use super::plain::{NEXT, Owned, PREVIOUS, PlainMark, header_len, magic, stated_len};
 
 /// Returns the header of a file. It is empty for event files.
 pub(super) fn header(kind: FramingKind, version: u8, first: u64) -> Vec<u8> {
+    let again = if version == 3 { version } else { 0 };
     match kind {
-        FramingKind::Record => [&magic(kind)[..], &[version, 0, 0, 0], &first.to_le_bytes()].concat(),
+        FramingKind::Record => [&magic(kind)[..], &[version, 0, again, 0], &first.to_le_bytes()].concat(),
         FramingKind::Event => Vec::new(),
     }
 }
 
-/// Encodes a record.
-pub(super) fn record(kind: FramingKind, version: u8, record: &Owned) -> Vec<u8> {
+/// Returns the links of the record at `index` in an atomic batch of `len` records.
+pub(super) fn links_at(index: u8, len: u8) -> u32 {
+    u32::from(index > 0) * PREVIOUS + u32::from(index + 1 < len) * NEXT
+}
+
+/// Encodes a record with these bits in the length of its payload.
+pub(super) fn record(kind: FramingKind, version: u8, links: u32, record: &Owned) -> Vec<u8> {
     let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the input is smaller than 4 GiB");
     let mut frame = match kind {
         FramingKind::Record => {
-            let length = len(&record.payload).to_le_bytes();
+            let length = (len(&record.payload) | links).to_le_bytes();
             [&length[..], &record.seq.to_le_bytes(), &record.payload, &[0; 4]].concat()
         }
         FramingKind::Event => {
@@ -25,7 +31,7 @@ pub(super) fn record(kind: FramingKind, version: u8, record: &Owned) -> Vec<u8> 
             frame.extend([version, record.domain]);
             frame.extend(&len(record.event_type.as_bytes()).to_le_bytes()[..2]);
             frame.extend(&len(record.source.as_bytes()).to_le_bytes()[..2]);
-            frame.extend(len(&record.payload).to_le_bytes());
+            frame.extend((len(&record.payload) | links).to_le_bytes());
             frame.extend(record.seq.to_le_bytes());
             frame.extend(record.timestamp.to_le_bytes());
             frame.extend([0; 4]);
@@ -39,14 +45,14 @@ pub(super) fn record(kind: FramingKind, version: u8, record: &Owned) -> Vec<u8> 
     frame
 }
 
-/// Encodes a mark.
-pub(super) fn mark(kind: FramingKind, mark: &PlainMark) -> Vec<u8> {
+/// Encodes a mark. Version 1 has none, so it gets one of version 2.
+pub(super) fn mark(kind: FramingKind, version: u8, mark: &PlainMark) -> Vec<u8> {
     let fields = [mark.salt.to_le_bytes(), mark.offset.to_le_bytes(), mark.first.to_le_bytes()].concat();
     let end = mark.durable_end.to_le_bytes();
     let mut frame = match kind {
         FramingKind::Record => [&[0x18, 0, 0, 0x80][..], &end, &fields, &[0; 4]].concat(),
         FramingKind::Event => {
-            let head = [&magic(kind)[..], &[2, 0, 0, 0, 0, 0, 24, 0, 0, 0], &end].concat();
+            let head = [&magic(kind)[..], &[version.max(2), 0, 0, 0, 0, 0, 24, 0, 0, 0], &end].concat();
             [&head[..], &[0; 12], &fields].concat()
         }
     };
@@ -101,16 +107,16 @@ impl Fixup {
     }
 }
 
-/// Makes the start of a file valid, because a fuzzer cannot guess checksums. Keeps the payloads and the
-/// lowest byte of their lengths.
+/// Makes the start of a file valid, because a fuzzer cannot guess checksums. Keeps the payloads, the
+/// lowest byte of their lengths, and in version 3 the links.
 pub(super) fn fix_up(kind: FramingKind, fixup: Fixup, first: u64, file: &mut [u8]) {
     let Fixup { version, head, frames, .. } = fixup;
     let mut begin = Vec::new();
     let salt = 0x5a17;
     if head {
         begin = header(kind, version, first);
-        if version == 2 {
-            begin.extend(mark(kind, &fixup.first_mark(kind, salt, first, first)));
+        if version > 1 {
+            begin.extend(mark(kind, version, &fixup.first_mark(kind, salt, first, first)));
         }
         let held = begin.len().min(file.len());
         file[..held].copy_from_slice(&begin[..held]);
@@ -131,9 +137,11 @@ fn fix_up_frame(kind: FramingKind, version: u8, proof: &PlainMark, rest: &mut [u
     if rest.len() < 34 {
         return None;
     }
+    let links = if version == 3 { (NEXT | PREVIOUS).to_le_bytes()[3] } else { 0 };
     match kind {
         FramingKind::Record => {
-            rest[1..4].fill(0);
+            rest[1..3].fill(0);
+            rest[3] &= links;
             rest[4..12].copy_from_slice(&seq.to_le_bytes());
         }
         FramingKind::Event => {
@@ -143,19 +151,20 @@ fn fix_up_frame(kind: FramingKind, version: u8, proof: &PlainMark, rest: &mut [u
             rest[6] = (rest[6] & 15).max(1);
             rest[8] &= 15;
             (rest[7], rest[9]) = (0, 0);
-            rest[11..14].fill(0);
+            rest[11..13].fill(0);
+            rest[13] &= links;
             rest[14..22].copy_from_slice(&seq.to_le_bytes());
         }
     }
-    let len = stated_len(kind, rest).ok()?;
+    let len = stated_len(kind, version, rest).ok()?;
     let frame = rest.get_mut(..len)?;
     if kind == FramingKind::Event {
         let labels = 34 + usize::from(frame[6]) + usize::from(frame[8]);
         frame[34..labels].iter_mut().for_each(|byte| *byte = (*byte & 0x7f).max(1));
     }
     // A frame with the length of a mark becomes a mark.
-    let proof = mark(kind, proof);
-    if version == 2 && frame.len() == proof.len() {
+    let proof = mark(kind, version, proof);
+    if version > 1 && frame.len() == proof.len() {
         frame.copy_from_slice(&proof);
         return Some((len, 0));
     }

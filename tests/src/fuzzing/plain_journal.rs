@@ -2,11 +2,13 @@
 //! `core/FORMAT.md`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use strandline::core::{FramingKind, RecoveryPolicy};
 
 use super::plain::{
-    Owned, Plain, PlainMark, Sum, frame, header_len, magic, mark_len, number, shortest_frame,
+    NEXT, Owned, PAYLOAD_MAX, PREVIOUS, Plain, PlainMark, Sum, frame, header_len, links, magic, mark_len,
+    number, shortest_frame,
 };
 use super::plain_unmarked::Unmarked;
 
@@ -32,6 +34,8 @@ pub(super) struct Expected {
     pub(super) proven_end: u64,
     /// All valid records in the files, including trimmed ones.
     pub(super) records: Vec<Owned>,
+    /// The numbers of each atomic batch. A record outside of any batch is a batch of one.
+    pub(super) batches: Vec<Range<u64>>,
 }
 
 /// The verdict of a scan, and its position. `diagnosis` is a row of the verdict table. `why` is a row or
@@ -56,6 +60,8 @@ struct Walked {
 /// The first invalid frame.
 #[derive(Clone, Copy)]
 struct Bad {
+    /// The first invalid byte: the beginning of the atomic batch, or else of the frame.
+    start: usize,
     at: usize,
     len: Option<usize>,
     cut_short: bool,
@@ -80,6 +86,7 @@ pub(super) fn judge(judged: Judged<'_>) -> Expected {
         end: start,
         proven_end: start,
         records: Vec::new(),
+        batches: Vec::new(),
     };
     let mut before = None;
     for (index, (id, bytes)) in judged.files.iter().enumerate() {
@@ -123,7 +130,7 @@ fn segment(
         (expected.first, expected.end, expected.proven_end) = (first, first, first);
     }
     *before = Some(version);
-    let walked = walk(judged.kind, (version, first, mark, at), bytes, &mut expected.records);
+    let walked = walk(judged.kind, (version, first, mark, at), bytes, expected);
     expected.end = walked.end;
     expected.proven_end =
         if last { walked.newest.map_or(first, |mark| mark.durable_end) } else { walked.end };
@@ -151,7 +158,7 @@ fn head(judged: Judged<'_>, id: u64, before: Option<u8>, bytes: &[u8]) -> Head {
     if bytes.iter().zip(magic(kind)).any(|(found, wanted)| found != wanted) {
         return Head::Refused("magic", 0);
     }
-    if bytes.is_empty() && kind == FramingKind::Event && before != Some(2) {
+    if bytes.is_empty() && kind == FramingKind::Event && matches!(before, None | Some(1)) {
         let first = if judged.bare { 0 } else { id };
         return Head::Valid { version: 1, first, mark: None, at: 0 };
     }
@@ -163,6 +170,7 @@ fn head(judged: Judged<'_>, id: u64, before: Option<u8>, bytes: &[u8]) -> Head {
     let version = match stated {
         1 => 1,
         2 => 2,
+        3 => 3,
         _ => return Head::Refused("version", 0),
     };
     let seq_at = if kind == FramingKind::Record { 8 } else { 14 };
@@ -197,37 +205,48 @@ fn walk(
     kind: FramingKind,
     (version, first, mark, mut at): (u8, u64, Option<PlainMark>, usize),
     bytes: &[u8],
-    records: &mut Vec<Owned>,
+    expected: &mut Expected,
 ) -> Walked {
     let salt = mark.map(|mark| mark.salt);
     let mut walked = Walked { version, salt, end: first, newest: mark, bad: None, sum: Sum::default() };
-    while at < bytes.len() {
+    // The beginning of the current batch, and its valid records.
+    let (mut start, mut batch) = (at, Vec::new());
+    while at < bytes.len() || !batch.is_empty() {
         let frame = frame(kind, version, &mut walked.sum, &bytes[at..]);
+        let (links, seq) = (links(kind, &bytes[at..]), walked.end + batch.len() as u64);
+        let belongs = |len| {
+            (links & PREVIOUS == 0) == batch.is_empty() && (links == 0 || at + len - start <= PAYLOAD_MAX)
+        };
         let whole = |len, checksum_right| Bad { len: Some(len), checksum_right, ..Bad::at(at) };
         let bad = match frame {
-            Plain::Record(len, record) if record.seq == walked.end && record.seq < u64::MAX => {
-                walked.end += 1;
-                records.push(record);
+            Plain::Record(len, record) if record.seq == seq && seq < u64::MAX && belongs(len) => {
+                batch.push(record);
                 at += len;
+                if links & NEXT == 0 {
+                    expected.records.append(&mut batch);
+                    expected.batches.push(walked.end..seq + 1);
+                    (walked.end, start) = (seq + 1, at);
+                }
                 continue;
             }
             Plain::Mark(_, _) if version == 1 => Bad { mark_in_version_1: true, ..Bad::at(at) },
-            Plain::Mark(len, mark) if fits(&mark, &walked, at) => {
+            Plain::Mark(len, mark) if batch.is_empty() && fits(&mark, &walked, at) => {
                 if walked.newest.is_none_or(|newest| mark.durable_end >= newest.durable_end) {
                     walked.newest = Some(mark);
                 }
                 at += len;
+                start = at;
                 continue;
             }
             Plain::NoLength | Plain::CutShort => {
-                let len = super::plain::stated_len(kind, &bytes[at..]).ok();
+                let len = super::plain::stated_len(kind, version, &bytes[at..]).ok();
                 Bad { len, cut_short: true, ..Bad::at(at) }
             }
             Plain::Unreadable => Bad::at(at),
             Plain::Record(len, _) | Plain::Mark(len, _) | Plain::Foreign(len) => whole(len, true),
             Plain::Corrupt(len) => whole(len, false),
         };
-        walked.bad = Some(bad);
+        walked.bad = Some(Bad { start, ..bad });
         break;
     }
     walked
@@ -250,22 +269,22 @@ fn diagnosis(judged: Judged<'_>, walked: &Walked, bad: Bad, bytes: &[u8], next: 
     if let (Some(at), 1) = (proof, walked.version) {
         return refused("mark in version 1", at);
     }
-    let rest_zero = bytes[bad.at..].iter().all(|byte| *byte == 0);
+    let rest_zero = bytes[bad.start..].iter().all(|byte| *byte == 0);
     let last = next.is_none();
     let torn = is_torn(judged.kind, bad, bytes);
     let unmarked = Unmarked { kind: judged.kind, sum: walked.sum, expected: walked.end, bytes, at: bad.at };
     let cut = |diagnosis| {
-        let content = content_end(bytes).saturating_sub(bad.at) as u64;
-        PlainVerdict::TornTail { diagnosis, segment: 0, offset: bad.at as u64, bytes: content }
+        let content = (content_end(bytes).max(bad.at) - bad.start) as u64;
+        PlainVerdict::TornTail { diagnosis, segment: 0, offset: bad.start as u64, bytes: content }
     };
     match () {
         () if rest_zero && (last || next == Some(walked.end)) => PlainVerdict::Sound,
-        () if !last => refused("sealed_segment", bad.at),
-        () if proof.is_some() => refused("proven_durable", bad.at),
-        () if bad.checksum_right => refused("misplaced", bad.at),
-        () if walked.version == 1 && unmarked.is_corrupt() => refused("proven_durable", bad.at),
+        () if !last => refused("sealed_segment", bad.start),
+        () if proof.is_some() => refused("proven_durable", bad.start),
+        () if bad.checksum_right => refused("misplaced", bad.start),
+        () if walked.version == 1 && unmarked.is_corrupt() => refused("proven_durable", bad.start),
         () if torn => cut("torn_write"),
-        () if judged.policy == RecoveryPolicy::Strict => refused("unproven", bad.at),
+        () if judged.policy == RecoveryPolicy::Strict => refused("unproven", bad.start),
         () => cut("unproven"),
     }
 }
@@ -307,6 +326,6 @@ fn content_end(bytes: &[u8]) -> usize {
 
 impl Bad {
     const fn at(at: usize) -> Self {
-        Self { at, len: None, cut_short: false, checksum_right: false, mark_in_version_1: false }
+        Self { start: at, at, len: None, cut_short: false, checksum_right: false, mark_in_version_1: false }
     }
 }

@@ -31,14 +31,14 @@ impl Unmarked<'_> {
             return false;
         }
         let fields = shortest_frame(self.kind) - 4;
-        let stated = stated_len(self.kind, rest)
+        let stated = stated_len(self.kind, 1, rest)
             .ok()
             .filter(|_| seq_at(0) == self.expected && (!is_event || rest[4] == 1));
         let mut ends = later.into_iter().filter(|at| seq_at(*at) == self.expected.saturating_add(1)).take(4);
         let written = &rest[..(0..rest.len()).take_while(|at| self.is_written(*at)).count()];
         let number = written.iter().skip(if is_event { 14 } else { 4 });
         stated.is_some_and(|len| len <= written.len())
-            || stated_len(self.kind, written) == Err(Plain::Unreadable)
+            || stated_len(self.kind, 1, written) == Err(Plain::Unreadable)
             || is_event && written.iter().zip(b"PCPJ\x01").any(|(a, b)| a != b)
             || number.zip(self.expected.to_le_bytes()).any(|(a, b)| *a != b)
             || ends.any(|end| match stated == Some(end) {
@@ -81,7 +81,7 @@ impl Unmarked<'_> {
         for &(at, width) in lengths {
             let mut repaired = bytes.to_vec();
             repaired[at..at + width].fill(0);
-            let len = bytes.len().saturating_sub(stated_len(self.kind, &repaired).unwrap_or(0));
+            let len = bytes.len().saturating_sub(stated_len(self.kind, 1, &repaired).unwrap_or(0));
             repaired[at..at + width].copy_from_slice(&len.to_le_bytes()[..width]);
             repairs.push(repaired);
         }

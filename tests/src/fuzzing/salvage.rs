@@ -8,16 +8,20 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arbitrary::Unstructured;
+use strandline::core::copy::WholeBatches;
 use strandline::core::{
-    EventFraming, FramingKind, RecordFraming, SalvageStep, ScanOptions, SegmentFile, SegmentId,
-    SegmentSalvage, Seq, Timestamp,
+    Config, EventFraming, FramingKind, RecordFraming, RecoveryPolicy, SalvageStep, SalvagedSegment,
+    ScanOptions, SegmentFile, SegmentId, SegmentSalvage, Seq, Timestamp,
 };
+use strandline::tools::{Destination, SalvageSource};
 use strandline::{JournalSalvage, Problem, ReadStep, Target, VerifyingReader};
+use strandline_sim::disk::SimDisk;
 
-use super::agreement::{CheckSettings, Known, disk_of, name, start_without_manifest};
+use super::agreement::{CheckSettings, Known, disk_of, name, segments, start_without_manifest};
 use super::journal_bytes::{Control, split_into_files};
 use super::journal_pieces::build_files;
-use super::plain::{Owned, Plain, Sum, frame, stated_len};
+use super::plain::{NEXT, Owned, PREVIOUS, Plain, Sum, frame, links, stated_len};
+use super::plain_journal::{Judged, PlainVerdict, judge};
 use super::watched_disk::WatchedDisk;
 use super::written_journal::WrittenJournal;
 
@@ -54,8 +58,8 @@ pub(super) fn run(bytes: &[u8]) {
         0 => (split_into_files(control, &mut input).unwrap_or_default(), None),
         1 => (build_files(control, &mut input, 32 << 10), None),
         _ => {
-            let written =
-                WrittenJournal::new(control.kind, control.first.max(is_event.into()), input.take_rest());
+            let (version, first) = (control.fixup.version.max(2), control.first.max(is_event.into()));
+            let written = WrittenJournal::new(control.kind, version, first, input.take_rest());
             (written.files.clone(), Some(written))
         }
     };
@@ -81,6 +85,7 @@ fn check<F: Known>(files: &Files, written: Option<&WrittenJournal>, needed: Need
     let Some(written) = written else { return };
 
     check_salvaged(written, &found, &problems);
+    check_copy::<F>(written, &found, &disk);
     for record in &read {
         assert_eq!(Some(record), written.records.get(&record.seq).map(|it| &it.record), "never written");
     }
@@ -105,7 +110,7 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
     let (mut corrected, mut buffer) = (bytes.to_vec(), Vec::new());
     let (mut position, mut end, mut records, mut reported) = (0, first, 0, F::HEADER_LEN.min(bytes.len()));
     // The first missing record, after an empty invalid range.
-    let mut missing = None;
+    let (mut missing, mut frames) = (None, Vec::new());
     for _ in 0..bytes.len() + 2 {
         let range = match salvage.poll(&mut buffer) {
             SalvageStep::Read(request) => {
@@ -119,7 +124,7 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
             }
             SalvageStep::Record { record, offset } => {
                 let rest = &corrected[index(offset)..];
-                let version = if F::KIND == FramingKind::Event { rest[4] } else { 2 };
+                let version = if F::KIND == FramingKind::Event { rest[4] } else { 3 };
                 let Plain::Record(len, plain) = frame(F::KIND, version, &mut Sum::Undecided, rest) else {
                     panic!("no valid record begins at {offset}");
                 };
@@ -127,6 +132,8 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
                 assert!(F::seq(record) >= end, "the numbers do not ascend");
                 assert!(missing.take() < Some(F::seq(record)), "no record is missing");
                 (end, records) = (F::seq(record).next(), records + 1);
+                frames.push((plain.seq, rest[..len].to_vec()));
+                assert_eq!(salvage.frame(&buffer, offset), &rest[..len]);
                 found.records.insert(plain.seq, plain);
                 index(offset)..index(offset) + len
             }
@@ -140,7 +147,7 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
                     !invalid.is_zero || bytes[range.clone()].iter().all(|byte| *byte == 0),
                     "{invalid:?}"
                 );
-                if stated_len(F::KIND, &bytes[range.start..]) == Ok(range.len()) {
+                if stated_len(F::KIND, 3, &bytes[range.start..]) == Ok(range.len()) {
                     found.skipped.push((first.get(), range.clone()));
                 }
                 range
@@ -148,6 +155,7 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
             SalvageStep::End(summary) => {
                 assert!(summary.records == records && summary.end >= end, "{summary:?}");
                 assert_eq!(missing, None, "no record follows an empty range");
+                check_batches::<F>(first, &frames);
                 found.left_out += salvage.left_out();
                 let marks = index(summary.marks) * F::MARK_LEN;
                 return assert_eq!(reported + marks, bytes.len(), "bytes were skipped without a report");
@@ -157,6 +165,53 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
         (position, reported) = (range.end, reported + range.len());
     }
     panic!("the salvage takes more steps than the file has bytes");
+}
+
+/// Checks that exactly the whole atomic batches are selected from the valid frames of a file, and that all other
+/// records are reported.
+fn check_batches<F: Known>(first: Seq, frames: &[(u64, Vec<u8>)]) {
+    let has = |(_, frame): &(u64, Vec<u8>), link| links(F::KIND, frame) & link != 0;
+    let (mut wanted, mut partial) = (Vec::new(), Vec::new());
+    for run in frames.chunk_by(|a, b| a.0 + 1 == b.0 && has(a, NEXT) && has(b, PREVIOUS)) {
+        let numbers = run.iter().map(|(seq, _)| *seq);
+        match has(&run[0], PREVIOUS) || has(&run[run.len() - 1], NEXT) {
+            true => partial.extend(numbers),
+            false => wanted.push(numbers.collect::<Vec<_>>()),
+        }
+    }
+    let (mut batches, mut whole) = (WholeBatches::new(first), Vec::new());
+    for (_, frame) in frames {
+        let numbers: Vec<_> = batches.push::<F>(frame).into_iter().map(|it| F::seq(it).get()).collect();
+        whole.extend((!numbers.is_empty()).then_some(numbers));
+    }
+    let held_back = batches.finish(&mut SalvagedSegment::default(), first);
+    let held_back: Vec<_> = held_back.iter().flat_map(|it| it.start.get()..it.end.get()).collect();
+    assert_eq!((whole, held_back), (wanted, partial));
+}
+
+/// Checks that the new journal is sound. It must have each atomic batch whose records were all found, still as
+/// a batch, and no record of another one.
+fn check_copy<F: Known>(written: &WrittenJournal, found: &Found, disk: &Arc<WatchedDisk>) {
+    let is_wrong =
+        |(seq, record): (_, &Owned)| written.records.get(seq).is_none_or(|it| it.record != *record);
+    // Without a record there is nothing to copy, and a wrong correction can change the links too.
+    if found.records.is_empty() || found.records.iter().any(is_wrong) {
+        return;
+    }
+    disk.begin(u64::MAX);
+    let to = SimDisk::new(512);
+    let config = Config { preallocate_bytes: 0, ..Config::new(1, Timestamp::from_millis(0)) };
+    let source = SalvageSource::new(disk.clone(), vec![name()]).expect("the journal exists");
+    let copied = source.copy(&Destination::on(Arc::new(to.clone()), "source"), &config, &mut |_, _| {});
+    copied.expect("a disk without faults");
+    let copy =
+        judge(Judged { kind: F::KIND, policy: RecoveryPolicy::Strict, bare: false, files: &segments(&to) });
+    assert_eq!(copy.verdict, PlainVerdict::Sound);
+    for (seq, placed) in written.records.range(written.first..) {
+        let is_whole = placed.batch.clone().all(|seq| found.records.contains_key(&seq));
+        assert_eq!(copy.records.contains(&placed.record), is_whole, "record {seq} of {:?}", placed.batch);
+        assert!(!is_whole || copy.batches.contains(&placed.batch), "{:?} was divided", placed.batch);
+    }
 }
 
 fn examine(disk: &Arc<WatchedDisk>) -> Vec<Problem> {

@@ -6,7 +6,7 @@ use std::ops::Range;
 use strandline::core::FramingKind;
 
 use super::plain::{Owned, PlainMark, header_len};
-use super::plain_encode::{header, mark, record, seal};
+use super::plain_encode::{header, links_at, mark, record, seal};
 
 const STEPS_MAX: usize = 100;
 const FILES_MAX: usize = 6;
@@ -18,10 +18,14 @@ pub(super) struct Placed {
     pub(super) record: Owned,
     pub(super) file: u64,
     pub(super) frame: Range<usize>,
+    /// The numbers of its atomic batch. A record outside of any batch is a batch of one.
+    pub(super) batch: Range<u64>,
 }
 
 pub(super) struct WrittenJournal {
     kind: FramingKind,
+    /// The format version, 2 or 3.
+    version: u8,
     /// The files before the corruption, by their first sequence numbers.
     pub(super) sound: BTreeMap<u64, Vec<u8>>,
     pub(super) files: BTreeMap<u64, Vec<u8>>,
@@ -37,10 +41,11 @@ pub(super) struct WrittenJournal {
 
 impl WrittenJournal {
     /// Performs steps of four bytes each: first those that write, then those that corrupt.
-    pub(super) fn new(kind: FramingKind, first: u64, steps: &[u8]) -> Self {
+    pub(super) fn new(kind: FramingKind, version: u8, first: u64, steps: &[u8]) -> Self {
         let (sound, files, records) = Default::default();
         let mut journal = Self {
             kind,
+            version,
             sound,
             files,
             records,
@@ -54,15 +59,17 @@ impl WrittenJournal {
         let mut long_bytes = 0;
         for &[what, a, b, c] in steps.clone() {
             match what % 16 {
-                0..=4 => journal.append(a.into(), b, c),
+                count @ 2..=4 if version == 3 => journal.append(count, a.into(), b, c),
+                0..=4 => journal.append(1, a.into(), b, c),
                 5 if long_bytes < LONG_BYTES_MAX => {
                     long_bytes += usize::from(a) * 80;
-                    journal.append(usize::from(a) * 80, b, c);
+                    journal.append(if version == 3 { 1 + b % 2 } else { 1 }, usize::from(a) * 80, b, c);
                 }
                 6..=8 => journal.push_mark(),
                 9 => journal.rotate(),
                 10 => {
-                    journal.first = journal.first.saturating_add(a.into()).min(journal.next);
+                    let first = journal.first.saturating_add(a.into());
+                    journal.first = journal.records.get(&first).map_or(journal.next, |it| it.batch.start);
                     journal.push_mark();
                 }
                 _ => {}
@@ -93,13 +100,15 @@ impl WrittenJournal {
 
     fn rotate(&mut self) {
         if self.sound.len() < FILES_MAX && self.next < u64::MAX && !self.sound.contains_key(&self.next) {
-            self.sound.insert(self.next, header(self.kind, 2, self.next));
+            self.sound.insert(self.next, header(self.kind, self.version, self.next));
             self.push_mark();
         }
     }
 
-    fn append(&mut self, len: usize, byte: u8, time: u8) {
-        let Some(next) = self.next.checked_add(1) else { return };
+    /// Appends an atomic batch of `count` equal records.
+    fn append(&mut self, count: u8, len: usize, byte: u8, time: u8) {
+        let Some(end) = self.next.checked_add(count.into()) else { return };
+        let batch = self.next..end;
         let mut owned = Owned { seq: self.next, payload: vec![byte; len + 1], ..Owned::default() };
         if self.kind == FramingKind::Event {
             owned = Owned {
@@ -110,18 +119,24 @@ impl WrittenJournal {
                 ..owned
             };
         }
-        (self.next, self.latest) = (next, self.latest.max(owned.timestamp));
+        (self.next, self.latest) = (end, self.latest.max(owned.timestamp));
         let (&file, bytes) = self.sound.iter_mut().next_back().expect("a journal has a file");
-        let start = bytes.len();
-        bytes.extend(record(self.kind, 2, &owned));
-        self.records.insert(owned.seq, Placed { record: owned, file, frame: start..bytes.len() });
+        for (index, seq) in (0..count).zip(batch.clone()) {
+            let (start, owned) = (bytes.len(), Owned { seq, ..owned.clone() });
+            bytes.extend(record(self.kind, self.version, links_at(index, count), &owned));
+            let frame = start..bytes.len();
+            self.records.insert(seq, Placed { record: owned, file, frame, batch: batch.clone() });
+        }
     }
 
     fn push_mark(&mut self) {
         let (&file, bytes) = self.sound.iter_mut().next_back().expect("a journal has a file");
         let (salt, offset) = (file ^ 0x5a17, bytes.len() as u64);
-        let mut frame =
-            mark(self.kind, &PlainMark { durable_end: self.next, salt, offset, first: self.first });
+        let mut frame = mark(
+            self.kind,
+            self.version,
+            &PlainMark { durable_end: self.next, salt, offset, first: self.first },
+        );
         if self.kind == FramingKind::Event {
             frame[22..30].copy_from_slice(&self.latest.to_le_bytes());
             seal(self.kind, &mut frame);

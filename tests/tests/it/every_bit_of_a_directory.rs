@@ -28,6 +28,8 @@ struct Whole {
     /// The offset in the last segment after which nothing is proven. The mark that states `proven_end` starts
     /// there.
     window: usize,
+    /// The number of records after each append. A journal must not end anywhere else.
+    ends: Vec<usize>,
 }
 
 /// The number of flips with each result.
@@ -42,12 +44,13 @@ struct Verdicts {
 }
 
 /// Creates a directory of at least `bytes` bytes. The journal is then closed, or left as a killed process
-/// would leave it.
+/// would leave it. With `atomic`, each commit is an atomic batch, so the journal changes to version 3.
 fn directory<F: Framing>(
     kind: FramingKind,
     (bytes, segment_bytes): (usize, u64),
-    draft: impl Fn(&[u8], &mut dyn FnMut(F::Draft<'_>)),
+    draft: impl for<'a> Fn(&'a Vec<u8>) -> F::Draft<'a>,
     closes: bool,
+    atomic: bool,
 ) -> Whole {
     let disk = SimDisk::new(512);
     let name = JournalName::parse("bits").unwrap();
@@ -63,15 +66,17 @@ fn directory<F: Framing>(
             }
         }
     };
-    let (mut filled, mut n) = (0, 0u8);
+    let (mut filled, mut n, mut ends) = (0, 0u8, vec![0]);
     while filled < bytes {
-        // Commits of one to three records of up to 240 bytes.
-        for _ in 0..=n % 3 {
-            let payload = vec![n | 1; usize::from(n.wrapping_mul(67)) % 241];
-            draft(&payload, &mut |draft| {
-                journal.append(now, draft).unwrap();
-            });
+        // Commits of one to three records of up to 240 bytes. Those of batches are shorter.
+        let mut payloads = Vec::new();
+        for _ in 0..=if atomic { (ends.len() - 1).min(2) } else { usize::from(n % 3) } {
+            payloads.push(vec![n | 1; usize::from(n.wrapping_mul(67)) % if atomic { 23 } else { 241 }]);
             n = n.wrapping_add(1);
+        }
+        for batch in payloads.chunks(if atomic { 3 } else { 1 }) {
+            journal.append_atomic(now, &batch.iter().map(&draft).collect::<Vec<_>>()).unwrap();
+            ends.push(ends[ends.len() - 1] + batch.len());
         }
         drain(&mut journal);
         filled = files_on(&disk).values().map(Vec::len).sum();
@@ -80,18 +85,26 @@ fn directory<F: Framing>(
         journal.close();
         drain(&mut journal);
     }
-    Whole::of(kind, files_on(&disk))
+    Whole::of(kind, files_on(&disk), ends)
 }
 
 fn records(size: (usize, u64), closes: bool) -> Whole {
-    directory::<RecordFraming>(FramingKind::Record, size, |payload, append| append(payload), closes)
+    directory::<RecordFraming>(FramingKind::Record, size, |payload| payload, closes, false)
 }
 
 fn events(size: (usize, u64), closes: bool) -> Whole {
-    let draft = |payload: &[u8], append: &mut dyn FnMut(EventDraft<'_>)| {
-        append(EventDraft { domain: 3, ..EventDraft::new("tick", "/a", payload) });
-    };
-    directory::<EventFraming>(FramingKind::Event, size, draft, closes)
+    directory::<EventFraming>(FramingKind::Event, size, |payload| event(payload), closes, false)
+}
+
+fn batches(closes: bool) -> [Whole; 2] {
+    [
+        directory::<RecordFraming>(FramingKind::Record, (600, 300), |payload| payload, closes, true),
+        directory::<EventFraming>(FramingKind::Event, (900, 520), |payload| event(payload), closes, true),
+    ]
+}
+
+fn event(payload: &[u8]) -> EventDraft<'_> {
+    EventDraft { domain: 3, ..EventDraft::new("tick", "/a", payload) }
 }
 
 fn files_on(disk: &SimDisk) -> BTreeMap<u64, Vec<u8>> {
@@ -105,7 +118,7 @@ fn files_on(disk: &SimDisk) -> BTreeMap<u64, Vec<u8>> {
 }
 
 impl Whole {
-    fn of(kind: FramingKind, files: BTreeMap<u64, Vec<u8>>) -> Self {
+    fn of(kind: FramingKind, files: BTreeMap<u64, Vec<u8>>, ends: Vec<usize>) -> Self {
         let found = check_agreement(kind, &files, CheckSettings::default());
         assert!(!found.refused && found.diagnosis.is_none(), "{found:?}");
         assert!(files.len() >= 3, "the directory needs at least three segments");
@@ -115,7 +128,7 @@ impl Whole {
             FramingKind::Event => window_of::<EventFraming>(bytes, found.proven_end),
         };
         assert!(found.end > *last, "the last segment must contain a record");
-        Self { kind, records: found.records, proven_end: found.proven_end, window, files }
+        Self { kind, records: found.records, proven_end: found.proven_end, window, files, ends }
     }
 
     fn bits(&self) -> usize {
@@ -149,6 +162,7 @@ impl Whole {
         // Marks state where a trimmed journal starts, so a corrupt mark can bring back trimmed records. But
         // this journal was never trimmed.
         assert_eq!(found.records, self.records[..found.records.len()], "{what}: the records changed");
+        assert!(self.ends.contains(&found.records.len()), "{what}: the journal ends inside a batch");
         assert!(found.refused || found.diagnosis.is_some(), "{what} was not detected");
         let in_window = Some(&file) == self.files.keys().last() && at >= self.window;
         assert_eq!(found.refused, !in_window, "{what}: {:?}", found.diagnosis);
@@ -226,6 +240,18 @@ fn a_flipped_bit_after_a_kill_loses_only_unproven_records() {
         let verdicts = whole.flip(0..whole.bits());
         assert_eq!(verdicts.flips, whole.bits());
         assert!(verdicts.cut_with_loss > 0 && verdicts.refused > verdicts.cut_with_loss, "{verdicts:?}");
+    }
+}
+
+#[test]
+fn a_flipped_bit_never_leaves_part_of_an_atomic_batch() {
+    for closes in [true, false] {
+        for whole in batches(closes) {
+            let versions: Vec<_> = whole.files.values().map(|bytes| bytes[4]).collect();
+            assert_eq!(versions[..3], [2, 3, 3]);
+            let verdicts = whole.flip(0..whole.bits());
+            assert_eq!((verdicts.flips, verdicts.cut_with_loss == 0), (whole.bits(), closes), "{verdicts:?}");
+        }
     }
 }
 
