@@ -155,6 +155,11 @@ fn check_journal(bus: &EventBus, root: &std::path::Path) {
     refused(block_on(journal.close_async()));
     refused(block_on(journal.collect_async(journal.events(..))));
     refused(journal.check(event()));
+    for results in [journal.events(..).collect::<Vec<_>>(), journal.select(Filter::all()).rev().collect()] {
+        let [result] = results.try_into().unwrap();
+        refused(result);
+    }
+    refused(bus.query(Default::default(), |_| std::ops::ControlFlow::Continue(())));
     let mut reader = journal.reader(Seq::new(2), ReadUpTo::Durable);
     refused(reader.next_batch(None));
     refused(block_on(reader.next_batch_async()));
