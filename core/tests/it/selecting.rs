@@ -105,7 +105,7 @@ impl World {
             }
             Op::Trim(percent) => self.journal.trim_to(Seq::new(self.events.len() as u64 * percent / 100)),
             Op::Reopen => {
-                (self.journal, self.builder) = (open(&mut self.disk, self.config.clone()).unwrap().0, None)
+                (self.journal, self.builder) = (open(&mut self.disk, self.config.clone()).unwrap().0, None);
             }
             Op::Build => self.build(),
             Op::Select(select) => self.select(select),

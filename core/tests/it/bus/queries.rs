@@ -127,7 +127,7 @@ fn queries_and_replays_return_the_matches_of_an_atomic_batch_together() {
                 );
             }
             QueryStep::Read(read) => {
-                _ = cursor.handle_read(harness.read(read), harness.events.view()).unwrap()
+                _ = cursor.handle_read(harness.read(read), harness.events.view()).unwrap();
             }
             QueryStep::Missing(_) | QueryStep::End => break,
         }
