@@ -112,6 +112,20 @@ fn loading_100_events_among_a_million_reads_at_most_ten_times_their_bytes() {
 }
 
 #[test]
+fn a_selection_of_any_density_reads_at_most_eight_times_its_bytes() {
+    for period in [2, 7, 9, 15, 40] {
+        let (directory, reads) = counting(&TestDisk::new());
+        let config = Config { tail_bytes_max: 0, index_events: true, ..config() };
+        let (journal, _) = EventJournal::open_with(&directory, "a", config).unwrap();
+        journal.append_all(drafts(2_000, period)).unwrap();
+        reads();
+        let events = journal.select(source("a")).map(Result::unwrap).count();
+        assert_eq!(events, 2_000 / period);
+        assert!(reads().1 <= 8 * (events + 1) * EVENT_BYTES, "one event in {period}");
+    }
+}
+
+#[test]
 fn without_an_index_one_event_costs_one_step_of_the_sparse_index() {
     let (directory, reads) = counting(&TestDisk::new());
     let config = Config { tail_bytes_max: 0, ..config() };

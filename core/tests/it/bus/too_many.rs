@@ -61,5 +61,7 @@ fn the_gap_stays_if_some_of_its_events_were_dropped() {
     harness.bus.trim_to(Seq::new(20), wall(harness.now), harness.events.view());
     harness.run();
     harness.config.1.replay_events_max = u64::MAX;
-    assert!(gets_gap(&mut harness.restart(), request));
+    let mut harness = harness.restart();
+    assert!(gets_gap(&mut harness, request.clone()));
+    assert!(gets_gap(&mut harness, request.after(27)), "the dropped events are still unacknowledged");
 }
