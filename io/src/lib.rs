@@ -21,12 +21,24 @@
 //! # }
 //! ```
 //!
+//! Most programs need only these types:
+//!
+//! | type | for |
+//! |---|---|
+//! | [`EventJournal`] | the open journal; its calls are those of [`Journal`] |
+//! | [`EventDraft`], [`OwnedEvent`], [`Seq`] | an event to append, one that was read, and its number |
+//! | [`Filter`], [`Selection`] | the events of one entity, forwards or backwards |
+//! | [`Condition`], [`AppendError`] | appending only if that entity is unchanged |
+//!
 //! The module [`bus`] adds durable subscribers, and the module [`session`] adds deterministic state machines.
 //!
 //! | to | use |
 //! |---|---|
 //! | open or create | [`EventJournal::open`], [`RecordJournal::open`], [`Journal::open_with`] |
 //! | write | [`Journal::append`], [`Journal::append_all`], [`Journal::append_nowait`] and its [`Ticket`] |
+//! | write all events or none | [`Journal::append_atomic`], and [`Journal::append_if`] with a condition |
+//! | load an entity | [`Journal::select`] |
+//! | do the same in a task | [`Journal::append_async`] and the other calls that end in `_async` |
 //! | sync, trim old records, close | [`Journal::flush`], [`Journal::trim_to`], [`Journal::close`] |
 //! | change settings | the fields of [`Config`] |
 //! | read while the same process writes | [`Journal::events`], [`Journal::records`], [`Journal::reader`] |

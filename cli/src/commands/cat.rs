@@ -9,7 +9,7 @@ use strandline_core::{EventFraming, Filter, FramingKind, RecordFraming, Seq};
 use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Printable, print};
+use crate::output::records::{Format, Printable, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 
@@ -43,17 +43,30 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
                 source.name()
             )))
         }
-        FramingKind::Record => {
-            print_range::<RecordFraming, _>(&source, &filter, range, &mut out, |r, out| {
-                print::<RecordFraming>(r, format, out)
-            })
-        }
-        FramingKind::Event => {
-            print_range::<EventFraming, _>(&source, &filter, range, &mut out, |event, out| {
-                print::<EventFraming>(event, format, out)
-            })
-        }
+        FramingKind::Record => print_each::<RecordFraming>(&source, &filter, range, format, &mut out),
+        FramingKind::Event => print_each::<EventFraming>(&source, &filter, range, format, &mut out),
     }
+}
+
+fn print_each<F: Printable>(
+    source: &Source,
+    filter: &Filter,
+    range: &RangeFlags,
+    format: Format,
+    out: &mut impl Write,
+) -> Result<Outcome, Failure> {
+    print_range::<F, _>(source, filter, range, out, |selected, out| {
+        selected.records.iter().take(selected.wanted).try_for_each(|record| print::<F>(*record, format, out))
+    })
+}
+
+/// The selected records of one atomic batch, or a single record.
+pub(crate) struct Selected<'a, R> {
+    pub(crate) records: &'a [R],
+    /// The number of records that `--limit` still allows.
+    wanted: usize,
+    /// Whether the batch has no other records.
+    pub(crate) is_whole: bool,
 }
 
 /// Prints a range of the records that match a filter. Reports records that are missing, and the verdict on
@@ -63,7 +76,7 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     filter: &Filter,
     flags: &RangeFlags,
     out: &mut W,
-    mut print: impl FnMut(F::Record<'_>, &mut W) -> io::Result<()>,
+    mut print: impl FnMut(Selected<'_, F::Record<'_>>, &mut W) -> io::Result<()>,
 ) -> Result<Outcome, Failure> {
     let from = flags.after.map(|after| Seq::new(after).next());
     // The proof comes first, because a rollback can replace a record until then.
@@ -74,12 +87,19 @@ pub(crate) fn print_range<F: Printable, W: Write>(
         let next = reader.next_seq();
         match reader.next_batch() {
             ReadStep::Records(batch) => {
-                for record in
-                    batch.records().take_while(|record| durable_end.is_none_or(|end| F::seq(*record) < end))
+                let (mut all, mut records, mut is_whole) = (batch.records(), Vec::new(), true);
+                let is_wanted = |record| durable_end.is_none_or(|end| F::seq(record) < end);
+                while let Some((links, record)) =
+                    all.next_linked().filter(|(_, it)| left > 0 && is_wanted(*it))
                 {
-                    if left > 0 && F::matches(record, filter) && flags.time.select(F::timestamp(record)) {
-                        left -= 1;
-                        print(record, out)?;
+                    let is_selected = F::matches(record, filter) && flags.time.select(F::timestamp(record));
+                    is_whole &= is_selected && links.previous != records.is_empty();
+                    records.extend(is_selected.then_some(record));
+                    if !links.next {
+                        let wanted = usize::try_from(left).unwrap_or(usize::MAX);
+                        print(Selected { records: &records, wanted, is_whole }, out)?;
+                        (left, is_whole) = (left.saturating_sub(records.len() as u64), true);
+                        records.clear();
                     }
                 }
                 has_read = true;

@@ -8,7 +8,7 @@ use strandline_core::{EventFraming, FramingKind};
 use crate::commands::cat::print_range;
 use crate::input::exported::ExportedEvent;
 use crate::input::filter_flags::{JournalFlags, RangeFlags};
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::Format;
 use crate::output::terminal::Output;
 
@@ -17,6 +17,9 @@ use crate::output::terminal::Output;
 /// Every line is one event: {"sequence","time","domain","type","source"} and one more member with the
 /// payload. This member is "data" if the payload is JSON, "text" if it is other text, and "data_base64"
 /// otherwise. `import` gives back the same events with their numbers and times.
+///
+/// The events of an atomic batch also have a member such as `"batch":[1,2]`, for the first of two. --limit ends
+/// only after a whole batch.
 ///
 /// The command changes nothing, and works while another process writes to the journal. It then also
 /// writes events that are not durable yet, which a power loss can remove. --durable leaves them out.
@@ -37,8 +40,20 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         )));
     }
     let mut out = Output::new(Format::Jsonl);
-    print_range::<EventFraming, _>(&source, &filter, &flags.range, &mut out, |event, out| {
-        serde_json::to_writer(&mut *out, &ExportedEvent::new(&event))?;
-        out.write_all(b"\n")
-    })
+    let mut divided = 0_u64;
+    let outcome =
+        print_range::<EventFraming, _>(&source, &filter, &flags.range, &mut out, |selected, out| {
+            let len = selected.records.len();
+            divided += u64::from(len > 0 && !selected.is_whole);
+            (1..).zip(selected.records).try_for_each(|(place, event)| {
+                let mut exported = ExportedEvent::new(event);
+                exported.batch = (len > 1).then_some((place, len));
+                serde_json::to_writer(&mut *out, &exported)?;
+                out.write_all(b"\n")
+            })
+        });
+    if divided > 0 {
+        warn(format_args!("{}: the flags select only a part of {divided} atomic batches", source.name()));
+    }
+    outcome
 }

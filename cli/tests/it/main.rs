@@ -1,7 +1,8 @@
 //! Tests that run the built binary. Each test has its own directory.
 #![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
 
-mod backups; // The commands `backup` and `restore`.
+mod backups;
+mod batches; // The commands `backup` and `restore`.
 mod companions; // Commands that start another program.
 mod corrupt; // Helpers that inject faults into journals.
 mod crash; // Kills of `record`: no acknowledged event is lost.

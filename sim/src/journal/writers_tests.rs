@@ -75,7 +75,7 @@ fn run(seed: u64, accounts: usize) -> (u64, u64) {
                 match journal.journal.append_if(Timestamp::default(), &unchanged, &drafts) {
                     Ok(_) => {}
                     Err(ConditionError::Pending { .. } | ConditionError::Unmet(Unmet::Conflict { .. })) => {
-                        conflicts += 1
+                        conflicts += 1;
                     }
                     Err(error) => panic!("seed {seed}: {error}"),
                 }
