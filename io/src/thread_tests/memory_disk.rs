@@ -2,10 +2,11 @@
 //! to another thread.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::panic::resume_unwind;
 use std::sync::{Arc, PoisonError};
 
+use crate::disk::memory::{Contents, InMemory};
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
 use crate::sync::thread::Injected;
 use crate::sync::{Mutex, MutexGuard};
@@ -20,16 +21,16 @@ pub(super) enum Fault {
 
 #[derive(Clone, Default)]
 pub(super) struct MemoryDisk {
+    /// The files as reads show them. They change only while `state` is locked.
+    now: Arc<InMemory>,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
 struct State {
-    files: Vec<Contents>,
-    /// The names in the directory, each with the index of its file in `files`.
-    names: BTreeMap<String, usize>,
+    synced: Vec<Synced>,
     /// The names that survive a power loss.
-    durable_names: BTreeMap<String, usize>,
+    durable_names: BTreeMap<String, Contents>,
     /// The number of directory syncs that have begun, and the newest one that has set `durable_names`. If two
     /// syncs overlap, the older one may end last. It must not undo the newer one.
     syncs_begun: usize,
@@ -47,17 +48,12 @@ struct PlannedFault {
     fault: Fault,
 }
 
-#[derive(Default)]
-struct Contents {
-    now: Vec<u8>,
-    durable: Vec<u8>,
+/// The durable state of a file.
+struct Synced {
+    file: Contents,
+    bytes: Vec<u8>,
     /// Whether a sync failed. The bytes that it did not make durable are lost, even if later syncs succeed.
     lost: bool,
-}
-
-pub(super) struct MemoryFile {
-    index: usize,
-    access: Access,
 }
 
 impl MemoryDisk {
@@ -79,36 +75,31 @@ impl MemoryDisk {
 
     /// Returns whether these bytes would survive a power loss now.
     pub(super) fn is_durable(&self, bytes: &[u8]) -> bool {
-        let state = self.state();
-        let mut durable = state.durable_names.values().map(|index| &state.files[*index].durable);
-        durable.any(|file| file.windows(bytes.len()).any(|window| window == bytes))
+        let files = self.state().durable_files();
+        files.values().any(|file| file.windows(bytes.len()).any(|window| window == bytes))
     }
 
     /// Returns the disk after a power loss that destroys everything that is not durable.
     pub(super) fn after_power_loss(&self) -> Self {
-        let state = self.state();
-        let survive = |contents: &Contents| {
-            let bytes = contents.durable.clone();
-            Contents { now: bytes.clone(), durable: bytes, lost: false }
-        };
-        let left = State {
-            files: state.files.iter().map(survive).collect(),
-            names: state.durable_names.clone(),
-            durable_names: state.durable_names.clone(),
-            ..State::default()
-        };
-        Self { state: Arc::new(Mutex::new(left)) }
+        let (now, mut left) = (InMemory::default(), State::default());
+        for (name, bytes) in self.state().durable_files() {
+            let file = Contents::default();
+            file.bytes().write(0, &bytes);
+            left.synced(&file).bytes = bytes;
+            left.durable_names.insert(name, file);
+        }
+        now.names().clone_from(&left.durable_names);
+        Self { now: Arc::new(now), state: Arc::new(Mutex::new(left)) }
     }
 
     /// Returns the names in the directory, in order.
     pub(super) fn names(&self) -> Vec<String> {
-        self.state().names.keys().cloned().collect()
+        self.locked(|now| now.names().keys().cloned().collect())
     }
 
     /// Returns the size of all files, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let state = self.state();
-        state.names.values().map(|index| state.files[*index].now.len()).sum()
+        self.locked(|now| now.names().values().map(|file| file.bytes().size()).sum())
     }
 
     /// Returns how often the directory was listed.
@@ -117,9 +108,9 @@ impl MemoryDisk {
     }
 
     /// Begins a call on a file. Other threads may run before it, and a planned fault may occur.
-    fn call_on(&self, call: &str, file: &MemoryFile) -> io::Result<MutexGuard<'_, State>> {
-        let named = |(name, index): (&String, &usize)| (*index == file.index).then(|| name.clone());
-        let name = self.state().names.iter().find_map(named);
+    fn call_on(&self, call: &str, file: &DiskFile) -> io::Result<MutexGuard<'_, State>> {
+        let named = |(name, other): (&String, &Contents)| other.is(Contents::of(file)).then(|| name.clone());
+        let name = self.locked(|now| now.names().iter().find_map(named));
         // A removed file has no name, but a reader may still have it open.
         self.call(call, &name.unwrap_or_default())
     }
@@ -149,14 +140,29 @@ impl MemoryDisk {
         }
     }
 
+    /// Looks at the files. Other threads may run before it.
+    fn locked<T>(&self, look: impl FnOnce(&InMemory) -> T) -> T {
+        let _state = self.state();
+        look(&self.now)
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    fn index(&self, name: &str) -> io::Result<usize> {
-        self.names.get(name).copied().ok_or_else(|| ErrorKind::NotFound.into())
+    fn synced(&mut self, file: &Contents) -> &mut Synced {
+        let index = self.synced.iter().position(|synced| synced.file.is(file)).unwrap_or_else(|| {
+            self.synced.push(Synced { file: file.clone(), bytes: Vec::new(), lost: false });
+            self.synced.len() - 1
+        });
+        &mut self.synced[index]
+    }
+
+    fn durable_files(&mut self) -> BTreeMap<String, Vec<u8>> {
+        let names = self.durable_names.clone();
+        names.into_iter().map(|(name, file)| (name, self.synced(&file).bytes.clone())).collect()
     }
 }
 
@@ -164,111 +170,70 @@ impl Disk for MemoryDisk {
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut state = self.call("list", "")?;
         state.lists += 1;
-        let entry = |(name, index): (&String, &usize)| Entry {
-            name: name.clone(),
-            len: state.files[*index].now.len() as u64,
-            is_file: true,
-        };
-        Ok(state.names.iter().map(entry).collect())
+        self.now.list()
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {
-        let mut state = self.call("create", name)?;
-        if state.names.contains_key(name) {
-            return Err(ErrorKind::AlreadyExists.into());
-        }
-        let index = state.files.len();
-        state.files.push(Contents::default());
-        state.names.insert(name.to_string(), index);
-        Ok(DiskFile::new(MemoryFile { index, access: Access::ReadWrite }))
+        self.call("create", name).and_then(|_state| self.now.create(name))
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
-        Ok(DiskFile::new(MemoryFile { index: self.call("open", name)?.index(name)?, access }))
+        self.call("open", name).and_then(|_state| self.now.open(name, access))
     }
 
     fn len(&self, file: &DiskFile) -> io::Result<u64> {
-        let file = file.get::<MemoryFile>();
-        Ok(self.call_on("len", file)?.files[file.index].now.len() as u64)
+        self.call_on("len", file).and_then(|_state| self.now.len(file))
     }
 
     fn look_up(&self, name: &str, file: &DiskFile) -> io::Result<Option<Named>> {
-        let file = file.get::<MemoryFile>();
-        let state = self.state();
-        let is_same = state.names.get(name) == Some(&file.index);
-        let len = state.files[file.index].now.len() as u64;
-        Ok(is_same.then_some(Named { len, is_linked: false }))
+        self.locked(|now| now.look_up(name, file))
     }
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let file = file.get::<MemoryFile>();
-        let state = self.call_on("read", file)?;
-        let from = usize::try_from(offset).unwrap();
-        let bytes = state.files[file.index].now.get(from..).unwrap_or_default();
-        let n = bytes.len().min(buffer.len());
-        buffer[..n].copy_from_slice(&bytes[..n]);
-        Ok(n)
+        self.call_on("read", file).and_then(|_state| self.now.read_at(file, offset, buffer))
     }
 
     fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
-        let file = file.get::<MemoryFile>();
-        assert_eq!(file.access, Access::ReadWrite);
-        let mut state = self.call_on("write", file)?;
-        let from = usize::try_from(offset).unwrap();
-        let bytes = &mut state.files[file.index].now;
-        if bytes.len() < from + data.len() {
-            bytes.resize(from + data.len(), 0);
-        }
-        bytes[from..from + data.len()].copy_from_slice(data);
-        Ok(data.len())
+        let _state = self.call_on("write", file)?;
+        Ok(self.now.write_at(file, offset, data).expect("the file is open for writing"))
     }
 
     /// Makes only those bytes durable that were written before the sync began.
     fn sync(&self, file: &DiskFile) -> io::Result<()> {
-        let file = file.get::<MemoryFile>();
-        let covered = self.state().files[file.index].now.clone();
+        let contents = Contents::of(file);
+        let covered = self.locked(|_| contents.bytes().copy(0..usize::MAX));
         match self.call_on("sync", file) {
             Ok(mut state) => {
-                let contents = &mut state.files[file.index];
-                if !contents.lost {
-                    contents.durable = covered;
+                let synced = state.synced(contents);
+                if !synced.lost {
+                    synced.bytes = covered;
                 }
                 Ok(())
             }
             Err(error) => {
-                self.state().files[file.index].lost = true;
+                self.state().synced(contents).lost = true;
                 Err(error)
             }
         }
     }
 
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {
-        let file = file.get::<MemoryFile>();
-        let len = usize::try_from(len).unwrap();
-        self.call_on("set_len", file)?.files[file.index].now.resize(len, 0);
-        Ok(())
+        self.call_on("set_len", file).and_then(|_state| self.now.set_len(file, len))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.call("rename", from)?;
-        let index = state.index(from)?;
-        state.names.remove(from);
-        state.names.insert(to.to_string(), index);
-        Ok(())
+        self.call("rename", from).and_then(|_state| self.now.rename(from, to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut state = self.call("remove", name)?;
-        state.index(name)?;
-        state.names.remove(name);
-        Ok(())
+        self.call("remove", name).and_then(|_state| self.now.remove(name))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
         let (covered, sync) = {
             let mut state = self.state();
             state.syncs_begun += 1;
-            (state.names.clone(), state.syncs_begun)
+            (self.now.names().clone(), state.syncs_begun)
         };
         let mut state = self.call("sync_directory", "")?;
         if sync > state.newest_sync {
