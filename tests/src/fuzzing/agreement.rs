@@ -8,7 +8,7 @@ use strandline::core::{
     JournalName, Listing, OpaqueRecord, Output, ReadRequest, ReadUpTo, RecordFraming, RecoveryError,
     RecoveryPolicy, Refusal, Report, ScanOptions, SegmentId, Seq, Timestamp, Verdict,
 };
-use strandline::{Disk, Performer, ReadStep, Target, files_of, inspect_at_rest, recover};
+use strandline::{Disk, Follower, Performer, ReadStep, Target, files_of, inspect_at_rest, recover};
 use strandline_sim::disk::{SimDisk, Survivors};
 
 use super::plain::Owned;
@@ -211,6 +211,7 @@ fn inspect<F: Known>(
 ) -> Report {
     let target = if settings.bare { Target::File(BARE.to_owned()) } else { Target::Journal(name()) };
     let options = ScanOptions { policy: settings.policy, ..ScanOptions::default() };
+    follow::<F>(disk.simulated(), &target, expected);
     let found = bounded(disk, files, || {
         inspect_at_rest::<F>(disk.clone(), target, options).expect("the journal exists")
     });
@@ -241,6 +242,30 @@ fn inspect<F: Known>(
     let mut report = found.report;
     report.first = Seq::new(stated);
     report
+}
+
+/// Checks that a follower skips nothing silently, and returns the records of a sound journal up to its end.
+fn follow<F: Known>(disk: &SimDisk, target: &Target, expected: &Expected) {
+    let follower = Follower::<F>::on(Arc::new(disk.clone()), target.clone(), Seq::ZERO, ReadUpTo::Written);
+    let (mut follower, mut found) = (follower.expect("the journal exists"), Vec::new());
+    let last = loop {
+        let next = follower.next_seq();
+        match follower.next_batch(Some(std::time::Duration::ZERO)) {
+            Ok(ReadStep::Records(batch)) => {
+                assert!((next..=next.max(F::FIRST_SEQ)).contains(&batch.first()), "records were skipped");
+                found.extend(batch.records().map(F::own));
+            }
+            Ok(ReadStep::Trimmed { first }) => {
+                assert!(first > next);
+                found.clear();
+            }
+            last => break last,
+        }
+    };
+    if expected.verdict == PlainVerdict::Sound {
+        assert!(last.is_ok(), "{last:?}");
+        assert!(expected.records.ends_with(&found) && found.ends_with(&kept(expected)), "{found:?}");
+    }
 }
 
 fn check_report(report: &Report, expected: &Expected) {
