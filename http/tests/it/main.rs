@@ -12,3 +12,4 @@ mod operating; // Requests of operators.
 mod publishing; // Publishing events.
 mod restoring; // Subscribers of a bus that was restored from a backup.
 mod server; // Helpers: a server for each test, and a plain client.
+mod wrapping; // Backends of other programs.
