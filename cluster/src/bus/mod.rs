@@ -143,8 +143,9 @@ impl ReplicatedBus {
     }
 
     /// Publishes an atomic batch: every node stores all events with adjacent numbers, or none. The node takes
-    /// the events at this call. The future returns their numbers when they are durable on this node. If they are
-    /// CloudEvents that any node has published before as adjacent events, it returns the numbers that they have.
+    /// the events at this call. The future returns their numbers when they are durable on this node. If they
+    /// are CloudEvents that any node has published before as adjacent events, it returns the numbers that
+    /// they have.
     ///
     /// # Errors
     /// Returns [`AppendError::Unsupported`] while another node runs a release without batches. After
@@ -156,12 +157,13 @@ impl ReplicatedBus {
         self.publish_batch(events, None)
     }
 
-    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if the condition holds for the
-    /// events of all nodes. The repetition of a published batch is not a conflict.
+    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if the condition holds for
+    /// the events of all nodes. The repetition of a published batch is not a conflict.
     ///
     /// # Errors
     /// Returns [`AppendError::Conflict`] when this node can read an event that breaks the condition, and
-    /// [`AppendError::Undecidable`] if it cannot check the condition. Other errors are those of `publish_atomic`.
+    /// [`AppendError::Undecidable`] if it cannot check the condition. Other errors are those of
+    /// `publish_atomic`.
     pub fn publish_if(
         &self,
         condition: &strandline::Condition,

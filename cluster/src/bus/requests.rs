@@ -35,7 +35,8 @@ pub(super) enum Change {
     Confirm(Seq),
 }
 
-/// Answers the publisher of an event or a batch with the first number. The events count as waiting until this is dropped.
+/// Answers the publisher of an event or a batch with the first number. The events count as waiting until this
+/// is dropped.
 pub(super) struct EventAnswer {
     pub(super) sender: Option<oneshot::Sender<Result<Seq, BatchError>>>,
     pub(super) deadline: Instant,

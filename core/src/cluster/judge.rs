@@ -64,7 +64,8 @@ impl<'a> Judge<'a> {
         self.next = self.next.next();
     }
 
-    /// Judges a batch. `is_current` states whether an append of this node has succeeded since it got the batch.
+    /// Judges a batch. `is_current` states whether an append of this node has succeeded since it got the
+    /// batch.
     pub(super) fn rule(&self, condition: Option<&Condition>, is_current: bool) -> Ruling {
         if let Some(node) = &self.older_node {
             return Ruling::Refuse(BatchRefused::OlderNode(node.clone()));

@@ -120,7 +120,8 @@ impl BusMember {
         }
     }
 
-    /// Takes the report of a node, and whether it [states](super::Health::states_batches) that it reads batches.
+    /// Takes the report of a node, and whether it [states](super::Health::states_batches) that it reads
+    /// batches.
     pub fn handle_features(&mut self, now: Monotonic, status: &Status, reads_batches: bool) {
         if status.node != self.replica.node {
             self.replica.support.hear(now, status, reads_batches);
@@ -157,8 +158,8 @@ impl BusMember {
         self.newest
     }
 
-    /// Publishes an [encoded](super::encode_batch) atomic batch, if the condition holds at its place in the log.
-    /// The first number that is reported for the token is that of the first event.
+    /// Publishes an [encoded](super::encode_batch) atomic batch, if the condition holds at its place in the
+    /// log. The first number that is reported for the token is that of the first event.
     pub fn publish_batch(&mut self, events: Vec<Bytes>, condition: Option<Condition>) -> Token {
         let is_unread =
             condition.as_ref().is_some_and(|it| it.after() >= self.replica.log_end().next_command);
@@ -182,8 +183,8 @@ impl BusMember {
                 .for_each(|(event, number)| judge.add_read(Seq::new(number), event));
         }
         for (token, outcome) in self.replica.fill_block(now, Some(judge)) {
-            // The client will read the event that the answer names, probably from this node. A journal has only
-            // whole batches, so the first event of a repeated one is enough.
+            // The client will read the event that the answer names, probably from this node. A journal has
+            // only whole batches, so the first event of a repeated one is enough.
             let end = match outcome {
                 Ok(seq) | Err(BatchRefused::Unmet(Unmet::Conflict { seq })) => seq.next(),
                 Err(_) => Seq::ZERO,

@@ -54,22 +54,22 @@ impl Client {
         }
     }
 
-    /// Publishes CloudEvents in JSON as one atomic batch: the bus stores all of them with adjacent numbers, or
-    /// none. Waits until they are durable, and returns their numbers. If the answer is lost, the client sends
-    /// the batch again, and the server stores it only once.
+    /// Publishes CloudEvents in JSON as one atomic batch: the bus stores all of them with adjacent numbers,
+    /// or none. Waits until they are durable, and returns their numbers. If the answer is lost, the client
+    /// sends the batch again, and the server stores it only once.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the batch or does not answer. A server or a cluster
     /// without atomic batches refuses it. After [`Connection`](ClientError::Connection) or
-    /// [`Http`](ClientError::Http), the whole batch may have been published. Send the same events again to find
-    /// out.
+    /// [`Http`](ClientError::Http), the whole batch may have been published. Send the same events again to
+    /// find out.
     pub async fn publish_atomic(&self, events: &[impl AsRef<str> + Sync]) -> Result<Range<u64>, ClientError> {
         self.post_batch("/v1/events?atomic=true", batch_body(events)).await
     }
 
-    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if no event of `sources` has a
-    /// higher number than `unchanged_after`. If `sources` is empty, the server checks the sources of `events`.
-    /// A repetition of a stored batch returns its numbers, and is not a conflict.
+    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if no event of `sources` has
+    /// a higher number than `unchanged_after`. If `sources` is empty, the server checks the sources of
+    /// `events`. A repetition of a stored batch returns its numbers, and is not a conflict.
     ///
     /// ```no_run
     /// use strandline_http::client::{Client, ClientError};
@@ -86,7 +86,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// Returns [`ClientError::Conflict`] if there is such an event. Other errors are those of `publish_atomic`.
+    /// Returns [`ClientError::Conflict`] if there is such an event. Other errors are those of
+    /// `publish_atomic`.
     pub async fn publish_if(
         &self,
         sources: &[&str],

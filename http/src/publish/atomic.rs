@@ -20,8 +20,8 @@ pub enum BatchError {
     /// The bus refused the batch, or could not store it.
     #[error(transparent)]
     Append(#[from] AppendError),
-    /// An event has the source and the `id` of a retained event, or of an earlier one in the batch. The batch as
-    /// a whole is not a repetition.
+    /// An event has the source and the `id` of a retained event, or of an earlier one in the batch. The batch
+    /// as a whole is not a repetition.
     #[error(
         "event {index} of the batch, counted from 0, has the source and id of another event, but the batch as a whole was not published before; give each new event its own id"
     )]

@@ -48,8 +48,8 @@ enum State {
     Durable(Seq),
     /// The event was accepted, but is not durable yet.
     InFlight(Outcome),
-    /// The event is in an atomic batch that may still be refused. Another request with this event waits, and then
-    /// looks again, because the reason for the refusal may not apply to it.
+    /// The event is in an atomic batch that may still be refused. Another request with this event waits, and
+    /// then looks again, because the reason for the refusal may not apply to it.
     Undecided(Decided),
 }
 
@@ -114,8 +114,8 @@ impl Published {
         Ok(Arc::new(Self { known: Mutex::new(known) }))
     }
 
-    /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is full,
-    /// the journal can roll back (discard) an accepted event. The bus then refuses the later events.
+    /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is
+    /// full, the journal can roll back (discard) an accepted event. The bus then refuses the later events.
     ///
     /// Returns a future if the caller has to wait for it, and then call this again.
     pub(super) fn publish<S: Backend>(
@@ -150,8 +150,8 @@ impl Published {
         None
     }
 
-    /// Publishes events as one atomic batch. A repetition is recognised before the condition is checked, so that
-    /// it does not conflict with itself.
+    /// Publishes events as one atomic batch. A repetition is recognised before the condition is checked, so
+    /// that it does not conflict with itself.
     pub(super) fn publish_atomic<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
@@ -193,7 +193,8 @@ impl Published {
         Attempt::Submitted(self.record_batch(&mut known, stored, new.collect()))
     }
 
-    /// Waits for the outcome of a batch in a new task, so that it is recorded even if the request is cancelled.
+    /// Waits for the outcome of a batch in a new task, so that it is recorded even if the request is
+    /// cancelled.
     fn record_batch(
         self: &Arc<Self>,
         known: &mut Known,

@@ -1,5 +1,5 @@
-//! A publisher that sends its events and batches in order. It repeats each one until it has an answer, even after a
-//! restart.
+//! A publisher that sends its events and batches in order. It repeats each one until it has an answer, even
+//! after a restart.
 
 use std::cell::Cell;
 use std::ops::Range;

@@ -13,7 +13,30 @@ use crate::cluster::scenario::{Fault, Operation};
 /// The fewest records that a trim keeps of those that a node has applied.
 const KEPT: u64 = 100;
 
+/// The longest time for which a kill waits for a record with several events, in milliseconds.
+const DOOMED_FOR: u64 = 500;
+
+/// A kill that waits until its node records several events. A kill at a random time rarely hits a batch.
+pub(super) struct Doomed {
+    node: usize,
+    for_ms: u64,
+    latest: u64,
+}
+
 impl BusWorld<'_> {
+    /// Carries out the kill that waits, if its time has come. It lapses if the operator has begun meanwhile.
+    pub(super) fn kill_doomed(&mut self) {
+        let is_due = |doomed: &mut Doomed| {
+            let records_several =
+                self.nodes[doomed.node].work.front().is_some_and(|it| it.block.events.len() > 1);
+            records_several || self.schedule.now >= doomed.latest
+        };
+        if let Some(Doomed { node, for_ms, .. }) = self.doomed.take_if(is_due).filter(|_| !self.is_operating)
+        {
+            self.kill(node, for_ms);
+        }
+    }
+
     pub(super) fn inject(&mut self, fault: Fault) -> Result<(), String> {
         let now = self.schedule.now;
         let is_well = !self.log.is_down()
@@ -31,6 +54,9 @@ impl BusWorld<'_> {
         let appends = |node: &BusNode| node.member.as_ref().is_some_and(|member| member.replica.appends());
         let busy = self.nodes.iter().position(appends).unwrap_or_default();
         match fault {
+            Fault::Kill { node, for_ms } if self.doomed.is_none() && self.random.random() => {
+                self.doomed = Some(Doomed { node, for_ms, latest: now + DOOMED_FOR });
+            }
             Fault::Kill { node, for_ms } => self.kill(node, for_ms),
             Fault::KillLeader { for_ms } => self.kill(busy, for_ms),
             Fault::Freeze { node, for_ms } => self.nodes[node].frozen_until = now + for_ms,

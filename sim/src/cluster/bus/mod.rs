@@ -18,6 +18,7 @@ use strandline_core::cluster::{
 
 use self::batches::Outcomes;
 use self::clients::{Subscriber, Waiting};
+use self::faults::Doomed;
 use self::node::BusNode;
 use super::ClusterStatistics;
 use super::client::Client;
@@ -51,6 +52,7 @@ pub(super) struct BusWorld<'a> {
     operated: BTreeMap<Box<str>, u64>,
     /// Whether the operator waits until all nodes have joined. No other fault begins meanwhile.
     is_operating: bool,
+    doomed: Option<Doomed>,
     /// The last time at which the log answered.
     answered_at: u64,
     pub(super) statistics: ClusterStatistics,
@@ -122,6 +124,7 @@ impl<'a> BusWorld<'a> {
             waiting: BTreeMap::new(),
             operated: BTreeMap::new(),
             is_operating: true,
+            doomed: None,
             answered_at: 0,
             statistics: ClusterStatistics::default(),
             trace,
@@ -157,6 +160,7 @@ impl<'a> BusWorld<'a> {
     pub(super) fn run(&mut self, end: u64) -> Result<(), String> {
         while let Some(event) = self.schedule.next(end) {
             self.handle(event)?;
+            self.kill_doomed();
             self.nodes.iter_mut().try_for_each(BusNode::check_batches)?;
         }
         Ok(())
