@@ -2,8 +2,10 @@
 # Builds a release from the history, and lets it write tests/releases/data/RELEASE.
 #
 #   tests/releases/write/run.sh COMMIT      all but 249e39d need nats-server, and the ports 24001 to 24009
+#   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
 set -euo pipefail
 release=$1
+program=${2:-}
 here=$(cd "$(dirname "$0")" && pwd)
 data=$here/../data/$release
 [ ! -e "$data" ] || { echo "$data exists, and the data of a release never changes" >&2; exit 2; }
@@ -16,8 +18,8 @@ build() (
   mkdir -p "$work/source/cli/src/bin"
   git -C "$here/../../.." archive "$release" | tar -x -m -C "$work/source"
   cd "$work/source"
-  if [ "$release" = 249e39d ]; then
-    cp "$here/$release.rs" cli/src/bin/write-release.rs
+  if [ "$release" = 249e39d ] || [ -n "$program" ]; then
+    cp "$here/${program:-$release}.rs" cli/src/bin/write-release.rs
     cargo build -q --locked -p strandline-cli
   else
     install -D "$here/25d379c.rs" examples/src/bin/write-release.rs
@@ -119,11 +121,8 @@ describe() {
   [[ $release = 249e39d || $1 != session ]] || show "$exchange" replay-check "$1" --json --archive "$1"
 }
 
-build
-mkdir "$work/data"
-cd "$work/data"
-{
-  write-release
+# Writes the directories that need the command line.
+others() {
   events 1 60 | strandline record recorded --segment-size 4KiB
   killed_bus
   if [ "$release" = 249e39d ]; then
@@ -132,8 +131,25 @@ cd "$work/data"
     strandline backup session --to session-backup
     cluster
   fi
-} >/dev/null
-for directory in */; do describe "${directory%/}" >"${directory%/}.txt"; done
+}
+
+# Removes the end of the last record of both journals.
+tear() {
+  for journal in event-journal records; do
+    truncate -s -3 "$(printf '%s\n' "$1/$journal"-*.seg | tail -n 1)"
+  done
+}
+
+build
+mkdir "$work/data"
+cd "$work/data"
+write-release
+[ -n "$program" ] || others >/dev/null
+[ "$program" != batches ] || tear torn-batch
+for directory in */; do
+  # `cat` fails on a torn tail.
+  [ "$directory" = torn-batch/ ] || describe "${directory%/}" >"${directory%/}.txt"
+done
 find . -name .lock -delete
 find . -type f -printf '%P\n' | sort | xargs sha256sum >../SHA256SUMS
 mv ../SHA256SUMS .

@@ -11,7 +11,7 @@ pub(crate) fn programs(release: &str) -> std::path::PathBuf {
     Path::new(&all).join(release)
 }
 
-fn with_clients(release: &str) -> Place {
+pub(crate) fn with_clients(release: &str) -> Place {
     let place = Place::new();
     std::os::unix::fs::symlink(programs(release).join("strandline"), place.programs.join("old")).unwrap();
     place

@@ -1,6 +1,7 @@
 //! The two promises of `docs/upgrading.md`.
 #![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
 
+mod batches; // The stored atomic batches.
 mod clients; // The released `pub` and `sub` with this server.
 mod cluster; // The stored records of clusters.
 mod guides; // The programs of the released guides.

@@ -1,0 +1,88 @@
+//! The stored directories of format version 3 keep their atomic batches, and older releases refuse them.
+
+use std::fs;
+
+use strandline::{Config, Directory, Journal, Seq, Verdict};
+use strandline_core::{EventDraft, EventFraming, Framing, RecordFraming};
+
+use crate::clients::with_clients;
+use crate::place::{Place, RELEASES, files, json_lines};
+use crate::stored::WRITER_OF_BATCHES;
+
+/// The lengths of the batches that `write/batches.rs` appends.
+const LENGTHS: [u64; 10] = [1, 1, 2, 3, 1, 4, 2, 1, 2, 3];
+
+fn assert_continues<F: Framing>(directory: &Directory, name: &str, is_torn: bool, draft: F::Draft<'_>) {
+    let (journal, report) = Journal::<F>::open_with(directory, name, Config::default()).unwrap();
+    assert_eq!(matches!(report.verdict, Verdict::TornTail(_)), is_torn, "{report:?}");
+    let end = report.first.get() + LENGTHS[..LENGTHS.len() - usize::from(is_torn)].iter().sum::<u64>();
+    assert_eq!(journal.append_atomic(&[draft, draft]).unwrap(), Seq::new(end)..Seq::new(end + 2));
+    journal.close().unwrap();
+}
+
+#[test]
+fn journals_with_batches_continue_after_their_last_whole_batch() {
+    let place = Place::with_data(WRITER_OF_BATCHES);
+    for name in ["version-3", "version-2-to-3", "torn-batch"] {
+        let (directory, is_torn) = (Directory::open(place.path(name)).unwrap(), name == "torn-batch");
+        assert_continues::<RecordFraming>(&directory, "records", is_torn, b"new");
+        assert_continues::<EventFraming>(
+            &directory,
+            "event-journal",
+            is_torn,
+            EventDraft::new("t", "/", b"1"),
+        );
+        place.run(&format!("strandline verify {name}"));
+    }
+}
+
+#[test]
+fn a_copy_ends_only_between_stored_batches() {
+    let (place, mut end) = (Place::with_data(WRITER_OF_BATCHES), 0);
+    place.run("strandline backup version-2-to-3 --to backup");
+    for len in LENGTHS {
+        for last in end + 1..=end + len {
+            place.run(&format!("strandline restore backup --to copy-{last} --until {last}"));
+            let copied =
+                json_lines(&place.run(&format!("strandline cat copy-{last} --journal event-journal")));
+            assert_eq!(copied.len() as u64, if last == end + len { last } else { end });
+        }
+        end += len;
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of the releases: .ci/release"]
+fn releases_refuse_version_3_and_change_no_segment() {
+    let data = Place::with_data(WRITER_OF_BATCHES);
+    for release in RELEASES {
+        for stored in ["version-3", "version-2-to-3", "torn-batch"] {
+            // A bus writes both framings. Each journal in turn gets the stored segments.
+            for (from, to) in [("event-journal", "event-journal"), ("records", "subscriptions")] {
+                let place = with_clients(release);
+                place.feed("old record bus", "1\n");
+                let path = |file: &str| place.path("bus").join(file);
+                for file in files(&path("")).iter().filter(|file| file.starts_with(to)) {
+                    fs::remove_file(path(file)).unwrap();
+                }
+                let segments = || files(&path("")).into_iter().filter(|file| file.contains(".seg"));
+                for file in
+                    files(&data.path(stored)).iter().filter(|file| file.starts_with(&format!("{from}-")))
+                {
+                    fs::copy(data.path(stored).join(file), path(&file.replace(from, to))).unwrap();
+                }
+                let contents =
+                    || Vec::from_iter(segments().map(|file| (fs::read(path(&file)).unwrap(), file)));
+                let before = contents();
+                let (cat, verify) = (format!("cat bus --journal {to}"), format!("verify bus --journal {to}"));
+                for command in [&cat, &verify, "compact bus --max-size 1MiB"] {
+                    let output = place.output(&format!("old {command}"), "");
+                    let text =
+                        String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+                    assert!(!output.status.success() && text.contains("version 3"), "{command}: {output:?}");
+                    assert_eq!(contents(), before, "{release} {command}");
+                }
+            }
+        }
+    }
+}
