@@ -92,6 +92,12 @@ impl Search {
 
     /// Searches one more piece, which begins at `base`.
     pub(super) fn feed<F: Framing>(&mut self, piece: &[u8], base: u64) {
+        // Preallocated zeros contain no mark, and only the first block of them is evidence.
+        if self.first_zero_block.is_some() && self.last_non_zero < Some(base) && is_zero(piece) {
+            self.zeros_to = self.zeros_to.max(base + piece.len() as u64);
+            self.marks_to = base + (piece.len() + 1).saturating_sub(F::MARK_LEN) as u64;
+            return;
+        }
         self.search_zeros(piece, base);
         self.search_marks::<F>(piece, base);
         if let Some(tail) = self.unmarked.as_mut().filter(|_| self.last_non_zero >= Some(base)) {
