@@ -402,8 +402,10 @@ impl View<EventFraming> {
     ) -> impl DoubleEndedIterator<Item = (&SegmentView, &EventIndex)> {
         let begin = self.segments.partition_point(|segment| segment.end() <= from);
         let end = self.segments.partition_point(|segment| segment.first() < to).max(begin);
-        self.segments.range(begin..end).filter(|segment| !segment.is_empty()).filter_map(|segment| {
-            let events = segment.events();
+        self.segments.range(begin..end).filter(|segment| !segment.is_empty()).filter_map(move |segment| {
+            // A scan that starts inside a segment has not indexed the events before its start.
+            let is_covered = segment.unindexed().end <= from.max(self.first).max(segment.first);
+            let events = segment.events.as_deref().filter(|_| is_covered);
             assert!(events.is_some(), "the view has no index of events");
             Some((segment, events?))
         })
