@@ -88,7 +88,7 @@ impl Condition {
     /// Returns the reason if the condition does not hold, or cannot be checked.
     #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
-        let (from, end) = (self.after.next(), events.written_end());
+        let (from, end) = (self.after.next().max(events.origin()), events.written_end());
         if self.after > end.previous() {
             return Err(Unmet::PastEnd { last: end.previous() });
         }
@@ -99,10 +99,7 @@ impl Condition {
         if let Some(found) = events.last_match(&self.filter, from, end) {
             return Err(Unmet::Conflict { seq: found.seq });
         }
-        let mut known_from = events.first().max(from);
-        while let Some(lost) = events.first_lost(known_from, end) {
-            known_from = lost.end;
-        }
+        let known_from = events.last_lost(from, end).map_or(events.first(), |lost| lost.end);
         if known_from > from { Err(Unmet::Unknown { through: known_from.previous() }) } else { Ok(()) }
     }
 }

@@ -208,6 +208,8 @@ fn numbers_before_the_configured_start_are_not_trimmed_history() {
     assert_eq!(load(&open(&disk, config())), trimmed(500), "an import can begin with any number");
     let journal = open(&disk, starting(500));
     assert_eq!(load(&journal), Ok(3));
+    let is_new = Condition::unchanged(source("new"), Seq::ZERO);
+    assert_eq!(is_new.check(&journal.view()), Ok(()));
     journal.trim_to(Seq::new(503)).unwrap();
     assert_eq!(load(&journal), trimmed(503));
     drop(journal);
