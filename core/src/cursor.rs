@@ -133,6 +133,8 @@ pub struct Cursor<F: Framing> {
     need: usize,
     /// Whether to read a single event, because a longer read failed.
     reads_one: bool,
+    /// Whether to return the records of an atomic batch that precede a corrupt one.
+    divides_corrupt: bool,
     ready: Option<Batch<F>>,
     framing: PhantomData<fn() -> F>,
 }
@@ -168,9 +170,17 @@ impl<F: Framing> Cursor<F> {
             pending_read: None,
             need: 0,
             reads_one: false,
+            divides_corrupt: false,
             ready: None,
             framing: PhantomData,
         }
+    }
+
+    /// Creates a cursor for a caller that reports each corrupt record, and continues after it.
+    pub(crate) const fn reporting_corrupt(from: Seq) -> Self {
+        let mut cursor = Self::new(from, ReadUpTo::Durable);
+        cursor.divides_corrupt = true;
+        cursor
     }
 
     /// Whether a read is outstanding.
@@ -346,22 +356,22 @@ impl<F: Framing> Cursor<F> {
                     position += len;
                 }
                 Front::Whole { len, frame: Frame::Mark(_) } => position += len,
-                // The records before this frame are valid. The next read starts here and fails.
-                _ if seq > self.next && !matches!(found, Front::Incomplete { .. }) => break,
-                Front::Whole { .. } | Front::Unreadable => return Err(damaged),
-                Front::Incomplete { need } => {
-                    let end = read.place.offset + position as u64 + need as u64;
-                    if end > read.segment_bytes && seq > self.next {
-                        break;
-                    }
-                    if end > read.segment_bytes {
-                        return Err(damaged);
-                    }
+                Front::Incomplete { need }
+                    if read.place.offset + (position + need) as u64 <= read.segment_bytes =>
+                {
                     self.need = if position == 0 { need } else { 0 };
                     if let Some(batch) = unfinished.filter(|_| seq > self.next) {
                         // Leave the atomic batch to the next read. If it is the first one, that read is longer.
                         self.need = (position - batch.1 + need).saturating_mul(2);
                         (seq, position) = batch;
+                    }
+                    break;
+                }
+                // The records before this frame, or before its atomic batch, are valid. The next read fails.
+                Front::Whole { .. } | Front::Unreadable | Front::Incomplete { .. } => {
+                    (seq, position) = unfinished.filter(|_| !self.divides_corrupt).unwrap_or((seq, position));
+                    if seq <= self.next {
+                        return Err(damaged);
                     }
                     break;
                 }

@@ -4,7 +4,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use crate::cursor::{Cursor, CursorStep, ReadError, ReadUpTo};
+use crate::cursor::{Cursor, CursorStep, ReadError};
 use crate::framing::Batch;
 use crate::index::ReadSpan;
 use crate::{EventFraming, Filter, IoCause, IoFailure, ReadRequest, SegmentView, Seq, View};
@@ -34,12 +34,12 @@ pub(super) enum EventStep {
 impl EventCursor {
     /// Creates the cursor of a subscriber, which starts with the event `from`.
     pub(super) const fn new(from: Seq) -> Self {
-        Self { cursor: Cursor::new(from, ReadUpTo::Durable), corrupt: None, span: ReadSpan::REPLAY }
+        Self { cursor: Cursor::reporting_corrupt(from), corrupt: None, span: ReadSpan::REPLAY }
     }
 
     /// Creates the cursor of a query, whose caller may stop after a few events.
     pub(super) const fn for_query(from: Seq) -> Self {
-        Self { cursor: Cursor::new(from, ReadUpTo::Durable), corrupt: None, span: ReadSpan::QUERY }
+        Self { cursor: Cursor::reporting_corrupt(from), corrupt: None, span: ReadSpan::QUERY }
     }
 
     /// Returns the first event that was neither returned nor reported as corrupt.

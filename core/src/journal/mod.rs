@@ -156,9 +156,11 @@ impl<F: Framing> Journal<F> {
     }
 
     /// Requests that all records accepted so far become durable, under any sync policy. The request is
-    /// complete when an [`Output::Durable`] covers [`last_commit`](Self::last_commit).
+    /// complete when an [`Output::Durable`] covers the newest commit that was not rolled back.
     pub fn request_sync(&mut self) {
-        self.sync_after = Some(self.queue.last_id());
+        // The newest commit may have been rolled back, and will then never be written.
+        let has_unwritten = self.next > self.view.written_end();
+        self.sync_after = Some(if has_unwritten { self.queue.last_id() } else { self.written_commit });
     }
 
     /// Trims every durable record before `seq`. Readers see the new start at once. Segment files that contain

@@ -72,6 +72,10 @@ impl<F: Framing> Journal<F> {
         let commit = self.queue.last_id().max(rollback.commit);
         self.queue.clear();
         self.next = rollback.first;
+        // If the first atomic batch got no segment, the journal stays readable for older releases.
+        if self.layout.has_batches() && !self.active.layout.has_batches() {
+            self.layout = F::layout(self.config.version);
+        }
         if self.active.preallocation == Preallocation::Idle {
             self.active.preallocation = Preallocation::Disabled;
         }

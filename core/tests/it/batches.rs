@@ -2,9 +2,9 @@
 
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{
-    AppendError, Condition, ConditionError, Config, DraftError, EventDraft, EventFraming, Filter, Framing,
-    Journal, Output, ReadUpTo, RecordFraming, RecoveryPolicy, ScanOptions, SegmentId, Seq, SyncPolicy, Unmet,
-    Verdict, Verify,
+    AppendError, Condition, ConditionError, Config, Cursor, CursorStep, DraftError, EventDraft, EventFraming,
+    Filter, Framing, Journal, Output, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, ScanOptions,
+    SegmentId, Seq, SyncPolicy, Unmet, Verdict, Verify,
 };
 
 use crate::disk::{Disk, answer, at, close, drain, open, read_from, scan, scan_all, small, take_one};
@@ -208,4 +208,43 @@ fn a_condition_over_unknown_events_is_refused() {
     assert_eq!((append_if(journal, "/a", 1), append_if(journal, "/a", 3)), (unknown(3), Ok(4)));
     let mut without_index = open::<EventFraming>(disk, small(2)).unwrap().0;
     assert_eq!(append_if(&mut without_index, "/c", 1), unknown(3));
+}
+
+#[test]
+fn a_cursor_returns_no_part_of_a_batch_that_has_become_corrupt() {
+    let mut disk = Disk::default();
+    let (_, end) = two_batches::<EventFraming>(&mut disk, event("/a"));
+    let view = scan_all::<EventFraming>(&disk).0;
+    disk.last_file()[end - 1] ^= 1;
+    let (mut cursor, mut returned) = (Cursor::new(Seq::new(1), ReadUpTo::Written), 0);
+    let error = loop {
+        match cursor.poll(&view) {
+            CursorStep::Records(batch) => returned += batch.len(),
+            CursorStep::Read(read) => {
+                let bytes = disk.slice(read.segment, read.offset, read.len).to_vec();
+                if let Err(error) = cursor.handle_read(Ok(bytes.into())) {
+                    break error;
+                }
+            }
+            other => panic!("{other:?}"),
+        }
+    };
+    assert!(matches!(error, ReadError::Corrupt { expected, .. } if expected.get() == 6), "{error}");
+    assert_eq!(returned, 3);
+}
+
+#[test]
+fn a_first_batch_without_room_changes_no_version_and_delays_no_sync() {
+    let disk = &mut Disk::default();
+    let config = Config { sync: SyncPolicy::Never, segments_bytes_max: 500, ..small(2) };
+    let (mut journal, _) = open::<RecordFraming>(disk, config).unwrap();
+    let commit = journal.append(at(1), b"a").unwrap().commit;
+    drain(&mut journal, disk);
+    journal.append_atomic(at(1), &[&[0; 300][..]; 2]).unwrap();
+    assert!(matches!(drain(&mut journal, disk)[..], [Output::RolledBack { .. }]));
+    journal.request_sync();
+    assert_eq!(drain(&mut journal, disk), [Output::Durable { end: Seq::new(1), commit }]);
+    journal.append(at(1), b"b").unwrap();
+    close(journal, disk);
+    assert_eq!(versions::<RecordFraming>(disk), [2]);
 }
