@@ -45,9 +45,14 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         print_range::<EventFraming, _>(&source, &filter, &flags.range, &mut out, |selected, out| {
             let len = selected.records.len();
             divided += u64::from(len > 0 && !selected.is_whole);
+            let ends = selected.records.first().zip(selected.records.last());
+            let start = ends
+                .filter(|(first, last)| first.seq.until(last.seq) >= len as u64)
+                .map(|(first, _)| first.seq.get());
             (1..).zip(selected.records).try_for_each(|(place, event)| {
                 let mut exported = ExportedEvent::new(event);
                 exported.batch = (len > 1).then_some((place, len));
+                exported.batch_start = start;
                 serde_json::to_writer(&mut *out, &exported)?;
                 out.write_all(b"\n")
             })

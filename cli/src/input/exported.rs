@@ -30,6 +30,9 @@ pub(crate) struct ExportedEvent<'a> {
     /// The place of the event in its atomic batch, and the length of the batch: `[1,2]` is the first of two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) batch: Option<(usize, usize)>,
+    /// The number of the first event of the batch. Present only if the numbers of its events have gaps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) batch_start: Option<u64>,
     /// A payload that is JSON, with its original text.
     #[serde(default, borrow, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
@@ -66,6 +69,7 @@ impl<'a> ExportedEvent<'a> {
             event_type: event.event_type.into(),
             source: event.source.into(),
             batch: None,
+            batch_start: None,
             data,
             text: text.map(Into::into),
             data_base64: is_binary.then(|| BASE64_STANDARD.encode(event.payload).into()),

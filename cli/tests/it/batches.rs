@@ -50,8 +50,9 @@ fn export_and_import_keep_batches() {
     let exported = place.run("export", &[]);
     let places = json!([null, [1, 3], [2, 3], [3, 3], [1, 3], [2, 3], [3, 3], [1, 3], [2, 3], [3, 3]]);
     assert_eq!(member(exported.succeeds(), "batch"), places);
-    for _ in 0..2 {
-        other.feed("import", &[], exported.text().as_bytes()).succeeds();
+    for count in [10, 0] {
+        let imported = other.feed("import", &[], exported.text().as_bytes());
+        assert_eq!((imported.code, member(&imported, "count")), (0, json!([count])));
         assert_eq!(other.run("export", &[]).text(), exported.text());
     }
     assert_eq!(member(&place.run("export", &["--limit", "2"]), "sequence"), json!([1, 2, 3, 4]));
@@ -133,4 +134,37 @@ fn salvage_brings_back_no_part_of_a_torn_batch() {
     let salvaged = place.run("salvage", &["--to", &to("crashed")]);
     assert_eq!((salvaged.code, member(&salvaged, "last")), (0, json!([7])), "{}", salvaged.err);
     assert!(salvaged.err.contains("left out records 8 to 9"), "{}", salvaged.err);
+}
+
+#[test]
+fn import_joins_no_parts_of_two_batches() {
+    let place = ledger();
+    for (flags, missing, left) in [(&[][..], 2..5, 4), (&["--source", "/0", "--source", "/2"], 2..4, 3)] {
+        let (exported, other) = (place.run("export", flags), Place::new());
+        let mut lines = exported.lines();
+        lines.drain(missing);
+        let rejected = other.sibling("rejected");
+        let flags = ["--renumber", "--salvage", rejected.to_str().unwrap()];
+        let imported = other.feed("import", &flags, lines.join("\n").as_bytes());
+        assert_eq!((imported.code, member(&imported, "count")), (1, json!([left])), "{imported:?}");
+    }
+}
+
+#[test]
+fn doctor_names_the_whole_batch() {
+    let place = ledger();
+    damage(&place, "event 06", |bytes, at| bytes[at..at + 5].fill(b'x'));
+    let found = place.run("doctor", &[]);
+    assert!(found.text().contains("records 5 to 7"), "{}", found.text());
+    // The file ends exactly after event 9, with or without preallocated zeros.
+    for zeros in [0, 1_000] {
+        let place = ledger();
+        damage(&place, "event 09", |bytes, at| {
+            bytes.truncate(at + "event 09\"".len());
+            bytes.resize(bytes.len() + zeros, 0);
+        });
+        fs::remove_file(place.path("event-journal.manifest")).unwrap();
+        let found = place.run("doctor", &[]);
+        assert!(found.text().contains("a crash interrupted a write"), "{}", found.text());
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use strandline_core::copy::WholeBatches;
 use strandline_core::{
     Cause, CorrectedBit, EventFraming, Framing, FramingKind, InvalidBytes, InvalidRange, IoFailure,
     RecordFraming, SalvagedSegment, Seq, cause_of_missing, wrong_header,
@@ -22,7 +23,7 @@ pub struct Problem {
     pub file: String,
     /// The offset of the first affected byte.
     pub offset: u64,
-    /// The records that cannot be read. The range is empty if no record is lost.
+    /// The records that cannot be read, with the others of their atomic batches. The range is empty if no record is lost.
     pub lost: Range<Seq>,
     /// The evidence for the problem.
     pub evidence: Evidence,
@@ -101,9 +102,11 @@ impl<'a> Examination<'a> {
         let mut problems = Vec::new();
         // Each invalid range, with the number of the first record after it.
         let mut ranges: Vec<(InvalidRange, Option<Seq>)> = Vec::new();
-        let found = self.salvage.read::<F, InspectError>(file, |found| {
+        let mut batches = WholeBatches::new(file.first());
+        let (mut found, search) = self.salvage.read_frames::<F, InspectError>(file, |found, frame| {
             match found {
                 Salvaged::Record(record) => {
+                    batches.push::<F>(frame);
                     if let Some((_, next @ None)) = ranges.last_mut() {
                         *next = Some(F::seq(record));
                     }
@@ -126,26 +129,33 @@ impl<'a> Examination<'a> {
             }
             Ok(())
         })?;
+        let records_end = found.end;
+        let partial = batches.finish(&mut found, search.proven_end());
+        let has_open_batch = partial.last().is_some_and(|last| last.end == records_end);
+        if has_open_batch && ranges.last().is_none_or(|(_, next)| next.is_some()) {
+            let (from, to) = (file.len, file.len);
+            ranges.push((
+                InvalidRange { from, to, expected: records_end, cut_short: true, is_zero: false },
+                None,
+            ));
+        }
         let is_valid = found.records + found.marks > 0;
         if is_valid {
             self.compare_with_previous(file);
         }
         problems.extend(self.check_head::<F>(file, found)?);
         for (range, next) in ranges {
-            if self.is_clean_end(file, range) {
+            if self.is_clean_end(file, range) && !has_open_batch {
                 continue;
             }
-            let cause = self.cause_of(file, range, found)?;
-            let lost = range.expected..next.unwrap_or(found.end).max(range.expected);
-            let evidence = Evidence::Invalid(range);
-            // Unreadable bytes count as zeros, so they are also in an invalid range. Report them only once.
-            let known = problems.iter_mut().find(|known| {
-                known.cause == Cause::UnreadableDisk && (range.from..range.to).contains(&known.offset)
-            });
-            match known {
-                Some(known) => known.lost = lost,
-                None => problems.push(Problem { lost, ..Problem::new(cause, file, range.from, evidence) }),
-            }
+            let lost = with_batches(range.expected..next.unwrap_or(found.end).max(range.expected), &partial);
+            let problem = Problem::new(
+                self.cause_of(file, range, found, lost.start)?,
+                file,
+                range.from,
+                Evidence::Invalid(range),
+            );
+            add_invalid(&mut problems, Problem { lost, ..problem }, range);
         }
         problems.sort_by_key(|problem| problem.offset);
         let reaches_end = |problem: &Problem| match problem.evidence {
@@ -222,13 +232,31 @@ impl<'a> Examination<'a> {
         file: &SalvageFile,
         range: InvalidRange,
         found: SalvagedSegment,
+        first_lost: Seq,
     ) -> Result<Cause, InspectError> {
         let len = usize::try_from((range.to - range.from).min(EVIDENCE_BYTES)).unwrap_or_default();
         let bytes = self.salvage.bytes(file, range.from, len)?;
         let is_last = self.salvage.files().last() == Some(file);
-        let is_unproven_tail = is_last && range.to >= file.len && found.end <= range.expected;
+        let is_unproven_tail = is_last && range.to >= file.len && found.end <= first_lost;
         let is_foreign = found.records + found.marks == 0 && !file.has_magic;
         Ok(InvalidBytes { range, bytes: &bytes, is_foreign, is_unproven_tail }.cause())
+    }
+}
+
+/// Adds the valid records that are lost with the others of their atomic batches.
+fn with_batches(lost: Range<Seq>, partial: &[Range<Seq>]) -> Range<Seq> {
+    let touching = partial.iter().filter(|valid| valid.end >= lost.start && valid.start <= lost.end);
+    touching.fold(lost.clone(), |all, valid| all.start.min(valid.start)..all.end.max(valid.end))
+}
+
+/// Adds the problem of an invalid range. Unreadable bytes count as zeros, so they may have reported it already.
+fn add_invalid(problems: &mut Vec<Problem>, problem: Problem, range: InvalidRange) {
+    let is_same = |known: &&mut Problem| {
+        known.cause == Cause::UnreadableDisk && (range.from..range.to).contains(&known.offset)
+    };
+    match problems.iter_mut().find(is_same) {
+        Some(known) => known.lost = problem.lost,
+        None => problems.push(problem),
     }
 }
 

@@ -31,7 +31,7 @@ impl OpenBatch {
     pub(super) fn end_before(&mut self, next: Option<&Imported>) -> Option<Refused> {
         let last = self.events.last()?;
         let (place, len) = last.batch;
-        if next.is_some_and(|next| next.batch == (place + 1, len) && next.sequence > last.sequence) {
+        if next.is_some_and(|next| next.batch == (place + 1, len) && next.batch_start == last.batch_start) {
             return None;
         }
         Some(

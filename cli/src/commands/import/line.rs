@@ -19,6 +19,8 @@ pub(crate) struct Imported {
     pub(crate) sequence: Option<u64>,
     /// The place of the event in its atomic batch, starting with 1, and the length of the batch.
     pub(crate) batch: (usize, usize),
+    /// The number of the first event of the batch, which tells it from other batches.
+    pub(crate) batch_start: u64,
     pub(crate) event: OwnedDraft,
 }
 
@@ -35,22 +37,26 @@ impl Fields {
         // Serde would also read an array as the members of an exported event.
         let is_object = line.trim_ascii_start().starts_with(b"{");
         let may_be_exported = is_object && self.type_member.is_none() && self.time_member.is_none();
-        let (sequence, batch, event) = match serde_json::from_slice::<ExportedEvent<'_>>(line) {
+        let (sequence, (batch, batch_start), event) = match serde_json::from_slice::<ExportedEvent<'_>>(line)
+        {
             Ok(exported) if may_be_exported => {
                 let payload = exported.payload().ok_or(NOT_EXPORTED)?;
                 let event = OwnedDraft::new(exported.draft(&payload).ok_or(NOT_EXPORTED)?);
                 let batch =
                     Some(exported.batch.unwrap_or((1, 1))).filter(|(place, len)| (1..=*len).contains(place));
-                (Some(exported.sequence), batch.ok_or(NOT_EXPORTED)?, event)
+                let batch = batch.ok_or(NOT_EXPORTED)?;
+                let start =
+                    exported.batch_start.unwrap_or(exported.sequence.wrapping_sub(batch.0 as u64 - 1));
+                (Some(exported.sequence), (batch, start), event)
             }
             _ => match self.parse_other(number, line)? {
                 Some(_) if may_be_exported && is_like_exported(line) => return Err(NOT_EXPORTED.into()),
-                Some(event) => (None, (1, 1), event),
+                Some(event) => (None, ((1, 1), 0), event),
                 None => return Ok(None),
             },
         };
         EventFraming::measure(event.as_draft(), PAYLOAD_BYTES_MAX).map_err(|error| error.to_string())?;
-        Ok(Some(Imported { line: number, sequence, batch, event }))
+        Ok(Some(Imported { line: number, sequence, batch, batch_start, event }))
     }
 
     /// Returns the event of a line that `export` has not written.
