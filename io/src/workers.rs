@@ -34,6 +34,8 @@ struct Queue {
     threads: usize,
     /// The number of threads that wait for work.
     idle: usize,
+    /// The work that waits for its turn. `None` if no worker is assigned to such work.
+    in_turn: Option<VecDeque<Work>>,
 }
 
 /// The future result of work that a worker does. The work is done even if this is dropped.
@@ -50,6 +52,21 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Returns work for a worker, and the job that gets its result.
+fn with_job<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> (Work, Job<T>) {
+    let progress = Arc::new(Mutex::new(Progress { result: None, waker: None }));
+    let job = Job { progress: Arc::clone(&progress) };
+    let work = Box::new(move || {
+        let result = catch_unwind(AssertUnwindSafe(work));
+        let mut progress = lock(&progress);
+        progress.result = Some(result);
+        let waker = progress.waker.take();
+        drop(progress);
+        waker.into_iter().for_each(Waker::wake);
+    });
+    (work, job)
+}
+
 impl Workers {
     /// Passes `work` to a worker. If it panics, so does the task that polls the job. The caller must hold no
     /// lock: if there is no worker and the system cannot start one, the calling thread does the work.
@@ -57,17 +74,36 @@ impl Workers {
         self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Job<T> {
-        let progress = Arc::new(Mutex::new(Progress { result: None, waker: None }));
-        let job = Job { progress: Arc::clone(&progress) };
-        self.push(Box::new(move || {
-            let result = catch_unwind(AssertUnwindSafe(work));
-            let mut progress = lock(&progress);
-            progress.result = Some(result);
-            let waker = progress.waker.take();
-            drop(progress);
-            waker.into_iter().for_each(Waker::wake);
-        }));
+        let (work, job) = with_job(work);
+        self.push(work);
         job
+    }
+
+    /// Works like [`run`](Self::run), but all such work shares one worker. This is for work that would only wait
+    /// for its predecessor.
+    pub(crate) fn run_in_turn<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Job<T> {
+        let ((work, job), mut queue) = (with_job(work), lock(&self.queue));
+        let needs_worker = queue.in_turn.is_none();
+        queue.in_turn.get_or_insert_default().push_back(work);
+        drop(queue);
+        if needs_worker {
+            let workers = Arc::clone(self);
+            self.push(Box::new(move || {
+                while let Some(work) = workers.next_in_turn() {
+                    let _ = catch_unwind(AssertUnwindSafe(work));
+                }
+            }));
+        }
+        job
+    }
+
+    fn next_in_turn(&self) -> Option<Work> {
+        let mut queue = lock(&self.queue);
+        queue.in_turn.take_if(|waiting| waiting.is_empty());
+        queue.in_turn.as_mut()?.pop_front()
     }
 
     fn push(self: &Arc<Self>, work: Work) {

@@ -246,6 +246,25 @@ fn a_worker_builds_a_missing_index_and_collects_a_selection() {
 }
 
 #[test]
+fn appends_that_wait_for_the_index_leave_workers_for_other_calls() {
+    let disk = TestDisk::new();
+    drop(with_old_events(&disk));
+    let directory = Directory::on(disk.clone());
+    let (journal, _) =
+        Journal::<EventFraming>::open_with(&directory, EVENT_JOURNAL, Config::default()).unwrap();
+    let (events, unchanged) =
+        ([draft(b"new")], Condition::unchanged(Filter::all().source("other"), Seq::ZERO));
+    let held = hold_read(&disk);
+    let mut waiting: Vec<_> =
+        (0..8).map(|_| Box::pin(journal.append_if_async(&unchanged, &events))).collect();
+    assert!(waiting.iter_mut().all(|future| is_pending(future.as_mut())));
+    assert_eq!(block_on(journal.collect_async(std::iter::once(Ok(7)))), Ok(vec![7]));
+    // The others do not depend on the task that started the build.
+    drop((waiting.remove(0), held));
+    assert!(waiting.into_iter().map(|future| block_on(future).unwrap().start.get()).eq(4..11));
+}
+
+#[test]
 fn a_task_with_borrowed_events_can_move_between_threads() {
     let disk = TestDisk::new();
     let bus = open(&disk);

@@ -37,7 +37,9 @@ impl<F: Framing> Journal<F> {
     }
 
     /// Collects the results of an iterator over this journal without blocking the thread. A thread of the
-    /// journal runs the iterator, and stops soon after the future is dropped.
+    /// journal runs the iterator, and stops soon after the future is dropped. A journal has four such threads.
+    /// Each selection keeps one of them while a missing index is built, so set
+    /// [`index_events`](crate::Config::index_events) if many tasks select at once.
     ///
     /// ```
     /// use strandline::{EventJournal, Filter, OwnedEvent, ReadError};
@@ -115,7 +117,7 @@ impl EventJournal {
     ) -> Result<Range<Seq>, AppendError> {
         if self.needs_index()? {
             let shared = Arc::clone(self.shared());
-            self.shared().workers.run(move || shared.ensure_index()).await?;
+            self.shared().workers.run_in_turn(move || shared.ensure_index()).await?;
         }
         let append = || self.append_with_ticket(|state| state.append_if(condition, drafts));
         let last = self.append_with_room(append).await?;
