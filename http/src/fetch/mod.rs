@@ -30,7 +30,7 @@ use crate::problem::Problem;
 pub(crate) const BATCH: &str = "application/cloudevents-batch+json";
 
 /// The header with the last number of the requested range that the journal had.
-const LAST_SEEN: &str = "strandline-last-seen";
+pub(crate) const LAST_SEEN: &str = "strandline-last-seen";
 /// The header with the oldest retained event.
 const FIRST: &str = "strandline-first";
 
@@ -103,11 +103,13 @@ pub(crate) async fn answer<S: Backend>(
     if let Some(known) = request.newest_named() {
         backend.confirm(known).await?;
     }
+    // The position of the client is at the end from which it reads.
+    let position = if request.is_backwards { request.newest_named() } else { request.to_query().after };
     let last = backend.last();
     let request = request.before(last.next());
     let mut query = request.to_query();
     let last_seen = query.before.map_or(last, Seq::previous);
-    if followed.zip(query.after).is_some_and(|(followed, after)| !backend.shares_history(followed, after)) {
+    if followed.zip(position).is_some_and(|(followed, seq)| !backend.shares_history(followed, seq)) {
         // The position gets the same gap as one after the last event.
         query.after = Some(Seq::LAST);
     }

@@ -26,7 +26,16 @@ export class EventList {
 
   /** The first number that the last row stands for, or null if no row has one. */
   get oldest() {
-    return [...this.#list.children].findLast((made) => 'from' in made.dataset)?.dataset.from ?? null;
+    return this.#oldestRow()?.dataset.from ?? null;
+  }
+
+  /** The history to which that number belongs, or null if the server has reported none. */
+  get oldestHistory() {
+    return this.#oldestRow()?.dataset.history ?? null;
+  }
+
+  #oldestRow() {
+    return [...this.#list.children].findLast((made) => 'from' in made.dataset);
   }
 
   add(message) {
@@ -104,6 +113,7 @@ function row(message, at) {
   made.classList.toggle('gap', isGap);
   const from = isGap ? members(message.data).get('from') : message.id;
   if (from !== null) made.dataset.from = from;
+  if (message.history) made.dataset.history = message.history;
   return made;
 }
 

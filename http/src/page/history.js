@@ -6,20 +6,22 @@ import { elements, members, string } from './json.js';
 const PAGE_EVENTS = 50;
 
 /**
- * Fetches the last events before a number, or the newest ones if it is null. Returns them as messages of a
- * stream, oldest first, with the number and the history after which a stream continues.
+ * Fetches the last events before a number of a history, or the newest ones if it is null. Returns them as
+ * messages of a stream, oldest first, with the number and the history after which a stream continues.
  */
-export async function fetchLast(filter, before, signal) {
+export async function fetchLast(filter, before, followed, signal) {
   const query = new URLSearchParams(filter);
   query.set('last', PAGE_EVENTS);
   if (before !== null) query.set('before', before);
   const headers = { Accept: 'application/cloudevents-batch+json' };
+  if (followed !== null) headers['Strandline-History'] = followed;
   const response = await request(`v1/events?${query}`, { headers, signal });
+  const history = response.headers.get('Strandline-History');
   return {
-    messages: elements(await response.text()).map(toMessage),
+    messages: elements(await response.text()).map((text) => ({ ...toMessage(text), history })),
     hasOlder: response.headers.has('Link'),
     lastSeen: response.headers.get('Strandline-Last-Seen'),
-    history: response.headers.get('Strandline-History'),
+    history,
   };
 }
 

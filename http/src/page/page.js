@@ -62,7 +62,7 @@ function start(wanted) {
     default:
       // The stream continues exactly where the page ends.
       return async (signal) => {
-        const page = await fetchLast(wanted, null, signal);
+        const page = await fetchLast(wanted, null, null, signal);
         signal.throwIfAborted();
         events.addOlder(page, null);
         return page;
@@ -82,7 +82,7 @@ async function loadOlder() {
   const { signal } = shown.requests;
   const before = events.oldest;
   try {
-    const page = await fetchLast(shown.filter, before, signal);
+    const page = await fetchLast(shown.filter, before, events.oldestHistory, signal);
     if (!signal.aborted) events.addOlder(page, before);
     setText(byId('older-problem'), '');
   } catch (error) {

@@ -113,7 +113,7 @@ export class EventStream {
         if (outer.aborted) return;
         // The history changes only with the id, because the connection can end before the gap arrives.
         if (message.id !== null) this.#history = reported;
-        this.#handle(message);
+        this.#handle({ ...message, history: reported });
       }
       this.#retryMs = Math.min(parser.retry ?? this.#retryMs, WAIT_MS_MAX);
     }

@@ -159,11 +159,21 @@ fn the_page_opens_with_the_newest_events_and_loads_older_ones_without_gaps_or_re
         // New events displace the oldest rows, which can be loaded again. A second click loads no page twice.
         publish(&running, 160);
         shows(page, 1_962, 2_161);
+        page.evaluate(
+            "{ const original = fetch;
+               globalThis.histories = [];
+               globalThis.fetch = (path, options) => {
+                 if (path.includes('before=')) histories.push(new Headers(options.headers).get('Strandline-History'));
+                 return original(path, options);
+               }; }",
+        );
         page.evaluate("[1, 2].forEach(() => document.getElementById('older').click())");
         shows(page, 1_912, 2_161);
         page.click("#older");
         publish(&running, 1);
         shows(page, 1_881, 2_162);
+        let history = running.bus.history().unwrap().to_string();
+        assert_eq!(page.evaluate("histories"), serde_json::json!([history, history, history]));
         let last = page.texts("#events > li:last-child").join("");
         assert!(last.contains("events 1 to 1,880 are missing: retention has dropped them"), "{last}");
         assert_eq!(page.evaluate("document.getElementById('older').hidden"), true);
