@@ -23,7 +23,7 @@ use strandline_core::cluster::{
     BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_batch, encode_event,
 };
 use strandline_core::{DraftError, Monotonic};
-use strandline_http::{BatchError, event_identity};
+use strandline_http::{Backend, BatchError, event_identity};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -158,12 +158,16 @@ impl ReplicatedBus {
     }
 
     /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if the condition holds for
-    /// the events of all nodes. The repetition of a published batch is not a conflict.
+    /// the events of all nodes.
+    ///
+    /// A repeated batch of CloudEvents returns its numbers while this node retains them, and is never a
+    /// conflict. Other events have no `id`. If you repeat those after [`AppendError::Unconfirmed`], the
+    /// conflict may be your own batch, so read the events before you decide again.
     ///
     /// # Errors
     /// Returns [`AppendError::Conflict`] when this node can read an event that breaks the condition, and
-    /// [`AppendError::Undecidable`] if it cannot check the condition. Other errors are those of
-    /// `publish_atomic`.
+    /// [`AppendError::Undecidable`] if it cannot check the condition, or has dropped events after its number.
+    /// An earlier attempt may be among those. Other errors are those of `publish_atomic`.
     pub fn publish_if(
         &self,
         condition: &strandline::Condition,
@@ -184,8 +188,17 @@ impl ReplicatedBus {
             self.submit(len, |answer| Request::Batch(encoded, condition, answer))
         };
         let (receiver, count) = (submit(), events.len() as u64);
+        // The future must not keep the node open.
+        let (node, after) = (Arc::downgrade(&self.shared), condition.map(strandline::Condition::after));
         async move {
-            let first = receiver?.await.map_err(|_| AppendError::Closed)??;
+            let first =
+                receiver?.await.map_err(|_| AppendError::Closed)?.map_err(|error| match node.upgrade() {
+                    Some(node) => error.proven(after, Backend::first(&node.bus)),
+                    None if matches!(error, BatchError::Append(AppendError::Conflict { .. })) => {
+                        AppendError::Closed.into()
+                    }
+                    None => error,
+                })?;
             Ok(first..Seq::new(first.get() + count))
         }
     }

@@ -36,6 +36,21 @@ pub enum BatchError {
     NotImplemented,
 }
 
+impl BatchError {
+    /// Keeps a conflict only if it proves that the batch was never stored. The bus has forgotten the ids of the
+    /// events before `first`, so an earlier attempt may be among them. `after` is the number of the condition.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn proven(self, after: Option<Seq>, first: Seq) -> Self {
+        match (self, after) {
+            (Self::Append(AppendError::Conflict { .. }), Some(after)) if first > after.next() => {
+                AppendError::Undecidable(Unmet::Unknown { through: first.previous() }).into()
+            }
+            _ => self,
+        }
+    }
+}
+
 /// The numbers of a batch, and whether this request has published it.
 pub(super) type Outcome = Result<(Range<Seq>, bool), BatchError>;
 
@@ -94,17 +109,6 @@ impl Atomic {
             )),
             _ => Ok(()),
         }
-    }
-}
-
-/// Reports a conflict only if it proves that the batch was never stored. The bus has forgotten the ids of the
-/// events before `first`, so an earlier attempt may be among them.
-pub(super) fn proven(error: BatchError, after: Option<Seq>, first: Seq) -> BatchError {
-    match (error, after) {
-        (BatchError::Append(AppendError::Conflict { .. }), Some(after)) if first > after.next() => {
-            AppendError::Undecidable(Unmet::Unknown { through: first.previous() }).into()
-        }
-        _ => error,
     }
 }
 

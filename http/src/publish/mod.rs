@@ -150,8 +150,7 @@ impl<S: Backend> Request<S> {
         if let Err(BatchError::Append(error)) = outcome {
             server.count(Some(error), 0, 0);
         }
-        let (numbers, is_new) =
-            outcome.map_err(|error| atomic::proven(error, after, server.backend.first()))?;
+        let (numbers, is_new) = outcome.map_err(|error| error.proven(after, server.backend.first()))?;
         let count = numbers.start.until(numbers.end);
         server.count(None, if is_new { count } else { 0 }, count);
         Ok(((numbers.start.get()..numbers.end.get()).collect(), is_new))
