@@ -5,6 +5,7 @@ use std::io;
 use axum::http::StatusCode;
 
 use super::sse::SseError;
+use crate::Gap;
 
 /// The reason why a request failed or a subscription ended.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +46,12 @@ pub enum ClientError {
         /// The number of an event that breaks the condition.
         sequence: u64,
     },
+    /// [`load`](super::Client::load) found a gap, so events of the entity may be missing.
+    #[error(
+        "the events cannot be loaded completely ({}); rebuild your state from another source, and load the events after it",
+        .0.to_text()
+    )]
+    Incomplete(Gap),
 }
 
 impl From<SseError> for ClientError {
@@ -90,7 +97,11 @@ impl ClientError {
             Self::Refused { status, .. } => {
                 *status == StatusCode::TOO_MANY_REQUESTS || *status == StatusCode::SERVICE_UNAVAILABLE
             }
-            Self::Address { .. } | Self::Answer(_) | Self::Ended | Self::Conflict { .. } => false,
+            Self::Address { .. }
+            | Self::Answer(_)
+            | Self::Ended
+            | Self::Conflict { .. }
+            | Self::Incomplete(_) => false,
         }
     }
 }

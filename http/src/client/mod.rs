@@ -6,6 +6,7 @@ mod abandoned;
 mod backoff;
 mod connect;
 mod error;
+mod load;
 pub(crate) mod missed;
 mod nodes;
 mod operator;
@@ -37,6 +38,7 @@ use tokio::time::timeout;
 use backoff::Backoff;
 pub use connect::{Address, Connect, Connecting};
 pub use error::ClientError;
+pub use load::Unchanged;
 use nodes::{Node, Nodes};
 use route::Route;
 pub use strandline::bus::SubscribeRequest;
@@ -231,7 +233,7 @@ impl Client {
         Request::builder().method(method).uri(format!("{}{path}", self.nodes.list[node].base))
     }
 
-    /// Starts a request for the events after a position in the history `followed`.
+    /// Starts a request, by default `GET`, whose numbers belong to the history `followed`.
     fn request_in(
         &self,
         node: usize,

@@ -7,10 +7,11 @@ use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use strandline_core::HistoryId;
 
 use super::backoff::Backoff;
 use super::route::Failed;
-use super::{Client, ClientError};
+use super::{Client, ClientError, Unchanged};
 
 /// The maximum number of attempts to publish to a single server.
 const TRIES_MAX: u32 = 8;
@@ -38,7 +39,7 @@ impl Client {
     /// published.
     pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
         let body = Bytes::copy_from_slice(event.as_bytes());
-        match self.post_events("/v1/events", "application/cloudevents+json", body).await {
+        match self.post_events("/v1/events", None, "application/cloudevents+json", body).await {
             Ok(Published { sequence }) => Ok(sequence),
             // A refusal of the event itself proves that no node has stored it.
             Err(Failed { last, .. })
@@ -64,21 +65,22 @@ impl Client {
     /// [`Http`](ClientError::Http), the whole batch may have been published. Send the same events again to
     /// find out.
     pub async fn publish_atomic(&self, events: &[impl AsRef<str> + Sync]) -> Result<Range<u64>, ClientError> {
-        self.post_batch("/v1/events?atomic=true", batch_body(events)).await
+        self.post_batch("/v1/events?atomic=true", None, batch_body(events)).await
     }
 
-    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if no event of `sources` has
-    /// a higher number than `unchanged_after`. If `sources` is empty, the server checks the sources of
-    /// `events`. A repetition of a stored batch returns its numbers, and is not a conflict.
+    /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if the condition holds. A
+    /// repetition of a stored batch returns its numbers, and is not a conflict.
     ///
     /// ```no_run
-    /// use strandline_http::client::{Client, ClientError};
+    /// use strandline_http::client::{Client, ClientError, Unchanged};
     ///
     /// # async fn withdraw(client: Client) -> Result<(), ClientError> {
+    /// let (events, unchanged) = client.load(&Unchanged::new(&["/accounts/7"], 0, None)).await?;
+    /// println!("deciding on {} events", events.len());
     /// let debit = r#"{"specversion":"1.0","id":"t-9","source":"/accounts/7","type":"debited","data":30}"#;
-    /// match client.publish_if(&["/accounts/7"], 41, &[debit]).await {
+    /// match client.publish_if(&unchanged, &[debit]).await {
     ///     Ok(numbers) => println!("stored as event {}", numbers.start),
-    ///     Err(ClientError::Conflict { sequence }) => println!("read event {sequence}, and decide again"),
+    ///     Err(ClientError::Conflict { .. }) => println!("call `load(&unchanged)`, and decide again"),
     ///     Err(error) => return Err(error),
     /// }
     /// # Ok(())
@@ -86,24 +88,30 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// Returns [`ClientError::Conflict`] if there is such an event. Other errors are those of
-    /// `publish_atomic`.
+    /// Returns [`ClientError::Conflict`] if an event breaks the condition. The server refuses the batch with
+    /// 410 if it has dropped events after the number, or if the number belongs to another history. Other
+    /// errors are those of `publish_atomic`.
     pub async fn publish_if(
         &self,
-        sources: &[&str],
-        unchanged_after: u64,
+        condition: &Unchanged,
         events: &[impl AsRef<str> + Sync],
     ) -> Result<Range<u64>, ClientError> {
         let query = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(sources.iter().map(|source| ("unchanged_source", source)))
-            .append_pair("unchanged_after", &unchanged_after.to_string())
+            .extend_pairs(condition.sources.iter().map(|source| ("unchanged_source", source)))
+            .append_pair("unchanged_after", &condition.after().to_string())
             .finish();
-        self.post_batch(&format!("/v1/events?atomic=true&{query}"), batch_body(events)).await
+        self.post_batch(&format!("/v1/events?atomic=true&{query}"), condition.history(), batch_body(events))
+            .await
     }
 
     /// The terms are in the query, because every earlier server refuses a parameter that it does not know.
-    async fn post_batch(&self, path: &str, body: Bytes) -> Result<Range<u64>, ClientError> {
-        let answer = self.post_events(path, "application/cloudevents-batch+json", body).await;
+    async fn post_batch(
+        &self,
+        path: &str,
+        history: Option<HistoryId>,
+        body: Bytes,
+    ) -> Result<Range<u64>, ClientError> {
+        let answer = self.post_events(path, history, "application/cloudevents-batch+json", body).await;
         let PublishedBatch { sequences } = answer.map_err(|mut failed| {
             if let ClientError::Refused { detail, .. } = &mut failed.last
                 && detail.starts_with("there is no parameter `atomic`")
@@ -124,11 +132,13 @@ impl Client {
     async fn post_events<T: DeserializeOwned>(
         &self,
         path: &str,
+        history: Option<HistoryId>,
         content_type: &str,
         body: Bytes,
     ) -> Result<T, Failed> {
         let attempt = |node| {
-            let head = self.request(node, Method::POST, path).header(CONTENT_TYPE, content_type);
+            let head =
+                self.request_in(node, history, path).method(Method::POST).header(CONTENT_TYPE, content_type);
             let answer = self.answer(node, head, body.clone());
             async {
                 serde_json::from_slice(&answer.await?).map_err(|error| ClientError::Answer(error.to_string()))

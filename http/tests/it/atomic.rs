@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use strandline::Seq;
-use strandline_http::client::ClientError;
+use strandline_http::client::{ClientError, Unchanged};
 
 use crate::server::{Answer, Running, with_server};
 
@@ -126,9 +126,10 @@ fn of_clients_with_the_same_condition_one_succeeds() {
         assert_eq!(client.publish_atomic(&[event("a0"), event("b0")]).await.unwrap(), 1..3);
         let batches: Vec<_> =
             (1..=8).map(|id| [event(&format!("a{id}")), event(&format!("c{id}"))]).collect();
+        let unchanged = Unchanged::new(&["/a", "/d&e"], 1, None);
         // In the second round, each client repeats its request.
         for _ in 0..2 {
-            let attempts = batches.iter().map(|batch| client.publish_if(&["/a", "/d&e"], 1, batch));
+            let attempts = batches.iter().map(|batch| client.publish_if(&unchanged, batch));
             let (stored, refused): (Vec<_>, Vec<_>) =
                 futures_util::future::join_all(attempts).await.into_iter().partition(Result::is_ok);
             assert!(matches!(&stored[..], [Ok(numbers)] if *numbers == (3..5)), "{stored:?}");
@@ -137,7 +138,7 @@ fn of_clients_with_the_same_condition_one_succeeds() {
                 "{refused:?}"
             );
         }
-        let refused = client.publish_if(&[], 1, &[event("b1")]).await;
+        let refused = client.publish_if(&Unchanged::new(&[], 1, None), &[event("b1")]).await;
         assert!(matches!(refused, Err(ClientError::Conflict { sequence: 2 })), "{refused:?}");
     });
 }

@@ -7,6 +7,7 @@ mod fetching; // Pages of past events.
 mod fetching_last; // Pages of the newest events.
 mod following; // Streams of events, and the client that reads them.
 mod guarding; // Access control and connection limits.
+mod loading; // Loading an entity, and its condition.
 mod observing; // Readiness, failures of the journal, and metrics.
 mod operating; // Requests of operators.
 mod publishing; // Publishing events.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline_http::client::{Client, ClientError};
+use strandline_http::client::{Client, ClientError, Unchanged};
 use tokio::time::{sleep, timeout};
 
 use super::backend::now_ms;
@@ -119,7 +119,9 @@ impl Publisher {
 async fn publish(client: &Client, events: &[Sent]) -> Result<Range<u64>, ClientError> {
     let texts: Vec<_> = events.iter().map(|event| &*event.text).collect();
     match (events[0].unchanged_after, &*texts) {
-        (Some(after), _) => client.publish_if(&[events[0].source], after, &texts).await,
+        (Some(after), _) => {
+            client.publish_if(&Unchanged::new(&[events[0].source], after, None), &texts).await
+        }
         (None, [text]) => client.publish(text).await.map(|number| number..number + 1),
         (None, _) => client.publish_atomic(&texts).await,
     }

@@ -6,7 +6,8 @@ use strandline::bus::Filter;
 use strandline::{AppendError, Condition, DraftError};
 use strandline_cluster::Network as _;
 use strandline_cluster::core::Status;
-use strandline_http::client::ClientError;
+use strandline_core::Unmet;
+use strandline_http::client::{ClientError, Unchanged};
 use strandline_http::{Backend, BatchError};
 
 use super::*;
@@ -38,7 +39,7 @@ async fn compete(buses: &[ReplicatedBus], pairs: u64) {
         writers.spawn(async move {
             while let Some(seen) = Some(bus.last().get()).filter(|seen| *seen < 2 * pairs) {
                 let pair = [0, 1].map(|index| event(&format!("{}/{writer}", seen + index)));
-                match client.publish_if(&[], seen, &pair).await {
+                match client.publish_if(&Unchanged::new(&[], seen, None), &pair).await {
                     Ok(numbers) => assert_eq!(numbers, seen + 1..seen + 3),
                     Err(ClientError::Conflict { sequence }) => {
                         assert!((seen + 1..=bus.last().get()).contains(&sequence));
@@ -91,7 +92,10 @@ fn a_batch_is_recognised_at_another_node() {
         // The server of node b gets to know only one event of the batch.
         let client = serve(&b).await;
         assert_eq!(client.publish(&event("2")).await.unwrap(), 2);
-        assert_eq!(client.publish_if(&[], 0, &["1", "2"].map(event)).await.unwrap(), 1..3);
+        assert_eq!(
+            client.publish_if(&Unchanged::new(&[], 0, None), &["1", "2"].map(event)).await.unwrap(),
+            1..3
+        );
         assert_eq!(batch(&b, "3 2", Some(2)).await, Err(BatchError::Duplicate { index: 1 }));
         assert_eq!(batch(&b, "3", Some(1)).await, Err(AppendError::Conflict { seq: Seq::new(2) }.into()));
         let past_end = batch(&b, "3", Some(3)).await.unwrap_err().to_string();
@@ -104,6 +108,19 @@ fn a_batch_is_recognised_at_another_node() {
         ));
         assert_eq!(batch(&b, "3", Some(2)).await, Ok(3..4));
     });
+}
+
+#[test]
+fn a_batch_that_may_be_trimmed_gets_no_conflict() {
+    let (nodes, runtime) = (Nodes::new(1), Runtime::new().unwrap());
+    let a = nodes.open(0);
+    assert_eq!(runtime.block_on(batch(&a, "1 2", Some(0))), Ok(1..3));
+    assert_eq!(runtime.block_on(publish(&a, "3")), Ok(Seq::new(3)));
+    a.local().trim_to(Seq::new(3)).unwrap();
+    let unknown = AppendError::Undecidable(Unmet::Unknown { through: Seq::new(2) });
+    assert_eq!(runtime.block_on(batch(&a, "4", Some(0))), Err(unknown.into()));
+    let conflict = AppendError::Conflict { seq: Seq::new(3) };
+    assert_eq!(runtime.block_on(batch(&a, "4", Some(2))), Err(conflict.into()));
 }
 
 #[test]

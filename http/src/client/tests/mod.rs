@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Client, ClientError, Received, SubscribeRequest, Subscriber};
+use super::{Client, ClientError, Received, SubscribeRequest, Subscriber, Unchanged};
 use mock::Reply::{self, Events, Json, Problem, Silence, Slow, Status};
 use mock::nodes;
 
@@ -96,9 +96,11 @@ async fn a_refusal_after_a_lost_answer_is_reported_as_uncertain() {
 async fn a_batch_keeps_its_condition_at_the_next_node_and_a_conflict_is_final() {
     let conflict = Problem(409, r#"{"detail":"","conflict":9}"#);
     let (client, [_, b]) = nodes([&[Silence], &[Json(r#"{"sequences":[7,8]}"#)]]);
-    assert_eq!(client.publish_if(&["/a"], 6, &["1", "2"]).await.unwrap(), 7..9);
+    let unchanged = Unchanged::new(&["/a"], 6, "00000000000000ab".parse().ok());
+    assert_eq!(client.publish_if(&unchanged, &["1", "2"]).await.unwrap(), 7..9);
+    assert_eq!(b.count("strandline-history: 00000000000000ab"), 1);
     assert_eq!((b.count("?atomic=true&unchanged_source=%2Fa&unchanged_after=6 "), b.count("[1,2]")), (1, 1));
-    let error = nodes([&[Silence], &[conflict]]).0.publish_if(&[], 6, &["1"]).await.unwrap_err();
+    let error = nodes([&[Silence], &[conflict]]).0.publish_if(&unchanged, &["1"]).await.unwrap_err();
     assert!(matches!(error, ClientError::Conflict { sequence: 9 }), "{error}");
 }
 

@@ -1,0 +1,117 @@
+//! Loads the events of an entity, with the condition under which a decision about them can be published.
+
+use axum::http::header::{ACCEPT, LINK};
+use bytes::Bytes;
+use strandline_core::HistoryId;
+
+use super::missed::{parse_page, read_answer};
+use super::{Client, ClientError, Received};
+use crate::fetch::{BATCH, LAST_SEEN};
+use crate::history;
+
+/// The number of events that a client requests at once.
+const PAGE_EVENTS: usize = 1_000;
+
+/// The condition that some sources have no event after a number. [`Client::load`] returns it, and
+/// [`Client::publish_if`] takes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unchanged {
+    pub(super) sources: Vec<String>,
+    after: u64,
+    history: Option<HistoryId>,
+}
+
+impl Unchanged {
+    /// Requires that no event of `sources` has a higher number than `after`. With 0, they may have no event at
+    /// all. Without sources, `load` reads all events, and `publish_if` checks the sources that it writes.
+    ///
+    /// `history` is the history to which the number belongs. Without it, the server cannot notice that a
+    /// restore has given the number to another event. The number 0 needs none.
+    #[must_use]
+    pub fn new(sources: &[&str], after: u64, history: Option<HistoryId>) -> Self {
+        Self { sources: sources.iter().map(ToString::to_string).collect(), after, history }
+    }
+
+    /// The number up to which the sources were read. Store it with a snapshot.
+    #[must_use]
+    pub const fn after(&self) -> u64 {
+        self.after
+    }
+
+    /// The history to which the number belongs. Store it with the number. A cluster reports none.
+    #[must_use]
+    pub const fn history(&self) -> Option<HistoryId> {
+        self.history
+    }
+}
+
+/// The newest events of a range.
+struct Page {
+    events: Vec<(u64, String)>,
+    has_older: bool,
+    last_seen: u64,
+    history: Option<HistoryId>,
+}
+
+impl Client {
+    /// Reads all events of the sources of `since` after its number. Returns their numbers and their JSON,
+    /// oldest first, and the condition that there is no later one. Pass that condition to
+    /// [`publish_if`](Self::publish_if), which has an example, or to this call to get later events.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Incomplete`] if any event after the number was dropped or cannot be read, or if
+    /// the number belongs to another history. Returns another error if the server refuses the request or does
+    /// not answer.
+    pub async fn load(&self, since: &Unchanged) -> Result<(Vec<(u64, String)>, Unchanged), ClientError> {
+        // The first page fixes the end. A node that is behind waits for the events before it answers the others.
+        let mut page = self.newest_page(since, None, since.history).await?;
+        let now = Unchanged { sources: since.sources.clone(), after: page.last_seen, history: page.history };
+        let (mut newest_first, mut before) = (Vec::new(), u64::MAX);
+        while page.has_older {
+            let oldest = page.events.first().map(|(number, _)| *number).filter(|number| *number < before);
+            before = oldest.ok_or_else(|| ClientError::Answer("a page links to itself".into()))?;
+            newest_first.extend(page.events.into_iter().rev());
+            page = self.newest_page(since, Some(before), now.history).await?;
+        }
+        page.events.extend(newest_first.into_iter().rev());
+        Ok((page.events, now))
+    }
+
+    async fn newest_page(
+        &self,
+        since: &Unchanged,
+        before: Option<u64>,
+        followed: Option<HistoryId>,
+    ) -> Result<Page, ClientError> {
+        let query = form_urlencoded::Serializer::new(String::new())
+            .extend_pairs(before.map(|before| ("before", before.to_string())))
+            .extend_pairs(since.sources.iter().map(|source| ("source", source)))
+            .finish();
+        let path = &format!("/v1/events?last={PAGE_EVENTS}&after={}&{query}", since.after);
+        let attempt = |node| async move {
+            let head = self.request_in(node, followed, path).header(ACCEPT, BATCH);
+            let response = self.send(node, head, Bytes::new()).await?;
+            let headers = response.headers().clone();
+            Ok((headers, read_answer(response).await?))
+        };
+        let (headers, body) = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;
+        let mut events = Vec::new();
+        for received in parse_page(&body)? {
+            match received {
+                Received::Event { sequence, data, .. } => events.push((sequence, data)),
+                Received::Gap(gap) => return Err(ClientError::Incomplete(gap)),
+                Received::AwaitingAck { .. } => {}
+            }
+        }
+        let last_seen = headers.get(LAST_SEEN).and_then(|value| value.to_str().ok()?.parse().ok());
+        let last_seen = last_seen.ok_or_else(|| {
+            ClientError::Answer("a page has no valid `Strandline-Last-Seen`; does a proxy remove it?".into())
+        })?;
+        Ok(Page {
+            events,
+            has_older: headers.contains_key(LINK),
+            last_seen,
+            history: history::read(&headers),
+        })
+    }
+}
