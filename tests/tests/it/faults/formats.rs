@@ -11,8 +11,8 @@ use super::lab::{JOURNAL, Lab, config, file};
 #[test]
 fn fault_145_newer_versions_and_unknown_kinds_are_refused() {
     let lab = Lab::with_commits(config(), &[&[60], &[60]]);
-    lab.edit(&file(0), |bytes| bytes[4] = 3);
-    assert!(matches!(lab.refusal(config()), Refusal::UnsupportedVersion { version: 3, .. }));
+    lab.edit(&file(0), |bytes| bytes[4] = 4);
+    assert!(matches!(lab.refusal(config()), Refusal::UnsupportedVersion { version: 4, .. }));
 
     // A record with an unknown flag in its length. A later mark proves that the record was durable.
     let lab = Lab::with_commits(config(), &[&[60], &[60], &[60]]);
