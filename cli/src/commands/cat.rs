@@ -18,7 +18,7 @@ use crate::output::verdict::report_verdict;
 /// Events are printed as {"sequence","time","domain","type","source","data"}. For a CloudEvent, "data"
 /// contains the data of the CloudEvent, and "attributes" its other attributes. Opaque records, which are only
 /// bytes, are printed as {"seq","payload"}, with the payload in Base64. "payload_utf8" repeats a payload that
-/// is text.
+/// is text. To copy events, use `export`, which also keeps atomic batches.
 ///
 /// Every record is verified before it is printed. A corrupt journal is printed up to the corruption. The
 /// command changes nothing, and works while another process writes to the journal. It then also prints

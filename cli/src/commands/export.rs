@@ -58,7 +58,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             })
         });
     if divided > 0 {
-        warn(format_args!("{}: the flags select only a part of {divided} atomic batches", source.name()));
+        warn(format_args!(
+            "{}: atomic batches of which the flags select only a part: {divided}",
+            source.name()
+        ));
     }
     outcome
 }

@@ -68,7 +68,7 @@ fn export_says_if_it_divides_a_batch() {
     ] {
         let exported = place.run("export", flags);
         assert_eq!(member(&exported, "batch"), places);
-        assert!(exported.err.contains("only a part of 1 atomic"), "{}", exported.err);
+        assert!(exported.err.contains("only a part: 1"), "{}", exported.err);
     }
 }
 
