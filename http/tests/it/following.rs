@@ -538,11 +538,19 @@ fn a_stream_with_ack_auto_ends_so_that_the_client_reports_its_position() {
             let query = "subscription=auto&ack=auto&last_sequence=0";
             let request =
                 format!("GET /v1/events?{query} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+            // A blocking task stops the paused clock, which would run ahead while the bus waits for its disk.
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || released.recv());
             far.write_all(request.as_bytes()).await.unwrap();
             let began = Instant::now();
+            let mut start = Vec::new();
+            while !start.ends_with(b"id: 1\n") {
+                start.push(far.read_u8().await.unwrap());
+            }
+            drop(release);
             let mut text = String::new();
             far.read_to_string(&mut text).await.unwrap();
-            assert!(text.contains("id: 1\n") && text.contains("retry: 50\n\n"), "{text}");
+            assert!(text.contains("retry: 50\n\n"), "{text}");
             assert_eq!(began.elapsed().as_secs(), 30);
         };
         server.serve(One(Some(near)), ConnectionLimits::default(), follows).await.unwrap();
