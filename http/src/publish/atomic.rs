@@ -23,7 +23,7 @@ pub enum BatchError {
     /// An event has the source and the `id` of a retained event, or of an earlier one in the batch. The batch
     /// as a whole is not a repetition.
     #[error(
-        "event {index} of the batch, counted from 0, has the source and id of another event, but the batch as a whole was not published before; give each new event its own id"
+        "event {index} of the batch, counted from 0, has the source and id of an earlier event in this batch or in the bus, and the batch is not a repetition; give each new event its own id"
     )]
     Duplicate {
         /// The position of the event in the batch, counted from 0.
