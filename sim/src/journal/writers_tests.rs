@@ -1,11 +1,13 @@
 //! Eight writers read accounts and append with conditions, between any two effects of the journal.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use rand::Rng;
 use strandline_core::bus::{EventQuery, Found};
 use strandline_core::{
-    Condition, ConditionError, Config, EventDraft, EventFraming, Filter, Seq, SyncPolicy, Timestamp, Unmet,
+    Completion, Condition, ConditionError, Config, Effect, EffectId, EventDraft, EventFraming, Filter,
+    Output, Seq, SyncPolicy, Timestamp, Unmet,
 };
 
 use super::driven::Driven;
@@ -41,10 +43,22 @@ fn version(journal: &Driven<EventFraming>, account: &str) -> u64 {
     count
 }
 
+/// Performs the oldest outstanding effect, and takes the next ones. They stay outstanding while the writers act.
+fn advance(driven: &mut Driven<EventFraming>, outstanding: &mut VecDeque<(EffectId, Effect)>) {
+    if let Some((id, effect)) = outstanding.pop_front() {
+        driven.journal.handle_completion(Completion { id, result: driven.performer.perform(&effect) });
+    }
+    while let Some(output) = driven.journal.poll_output() {
+        if let Output::Effect { id, effect } = output {
+            outstanding.push_back((id, effect));
+        }
+    }
+}
+
 /// Returns the number of stored batches and of conflicts.
 fn run(seed: u64, accounts: usize) -> (u64, u64) {
     let (rng, mut disk) = (&mut rng(seed, Stream::Order), SimDisk::from_state(DiskState::new(64)));
-    let mut journal = open(&disk, seed);
+    let (mut journal, mut outstanding) = (open(&disk, seed), VecDeque::new());
     let (mut loaded, mut conflicts) = ([None::<(u64, Seq)>; WRITERS], 0);
     let account = |writer: usize| format!("/accounts/{}", writer % accounts);
     for _ in 0..600 {
@@ -53,12 +67,13 @@ fn run(seed: u64, accounts: usize) -> (u64, u64) {
                 let mut state = disk.state().power_loss(Survivors::Random(seed));
                 state.lift_limit();
                 disk = disk.restarted(state);
+                outstanding.clear();
                 (journal, loaded) = (open(&disk, seed), [None; WRITERS]);
             }
-            1 => disk.set_capacity(Some(disk.state().allocated_bytes() + 100)),
-            2..8 => disk.set_capacity(None),
+            1..4 => disk.set_capacity(Some(disk.state().allocated_bytes() + 100)),
+            4..8 => disk.set_capacity(None),
             8..12 => journal.journal.request_sync(),
-            12..50 => drop(journal.step().unwrap()),
+            12..50 => advance(&mut journal, &mut outstanding),
             turn => {
                 let writer = turn as usize % WRITERS;
                 let (account, view) = (account(writer), journal.journal.view());
@@ -83,13 +98,16 @@ fn run(seed: u64, accounts: usize) -> (u64, u64) {
         }
     }
     disk.set_capacity(None);
+    while !outstanding.is_empty() {
+        advance(&mut journal, &mut outstanding);
+    }
     journal.close().unwrap();
     ((0..accounts).map(|writer| version(&journal, &account(writer)) / 2).sum(), conflicts)
 }
 
 #[test]
 fn eight_writers_on_one_account_never_append_on_stale_state() {
-    for seed in 0..40 {
+    for seed in 0..100 {
         let (stored, conflicts) = run(seed, 1);
         assert!(stored > 5 && conflicts > 20, "seed {seed}: {stored} batches, {conflicts} conflicts");
     }
