@@ -52,6 +52,9 @@ pub enum ClientError {
         .0.to_text()
     )]
     Incomplete(Gap),
+    /// A load names no source, so no condition could cover its events.
+    #[error("no source is named; pass the sources to load to `Unchanged::new`")]
+    NoSources,
 }
 
 impl From<SseError> for ClientError {
@@ -100,6 +103,7 @@ impl ClientError {
             Self::Address { .. }
             | Self::Answer(_)
             | Self::Ended
+            | Self::NoSources
             | Self::Conflict { .. }
             | Self::Incomplete(_) => false,
         }

@@ -23,7 +23,7 @@ pub struct Unchanged {
 
 impl Unchanged {
     /// Requires that no event of `sources` has a higher number than `after`. With 0, they may have no event at
-    /// all. Without sources, `load` reads all events, and `publish_if` checks the sources that it writes.
+    /// all. Without sources, `load` fails, and `publish_if` checks the sources that it writes.
     ///
     /// `history` is the history to which the number belongs. Without it, the server cannot notice that a
     /// restore has given the number to another event. The number 0 needs none.
@@ -63,6 +63,9 @@ impl Client {
     /// the number belongs to another history. Returns another error if the server refuses the request or does
     /// not answer.
     pub async fn load(&self, since: &Unchanged) -> Result<(Vec<(u64, String)>, Unchanged), ClientError> {
+        if since.sources.is_empty() {
+            return Err(ClientError::NoSources);
+        }
         // The first page fixes the end. A node that is behind waits for the events before it answers the others.
         let mut page = self.newest_page(since, None, since.history).await?;
         let now = Unchanged { sources: since.sources.clone(), after: page.last_seen, history: page.history };

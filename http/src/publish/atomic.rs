@@ -97,16 +97,21 @@ impl Atomic {
         self.condition.as_ref().map(Condition::after)
     }
 
-    /// Refuses a condition whose number belongs to other events, because the bus was restored since.
+    /// Refuses a condition from another history. Even if the numbers are the same, a salvage may have lost events
+    /// on which the client has decided.
     pub(super) fn check_history(&self, backend: &impl Backend, headers: &HeaderMap) -> Result<(), Problem> {
         let Some(after) = self.after() else { return Ok(()) };
+        let is_other =
+            |history| after > Seq::ZERO && backend.history().is_some_and(|current| current != history);
         match history::followed(headers, None, KNOWN)? {
-            Some(history) if !backend.shares_history(history, after) => Err(Problem::new(
-                StatusCode::GONE,
-                format!(
-                    "the events up to {after} differ from those in the history {history}, because the bus was restored or replaced; read the events again"
-                ),
-            )),
+            Some(history) if is_other(history) || !backend.shares_history(history, after) => {
+                Err(Problem::new(
+                    StatusCode::GONE,
+                    format!(
+                        "the events up to {after} may differ from those in the history {history}, because the bus was restored, salvaged or replaced; read the events again"
+                    ),
+                ))
+            }
             _ => Ok(()),
         }
     }

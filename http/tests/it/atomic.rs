@@ -142,3 +142,26 @@ fn of_clients_with_the_same_condition_one_succeeds() {
         assert!(matches!(refused, Err(ClientError::Conflict { sequence: 2 })), "{refused:?}");
     });
 }
+
+#[test]
+fn a_condition_from_before_a_copy_is_refused_although_its_number_is_shared() {
+    with_server(|running| async move {
+        assert_stored(&post(&running, "atomic=true", "a1 a2").await, 201, &[1, 2]);
+        let load = Unchanged::new(&["/a"], 0, None);
+        let (_, before) = running.client().load(&load).await.unwrap();
+        let backup = tempfile::tempdir().unwrap();
+        running.bus.backup(backup.path()).unwrap();
+        let restore = |path: &std::path::Path| {
+            std::fs::remove_dir_all(path).unwrap();
+            strandline::restore_directory(backup.path(), path, None).unwrap();
+        };
+        let running = running.restart_after(restore).await;
+        let client = running.client();
+        let refused = client.publish_if(&before, &[event("a3")]).await.unwrap_err();
+        assert!(refused.to_string().contains("may differ"), "{refused}");
+        let (_, again) = client.load(&load).await.unwrap();
+        client.publish_if(&again, &[event("a3")]).await.unwrap();
+        let everything = client.load(&Unchanged::new(&[], 0, None)).await;
+        assert!(matches!(everything, Err(ClientError::NoSources)), "{everything:?}");
+    });
+}
