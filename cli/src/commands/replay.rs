@@ -13,7 +13,7 @@ use strandline_core::{Event, EventFraming, Filter, Framing as _, ReadUpTo, Seq, 
 use crate::input::filter_flags::{FilterFlags, TimeFlags};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
-use crate::output::records::{Format, print};
+use crate::output::records::{Format, print, warn_of_lost};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 use strandline_http::Gap;
@@ -126,6 +126,9 @@ impl Settings {
         out: &mut impl Write,
     ) -> Result<Outcome, Failure> {
         let (view, filter) = (&inspection.view, &self.filter);
+        if let Some(lost) = view.first_lost(missed.start, missed.end).filter(|_| !filter.is_all()) {
+            warn_of_lost(lost.start);
+        }
         let (Some(first), Some(last)) = (
             view.first_match(filter, missed.start, missed.end),
             view.last_match(filter, missed.start, missed.end),

@@ -19,7 +19,11 @@ pub(crate) struct LockFlags {
 impl LockFlags {
     /// Opens a directory for writing.
     pub(crate) fn open(self, path: &Path) -> Result<Directory, Failure> {
-        let advice = if self.wait.is_some() { "use a longer --wait" } else { "wait for it with --wait 10s" };
+        let advice = if self.wait.is_some() {
+            "use a longer --wait; if a server has it open, use `strandline pub`"
+        } else {
+            "wait for it with --wait 10s"
+        };
         Directory::open_waiting(path, Duration::from_millis(self.wait.unwrap_or(0))).map_err(|error| {
             match error {
                 DirectoryError::Locked { .. } => Failure::cannot_run(anyhow::anyhow!("{error}, or {advice}")),

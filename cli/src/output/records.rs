@@ -2,16 +2,20 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
+use std::sync::Once;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use strandline_core::{Event, EventFraming, Filter, Framing, OpaqueRecord, RecordFraming, Timestamp};
+use strandline_core::{
+    Event, EventFraming, Filter, Framing, LOST_TYPE, OpaqueRecord, RecordFraming, Seq, Timestamp,
+};
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
 use crate::input::units::EPOCH;
+use crate::outcome::warn;
 
 /// The size of the buffer for standard output.
 pub(crate) const OUTPUT_BUFFER_BYTES: usize = 64 * 1024;
@@ -129,8 +133,22 @@ impl Printable for EventFraming {
     }
 
     fn matches(event: Event<'_>, filter: &Filter) -> bool {
-        filter.matches(&event)
+        let is_match = filter.matches(&event);
+        if !is_match && event.event_type == LOST_TYPE {
+            warn_of_lost(event.seq);
+        }
+        is_match
     }
+}
+
+/// Reports the first placeholder that a filter hides. The lost event may have matched.
+pub(crate) fn warn_of_lost(seq: Seq) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        warn(format_args!(
+            "event {seq} is lost, and may have matched; list all lost events with --type {LOST_TYPE}"
+        ));
+    });
 }
 
 impl Body<'_> {
@@ -197,8 +215,6 @@ impl Printable for RecordFraming {
 
 #[cfg(test)]
 mod tests {
-    use strandline_core::Seq;
-
     use super::*;
 
     fn line(payload: &[u8], ms: i64) -> String {

@@ -116,6 +116,11 @@ fn salvage_loses_a_whole_batch_with_any_of_its_events() {
         );
         let places = json!([null, [1, 3], [2, 3], [3, 3], null, null, null, [1, 3], [2, 3], [3, 3]]);
         assert_eq!(member(&export(&place, "new"), "batch"), places);
+        for command in [&["export"][..], &["cat"], &["tail"], &["replay", "--after", "0"]] {
+            let filtered =
+                feed(program(command[0]).arg(to("new")).args(&command[1..]).args(["--source", "/9"]), b"");
+            assert!(filtered.err.contains("event 5 is lost"), "{filtered:?}");
+        }
         assert_eq!(
             member(&place.run("salvage", &["--to", &to("all"), "--partial-batches"]), "records"),
             json!([9])
@@ -156,6 +161,12 @@ fn doctor_names_the_whole_batch() {
     damage(&place, "event 06", |bytes, at| bytes[at..at + 5].fill(b'x'));
     let found = place.run("doctor", &[]);
     assert!(found.text().contains("records 5 to 7"), "{}", found.text());
+    let place = ledger();
+    damage(&place, "event 08", |bytes, at| bytes[at..at + 5].fill(b'x'));
+    damage(&place, "event 09", |bytes, at| bytes[at] ^= 1);
+    let found = place.run("doctor", &[]);
+    assert_eq!(found.text().matches("affects").count(), 1, "{}", found.text());
+    assert!(found.text().contains("records 8 to 10"), "{}", found.text());
     // The file ends exactly after event 9, with or without preallocated zeros.
     for zeros in [0, 1_000] {
         let place = ledger();

@@ -40,7 +40,9 @@ pub enum BackupError {
         path: PathBuf,
     },
     /// No event before the requested end is retained.
-    #[error("there is no event before {end}: the backup begins with event {first}")]
+    #[error(
+        "there is no event before {end}: the backup begins with event {first}, and an atomic batch is restored only whole"
+    )]
     NotRetained {
         /// The requested end (exclusive).
         end: Seq,

@@ -102,11 +102,12 @@ impl<'a> Examination<'a> {
         let mut problems = Vec::new();
         // Each invalid range, with the number of the first record after it.
         let mut ranges: Vec<(InvalidRange, Option<Seq>)> = Vec::new();
-        let mut batches = WholeBatches::new(file.first());
+        let (mut batches, mut ends_open) = (WholeBatches::new(file.first()), false);
         let (mut found, search) = self.salvage.read_frames::<F, InspectError>(file, |found, frame| {
             match found {
                 Salvaged::Record(record) => {
                     batches.push::<F>(frame);
+                    ends_open = F::continues(frame);
                     if let Some((_, next @ None)) = ranges.last_mut() {
                         *next = Some(F::seq(record));
                     }
@@ -131,13 +132,12 @@ impl<'a> Examination<'a> {
         })?;
         let records_end = found.end;
         let partial = batches.finish(&mut found, search.proven_end());
-        let has_open_batch = partial.last().is_some_and(|last| last.end == records_end);
+        // Correcting a bit does not help a record whose batch is lost.
+        let is_partial = |seq: Seq| partial.iter().any(|valid| valid.contains(&seq));
+        problems.retain(|it| !matches!(it.evidence, Evidence::Bit(bit) if bit.seq.is_some_and(is_partial)));
+        let has_open_batch = ends_open && partial.last().is_some_and(|last| last.end == records_end);
         if has_open_batch && ranges.last().is_none_or(|(_, next)| next.is_some()) {
-            let (from, to) = (file.len, file.len);
-            ranges.push((
-                InvalidRange { from, to, expected: records_end, cut_short: true, is_zero: false },
-                None,
-            ));
+            ranges.push((missing_at_end(file, records_end), None));
         }
         let is_valid = found.records + found.marks > 0;
         if is_valid {
@@ -241,6 +241,11 @@ impl<'a> Examination<'a> {
         let is_foreign = found.records + found.marks == 0 && !file.has_magic;
         Ok(InvalidBytes { range, bytes: &bytes, is_foreign, is_unproven_tail }.cause())
     }
+}
+
+/// Returns the place of a record that is missing because the file ends inside its atomic batch.
+const fn missing_at_end(file: &SalvageFile, expected: Seq) -> InvalidRange {
+    InvalidRange { from: file.len, to: file.len, expected, cut_short: true, is_zero: false }
 }
 
 /// Adds the valid records that are lost with the others of their atomic batches.

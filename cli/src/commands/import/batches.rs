@@ -34,12 +34,10 @@ impl OpenBatch {
         if next.is_some_and(|next| next.batch == (place + 1, len) && next.batch_start == last.batch_start) {
             return None;
         }
-        Some(
-            self.refuse(format!(
-                "it begins an atomic batch of {len} events, but event {} is missing",
-                place + 1
-            )),
-        )
+        Some(self.refuse(format!(
+            "it begins an atomic batch of {len} events, but the line of its part {} is missing",
+            place + 1
+        )))
     }
 
     /// Adds an event after [`end_before`](Self::end_before). Returns the events if the batch is complete.
@@ -53,7 +51,7 @@ impl OpenBatch {
         self.text.extend(text.map(<[u8]>::to_vec));
         if self.events.len() != place {
             return Err(
-                self.refuse(format!("it is event {place} of an atomic batch whose beginning is missing"))
+                self.refuse(format!("it is part {place} of an atomic batch whose beginning is missing"))
             );
         }
         if self.bytes > PAYLOAD_BYTES_MAX {

@@ -171,7 +171,14 @@ impl Import {
     }
 
     fn refuse(&mut self, Refused { line, reason, text }: &Refused) -> Result<(), Failure> {
-        let Some(rejected) = &mut self.rejected else { return Err(self.stopped(*line, reason)) };
+        let Some(rejected) = &mut self.rejected else {
+            let reason = format!(
+                "{reason}; import a complete export, or leave out the batch with --salvage FILE --renumber"
+            );
+            return Err(Failure::problem(anyhow::anyhow!(first_missing(
+                *line, "imported", "import", &reason
+            ))));
+        };
         warn(format_args!("line {line}: {reason}"));
         text.iter().try_for_each(|text| rejected.write(text))
     }

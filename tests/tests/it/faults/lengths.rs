@@ -76,7 +76,7 @@ fn fault_019_any_flipped_bit_of_a_segment_header_or_its_name_is_refused() {
             0..4 => assert!(matches!(refusal, Refusal::Magic { .. }), "bit {bit}: {refusal}"),
             // Version 3 would repeat its number in byte 6.
             4 if bit == 32 => {
-                assert!(matches!(refusal, Refusal::HeaderMismatch { offset: 6, .. }), "{refusal}")
+                assert!(matches!(refusal, Refusal::HeaderMismatch { offset: 6, .. }), "{refusal}");
             }
             4..6 => assert!(
                 matches!(refusal, Refusal::UnsupportedVersion { .. } | Refusal::MarkInVersion1 { .. }),
