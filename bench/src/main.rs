@@ -11,10 +11,10 @@ use rusqlite::Connection;
 use strandline::{Condition, EventDraft, EventJournal, Filter, Seq};
 
 const WRITERS: u64 = 8;
-const ROUNDS: usize = 9;
+const ROUNDS: usize = 21;
 /// The time that each store runs in a round. The first third is not counted: it fills caches, and lets the
 /// log of SQLite reach its final size.
-const RUN: Duration = Duration::from_millis(1_500);
+const RUN: Duration = Duration::from_millis(600);
 const PAYLOAD: &[u8] = &[b'x'; 256];
 
 /// A way to append. Returns the rate in appends per second.
