@@ -30,17 +30,18 @@ const STORES: [(&str, Store); 5] = [
 
 fn main() -> Result<()> {
     let root = std::env::args_os().nth(1).map_or_else(|| PathBuf::from("."), PathBuf::from);
-    let mut rates = [[0.0; ROUNDS]; STORES.len()];
-    for round in 0..ROUNDS {
+    let mut rates = [[0.0; STORES.len()]; ROUNDS];
+    for (round, rates) in rates.iter_mut().enumerate() {
         // Each round begins with another store.
         for store in (round..round + STORES.len()).map(|at| at % STORES.len()) {
-            rates[store][round] = STORES[store].1(tempfile::tempdir_in(&root)?.path())?;
+            rates[store] = STORES[store].1(tempfile::tempdir_in(&root)?.path())?;
         }
     }
     println!("SQLite {}\n", rusqlite::version());
     println!("| Store | Appends/s | Lowest to highest | `append_if` in relation |\n|---|---|---|---|");
-    for ((name, _), own) in STORES.iter().zip(rates) {
-        let (ratios, own) = (sorted(std::array::from_fn(|round| rates[0][round] / own[round])), sorted(own));
+    for (store, (name, _)) in STORES.iter().enumerate() {
+        let ratios = sorted(rates.map(|round| round[0] / round[store]));
+        let own = sorted(rates.map(|round| round[store]));
         let (median, lowest, highest) = (own[ROUNDS / 2], own[0], own[ROUNDS - 1]);
         println!("| {name} | {median:.0} | {lowest:.0} to {highest:.0} | {:.2} |", ratios[ROUNDS / 2]);
     }
