@@ -38,33 +38,21 @@ impl<F: Framing> Journal<F> {
         &self,
         batches: impl Iterator<Item = impl AsRef<[F::Draft<'a>]>>,
     ) -> Result<Option<Seq>, AppendAllError> {
-        append_batches(self.shared(), batches)
-    }
-}
-
-pub(crate) fn append_all<'a, F: Framing>(
-    shared: &Shared<F>,
-    drafts: impl IntoIterator<Item = F::Draft<'a>>,
-) -> Result<Option<Seq>, AppendAllError> {
-    append_batches(shared, drafts.into_iter().map(|draft| [draft]))
-}
-
-fn append_batches<'a, F: Framing>(
-    shared: &Shared<F>,
-    batches: impl Iterator<Item = impl AsRef<[F::Draft<'a>]>>,
-) -> Result<Option<Seq>, AppendAllError> {
-    let mut parts = Vec::new();
-    let refused = accept(shared, batches, &mut parts);
-    let mut appended = 0;
-    let mut last = None;
-    for part in parts {
-        let outcome = shared.wait(shared.lock(), &part.commit);
-        last = Some(outcome.into_result(part.last).map_err(|source| AppendAllError { appended, source })?);
-        appended += part.records;
-    }
-    match refused {
-        Ok(()) => Ok(last),
-        Err(source) => Err(AppendAllError { appended, source }),
+        let shared = self.shared();
+        let mut parts = Vec::new();
+        let refused = accept(shared, batches, &mut parts);
+        let mut appended = 0;
+        let mut last = None;
+        for part in parts {
+            let outcome = shared.wait(shared.lock(), &part.commit);
+            last =
+                Some(outcome.into_result(part.last).map_err(|source| AppendAllError { appended, source })?);
+            appended += part.records;
+        }
+        match refused {
+            Ok(()) => Ok(last),
+            Err(source) => Err(AppendAllError { appended, source }),
+        }
     }
 }
 

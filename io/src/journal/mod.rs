@@ -32,7 +32,7 @@ use strandline_core::{
 use crate::copy::backup::BackupReport;
 use crate::copy::error::BackupError;
 use crate::fork::empty_view;
-use crate::journal::append_all::{AppendAllError, append_all};
+use crate::journal::append_all::AppendAllError;
 use crate::journal::commit::{CommitCounts, Outcome};
 use crate::journal::error::{AppendError, FlushError, Poisoned};
 use crate::journal::shared::{Parked, Shared, State, Watch};
@@ -142,7 +142,8 @@ impl<F: Framing> Journal<F> {
         &self,
         drafts: impl IntoIterator<Item = F::Draft<'a>>,
     ) -> Result<Option<Seq>, AppendAllError> {
-        append_all(self.shared(), drafts)
+        // The iterator may hold a large array. In a debug build, each move would copy it on the stack.
+        self.append_batches(drafts.into_iter().by_ref().map(|draft| [draft]))
     }
 
     /// Appends a record without waiting for its commit. The journal commits the record soon, even if no
