@@ -18,7 +18,7 @@ fn back_up(place: &Place) -> i32 {
 #[test]
 fn missing_events_count_as_trimmed_only_if_a_later_event_is_dropped() {
     let place = Place::new();
-    place.feed("record", &["--segment-size", "4KiB"], "1\n".repeat(400).as_bytes()).succeeds();
+    place.append(4_096, vec!["1".to_string(); 400]);
     assert_eq!(back_up(&place), 0);
     remove_oldest(&place);
     for flags in [["--through", "5"], ["--max-size", "9MiB"], ["--max-age", "1d"]] {
