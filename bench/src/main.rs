@@ -1,4 +1,4 @@
-//! Measures durable appends of eight writers to eight accounts, beside SQLite.
+//! Measures durable appends of eight writers to eight accounts, and compares them with SQLite.
 //!
 //! Run it with `cargo run --release --manifest-path bench/Cargo.toml [DIRECTORY]`. It needs a C compiler.
 

@@ -117,7 +117,7 @@ pub enum ReadError {
 /// call.
 ///
 /// Call [`poll`](Self::poll) repeatedly. It returns batches of records, and requests for bytes that are not
-/// in memory. A returned batch does not end inside an atomic batch, unless the caller's `end` lies there, or
+/// in memory. A returned batch does not end inside an atomic batch, unless the caller's `end` is inside it, or
 /// the next record is corrupt.
 #[derive(Debug)]
 pub struct Cursor<F: Framing> {

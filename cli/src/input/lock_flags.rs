@@ -1,4 +1,4 @@
-//! The flag with which a short-lived writer waits for another one.
+//! The flag with which a short-lived writer waits for the current writer.
 
 use std::path::Path;
 use std::time::Duration;

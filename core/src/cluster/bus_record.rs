@@ -17,7 +17,7 @@ pub(crate) const EVENT: Template = Template { id: 8, block_len: 9 };
 pub(crate) const SUBSCRIBED: Template = Template { id: 9, block_len: 9 };
 pub(crate) const ACKNOWLEDGED: Template = Template { id: 10, block_len: 8 };
 pub(crate) const REMOVED: Template = Template { id: 11, block_len: 0 };
-/// An event that another one of its atomic batch follows. It has its own id, so that a node of an earlier
+/// An event that is not the last of its atomic batch. It has its own id, so that a node of an earlier
 /// release stops before the record.
 pub(crate) const CONTINUED_EVENT: Template = Template { id: 14, block_len: 9 };
 /// The value of an optional field that is absent.
@@ -133,7 +133,7 @@ pub fn continues(event: &[u8]) -> bool {
     SCHEMA.open(event, &[CONTINUED_EVENT]).is_ok()
 }
 
-/// Splits encoded events into their atomic batches. Any other event is a batch of its own.
+/// Splits encoded events into their atomic batches. Any other event forms its own batch.
 pub fn batches(events: &[Bytes]) -> impl Iterator<Item = &[Bytes]> {
     events.split_inclusive(|event| !continues(event))
 }

@@ -17,7 +17,7 @@ use crate::{Condition, EventFraming, Seq, Unmet, View};
 pub enum BatchRefused {
     /// The condition does not hold, or cannot be decided.
     Unmet(Unmet),
-    /// The event at this index has the identity of another one, and the batch as a whole is not a repetition.
+    /// The event at this index has the identity of another event, and the batch as a whole is not a repetition.
     Duplicate(usize),
     /// The node with this name runs a release without batches.
     OlderNode(Box<str>),

@@ -152,7 +152,7 @@ impl Place {
         if digest_of(&ends) == digest { Ok(()) } else { Err(Setback::Stale) }
     }
 
-    /// Verifies the bytes after this place. `can_grow` says whether a longer read may return more.
+    /// Verifies the bytes after this place. `can_grow` is true if a longer read may return more.
     fn walk<F: Framing>(&self, bytes: Bytes, can_grow: bool, limit: Seq) -> Chunk<F> {
         let (mut here, mut at, mut last_mark) = (*self, 0, None);
         // Each place comes with the frame before it. Only the last ones need a digest.

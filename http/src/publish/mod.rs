@@ -35,7 +35,7 @@ struct Request<S: Backend> {
     server: Arc<ServerState<S>>,
     publication: Publication,
     progress: Progress<S>,
-    /// Counts towards the limit of all bodies while the request waits for another one.
+    /// Counts towards the limit of all bodies while the request waits for another request.
     body: ReceivedBody,
 }
 

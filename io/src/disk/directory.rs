@@ -45,7 +45,7 @@ struct Shared {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
-    /// This process or another one has the directory open for writing. A child that a writer has forked holds
+    /// This or another process has the directory open for writing. A child that a writer has forked holds
     /// the lock too, until it ends or calls `exec`.
     #[error(
         "{path} is already open for writing, in this process, another one, or a child that a writer has \

@@ -19,7 +19,7 @@ use crate::read::segment_reader::{SegmentReader, Target};
 /// many gigabytes.
 ///
 /// It returns every valid record, also one that is written but not durable yet. A power loss or a full disk
-/// can remove such a record, and give its number to another one. The records before
+/// can remove such a record, and give its number to a new record. The records before
 /// [`proven_end`](crate::Report::proven_end) in the report of [`finish`](Self::finish) are durable. To read
 /// only durable records, use a [`Follower`](crate::Follower).
 ///

@@ -17,7 +17,7 @@ use super::space::Space;
 pub(crate) struct FileState {
     sector_bytes: usize,
     cache: SparseBytes,
-    /// The cache of a large file in one piece, once a caller has asked for it.
+    /// The cache of a large file in one piece, once a caller has requested it.
     whole: OnceLock<Arc<Vec<u8>>>,
     platter: Platter,
     unsynced: Vec<Unsynced>,

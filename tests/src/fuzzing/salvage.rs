@@ -190,7 +190,7 @@ fn check_batches<F: Known>(first: Seq, frames: &[(u64, Vec<u8>)]) {
 }
 
 /// Checks that the new journal is sound. It must have each atomic batch whose records were all found, still as
-/// a batch, and no record of another one.
+/// a batch, and no record of another batch.
 fn check_copy<F: Known>(written: &WrittenJournal, found: &Found, disk: &Arc<WatchedDisk>) {
     let is_wrong =
         |(seq, record): (_, &Owned)| written.records.get(seq).is_none_or(|it| it.record != *record);

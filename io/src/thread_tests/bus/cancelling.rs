@@ -92,7 +92,7 @@ fn a_cancelled_subscribe_leaves_no_connection() {
     });
 }
 
-/// Each call that reports success is durable at that moment, also if a write of subscriptions finds no space.
+/// Each call that reports success is durable at that moment, even if a write of subscriptions hits a full disk.
 #[test]
 fn async_calls_that_meet_a_close_are_durable_or_refused() {
     explore("async calls during a close", 500, || {
