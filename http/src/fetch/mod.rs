@@ -5,6 +5,7 @@ pub(crate) mod batch;
 mod newest;
 pub(crate) mod request;
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -12,7 +13,8 @@ use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LINK};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use strandline_core::{Seq, Timestamp};
+use strandline::bus::{EventQuery, Found};
+use strandline_core::{Filter, HistoryId, LOST_TYPE, ReadError, Seq, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -109,7 +111,10 @@ pub(crate) async fn answer<S: Backend>(
     let request = request.before(last.next());
     let mut query = request.to_query();
     let last_seen = query.before.map_or(last, Seq::previous);
-    if followed.zip(position).is_some_and(|(followed, seq)| !backend.shares_history(followed, seq)) {
+    let is_other =
+        followed.zip(position).is_some_and(|(followed, seq)| !backend.shares_history(followed, seq));
+    let saved = query.after.filter(|_| request.is_backwards);
+    if is_other || is_outdated(backend, followed.zip(saved)).await.map_err(unreadable)? {
         // The position gets the same gap as one after the last event.
         query.after = Some(Seq::LAST);
     }
@@ -122,9 +127,7 @@ pub(crate) async fn answer<S: Backend>(
         true => newest::read(backend, &query, batch).await,
         false => backend.query(query, batch, Batch::add).await,
     };
-    let batch = batch.map_err(|error| {
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("the events cannot be read now: {error}"))
-    })?;
+    let batch = batch.map_err(unreadable)?;
     let parameter = followed.and(backend.history()).map(|id| format!("&history={id}")).unwrap_or_default();
     let (beyond, relation) =
         if request.is_backwards { (batch.previous_before(), "prev") } else { (batch.next_after(), "next") };
@@ -144,6 +147,26 @@ pub(crate) async fn answer<S: Backend>(
         headers.insert(LINK, next);
     }
     Ok(response)
+}
+
+/// Whether a state that a client saved at a number may rest on events that the bus no longer has. A salvage keeps
+/// the numbers, so the client's history can share them although events are lost.
+async fn is_outdated(backend: &impl Backend, saved: Option<(HistoryId, Seq)>) -> Result<bool, ReadError> {
+    let is_earlier = |history| backend.history().is_some_and(|current| current != history);
+    let Some((_, after)) = saved.filter(|(history, after)| *after > Seq::ZERO && is_earlier(*history)) else {
+        return Ok(false);
+    };
+    let filter = Filter::all().event_type(LOST_TYPE);
+    let lost = EventQuery { before: Some(after.next()), filter, ..EventQuery::default() };
+    let stop = |has_lost: &mut bool, _: Found<'_>| {
+        *has_lost = true;
+        ControlFlow::Break(())
+    };
+    backend.query(lost, false, stop).await
+}
+
+fn unreadable(error: ReadError) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("the events cannot be read now: {error}"))
 }
 
 fn now() -> Timestamp {

@@ -2,14 +2,13 @@
 
 use std::ops::Range;
 
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use strandline::AppendError;
-use strandline_core::{Condition, DraftError, Filter, Seq, Unmet};
+use strandline_core::{Condition, DraftError, Filter, HistoryId, Seq, Unmet};
 
-use super::parse::{Incoming, KNOWN};
+use super::parse::Incoming;
 use crate::backend::Backend;
-use crate::history;
 use crate::parameters::{Parameters, sequence};
 use crate::problem::Problem;
 
@@ -97,23 +96,19 @@ impl Atomic {
         self.condition.as_ref().map(Condition::after)
     }
 
-    /// Refuses a condition from another history. Even if the numbers are the same, a salvage may have lost events
-    /// on which the client has decided.
-    pub(super) fn check_history(&self, backend: &impl Backend, headers: &HeaderMap) -> Result<(), Problem> {
-        let Some(after) = self.after() else { return Ok(()) };
-        let is_other =
-            |history| after > Seq::ZERO && backend.history().is_some_and(|current| current != history);
-        match history::followed(headers, None, KNOWN)? {
-            Some(history) if is_other(history) || !backend.shares_history(history, after) => {
-                Err(Problem::new(
-                    StatusCode::GONE,
-                    format!(
-                        "the events up to {after} may differ from those in the history {history}, because the bus was restored, salvaged or replaced; read the events again"
-                    ),
-                ))
-            }
-            _ => Ok(()),
-        }
+    /// Returns the refusal of a condition from another history. Even if the numbers are the same, a salvage may
+    /// have lost events on which the client has decided.
+    pub(super) fn foreign(&self, backend: &impl Backend, followed: Option<HistoryId>) -> Option<Problem> {
+        let (after, history) = self.after().zip(followed)?;
+        let is_other = after > Seq::ZERO && backend.history().is_some_and(|current| current != history);
+        (is_other || !backend.shares_history(history, after)).then(|| {
+            Problem::new(
+                StatusCode::GONE,
+                format!(
+                    "the events up to {after} may differ from those in the history {history}, because the bus was restored, salvaged or replaced; read the events again"
+                ),
+            )
+        })
     }
 }
 

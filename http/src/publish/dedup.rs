@@ -99,6 +99,13 @@ fn identity_of(event: &Incoming) -> Option<Identity> {
     event.id.as_ref().map(|id| identity(event.source(), id))
 }
 
+/// Returns the range of the numbers if all are known, and each follows the one before it.
+fn adjacent(numbers: &[Option<u64>]) -> Option<Range<Seq>> {
+    let first = (*numbers.first()?)?;
+    let follow = numbers.iter().zip(first..).all(|(number, expected)| *number == Some(expected));
+    follow.then(|| Seq::new(first)..Seq::new(first + numbers.len() as u64))
+}
+
 /// Returns a digest of the source and the `id` of a CloudEvent, as the server stores it. Two events with the
 /// same digest are the same event. Returns `None` if the payload is not a CloudEvent.
 #[must_use]
@@ -177,10 +184,8 @@ impl Published {
                 None => None,
             });
         }
-        if let Some(&Some(first)) = numbers.first()
-            && numbers.iter().zip(first..).all(|(number, expected)| *number == Some(expected))
-        {
-            return Attempt::Done(Ok((Seq::new(first)..Seq::new(first + numbers.len() as u64), false)));
+        if let Some(stored) = adjacent(&numbers) {
+            return Attempt::Done(Ok((stored, false)));
         }
         // The server of a node knows only the events of its own clients, so the node decides.
         if let Some(index) = numbers.iter().position(Option::is_some).filter(|_| backend.health().is_none()) {
@@ -191,6 +196,18 @@ impl Published {
         let new =
             identities.iter().zip(numbers).map(|(identity, number)| identity.filter(|_| number.is_none()));
         Attempt::Submitted(self.record_batch(&mut known, stored, new.collect()))
+    }
+
+    /// Returns the numbers of the events if all are durable, adjacent and in this order.
+    pub(super) fn stored(&self, backend: &impl Backend, events: &[Incoming]) -> Option<Range<Seq>> {
+        let identities: Vec<_> = events.iter().map(identity_of).collect();
+        let mut known = self.lock();
+        known.forget_before(backend.first());
+        let number = |identity: &Option<Identity>| match known.by_identity.get(identity.as_ref()?) {
+            Some(State::Durable(seq)) => Some(seq.get()),
+            _ => None,
+        };
+        adjacent(&identities.iter().map(number).collect::<Vec<_>>())
     }
 
     /// Waits for the outcome of a batch in a new task, so that it is recorded even if the request is

@@ -17,6 +17,7 @@ use strandline::AppendError;
 
 use crate::backend::{Backend, blocking};
 use crate::body::ReceivedBody;
+use crate::history;
 use crate::problem::Problem;
 use crate::server::{ServerState, SharedState};
 use atomic::Atomic;
@@ -59,16 +60,23 @@ pub(crate) async fn publish<S: Backend>(
     let (is_long, server) = (body.bytes.len() > PARSED_INLINE_BYTES_MAX, Arc::clone(&shared));
     let parse = move || {
         let publication = parse::parse(&headers, uri.query(), &body.bytes)?;
-        if let Some(atomic) = &publication.atomic {
-            atomic.check_history(&server.backend, &headers)?;
+        let mut repeated = None;
+        if let Some(atomic) = publication.atomic.as_ref().filter(|atomic| atomic.after().is_some()) {
+            let followed = history::followed(&headers, None, parse::KNOWN)?;
+            // A stored batch is answered as such, or its client would decide again and store it twice.
+            if let Some(foreign) = atomic.foreign(&server.backend, followed) {
+                repeated =
+                    Some(server.published.stored(&server.backend, &publication.events).ok_or(foreign)?);
+            }
         }
-        Ok::<_, Problem>(Request { server, publication, progress: Progress::new(), body })
+        Ok::<_, Problem>((Request { server, publication, progress: Progress::new(), body }, repeated))
     };
-    let request = if is_long { blocking(parse).await } else { parse() }?;
+    let (request, repeated) = if is_long { blocking(parse).await } else { parse() }?;
     let Publication { is_batch, .. } = request.publication;
-    let (sequences, is_new) = match request.publication.atomic {
-        None => request.publish_each().await?,
-        Some(_) => match request.publish_atomic().await {
+    let (sequences, is_new) = match (&request.publication.atomic, repeated) {
+        (_, Some(stored)) => ((stored.start.get()..stored.end.get()).collect(), false),
+        (None, None) => request.publish_each().await?,
+        (Some(_), None) => match request.publish_atomic().await {
             Ok(published) => published,
             Err(error) => return Ok(atomic::refusal(error, |error| shared.with_cause(error, error.into()))),
         },

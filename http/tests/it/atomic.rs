@@ -1,7 +1,11 @@
 //! Tests atomic batches and conditions.
 
+use std::path::Path;
+use std::sync::Arc;
+
 use serde_json::json;
-use strandline::Seq;
+use strandline::tools::{Destination, SalvageSource, known_journals};
+use strandline::{Config, Disk, Seq, StdDisk};
 use strandline_http::client::{ClientError, Unchanged};
 
 use crate::server::{Answer, Running, with_server};
@@ -149,9 +153,10 @@ fn a_condition_from_before_a_copy_is_refused_although_its_number_is_shared() {
         assert_stored(&post(&running, "atomic=true", "a1 a2").await, 201, &[1, 2]);
         let load = Unchanged::new(&["/a"], 0, None);
         let (_, before) = running.client().load(&load).await.unwrap();
+        running.client().publish_if(&before, &[event("b1"), event("b2")]).await.unwrap();
         let backup = tempfile::tempdir().unwrap();
         running.bus.backup(backup.path()).unwrap();
-        let restore = |path: &std::path::Path| {
+        let restore = |path: &Path| {
             std::fs::remove_dir_all(path).unwrap();
             strandline::restore_directory(backup.path(), path, None).unwrap();
         };
@@ -159,9 +164,47 @@ fn a_condition_from_before_a_copy_is_refused_although_its_number_is_shared() {
         let client = running.client();
         let refused = client.publish_if(&before, &[event("a3")]).await.unwrap_err();
         assert!(refused.to_string().contains("may differ"), "{refused}");
-        let (_, again) = client.load(&load).await.unwrap();
+        let repeated = client.publish_if(&before, &[event("b1"), event("b2")]).await;
+        assert_eq!(repeated.unwrap(), 3..5, "the batch is in the backup");
+        let (later, again) = client.load(&before).await.unwrap();
+        assert_eq!(later, [], "the restore has lost nothing");
         client.publish_if(&again, &[event("a3")]).await.unwrap();
         let everything = client.load(&Unchanged::new(&[], 0, None)).await;
         assert!(matches!(everything, Err(ClientError::NoSources)), "{everything:?}");
     });
+}
+
+#[test]
+fn a_saved_state_cannot_be_continued_after_a_salvage_has_lost_one_of_its_events() {
+    with_server(|running| async move {
+        assert_stored(&post(&running, "", "a1").await, 201, &[1]);
+        let (_, early) = running.client().load(&Unchanged::new(&["/a"], 0, None)).await.unwrap();
+        assert_stored(&post(&running, "", "a2 a3 b1").await, 201, &[2, 3, 4]);
+        let (_, saved) = running.client().load(&early).await.unwrap();
+        let running = running.restart_after(|path| salvage_without(path, br#""a2""#)).await;
+        for since in [&saved, &early] {
+            let loaded = running.client().load(since).await;
+            assert!(matches!(loaded, Err(ClientError::Incomplete(_))), "{loaded:?}");
+        }
+        let accepted = Unchanged::new(&["/a"], 2, running.bus.history());
+        assert_eq!(running.client().load(&accepted).await.unwrap().0.len(), 1);
+    });
+}
+
+/// Replaces a directory with its salvage, in which the event with `text` is lost.
+fn salvage_without(path: &Path, text: &[u8]) {
+    for file in std::fs::read_dir(path).unwrap().map(|file| file.unwrap().path()) {
+        let mut bytes = std::fs::read(&file).unwrap();
+        if let Some(at) = bytes.windows(text.len()).position(|window| window == text) {
+            bytes[at..at + text.len()].fill(b'x');
+            std::fs::write(file, bytes).unwrap();
+        }
+    }
+    let aside = tempfile::tempdir().unwrap();
+    let damaged = aside.path().join("damaged");
+    std::fs::rename(path, &damaged).unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(StdDisk::create(&damaged).unwrap());
+    let source = SalvageSource::new(Arc::clone(&disk), known_journals(&*disk).unwrap()).unwrap();
+    let config = Config::new(1, strandline::timestamp());
+    source.copy(&Destination::open(path, None).unwrap(), &config, &mut |_, _| {}).unwrap();
 }
