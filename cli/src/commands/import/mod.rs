@@ -172,9 +172,8 @@ impl Import {
 
     fn refuse(&mut self, Refused { line, reason, text }: &Refused) -> Result<(), Failure> {
         let Some(rejected) = &mut self.rejected else {
-            let reason = format!(
-                "{reason}; import a complete export, or leave out the batch with --salvage FILE --renumber"
-            );
+            let reason =
+                format!("{reason}; correct the input, or leave out the batch with --salvage FILE --renumber");
             return Err(Failure::problem(anyhow::anyhow!(first_missing(
                 *line, "imported", "import", &reason
             ))));
