@@ -43,6 +43,8 @@ fn account(number: u32) -> String {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let flags = Flags::parse();
+    // The journal logs its repairs, and files that have lost events.
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
     let bank = Bank::open(&Directory::open(&flags.directory)?, Config::default())?;
     let (table, balances) = watch::channel(Balances::new());
     let read_model = tokio::spawn(balances::follow(bank.journal.clone(), table));

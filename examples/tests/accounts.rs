@@ -83,3 +83,20 @@ fn an_interrupt_closes_the_journal_and_the_read_model_has_every_event() {
     assert_eq!(lines.map(json).collect::<Vec<_>>(), [summary]);
     assert!(child.wait().unwrap().success());
 }
+
+#[test]
+fn a_shortened_segment_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_accounts"));
+        command.arg(directory.path()).args(["--transfers", "40"]).output().unwrap()
+    };
+    assert!(run().status.success());
+    let files = std::fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
+    let segment = files.max_by_key(|file| file.metadata().unwrap().len()).unwrap();
+    let bytes = std::fs::read(&segment).unwrap();
+    let debit = bytes.windows(7).rposition(|window| window == b"debited").unwrap();
+    std::fs::write(&segment, &bytes[..debit]).unwrap();
+    let log = String::from_utf8(run().stderr).unwrap();
+    assert!(log.contains("ERROR") && log.contains("were durable"), "{log}");
+}
