@@ -113,7 +113,9 @@ impl<'a> Members<'a> {
 
     /// Returns the value of a member. If several members have this name, the last of them counts, as in most
     /// JSON parsers.
-    fn get(&self, name: &str) -> Option<&'a RawValue> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&'a RawValue> {
         self.0.iter().rev().find(|(member, _)| member.is(name)).map(|(_, value)| *value)
     }
 

@@ -67,6 +67,8 @@ mod parameters;
 mod problem;
 mod publish;
 mod server;
+#[doc(hidden)]
+pub mod time;
 mod transport;
 
 pub use backend::{Backend, JournalStatus, PublishTicket, SegmentStatus, Subscriber, ThreadedSubscriber};

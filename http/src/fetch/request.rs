@@ -1,12 +1,17 @@
 //! Parses the request for a page of events, and writes the request for the next one.
 
 use form_urlencoded::Serializer;
-use jiff::{SignedDuration, SpanRelativeTo};
+use jiff::SignedDuration;
 use strandline::bus::EventQuery;
 use strandline_core::{Filter, Seq, Timestamp};
 
 use crate::parameters::{Parameters, sequence, write_filter};
 use crate::problem::Problem;
+use crate::time::{EPOCH, TimeParser};
+
+/// The first and the last time whose year has four digits, the last one at the offset -25:00.
+const EARLIEST: Timestamp = Timestamp::from_millis(-377_705_116_800_000);
+const LATEST: Timestamp = Timestamp::from_millis(253_402_300_799_999 + 25 * 3_600_000);
 
 /// The query parameters of a request for a page.
 pub(crate) const PARAMETERS: &[&str] =
@@ -99,10 +104,7 @@ impl PageRequest {
             query.append_pair("limit", &self.limit.to_string());
         }
         for (name, time) in [("since", self.since), ("until", self.until)] {
-            let time = time.map(|time| SignedDuration::from_millis(time.as_millis()));
-            // Only rounding up can exceed the latest time of `jiff`, and that time is rounded up again.
-            let time = time.map(|time| jiff::Timestamp::from_duration(time).unwrap_or(jiff::Timestamp::MAX));
-            query.extend_pairs(time.map(|time| (name, time.to_string())));
+            query.extend_pairs(time.and_then(write_time).map(|time| (name, time)));
         }
         write_filter(&mut query, &self.filter);
         format!("?{}", query.finish())
@@ -125,28 +127,31 @@ fn parse_limit(name: &str, value: &str) -> Result<usize, Problem> {
     limit.ok_or_else(|| Problem::bad(format!("`{name}` is not a number from 1 to {LIMIT_MAX}")))
 }
 
+/// Writes a time from [`EARLIEST`] to [`LATEST`].
+fn write_time(time: Timestamp) -> Option<String> {
+    let at = |hours| {
+        EPOCH
+            .checked_add(SignedDuration::from_millis(time.as_millis()) + SignedDuration::from_hours(hours))
+            .ok()
+    };
+    at(0).map(|utc| format!("{utc}Z")).or_else(|| at(-25).map(|local| format!("{local}-25:00")))
+}
+
 /// Parses a time, or an age such as `1h`.
 fn parse_time(name: &str, value: &str, now: Timestamp) -> Result<Timestamp, Problem> {
+    let parser = TimeParser::new(now);
     // The offset from UTC can start with a plus sign. If the client did not escape it, the query parser has
     // replaced it with a space.
-    let time = value.parse().or_else(|_| value.replace(' ', "+").parse::<jiff::Timestamp>());
-    if let Ok(time) = time {
-        // Round up to the next millisecond. This selects the same events, because their times are whole
-        // milliseconds.
-        let is_between = time.subsec_nanosecond() % 1_000_000 > 0;
-        return Ok(Timestamp::from_millis(time.as_millisecond() + i64::from(is_between)));
-    }
-    let age =
-        value.parse::<jiff::Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    let age = age.ok().and_then(|age| i64::try_from(age.as_millis()).ok()).filter(|age| *age >= 0);
-    // The URL of the next page must be able to state the time.
-    let earliest = jiff::Timestamp::MIN.as_millisecond();
-    let time = age.map(|age| Timestamp::from_millis(now.as_millis().saturating_sub(age).max(earliest)));
-    time.ok_or_else(|| {
-        let detail =
-            format!("`{name}` is not a time; use one such as 2026-12-17T14:33:25Z, or an age such as 1h");
-        Problem::bad(detail)
-    })
+    let with_plus =
+        || value.rsplit_once(' ').and_then(|(time, offset)| parser.text(&format!("{time}+{offset}")).ok());
+    let time = parser.time_or_age(value).or_else(|error| with_plus().ok_or(error)).map_err(|error| {
+        Problem::bad(format!(
+            "`{name}` is not a time: {error}; use one such as 2026-12-17T14:33:25Z, or an age such as 1h"
+        ))
+    })?;
+    // Rounding up selects the same events, because their times are whole milliseconds. The URL of the next page
+    // must be able to state the time.
+    Ok(time.rounded_up().clamp(EARLIEST, LATEST))
 }
 
 #[cfg(test)]
@@ -188,6 +193,8 @@ mod tests {
             assert_eq!(since(value), NOW.as_millis() - ms, "{value}");
         }
         assert_eq!(since("2001-09-09T03:46:40+02:00"), NOW.as_millis(), "an unescaped plus sign");
+        assert_eq!(since("2001-09-09+03:46:40+%2B0200"), NOW.as_millis());
+        assert_eq!(since("1970-01-02"), 86_400_000);
         for bad in [
             "since=",
             "since=yesterday",
@@ -204,7 +211,7 @@ mod tests {
 
     #[test]
     fn the_url_of_the_next_page_keeps_extreme_times() {
-        let request = parse("after=1&since=7000000d&until=9999-12-30T22:00:00.9999Z").unwrap();
+        let request = parse("after=1&since=7000000d&until=9999-12-31T23:59:59.9999-05:00").unwrap();
         assert_eq!(parse(&request.next_page(Seq::new(1))[1..]), Ok(request));
     }
 }
