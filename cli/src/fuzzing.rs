@@ -1,10 +1,13 @@
 //! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
 
-use strandline_core::{Event, EventDraft, EventFraming};
+use strandline_core::{Event, EventDraft, EventFraming, Timestamp};
+use strandline_http::time::TimeParser;
 
 use crate::commands::import::line::Fields;
 use crate::input::event_lines::Defaults;
 use crate::input::exported::ExportedEvent;
+pub use crate::input::values::in_memory::{Found, read};
+use crate::input::values::place::Place;
 use crate::output::records::Printable as _;
 
 /// Parses a line as `import` does. Passes the event to `visit`, with its number if it was exported. Returns
@@ -15,13 +18,14 @@ pub fn import<T>(
     time_member: Option<&str>,
     visit: impl FnOnce(Option<u64>, EventDraft<'_>) -> T,
 ) -> Result<Option<T>, String> {
-    let imported = fields(type_member, time_member).parse(1, line)?;
+    let imported =
+        fields(type_member, time_member).parse(Place::FIRST, line, true).map_err(|bad| bad.to_string())?;
     Ok(imported.map(|imported| visit(imported.sequence, imported.event.as_draft())))
 }
 
 /// Returns the place that `import` gives a line in its atomic batch, and the length of the batch.
 pub fn place_in_batch(line: &[u8]) -> Option<(usize, usize)> {
-    Some(fields(None, None).parse(1, line).ok()??.batch)
+    Some(fields(None, None).parse(Place::FIRST, line, true).ok()??.batch)
 }
 
 fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {
@@ -29,6 +33,8 @@ fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {
         defaults: Defaults { domain: 1, event_type: "event".into(), source: "import".into() },
         type_member: type_member.map(Into::into),
         time_member: time_member.map(Into::into),
+        has_default_type: false,
+        times: TimeParser::new(Timestamp::from_millis(1_800_000_000_000)),
     }
 }
 

@@ -18,9 +18,9 @@ pub mod input;
 mod outcome;
 mod output;
 pub mod replay_check;
+mod signals;
 
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use clap::{FromArgMatches as _, Parser, Subcommand};
 
@@ -89,7 +89,7 @@ enum Command {
 /// Ends the process with code 2 if the arguments cannot be parsed.
 #[must_use]
 pub fn run() -> ExitCode {
-    handle_file_size_signal();
+    signals::install();
     let Cli { command } =
         Cli::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit());
     let outcome = match command {
@@ -128,13 +128,6 @@ pub fn run() -> ExitCode {
     };
     let code = outcome::exit_code(outcome);
     output::log_queue::flush();
+    signals::end_if_received();
     code
-}
-
-/// Handles SIGXFSZ, which a write past the file size limit of the process (`ulimit -f`) raises. Without a
-/// handler, the signal kills the process. With a handler, only the write fails, and the command reports a
-/// full disk.
-fn handle_file_size_signal() {
-    // If the handler cannot be registered, the signal ends the process, as it does by default.
-    let _ = signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default());
 }

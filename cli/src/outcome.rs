@@ -50,6 +50,16 @@ impl Failure {
         Self::CannotRun(error.into())
     }
 
+    /// Adds advice after the message.
+    pub(crate) fn followed_by(self, advice: &str) -> Self {
+        let add = |error| anyhow::anyhow!("{}; {advice}", one_line(&error));
+        match self {
+            Self::Problem(error) => Self::Problem(add(error)),
+            Self::CannotRun(error) => Self::CannotRun(add(error)),
+            Self::ReaderGone => Self::ReaderGone,
+        }
+    }
+
     /// Adds the subject of the error, such as a path, before the message.
     pub(crate) fn context(self, what: impl fmt::Display + Send + Sync + 'static) -> Self {
         match self {
@@ -131,14 +141,6 @@ pub(crate) fn is_denied(refusal: &Refusal) -> bool {
 pub(crate) fn warn(message: impl fmt::Display) {
     let line = format!("{}: {}\n", program_name(), printable(&message.to_string()));
     let _ = log_queue::stderr().write_all(line.as_bytes());
-}
-
-/// Describes the first line of the input that a command has not stored, and how to continue with it. `stored`
-/// is the participle for this command, such as "recorded".
-pub(crate) fn first_missing(line: u64, stored: &str, command: &str, reason: &dyn fmt::Display) -> String {
-    format!(
-        "line {line} is the first that was not {stored}: {reason}; `tail -n +{line} FILE | strandline {command} ...` continues with this line"
-    )
 }
 
 /// Returns the name of the running program. It is not always `strandline`, because other programs can call

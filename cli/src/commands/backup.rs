@@ -10,8 +10,8 @@ use strandline::tools::{CopyKind, CopyRequest};
 use strandline::{BackupError, JournalBackup};
 use strandline_core::{EventFraming, FramingKind, IoCause, Seq};
 
+use crate::input::filter_flags::ZoneFlag;
 use crate::input::source::Source;
-use crate::input::units::parse_time;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::records::rfc3339;
@@ -56,6 +56,8 @@ pub(crate) struct RestoreFlags {
     /// 2026-12-31T12:00:00Z or 1h (an hour ago)
     #[arg(long, value_name = "SEQ|TIME")]
     until: Option<String>,
+    #[command(flatten)]
+    zone: ZoneFlag,
 }
 
 #[derive(Serialize)]
@@ -108,7 +110,7 @@ fn end(flags: &RestoreFlags, until: &str) -> Result<Seq, Failure> {
             end.previous()
         )));
     }
-    let time = parse_time(until).map_err(|error| {
+    let time = flags.zone.time("--until", until).map_err(|error| {
         Failure::cannot_run(anyhow::anyhow!("--until {until}: {error}; or use a sequence number"))
     })?;
     let first = events.read::<EventFraming>(None, None)?.next_seq();

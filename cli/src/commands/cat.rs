@@ -37,12 +37,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let mut out = Output::new(format);
     let range = &flags.range;
     match source.kind() {
-        FramingKind::Record if range.time.since.or(range.time.until).is_some() => {
-            Err(Failure::cannot_run(anyhow::anyhow!(
-                "{} holds opaque records, which have no time; remove --since and --until",
-                source.name()
-            )))
-        }
+        FramingKind::Record if range.time.is_any() => Err(Failure::cannot_run(anyhow::anyhow!(
+            "{} holds opaque records, which have no time; remove --since and --until",
+            source.name()
+        ))),
         FramingKind::Record => print_each::<RecordFraming>(&source, &filter, range, format, &mut out),
         FramingKind::Event => print_each::<EventFraming>(&source, &filter, range, format, &mut out),
     }
@@ -78,10 +76,11 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     out: &mut W,
     mut print: impl FnMut(Selected<'_, F::Record<'_>>, &mut W) -> io::Result<()>,
 ) -> Result<Outcome, Failure> {
+    let times = flags.time.check()?;
     let from = flags.after.map(|after| Seq::new(after).next());
     // The proof comes first, because a rollback can replace a record until then.
     let durable_end = flags.durable.then(|| source.durable_end::<F>()).transpose()?;
-    let mut reader = source.read::<F>(from, flags.time.since)?;
+    let mut reader = source.read::<F>(from, times.since)?;
     let (mut left, mut has_read, mut has_lost) = (flags.limit.unwrap_or(u64::MAX), false, false);
     while left > 0 {
         let next = reader.next_seq();
@@ -92,7 +91,7 @@ pub(crate) fn print_range<F: Printable, W: Write>(
                 while let Some((links, record)) =
                     all.next_linked().filter(|(_, it)| left > 0 && is_wanted(*it))
                 {
-                    let is_selected = F::matches(record, filter) && flags.time.select(F::timestamp(record));
+                    let is_selected = F::matches(record, filter) && times.select(F::timestamp(record));
                     is_whole &= is_selected && links.previous != records.is_empty();
                     records.extend(is_selected.then_some(record));
                     if !links.next {

@@ -4,7 +4,7 @@
 use std::env;
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::process::CommandExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -44,7 +44,16 @@ impl Companion {
             )));
         };
         // The parsed arguments would lack a leading `--`.
-        let error = Command::new(&program).args(command).args(env::args_os().skip(2)).exec();
+        let mut replacement = Command::new(&program);
+        replacement.args(command).args(env::args_os().skip(2));
+        let error = match crate::signals::is_first_process() {
+            // The program would ignore SIGTERM in this place. As a child, it ends with this process.
+            true => match replacement.status() {
+                Ok(status) => std::process::exit(status.code().unwrap_or(128 + status.signal().unwrap_or(0))),
+                Err(error) => error,
+            },
+            false => replacement.exec(),
+        };
         Err(Failure::cannot_run(anyhow!("{} does not start: {error}; {remedy}", program.display())))
     }
 

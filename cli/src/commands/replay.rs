@@ -10,7 +10,7 @@ use strandline::{Inspection, ReadStep};
 use strandline_core::bus::{BusConfig, GapReason};
 use strandline_core::{Event, EventFraming, Filter, Framing as _, ReadUpTo, Seq, Verdict};
 
-use crate::input::filter_flags::{FilterFlags, TimeFlags};
+use crate::input::filter_flags::{FilterFlags, TimeFlags, Times};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
 use crate::output::records::{Format, print, warn_of_lost};
@@ -53,7 +53,7 @@ pub(crate) struct Flags {
 pub(crate) struct Settings {
     source: Source,
     after: Option<u64>,
-    time: TimeFlags,
+    time: Times,
     filter: Filter,
     limit: u64,
     format: Format,
@@ -64,7 +64,7 @@ impl Settings {
         Ok(Self {
             source: Source::events(&flags.directory)?,
             after: flags.after,
-            time: flags.time,
+            time: flags.time.check()?,
             filter: flags.filter.filter(),
             limit: flags.limit,
             format: flags.output,
@@ -80,7 +80,7 @@ struct GapLine {
 /// Prints the missed events, or a gap.
 pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
     let source = &settings.source;
-    let TimeFlags { since: time, .. } = settings.time;
+    let time = settings.time.since;
     // Nothing before the first missed event is read, so the command works even if older events are corrupt.
     let from = settings.after.filter(|after| *after > 0).map(|after| Seq::new(after).next());
     let mut reader = source.read_indexed::<EventFraming>(from, time.filter(|_| settings.after.is_none()))?;

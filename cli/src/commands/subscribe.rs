@@ -115,6 +115,7 @@ fn exit_with_problem_on_signal() {
         // If the handler cannot be registered, the signal ends the process, as it does by default.
         let _ = signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::new(AtomicBool::new(true)));
     }
+    crate::signals::leave_to_command();
 }
 
 fn print_line(line: &Line<'_>) -> Result<(), Failure> {

@@ -1,11 +1,13 @@
-//! Parses lines of JSON as events for `record` and `pub`, and reports why a line is invalid.
+//! Parses lines of JSON as events for `record`, `import` and `pub`, and reports why a line is invalid.
 
 use std::io::{self, BufRead};
 
 use serde_json::value::RawValue;
 use strandline_core::{DraftError, EventDraft, EventFraming, Framing, PAYLOAD_BYTES_MAX, Timestamp};
 
+use crate::input::json_text::cause;
 use crate::input::lines::{Line, Lines};
+use crate::input::values::explain::Bad;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
 pub use strandline_http::cloud_event::Incomplete;
@@ -129,11 +131,6 @@ impl<R: BufRead> EventLines<R> {
         Self { lines, defaults }
     }
 
-    /// The number of the last line that was returned, starting with 1.
-    pub(crate) const fn number(&self) -> u64 {
-        self.lines.number()
-    }
-
     /// Returns the content of the next line, or `None` at the end of the input.
     ///
     /// # Errors
@@ -171,8 +168,21 @@ impl<'a> EventLine<'a> {
     }
 }
 
+/// Parses a value of an [`Input`](super::values::Input). Returns `None` if it is blank.
+pub(crate) fn parse_value<'a>(
+    text: &'a [u8],
+    is_first: bool,
+    defaults: &'a Defaults,
+) -> Result<Option<EventLine<'a>>, Bad> {
+    match parse(Line::Whole(text), 1, defaults) {
+        Ok(Content::Event(event)) => Ok(Some(event)),
+        Ok(Content::Blank) => Ok(None),
+        Err(reason) => Err(Bad::of_line(&reason, text, is_first)),
+    }
+}
+
 /// Parses one line.
-pub(crate) fn parse<'a>(line: Line<'a>, number: u64, defaults: &'a Defaults) -> Result<Content<'a>, Reason> {
+fn parse<'a>(line: Line<'a>, number: u64, defaults: &'a Defaults) -> Result<Content<'a>, Reason> {
     let Line::Whole(payload) = line else { return Err(Reason::TooLong) };
     let text = check_text(payload)?;
     if text.trim_ascii().is_empty() {
@@ -184,7 +194,7 @@ pub(crate) fn parse<'a>(line: Line<'a>, number: u64, defaults: &'a Defaults) -> 
 }
 
 fn check_text(line: &[u8]) -> Result<&str, Reason> {
-    if let Some(at) = line.iter().position(|byte| *byte == 0) {
+    if let Some(at) = memchr::memchr(0, line) {
         return Err(Reason::Nul(at + 1));
     }
     let text = std::str::from_utf8(line).map_err(|error| Reason::Encoding(error.valid_up_to() + 1))?;
@@ -196,12 +206,8 @@ fn check_text(line: &[u8]) -> Result<&str, Reason> {
 
 /// Checks that the text is one JSON value. If the value is a CloudEvent, returns it.
 fn check_json(text: &str) -> Result<Option<CloudEvent<'_>>, Reason> {
-    let json_error = |error: serde_json::Error| {
-        // Keeps only the column of the position, because `BadLine` reports the line.
-        let (message, column) = (error.to_string(), error.column());
-        let reason = message.split(" at line ").next().map(str::to_string).unwrap_or_default();
-        Reason::Json(format!("{reason} at column {column}"))
-    };
+    // Keeps only the column of the position, because `BadLine` reports the line.
+    let json_error = |error| Reason::Json(format!("{} at column {}", cause(&error), error.column()));
     if text.trim_ascii_start().starts_with('{') {
         let members = Members::parse(text).map_err(json_error)?;
         return Ok(CloudEvent::from_members(members)?);

@@ -7,8 +7,8 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use strandline_core::{Event, EventDraft, Timestamp};
+use strandline_http::time::TimeParser;
 
-use crate::input::units::parse_date;
 use crate::output::records::rfc3339;
 
 /// An event with its number and time. Exactly one of `data`, `text` and `data_base64` contains the payload.
@@ -88,12 +88,11 @@ impl<'a> ExportedEvent<'a> {
 
     /// Returns the time of the event, or `None` if it is missing or not valid.
     fn timestamp(&self) -> Option<Timestamp> {
-        let ms = match (&self.time, self.time_ms) {
-            (Some(time), None) => parse_date(time)?,
-            (None, Some(ms)) => ms,
-            _ => return None,
-        };
-        Some(Timestamp::from_millis(ms))
+        match (&self.time, self.time_ms) {
+            (Some(time), None) => TimeParser::iso(time),
+            (None, Some(ms)) => Some(Timestamp::from_millis(ms)),
+            _ => None,
+        }
     }
 
     /// Returns the event to append, or `None` if its time is not valid. `payload` is the result of

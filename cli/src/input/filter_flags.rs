@@ -1,13 +1,16 @@
 //! The flags that choose events, and those that choose a journal to print.
 
 use std::path::PathBuf;
+use std::sync::Once;
 
 use clap::Args;
+use jiff::tz::TimeZone;
 use strandline_core::{Filter, FramingKind, Timestamp};
+use strandline_http::time::{Doubt, Reading, TimeParser, parse_zone};
 
 use crate::input::source::Source;
-use crate::input::units::parse_time;
-use crate::outcome::Failure;
+use crate::input::units::read_time;
+use crate::outcome::{Failure, warn};
 use crate::output::records::Format;
 
 /// The flags `--source`, `--type` and `--domain`. They choose events as the filter of a subscription does.
@@ -55,14 +58,70 @@ pub(crate) struct RangeFlags {
 #[group(skip)]
 pub(crate) struct TimeFlags {
     /// Only events of this time or later, such as 2026-12-31T12:00:00Z, 2026-12-31 or 1h (an hour ago)
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub(crate) since: Option<Timestamp>,
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
     /// Only events before this time
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub(crate) until: Option<Timestamp>,
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    #[command(flatten)]
+    zone: ZoneFlag,
 }
 
 impl TimeFlags {
+    pub(crate) const fn is_any(&self) -> bool {
+        self.since.is_some() || self.until.is_some()
+    }
+
+    pub(crate) fn check(&self) -> Result<Times, Failure> {
+        let time = |flag, text: &Option<String>| {
+            let read = |text| {
+                let invalid = |error| Failure::cannot_run(anyhow::anyhow!("{flag} {text}: {error}"));
+                self.zone.time(flag, text).map_err(invalid)
+            };
+            text.as_deref().map(read).transpose()
+        };
+        Ok(Times { since: time("--since", &self.since)?, until: time("--until", &self.until)? })
+    }
+}
+
+/// The flag `--time-zone` for the times in other flags.
+#[derive(Args)]
+#[group(skip)]
+pub(crate) struct ZoneFlag {
+    /// Zone of times that state none: a name such as Europe/Berlin, an offset such as +09:00, or local; the
+    /// default is UTC
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
+    time_zone: Option<TimeZone>,
+}
+
+impl ZoneFlag {
+    /// Parses the value of a flag, and reports the first assumption that can surprise the user.
+    pub(crate) fn time(&self, flag: &str, text: &str) -> Result<Timestamp, String> {
+        static REPORTED: Once = Once::new();
+        let parser = TimeParser::new(strandline::timestamp());
+        let reading = read_time(&parser.clone().in_zone(self.time_zone.clone()), text)?;
+        let local = || read_time(&parser.in_zone(Some(TimeZone::system())), text).map(Reading::timestamp);
+        let note = match reading.doubt {
+            Some(Doubt::NoZone) if local() != Ok(reading.timestamp()) => {
+                "states no zone, and is read in UTC; for the time of this machine, add --time-zone local"
+            }
+            Some(Doubt::ClockChange) => "falls into a change of the clocks; add its offset to be exact",
+            Some(Doubt::ClockAsAge) => "is read as an age; for a time of day, add the date",
+            _ => return Ok(reading.timestamp()),
+        };
+        REPORTED.call_once(|| warn(format_args!("{flag} {text} {note}")));
+        Ok(reading.timestamp())
+    }
+}
+
+/// The checked [`TimeFlags`].
+#[derive(Clone, Copy)]
+pub(crate) struct Times {
+    pub(crate) since: Option<Timestamp>,
+    pub(crate) until: Option<Timestamp>,
+}
+
+impl Times {
     /// Returns whether the flags select a record of this time. They select every opaque record, because it
     /// has no time.
     pub(crate) fn select(&self, time: Option<Timestamp>) -> bool {

@@ -9,7 +9,7 @@ use strandline::{Directory, DirectoryError};
 use crate::input::units::parse_duration;
 use crate::outcome::Failure;
 
-#[derive(Args, Clone, Copy)]
+#[derive(Args, Clone, Copy, Default)]
 pub(crate) struct LockFlags {
     /// Time to wait for another writer to close the directory, such as 10s
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]

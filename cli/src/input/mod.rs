@@ -1,10 +1,11 @@
-//! The input of commands: lines of standard input, flags that several commands share, and files on disk.
+//! The input of commands: JSON from files and pipes, flags that several commands share, and files on disk.
 
 pub mod damaged_lines;
 pub mod event_lines;
 pub(crate) mod exported;
 pub(crate) mod filter_flags;
 pub(crate) mod following;
+pub(crate) mod json_text;
 pub mod lines;
 pub(crate) mod lock_flags;
 pub(crate) mod membership;
@@ -15,3 +16,4 @@ pub(crate) mod running_server;
 pub(crate) mod server_flags;
 pub(crate) mod source;
 pub mod units;
+pub(crate) mod values;

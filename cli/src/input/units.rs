@@ -1,8 +1,7 @@
 //! Parses sizes such as `64KiB`, durations such as `50ms` and `30d`, and times.
 
-use jiff::fmt::temporal::Pieces;
-use jiff::tz::Offset;
 use strandline_core::Timestamp;
+use strandline_http::time::{self, Reading, TimeError, TimeParser};
 
 /// The units of sizes, in bytes. A single letter means a power of two, as in the command `split`.
 const SIZES: [(&str, u64); 14] = [
@@ -22,20 +21,13 @@ const SIZES: [(&str, u64); 14] = [
     ("tb", 1_000_000_000_000),
 ];
 
-/// The time 0 of a [`Timestamp`].
-pub(crate) const EPOCH: jiff::civil::DateTime = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0);
-
-/// The units of durations, in milliseconds.
-const DURATIONS: [(&str, u64); 6] =
-    [("ms", 1), ("s", 1_000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-
 /// Parses a size into bytes. A plain number is a number of bytes.
 ///
 /// # Errors
 /// Returns a message for the user if the text is not a valid size.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    let (number, factor) = parse(text, &SIZES)
-        .ok_or("write a size as a whole number and a unit, such as 64KiB, 50MiB or 1GB")?;
+    let (number, factor) =
+        parse(text).ok_or("write a size as a whole number and a unit, such as 64KiB, 50MiB or 1GB")?;
     number.checked_mul(factor).ok_or_else(|| "the size is larger than 16 EiB".to_string())
 }
 
@@ -44,56 +36,32 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
 /// # Errors
 /// Returns a message for the user if the text is not a valid duration.
 pub fn parse_duration(text: &str) -> Result<u64, String> {
-    refuse_ambiguous(text)?;
-    let (number, factor) = parse(text, &DURATIONS)
-        .ok_or("write a duration as a whole number and a unit, such as 50ms, 2s, 1h or 30d")?;
-    number.checked_mul(factor).ok_or_else(|| "the duration is too long".to_string())
+    time::parse_duration(text)
 }
 
-/// Refuses the unit `M`, which means months in some programs and minutes in others.
-fn refuse_ambiguous(text: &str) -> Result<(), String> {
-    match parse(text, &DURATIONS) {
-        Some((number, _)) if text.trim_end().ends_with('M') => Err(format!(
-            "the unit M is ambiguous; write {number}m for minutes, or days such as {}d for months",
-            number.saturating_mul(30)
-        )),
-        _ => Ok(()),
-    }
-}
-
-/// Parses a time: RFC 3339, a date with or without a time in UTC, or an age such as `1h`.
+/// Parses a time, or an age such as `1h`. A time without a zone is in UTC.
 ///
 /// # Errors
 /// Returns a message for the user if the text is not a valid time.
 pub fn parse_time(text: &str) -> Result<Timestamp, String> {
-    refuse_ambiguous(text)?;
-    let ms = match parse_duration(text) {
-        Ok(age) => jiff::Timestamp::now().as_millisecond().saturating_sub_unsigned(age),
-        Err(_) => parse_date(text)
-            .ok_or("write a time as 2026-12-31T12:00:00Z or 2026-12-31, or as an age such as 1h or 30d")?,
-    };
-    Ok(Timestamp::from_millis(ms))
+    read_time(&TimeParser::new(strandline::timestamp()), text).map(Reading::timestamp)
 }
 
-/// Parses a date, and a time of day if there is one, into milliseconds since 1970. Without an offset, the
-/// time is in UTC.
-pub(crate) fn parse_date(text: &str) -> Option<i64> {
-    if let Ok(timestamp) = text.parse::<jiff::Timestamp>() {
-        return Some(timestamp.as_millisecond());
-    }
-    // `jiff::Timestamp` excludes the last hours of the year 9999, which some files use as "never".
-    let text = text.strip_suffix(['Z', 'z']).unwrap_or(text);
-    let date = text.parse::<jiff::civil::DateTime>().ok()?;
-    let offset = Pieces::parse(text).ok()?.to_numeric_offset().unwrap_or(Offset::UTC);
-    (date.duration_since(EPOCH) - offset.duration_since(Offset::UTC)).as_millis().try_into().ok()
+/// Works like [`parse_time`] with the settings of a parser.
+pub(crate) fn read_time(parser: &TimeParser, text: &str) -> Result<Reading, String> {
+    parser.time_or_age(text).map_err(|error| match error {
+        TimeError::Invalid(reason) => reason,
+        TimeError::Zone(_) => format!("{error}; write an offset, or name the zone with --time-zone"),
+        _ => "write a time as 2026-12-31T12:00:00Z or 2026-12-31, or as an age such as 1h or 30d".into(),
+    })
 }
 
 /// Parses a whole number and the unit after it. Returns the number and the factor of the unit.
-fn parse(text: &str, units: &[(&str, u64)]) -> Option<(u64, u64)> {
+fn parse(text: &str) -> Option<(u64, u64)> {
     let text = text.trim();
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);
-    let (_, factor) = units.iter().find(|(name, _)| unit.trim_start().eq_ignore_ascii_case(name))?;
+    let (_, factor) = SIZES.iter().find(|(name, _)| unit.trim_start().eq_ignore_ascii_case(name))?;
     Some((number.parse().ok()?, *factor))
 }
 
@@ -140,6 +108,8 @@ mod tests {
             ("1h", 3_600_000),
             ("30d", 2_592_000_000),
             ("0ms", 0),
+            ("1.5s", 1_500),
+            ("1w", 604_800_000),
         ] {
             assert_eq!(parse_duration(text), Ok(ms), "{text}");
         }
@@ -173,7 +143,7 @@ mod tests {
 
     #[test]
     fn invalid_durations_are_refused() {
-        for text in ["", "50", "ms", "-1s", "1.5s", "1w", "18446744073709551615h"] {
+        for text in ["", "50", "ms", "-1s", "1mo", "18446744073709551615h"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
     }

@@ -31,10 +31,13 @@ impl Progress {
         Self { bar, started: Instant::now(), is_enabled: io::stderr().is_terminal() }
     }
 
-    /// Creates a counter for work of unknown length. `is_enabled` must be false if the command prints other
-    /// lines, which the counter would disturb.
-    pub(crate) fn counter(things: &'static str, is_enabled: bool) -> Self {
-        let progress = Self::new("{spinner} {human_pos} {msg}, {elapsed}", things);
+    /// Creates the progress of reading `total` bytes, or a counter of bytes if their number is unknown.
+    pub(crate) fn of_reading(total: Option<u64>, is_enabled: bool) -> Self {
+        let progress = match total {
+            Some(_) => Self::new("{msg} {bar:30} {bytes} of {total_bytes} ({eta} left)", "reading"),
+            None => Self::new("{spinner} {bytes} {msg}, {elapsed}", "read"),
+        };
+        progress.bar.set_length(total.unwrap_or_default());
         Self { is_enabled: is_enabled && progress.is_enabled, ..progress }
     }
 

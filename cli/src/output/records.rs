@@ -14,8 +14,8 @@ use strandline_core::{
 };
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
-use crate::input::units::EPOCH;
 use crate::outcome::warn;
+use strandline_http::time::EPOCH;
 
 /// The size of the buffer for standard output.
 pub(crate) const OUTPUT_BUFFER_BYTES: usize = 64 * 1024;

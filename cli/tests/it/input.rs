@@ -44,7 +44,7 @@ fn a_bad_line_is_reported_and_earlier_lines_are_recorded() {
         let input = [b"1\n\n2\n", bad, b"\n3\n"].concat();
         let place = Place::new();
         let ran = place.feed("record", &["--ack"], &input);
-        ran.fails(1, &["line 4 is the first that was not recorded", words, "--skip-bad", "tail -n +4 FILE"]);
+        ran.fails(1, &["line 4 is the first that was not recorded", words, "--skip-bad", "`--from-line 4`"]);
         assert_eq!(ran.lines(), ["1", "2", "{\"first\":1,\"last\":2,\"count\":2}"]);
         assert_eq!(place.run("cat", &["-o", "payload"]).succeeds().text(), "1\n2\n");
 
@@ -146,7 +146,7 @@ fn a_full_disk_is_reported_and_acknowledged_events_remain() {
         &[
             &format!("line {first} is the first that was not recorded"),
             "no space",
-            &format!("`tail -n +{first} FILE | strandline record ...`"),
+            &format!("`--from-line {first}`"),
         ],
     );
     assert!(!ran.err.contains("more were") && !ran.err.contains("still open"), "{ran:?}");
@@ -158,8 +158,7 @@ fn a_full_disk_is_reported_and_acknowledged_events_remain() {
     let cat = place.run("cat", &["-o", "payload"]);
     let recorded = cat.succeeds().lines();
     assert_eq!(recorded.len(), acknowledged);
-    let rest: Vec<_> = input.split_inclusive('\n').skip(acknowledged).collect();
-    place.record(&rest.concat());
+    place.feed("record", &["--from-line", &first.to_string()], input.as_bytes()).succeeds();
     assert_eq!(place.run("cat", &["-o", "payload"]).succeeds().text(), input);
 }
 

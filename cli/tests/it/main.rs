@@ -10,12 +10,14 @@ mod damage; // Corrupt and foreign files: they are reported and not changed.
 mod demo; // The demo: its output, and that it removes its files.
 mod doctor; // The command `doctor`: the cause of every kind of fault.
 mod dropping; // What `compact` counts as dropped, and the advice of refusals.
+mod forms; // The forms of input, files as arguments, and the advice to continue.
 mod hostile; // A server under attack: its memory stays small, and other clients are served.
 mod http; // A bus over HTTP: `serve`, `pub` and `sub`.
 mod input; // Bad input: each kind gets one clear error message.
 mod losses;
 mod moving; // The commands `export` and `import`, and the selection by time.
 mod old_files; // Files of format version 1, built byte by byte.
+mod pipes; // Slow input and signals.
 mod places; // Paths: how commands find a journal, and errors of paths and output.
 mod processes; // A writer and its readers in separate processes.
 mod program; // Helpers that run the binary.
@@ -25,3 +27,4 @@ mod running; // Commands that change a bus while its server runs.
 mod salvage; // The command `salvage`: all valid records survive, and lost ones keep their numbers.
 mod soak; // A long run of a server with many clients.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
+mod times; // Times in flags and in imported lines.

@@ -109,7 +109,7 @@ fn named_members_set_the_type_and_the_time_of_events() {
     let place = Place::new();
     let lines =
         "{\"kind\":\"order\",\"ts\":1767355200.5}\n{\"kind\":\"payment\",\"ts\":\"2026-01-02 12:00:01\"}\n";
-    let flags = ["--type-field", "kind", "--time-field", "ts", "--source", "/shop"];
+    let flags = ["--type-field", "kind", "--time-field", "ts", "--source", "/shop", "--time-zone", "UTC"];
     place.feed("import", &flags, lines.as_bytes()).succeeds();
     let found: Vec<_> = place
         .run("cat", &[])
@@ -132,7 +132,7 @@ fn a_damaged_log_file_is_imported_and_its_invalid_parts_are_saved() {
     let damaged = b"{\"n\":1}\n{\"n\":2,\"b\":{\"x\":{\"n\":3}\n\0\0\0\0{\"n\":4}{\"n\":5}\n\xff\n";
     place
         .feed("import", &[], damaged)
-        .fails(1, &["line 2 is the first that was not imported", "--salvage", "tail -n +2 FILE"]);
+        .fails(1, &["line 2 is the first that was not imported", "--salvage", "`--from-line 2`"]);
     let place = Place::new();
     let rest = place.sibling("rest");
     let imported = place.feed("import", &["--salvage", rest.to_str().unwrap()], damaged);

@@ -6,7 +6,7 @@ use std::fmt;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
@@ -227,14 +227,20 @@ impl Running {
 
     /// Closes standard input and waits. Returns the exit code, and the rest of standard output and standard
     /// error.
-    pub(crate) fn finish(mut self) -> (i32, Vec<String>, String) {
+    pub(crate) fn finish(self) -> (i32, Vec<String>, String) {
+        let (status, lines, err) = self.wait();
+        (status.code().unwrap(), lines, err)
+    }
+
+    /// Works like [`finish`](Self::finish) for a program that a signal may end.
+    pub(crate) fn wait(mut self) -> (ExitStatus, Vec<String>, String) {
         drop(self.stdin.take());
         let lines = self.lines.iter().collect();
         let mut err = String::new();
         if let Some(mut stderr) = self.child.stderr.take() {
             stderr.read_to_string(&mut err).unwrap();
         }
-        (self.child.wait().unwrap().code().unwrap(), lines, err)
+        (self.child.wait().unwrap(), lines, err)
     }
 }
 

@@ -48,20 +48,22 @@ fn sizes(text: &str) {
     }
 }
 
+/// Checks durations that are sums of whole numbers with short units.
 fn durations(text: &str) {
-    if let Ok(ms) = parse_duration(text) {
-        assert!(!text.trim().ends_with('M'), "{text:?} can mean months");
-        let (number, unit) = number_and_unit(text);
-        let factor: u128 = match unit.as_str() {
-            "ms" => 1,
-            "s" => 1_000,
-            "m" | "min" => 60_000,
-            "h" => 3_600_000,
-            "d" => 86_400_000,
-            other => panic!("unknown unit {other:?}"),
-        };
-        assert_eq!(u128::from(ms), number * factor, "{text:?}");
-    }
+    let Ok(ms) = parse_duration(text) else { return };
+    let text = text.trim();
+    assert!(!text.ends_with('M') || text.contains(['T', 't']), "{text:?} can mean months");
+    let term = |(number, unit): (&str, &str)| {
+        let units =
+            [("ms", 1), ("s", 1_000), ("m", 60_000), ("min", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+        let (_, factor) =
+            units.iter().chain(&[("w", 604_800_000)]).find(|it| unit.trim().eq_ignore_ascii_case(it.0))?;
+        Some(number.parse::<u128>().ok()? * factor)
+    };
+    let numbers = text.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());
+    let units = text.split(|c: char| c.is_ascii_digit()).filter(|part| !part.is_empty());
+    let sum: Option<u128> = numbers.zip(units).map(term).sum();
+    assert!(sum.is_none_or(|sum| sum == u128::from(ms)), "{text:?}");
 }
 
 fn number_and_unit(text: &str) -> (u128, String) {

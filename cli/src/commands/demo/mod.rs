@@ -47,6 +47,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         // Without a handler, an interrupted demo would leave its temporary directory behind.
         let _ = signal_hook::flag::register(signal, Arc::clone(&interrupted));
     }
+    crate::signals::leave_to_command();
     Scenario::new(directory, root.path(), interrupted).run()?;
     root.close().map_err(failed)?;
     if let Some(keep) = &flags.keep {

@@ -3,6 +3,7 @@
 use strandline_core::{EventFraming, Framing as _, PAYLOAD_BYTES_MAX};
 
 use super::line::Imported;
+use crate::input::values::place::Place;
 
 /// The lines of the current batch.
 #[derive(Default)]
@@ -16,15 +17,15 @@ pub(super) struct OpenBatch {
 
 /// Lines that cannot be imported, because their batch is incomplete or too long.
 pub(super) struct Refused {
-    pub(super) line: u64,
+    pub(super) place: Place,
     pub(super) reason: String,
     pub(super) text: Vec<Vec<u8>>,
 }
 
 impl OpenBatch {
     /// The first line of the current batch.
-    pub(super) fn first_line(&self) -> Option<u64> {
-        self.events.first().map(|first| first.line)
+    pub(super) fn first_place(&self) -> Option<Place> {
+        self.events.first().map(|first| first.place)
     }
 
     /// Ends the current batch unless `next` continues it. Returns its lines if it is incomplete.
@@ -63,6 +64,6 @@ impl OpenBatch {
     }
 
     fn refuse(&mut self, reason: String) -> Refused {
-        Refused { line: self.first_line().unwrap_or_default(), reason, text: std::mem::take(self).text }
+        Refused { place: self.first_place().unwrap_or(Place::FIRST), reason, text: std::mem::take(self).text }
     }
 }

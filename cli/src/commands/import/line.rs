@@ -1,20 +1,24 @@
 //! Turns a line into an event: a line of `export`, a CloudEvent, or any other JSON.
 
-use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
+use memchr::memmem::Finder;
 use serde_json::Value;
-use strandline_core::{EventFraming, Framing as _, PAYLOAD_BYTES_MAX, Timestamp};
+use serde_json::value::RawValue;
+use strandline_core::{EventFraming, Framing as _, PAYLOAD_BYTES_MAX};
+use strandline_http::cloud_event::Members;
+use strandline_http::time::{Doubt, TimeParser};
 
-use crate::input::event_lines::{Content, Defaults, OwnedDraft, parse};
+use super::times;
+use crate::input::event_lines::{Defaults, OwnedDraft, parse_value};
 use crate::input::exported::ExportedEvent;
-use crate::input::lines::Line;
-use crate::input::units::parse_date;
+use crate::input::values::explain::Bad;
+use crate::input::values::place::Place;
 
 /// An event that waits to be appended.
 #[derive(Debug)]
 pub(crate) struct Imported {
-    /// The number of its line, starting with 1.
-    pub(crate) line: u64,
+    pub(crate) place: Place,
     /// The sequence number of an exported event. `None` if the line is not from `export`.
     pub(crate) sequence: Option<u64>,
     /// The place of the event in its atomic batch, starting with 1, and the length of the batch.
@@ -22,6 +26,8 @@ pub(crate) struct Imported {
     /// The number of the first event of the batch, which tells it from other batches.
     pub(crate) batch_start: u64,
     pub(crate) event: OwnedDraft,
+    /// The assumption about its time.
+    pub(crate) doubt: Option<Doubt>,
 }
 
 /// The default fields of events, and the names of the JSON members that contain the type and the time.
@@ -29,135 +35,203 @@ pub(crate) struct Fields {
     pub(crate) defaults: Defaults,
     pub(crate) type_member: Option<String>,
     pub(crate) time_member: Option<String>,
+    /// Whether a line may lack `type_member`. Otherwise, a misspelled name would go unnoticed.
+    pub(crate) has_default_type: bool,
+    pub(crate) times: TimeParser,
 }
 
 impl Fields {
     /// Returns the event of a line, or `None` for a blank line.
-    pub(crate) fn parse(&self, number: u64, line: &[u8]) -> Result<Option<Imported>, String> {
+    pub(crate) fn parse(&self, place: Place, line: &[u8], is_first: bool) -> Result<Option<Imported>, Bad> {
         // Serde would also read an array as the members of an exported event.
         let is_object = line.trim_ascii_start().starts_with(b"{");
         let may_be_exported = is_object && self.type_member.is_none() && self.time_member.is_none();
-        let (sequence, (batch, batch_start), event) = match serde_json::from_slice::<ExportedEvent<'_>>(line)
-        {
-            Ok(exported) if may_be_exported => {
-                let payload = exported.payload().ok_or(NOT_EXPORTED)?;
-                let event = OwnedDraft::new(exported.draft(&payload).ok_or(NOT_EXPORTED)?);
-                let batch =
-                    Some(exported.batch.unwrap_or((1, 1))).filter(|(place, len)| (1..=*len).contains(place));
-                let batch = batch.ok_or(NOT_EXPORTED)?;
-                let start =
-                    exported.batch_start.unwrap_or(exported.sequence.wrapping_sub(batch.0 as u64 - 1));
-                (Some(exported.sequence), (batch, start), event)
+        // Parsing a line again is slow. This search first rules out most lines that `export` did not write.
+        let may_be_exported = may_be_exported && SEQUENCE.find(line).is_some();
+        let imported = match may_be_exported.then(|| serde_json::from_slice(line).ok()).flatten() {
+            Some(exported) => of_export(place, &exported).ok_or_else(|| Bad::new(NOT_EXPORTED))?,
+            None => {
+                let Some(parsed) = parse_value(line, is_first, &self.defaults)? else { return Ok(None) };
+                let (event, is_cloud_event) = (OwnedDraft::new(parsed.draft()), parsed.is_cloud_event());
+                if may_be_exported && !is_cloud_event {
+                    refuse_broken_export(line)?;
+                }
+                let other =
+                    Imported { place, sequence: None, batch: (1, 1), batch_start: 0, event, doubt: None };
+                self.with_members(other, line, is_cloud_event)?
             }
-            _ => match self.parse_other(number, line)? {
-                Some(_) if may_be_exported && is_like_exported(line) => return Err(NOT_EXPORTED.into()),
-                Some(event) => (None, ((1, 1), 0), event),
-                None => return Ok(None),
-            },
         };
-        EventFraming::measure(event.as_draft(), PAYLOAD_BYTES_MAX).map_err(|error| error.to_string())?;
-        Ok(Some(Imported { line: number, sequence, batch, batch_start, event }))
+        EventFraming::measure(imported.event.as_draft(), PAYLOAD_BYTES_MAX).map_err(Bad::new)?;
+        Ok(Some(imported))
     }
 
-    /// Returns the event of a line that `export` has not written.
-    fn parse_other(&self, number: u64, line: &[u8]) -> Result<Option<OwnedDraft>, String> {
-        let content = parse(Line::Whole(line), number, &self.defaults).map_err(|error| error.to_string())?;
-        let Content::Event(parsed) = content else { return Ok(None) };
-        let mut event = OwnedDraft::new(parsed.draft());
-        let time_member = self.time_member.as_deref().or(parsed.is_cloud_event().then_some("time"));
+    /// Takes the type and the time of an event from its line.
+    fn with_members(
+        &self,
+        mut imported: Imported,
+        line: &[u8],
+        is_cloud_event: bool,
+    ) -> Result<Imported, Bad> {
+        let time_member = self.time_member.as_deref().or(is_cloud_event.then_some("time"));
         if self.type_member.is_none() && time_member.is_none() {
-            return Ok(Some(event));
+            return Ok(imported);
         }
-        let members: BTreeMap<String, Value> = serde_json::from_slice(line)
-            .map_err(|_| "not a JSON object, so it has no members".to_string())?;
-        if let Some(name) = &self.type_member {
-            event.event_type = match members.get(name) {
-                Some(Value::String(text)) => text.clone(),
-                Some(value @ (Value::Number(_) | Value::Bool(_))) => value.to_string(),
-                Some(_) => {
-                    return Err(format!("the member {name:?}, which --type-field names, is not a text"));
-                }
-                None => return Err(format!("it has no member {name:?}, which --type-field names")),
-            };
+        let members = members_of(line);
+        let member = |name| find(members.as_ref()?, name).filter(|value| value.get() != "null");
+        let missing = |name, flag| match members {
+            Some(_) => format!("it has no member {name:?}, which {flag} names"),
+            None => "not a JSON object, so it has no members".into(),
+        };
+        match self.type_member.as_deref().map(|name| (name, member(name))) {
+            Some((name, Some(value))) => {
+                let not_text =
+                    || Bad::new(format!("the member {name:?}, which --type-field names, is not a text"));
+                imported.event.event_type = text_of(value).ok_or_else(not_text)?;
+            }
+            Some((name, None)) if !self.has_default_type => {
+                return Err(Bad::new(format!(
+                    "{}; --type sets a type for such lines",
+                    missing(name, "--type-field")
+                )));
+            }
+            _ => {}
         }
-        if let Some(name) = time_member {
-            event.timestamp = match members.get(name) {
-                None if self.time_member.is_none() => None,
-                None => return Err(format!("it has no member {name:?}, which --time-field names")),
-                Some(time) => Some(parse_time(time).ok_or_else(|| {
-                    format!(
-                        "the member {name:?} is not a time; write 2026-12-31T12:00:00Z or seconds since 1970"
-                    )
-                })?),
-            };
+        match time_member.map(|name| (name, member(name))) {
+            Some((name, Some(value))) => {
+                let reading = times::read(&self.times, name, value)?;
+                (imported.event.timestamp, imported.doubt) = (Some(reading.timestamp()), reading.doubt);
+            }
+            Some((name, None)) if self.time_member.is_some() => {
+                return Err(Bad::new(missing(name, "--time-field")));
+            }
+            _ => {}
         }
-        Ok(Some(event))
+        Ok(imported)
     }
 }
+
+static SEQUENCE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"sequence\""));
 
 const NOT_EXPORTED: &str = "it looks like a line of `export`, but its payload or another member is not valid";
 
-/// Returns whether the line has the members that every exported event has.
-fn is_like_exported(line: &[u8]) -> bool {
-    const MEMBERS: [&str; 5] = ["sequence", "time", "domain", "type", "source"];
-    // Parsing a line again is slow. This search first rules out most lines that `export` did not write.
-    if !std::str::from_utf8(line).is_ok_and(|line| line.contains("\"sequence\"")) {
-        return false;
-    }
-    let members = serde_json::from_slice::<BTreeMap<String, serde::de::IgnoredAny>>(line);
-    members.is_ok_and(|members| MEMBERS.iter().all(|name| members.contains_key(*name)))
+fn of_export(place: Place, exported: &ExportedEvent<'_>) -> Option<Imported> {
+    let event = OwnedDraft::new(exported.draft(&exported.payload()?)?);
+    let batch = Some(exported.batch.unwrap_or((1, 1))).filter(|(part, len)| (1..=*len).contains(part))?;
+    let batch_start = exported.batch_start.unwrap_or(exported.sequence.wrapping_sub(batch.0 as u64 - 1));
+    Some(Imported { place, sequence: Some(exported.sequence), batch, batch_start, event, doubt: None })
 }
 
-/// Parses a date, or a number of seconds, ms, µs or ns since 1970. A number does not state its unit. So this
-/// function assumes the largest unit that gives a date before the year 5138.
-fn parse_time(value: &Value) -> Option<Timestamp> {
-    const SECONDS_MAX: f64 = 1e11;
-    let number = match value {
-        Value::String(text) => match parse_date(text) {
-            Some(date) => return Some(Timestamp::from_millis(date)),
-            None => text.parse().ok()?,
-        },
-        Value::Number(number) => number.as_f64()?,
-        _ => return None,
-    };
-    let seconds = [1.0, 1e3, 1e6, 1e9].map(|unit| number / unit);
-    let seconds = seconds.into_iter().find(|seconds| seconds.abs() < SECONDS_MAX)?;
-    #[allow(clippy::cast_possible_truncation, reason = "the limit above is far below that of an i64")]
-    Some(Timestamp::from_millis((seconds * 1e3).round() as i64))
+/// Refuses a line with the members that every exported event has, because it would become a payload unnoticed.
+fn refuse_broken_export(line: &[u8]) -> Result<(), Bad> {
+    let Some(members) = members_of(line) else { return Ok(()) };
+    let is_number = |name: &&str| members.get(name).is_some_and(|it| it.get().parse::<f64>().is_ok());
+    let has = |name: &&str| members.get(name).is_some();
+    if !(["sequence", "domain"].iter().all(is_number) && ["time", "type", "source"].iter().all(has)) {
+        return Ok(());
+    }
+    Err(match has(&"attributes") {
+        true => {
+            Bad::with_remedy("it looks like a line of `cat`, which does not keep every byte; use `export`")
+        }
+        false => Bad::new(format!("{NOT_EXPORTED}; with --time-field time, it becomes a payload")),
+    })
+}
+
+fn members_of(line: &[u8]) -> Option<Members<'_>> {
+    Members::parse(std::str::from_utf8(line).ok()?).ok()
+}
+
+/// Finds a member by its name, or by a path such as `t.$date`. A name can contain dots itself.
+fn find<'a>(members: &Members<'a>, path: &str) -> Option<&'a RawValue> {
+    let inside = |(dot, _)| find(&Members::parse(members.get(&path[..dot])?.get()).ok()?, &path[dot + 1..]);
+    members.get(path).or_else(|| path.rmatch_indices('.').find_map(inside))
+}
+
+fn text_of(value: &RawValue) -> Option<String> {
+    // A large object is not built only to be refused.
+    match serde_json::from_str(Some(value.get()).filter(|text| !text.starts_with(['{', '[']))?).ok()? {
+        Value::String(text) => Some(text),
+        other => Some(other.to_string()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use strandline_core::Timestamp;
 
     use super::*;
 
+    fn parse(members: [Option<&str>; 2], line: &str) -> Result<Imported, Bad> {
+        let defaults = Defaults { domain: 1, event_type: "event".into(), source: "import".into() };
+        let [type_member, time_member] = members.map(|name| name.map(Into::into));
+        let times = TimeParser::new(Timestamp::from_millis(1_800_000_000_000));
+        let fields = Fields { defaults, type_member, time_member, has_default_type: true, times };
+        fields.parse(Place::FIRST, line.as_bytes(), true).map(Option::unwrap)
+    }
+
     #[test]
     fn times_are_dates_or_numbers_of_any_unit() {
-        let time = 1_767_355_200_123_i64;
+        let time = |value| parse([None, Some("t")], &format!(r#"{{"t":{value}}}"#)).ok()?.event.timestamp;
         for value in [
-            json!("2026-01-02T12:00:00.123Z"),
-            json!("2026-01-02 12:00:00.123"),
-            json!(1_767_355_200.123),
-            json!("1767355200.123"),
-            json!(time),
-            json!(1_767_355_200_123_000_u64),
-            json!(1_767_355_200_123_000_000_u64),
+            r#""2026-01-02T12:00:00.123Z""#,
+            r#""2026-01-02 12:00:00.123""#,
+            "1767355200.123",
+            r#""1767355200.123""#,
+            "1767355200123",
+            "1767355200123000",
+            "1767355200123000000",
+            r#"{"$date":"2026-01-02T13:00:00.123+01:00"}"#,
+            r#"{"$date":{"$numberLong":"1767355200123"}}"#,
+            r#""\/Date(1767355200123)\/""#,
         ] {
-            assert_eq!(parse_time(&value).map(Timestamp::as_millis), Some(time), "{value}");
+            assert_eq!(time(value), Some(Timestamp::from_millis(1_767_355_200_123)), "{value}");
         }
-        for value in [json!(null), json!("soon"), json!([]), json!("inf"), json!("NaN"), json!("")] {
-            assert_eq!(parse_time(&value), None, "{value}");
+        for value in ["null", r#""soon""#, "[]", "true", r#""inf""#, r#""NaN""#, r#""""#, "1e400"] {
+            assert_eq!(time(value), None, "{value}");
         }
     }
 
     #[test]
-    fn an_array_is_a_payload_and_not_an_exported_event() {
-        let defaults = Defaults { domain: 1, event_type: "event".into(), source: "import".into() };
-        let fields = Fields { defaults, type_member: None, time_member: None };
-        for line in [r#"[1,null,2,3,"t","s",4]"#, r#"[1,"a",2,3,"b","c"]"#] {
-            let imported = fields.parse(1, line.as_bytes()).unwrap().unwrap();
-            assert_eq!((imported.sequence, imported.event.payload), (None, line.into()));
+    fn a_member_is_found_by_its_name_or_its_path() {
+        for (line, wanted) in [
+            (r#"{"a":{"b":{"c":"nested"}}}"#, "nested"),
+            (r#"{"a":{"b":{"c":"nested"}},"a.b.c":"named"}"#, "named"),
+            (r#"{"a.b":{"c":7},"a":{}}"#, "7"),
+            (r#"{"a":{"b.c":true}}"#, "true"),
+            (r#"{"a":{"b":{"c":null}}}"#, "event"),
+            (r#"{"a":[1]}"#, "event"),
+            ("1", "event"),
+        ] {
+            assert_eq!(parse([Some("a.b.c"), None], line).unwrap().event.event_type, wanted, "{line}");
+        }
+    }
+
+    #[test]
+    fn other_members_do_not_affect_an_import() {
+        let deep = format!("{}{}", "[".repeat(1_000), "]".repeat(1_000));
+        for other in [r#""x":"\ud83d""#, r#""\ud83d":1"#, r#""x":1e999"#, &format!(r#""x":{deep}"#)] {
+            let line = format!(r#"{{{other},"k":"a","t":1767355200}}"#);
+            let event = parse([Some("k"), Some("t")], &line).unwrap().event;
+            assert_eq!((&*event.event_type, event.payload), ("a", line.into_bytes()));
+        }
+    }
+
+    #[test]
+    fn only_a_line_of_export_is_an_exported_event() {
+        let labels = r#""type":"t","source":"s","time":null"#;
+        for line in [
+            r#"[1,null,2,3,"t","s",4]"#,
+            r#"[1,"a",2,3,"b","c","sequence"]"#,
+            &format!(r#"{{"specversion":"1.0","id":"1",{labels},"sequence":2,"domain":1}}"#),
+            &format!(r#"{{{labels},"sequence":2,"domain":"shop"}}"#),
+        ] {
+            let imported = parse([None, None], line).unwrap();
+            assert_eq!((imported.sequence, imported.event.timestamp), (None, None));
+            assert_eq!(imported.event.payload, line.as_bytes());
+        }
+        for (member, words) in [("attributes", "line of `cat`"), ("newer", "line of `export`")] {
+            let line = format!(r#"{{{labels},"sequence":2,"domain":1,"data":1,"{member}":1}}"#);
+            assert!(parse([None, None], &line).unwrap_err().to_string().contains(words));
         }
     }
 }

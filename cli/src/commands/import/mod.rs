@@ -1,29 +1,36 @@
 //! `import`: appends events from JSON Lines with their numbers and times.
 
 mod batches;
+mod dry_run;
 pub(crate) mod line;
+mod rejected;
+mod times;
 mod writer;
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, Write as _};
 use std::path::PathBuf;
 
+use anyhow::anyhow;
 use clap::Args;
 use strandline_core::{JournalName, PAYLOAD_BYTES_MAX};
 
-use crate::input::damaged_lines::{Piece, split};
 use crate::input::event_lines::Defaults;
-use crate::input::lines::{Line, Lines};
 use crate::input::lock_flags::LockFlags;
-use crate::outcome::{Failure, Outcome, first_missing, warn};
+use crate::input::values::explain::Bad;
+use crate::input::values::place::Place;
+use crate::input::values::reader::Options;
+use crate::input::values::{Input, InputFlags, Step};
+use crate::outcome::{Failure, Outcome, warn};
+use crate::signals;
 use batches::{OpenBatch, Refused};
 use line::{Fields, Imported};
+use rejected::Rejected;
+use times::{Doubts, TimeSettings};
 use writer::Writer;
 
 /// The maximum length of a line in bytes. Escapes and Base64 can make a payload twice as long.
 const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
 
-/// Import events: append JSON Lines from standard input, with their numbers and times.
+/// Import events: append JSON Lines from files or standard input, with their numbers and times.
 ///
 /// Lines that `export` wrote become the same events again, with the same numbers and times. If the journal
 /// already has an event with the same number, `import` only compares the two. So you can repeat an
@@ -31,7 +38,8 @@ const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
 ///
 /// Any other JSON becomes the payload of a new event, byte for byte. If you repeat the import, the event is
 /// appended again. A CloudEvents 1.0 object sets the type, the source and the time. For other objects, name
-/// the members that contain the type and the time.
+/// the members that contain the type and the time. Times cannot be corrected later, so check them with
+/// --dry-run.
 ///
 /// At the end, all events are durable, and one line reports them: {"first":..,"last":..,"count":..}.
 #[derive(Args)]
@@ -39,18 +47,22 @@ pub(crate) struct Flags {
     /// Directory of the journal; created if it is missing
     #[arg(value_name = "DIR")]
     directory: PathBuf,
+    #[command(flatten)]
+    input: InputFlags,
     /// Name of the journal within the directory
     #[arg(long, value_name = "NAME", default_value = "event-journal")]
     journal: String,
-    /// Member that contains the type of each event
+    /// Member that contains the type of each event; a.b is the member b of the member a
     #[arg(long, value_name = "MEMBER")]
     type_field: Option<String>,
     /// Member that contains the time: a date, or a number of seconds, ms, µs or ns since 1970
     #[arg(long, value_name = "MEMBER")]
     time_field: Option<String>,
-    /// Type of events that do not state one
-    #[arg(long = "type", value_name = "TYPE", default_value = "event")]
-    event_type: String,
+    #[command(flatten)]
+    times: TimeSettings,
+    /// Type of events that do not state one; the default is `event`, but not for lines without --type-field's member
+    #[arg(long = "type", value_name = "TYPE")]
+    event_type: Option<String>,
     /// Source of events that do not state one
     #[arg(long, value_name = "SOURCE", default_value = "import")]
     source: String,
@@ -60,103 +72,114 @@ pub(crate) struct Flags {
     /// Give exported events new numbers, for example to add them to a journal that has other events
     #[arg(long)]
     renumber: bool,
-    /// Continue after invalid input, and write it to this new file; also split records that share a line, and
-    /// ignore NUL bytes
+    /// Import the whole records of damaged input, and write everything else except NUL bytes to this new file
     #[arg(long, value_name = "FILE")]
     salvage: Option<PathBuf>,
+    /// Print the time, type and source of the first ten events, and store nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     lock: LockFlags,
 }
 
 pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     let journal = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
-    let Flags { domain, event_type, source, type_field: type_member, time_field: time_member, .. } = flags;
+    let Flags { domain, source, type_field: type_member, time_field: time_member, .. } = flags;
+    let has_default_type = flags.event_type.is_some();
+    let event_type = flags.event_type.unwrap_or_else(|| "event".into());
     let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
-    let fields = Fields { defaults, type_member, time_member };
-    let rejected = flags.salvage.map(Rejected::open).transpose()?;
-    let writer = Writer::new(flags.directory, journal, flags.renumber, flags.lock);
-    let mut import = Import { fields, batch: OpenBatch::default(), writer, rejected, has_skipped: false };
-    let read = import.read();
+    let fields = Fields { defaults, type_member, time_member, has_default_type, times: flags.times.parser() };
+    let options =
+        Options { bytes_max: LINE_BYTES_MAX, salvages: flags.salvage.is_some(), ..Options::OF_PAYLOADS };
+    let input = Input::check(&flags.input, options, !flags.dry_run)?;
+    if flags.dry_run {
+        return dry_run::run(input, &fields);
+    }
+    let mut import = Import {
+        fields,
+        doubts: Doubts::default(),
+        batch: OpenBatch::default(),
+        rejected: flags.salvage.map(Rejected::open).transpose()?,
+        writer: Writer::new(flags.directory, journal, flags.renumber, flags.lock),
+        has_skipped: false,
+        has_given_remedy: false,
+    };
+    signals::defer();
+    let read = import.read(input);
     let written = import.writer.finish();
+    let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
     let printed = import.writer.print_summary();
     // Reports a failed write first, because its line precedes the one at which reading stopped.
-    written.and(read)?;
-    if import.writer.repeated > 0 {
-        warn(format_args!("the journal already had {} of the events", import.writer.repeated));
-    }
-    let outcome = match import.rejected {
-        Some(Rejected { path, count, .. }) if count > 0 => {
+    let result = written.and(read).and(saved);
+    if let Some(Rejected { path, count, .. }) = &import.rejected {
+        if *count > 0 {
             warn(format_args!(
                 "{count} pieces of the input were not imported; they are in {}",
                 path.display()
             ));
-            Outcome::Problem
         }
-        _ if import.has_skipped => Outcome::Problem,
-        _ => Outcome::Sound,
-    };
-    outcome.once_printed(printed)
+        if result.is_err() {
+            warn("to continue, name a new file for --salvage");
+        }
+    }
+    result?;
+    if import.writer.repeated > 0 {
+        warn(format_args!("the journal already had {} of the events", import.writer.repeated));
+    }
+    if import.has_skipped { Outcome::Problem } else { Outcome::Sound }.once_printed(printed)
 }
 
 struct Import {
     fields: Fields,
+    doubts: Doubts,
     batch: OpenBatch,
     writer: Writer,
     /// With `--salvage`, the file for everything that cannot be imported.
     rejected: Option<Rejected>,
-    /// With `--salvage`, whether a line was skipped because it was too long. `rejected` does not contain such
-    /// a line.
     has_skipped: bool,
+    /// Whether a fault was reported that probably all lines have.
+    has_given_remedy: bool,
 }
 
 impl Import {
-    fn read(&mut self) -> Result<(), Failure> {
-        let mut lines = Lines::new(BufReader::with_capacity(64 << 10, io::stdin()), LINE_BYTES_MAX);
+    fn read(&mut self, mut input: Input) -> Result<(), Failure> {
         loop {
-            let number = lines.number() + 1;
-            let line = lines.next_line().map_err(|error| {
-                Failure::cannot_run(anyhow::Error::new(error).context("standard input cannot be read"))
-            })?;
-            match (line, &self.rejected) {
-                (None, _) => {
+            match input.next().map_err(|halt| halt.failure(|reason| self.stopped(halt.place, reason)))? {
+                Step::Value { place, text, is_first } => match self.fields.parse(place, text, is_first) {
+                    Ok(Some(event)) => self.add(event, self.rejected.is_some().then_some(text))?,
+                    Ok(None) => {}
+                    Err(bad) => self.skip(place, &bad).and_then(|()| self.set_aside(place, text, false))?,
+                },
+                Step::Bad(place, bad) => self.skip(place, &bad)?,
+                Step::Unreadable { place, text, is_cut } => self.set_aside(place, text, is_cut)?,
+                Step::Pause => self.writer.append()?,
+                Step::End => {
                     return self.batch.end_before(None).map_or(Ok(()), |refused| self.refuse(&refused));
                 }
-                (Some(Line::Whole(bytes)), Some(_)) => self.salvage(number, bytes)?,
-                (Some(Line::Whole(bytes)), None) => {
-                    let imported = self.fields.parse(number, bytes);
-                    if let Some(event) = imported.map_err(|error| self.stopped(number, &error))? {
-                        self.add(event, None)?;
-                    }
-                }
-                (Some(Line::TooLong), None) => {
-                    return Err(self.stopped(number, &format_args!("longer than {LINE_BYTES_MAX} bytes")));
-                }
-                (Some(Line::TooLong), Some(_)) => {
-                    warn(format_args!("line {number}: longer than {LINE_BYTES_MAX} bytes; skipped"));
-                    self.has_skipped = true;
-                }
             }
+            self.writer.append_if_due()?;
         }
     }
 
-    /// Imports every record of a line that may be damaged.
-    fn salvage(&mut self, number: u64, line: &[u8]) -> Result<(), Failure> {
-        for piece in split(line) {
-            let (bytes, imported) = match piece {
-                Piece::Record(text) => (text.as_bytes(), self.fields.parse(number, text.as_bytes())),
-                Piece::Unreadable(bytes) => (bytes, Ok(None)),
-            };
-            match (imported, &mut self.rejected) {
-                (Ok(Some(event)), _) => self.add(event, Some(bytes))?,
-                (Ok(None), Some(rejected)) => rejected.write(bytes)?,
-                (Err(error), Some(rejected)) => {
-                    warn(format_args!("line {number}: {error}"));
-                    rejected.write(bytes)?;
-                }
-                (_, None) => {}
-            }
+    /// Reports invalid input. Fails without `--salvage`.
+    fn skip(&mut self, place: Place, bad: &Bad) -> Result<(), Failure> {
+        if self.rejected.is_none() {
+            let reason = bad.or_advice("correct it, or continue past it with --salvage FILE");
+            return Err(Failure::problem(anyhow!(self.stopped(place, &reason))));
         }
+        if !(bad.has_remedy && std::mem::replace(&mut self.has_given_remedy, true)) {
+            warn(format_args!("{place}: {bad}"));
+        }
+        self.has_skipped = true;
         Ok(())
+    }
+
+    fn set_aside(&mut self, place: Place, text: &[u8], is_cut: bool) -> Result<(), Failure> {
+        self.has_skipped = true;
+        let Some(rejected) = &mut self.rejected else { return Ok(()) };
+        let Err(error) = rejected.write(text, is_cut) else { return Ok(()) };
+        let reason = format!("{} cannot be written: {error}", rejected.path.display());
+        Err(Failure::cannot_run(anyhow!(self.stopped(place, &reason))))
     }
 
     /// Passes an event to the writer once its atomic batch is complete.
@@ -164,58 +187,31 @@ impl Import {
         if let Some(refused) = self.batch.end_before(Some(&event)) {
             self.refuse(&refused)?;
         }
+        self.doubts.report(&event);
         match self.batch.push(event, text) {
             Ok(events) => self.writer.add(events),
             Err(refused) => self.refuse(&refused),
         }
     }
 
-    fn refuse(&mut self, Refused { line, reason, text }: &Refused) -> Result<(), Failure> {
-        let Some(rejected) = &mut self.rejected else {
+    fn refuse(&mut self, Refused { place, reason, text }: &Refused) -> Result<(), Failure> {
+        if self.rejected.is_none() {
             let reason =
                 format!("{reason}; correct the input, or leave out the batch with --salvage FILE --renumber");
-            return Err(Failure::problem(anyhow::anyhow!(first_missing(
-                *line, "imported", "import", &reason
-            ))));
-        };
-        warn(format_args!("line {line}: {reason}"));
-        text.iter().try_for_each(|text| rejected.write(text))
-    }
-
-    fn stopped(&self, number: u64, error: &dyn std::fmt::Display) -> Failure {
-        let reason = format!("{error}; correct it, or continue past it with --salvage FILE");
-        let (first, reason) = match self.batch.first_line() {
-            Some(first) => (first, format!("line {number} belongs to the same atomic batch: {reason}")),
-            None => (number, reason),
-        };
-        Failure::problem(anyhow::anyhow!(first_missing(first, "imported", "import", &reason)))
-    }
-}
-
-/// The file for everything that cannot be imported.
-struct Rejected {
-    path: PathBuf,
-    file: File,
-    count: u64,
-}
-
-impl Rejected {
-    fn open(path: PathBuf) -> Result<Self, Failure> {
-        match OpenOptions::new().create_new(true).write(true).open(&path) {
-            Ok(file) => Ok(Self { path, file, count: 0 }),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                Err(Failure::cannot_run(anyhow::anyhow!(
-                    "--salvage {}: the file exists already; choose a new file, or move this one away",
-                    path.display()
-                )))
-            }
-            Err(error) => Err(Failure::cannot_run(error).context(format!("--salvage {}", path.display()))),
+            return Err(Failure::problem(anyhow!(place.first_missing("imported", &reason))));
         }
+        warn(format_args!("{place}: {reason}"));
+        text.iter().try_for_each(|text| self.set_aside(*place, text, false))
     }
 
-    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        self.count += 1;
-        let written = self.file.write_all(bytes).and_then(|()| self.file.write_all(b"\n"));
-        written.map_err(|error| Failure::cannot_run(error).context(self.path.display().to_string()))
+    /// Describes a stop at `place`, or at the beginning of its atomic batch.
+    fn stopped(&self, place: Place, reason: &dyn std::fmt::Display) -> String {
+        match self.batch.first_place() {
+            Some(first) => first.first_missing(
+                "imported",
+                &format_args!("{place} belongs to the same atomic batch: {reason}"),
+            ),
+            None => place.first_missing("imported", reason),
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use strandline::{EventJournal, RecordIter};
@@ -11,10 +12,14 @@ use strandline_core::{Config, EventDraft, EventFraming, JournalName, Seq};
 use super::line::Imported;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::leave_cluster;
-use crate::outcome::{Failure, first_missing, warn};
+use crate::input::values::place::Place;
+use crate::outcome::{Failure, warn};
+use crate::signals;
 
 /// The approximate size of the events that are appended together, in bytes.
 const BATCH_BYTES: usize = 4 << 20;
+/// The time after which an event is appended, even if slow input keeps arriving.
+const WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The appended events, which the command prints at the end.
 #[derive(Debug, Default, Serialize)]
@@ -39,6 +44,7 @@ pub(super) struct Writer {
     waiting: Vec<Imported>,
     batches: Vec<usize>,
     waiting_bytes: usize,
+    waiting_since: Option<Instant>,
     /// Reads the events that the journal already has, to compare them with the input.
     existing: Option<RecordIter<EventFraming>>,
     /// The number of input events that the journal already had.
@@ -58,6 +64,7 @@ impl Writer {
             waiting: Vec::new(),
             batches: Vec::new(),
             waiting_bytes: 0,
+            waiting_since: None,
             existing: None,
             repeated: 0,
             summary: Summary::default(),
@@ -66,9 +73,10 @@ impl Writer {
 
     /// Adds the events of an atomic batch, or none of them. They are durable after [`finish`](Self::finish).
     pub(super) fn add(&mut self, events: Vec<Imported>) -> Result<(), Failure> {
+        let Some(first) = events.first().map(|first| first.place) else { return Ok(()) };
         let mut new = Vec::new();
         for event in events {
-            if self.is_new(&event, new.len())? {
+            if self.is_new(&event, new.len(), first)? {
                 new.push(event);
             }
         }
@@ -76,29 +84,36 @@ impl Writer {
         self.waiting_bytes += new.iter().map(|event| event.event.payload.len() + 256).sum::<usize>();
         self.batches.extend(Some(new.len()).filter(|len| *len > 0));
         self.waiting.append(&mut new);
-        if self.waiting_bytes >= BATCH_BYTES { self.append() } else { Ok(()) }
+        Ok(())
     }
 
-    /// Checks the number of an event that follows `earlier` new events of its batch. Returns false if the
-    /// journal already has the event.
-    fn is_new(&mut self, event: &Imported, earlier: usize) -> Result<bool, Failure> {
+    /// Appends the added events if they are many, or have waited long.
+    pub(super) fn append_if_due(&mut self) -> Result<(), Failure> {
+        let mut is_late = || self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= WAIT_MAX;
+        let is_due = self.waiting_bytes >= BATCH_BYTES || self.waiting_bytes > 0 && is_late();
+        if is_due { self.append() } else { Ok(()) }
+    }
+
+    /// Checks the number of an event that follows `earlier` new events of its batch, which begins at
+    /// `first`. Returns false if the journal already has the event.
+    fn is_new(&mut self, event: &Imported, earlier: usize, first: Place) -> Result<bool, Failure> {
+        let refused =
+            |reason: String| Failure::problem(anyhow::anyhow!(first.first_missing("imported", &reason)));
         let number = event.sequence.filter(|_| !self.renumber).map(Seq::new);
         if number.is_some_and(|number| number == Seq::ZERO || number > Seq::LAST) {
-            return Err(Failure::problem(anyhow::anyhow!(
-                "line {}: `sequence` must be a number from 1 to {}",
-                event.line,
-                Seq::LAST
-            )));
+            return Err(refused(format!("`sequence` must be a number from 1 to {}", Seq::LAST)));
         }
         if self.journal.is_none() {
             self.open(number)?;
         }
         let next = Seq::new(self.next.get().saturating_add(earlier as u64));
         match number {
-            Some(number) if number < next => self.compare(event, number).map(|()| false),
-            Some(number) if number > next => Err(Failure::problem(anyhow::anyhow!(
-                "line {}: event {number} cannot follow event {}, because the events between them are missing; import a complete export, or add --renumber",
-                event.line,
+            Some(number) if number < next && self.has(event, number)? => Ok(false),
+            Some(number) if number < next => Err(refused(format!(
+                "the journal has another event with the number {number}, or begins after event {number}; import everything into a new directory, or add --renumber"
+            ))),
+            Some(number) if number > next => Err(refused(format!(
+                "event {number} cannot follow event {}, because the events between them are missing; import a complete export, or add --renumber",
                 next.previous()
             ))),
             _ => Ok(true),
@@ -120,7 +135,10 @@ impl Writer {
 
     /// Opens the journal. If the journal is new, its first event gets the number `first_seq`.
     fn open(&mut self, first_seq: Option<Seq>) -> Result<(), Failure> {
-        let directory = self.lock.open(&self.directory)?;
+        let directory = match LockFlags::default().open(&self.directory) {
+            Ok(directory) => directory,
+            Err(_) => signals::undeferred(|| self.lock.open(&self.directory))?,
+        };
         let config = Config { first_seq, preallocate_bytes: 0, ..Config::default() };
         let (journal, _, faults) = EventJournal::open_as_stored(&directory, self.name.as_str(), config)
             .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
@@ -131,9 +149,10 @@ impl Writer {
         Ok(())
     }
 
-    fn append(&mut self) -> Result<(), Failure> {
+    /// Appends the added events, and makes them durable.
+    pub(super) fn append(&mut self) -> Result<(), Failure> {
         let (waiting, batches) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.batches));
-        self.waiting_bytes = 0;
+        (self.waiting_bytes, self.waiting_since) = (0, None);
         let (Some(journal), Some(_)) = (&self.journal, waiting.first()) else { return Ok(()) };
         let first = journal.durable_end().get();
         let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.as_draft()).collect();
@@ -147,16 +166,15 @@ impl Writer {
         }
         appended.map(drop).map_err(|error| {
             let event = usize::try_from(count).ok().and_then(|count| waiting.get(count));
-            let line = event.map_or(0, |event| event.line);
-            Failure::problem(anyhow::anyhow!(first_missing(line, "imported", "import", &error.source)))
+            let place = event.map_or(Place::FIRST, |event| event.place);
+            Failure::problem(anyhow::anyhow!(place.not_appended("imported", &error.source, &self.directory)))
         })
     }
 
-    /// Compares an imported event with the event of the journal that has the same number. Fails if they
-    /// differ.
-    fn compare(&mut self, event: &Imported, number: Seq) -> Result<(), Failure> {
+    /// Returns whether the journal has this event with this number.
+    fn has(&mut self, event: &Imported, number: Seq) -> Result<bool, Failure> {
         self.append()?;
-        let Some(journal) = &self.journal else { return Ok(()) };
+        let Some(journal) = &self.journal else { return Ok(false) };
         let mut next = self.existing.as_mut().and_then(Iterator::next);
         if !matches!(&next, Some(Ok(found)) if found.seq() == number) {
             next = self.existing.insert(journal.events(number..)).next();
@@ -167,13 +185,7 @@ impl Writer {
             let draft = EventDraft::new(found.event_type, found.source, found.payload).at(found.timestamp);
             found.seq == number && event.event.as_draft() == EventDraft { domain: found.domain, ..draft }
         });
-        if !is_same {
-            return Err(Failure::problem(anyhow::anyhow!(
-                "line {}: the journal has another event with the number {number}, or begins after event {number}; import into a new directory, or add --renumber",
-                event.line
-            )));
-        }
-        self.repeated += 1;
-        Ok(())
+        self.repeated += u64::from(is_same);
+        Ok(is_same)
     }
 }

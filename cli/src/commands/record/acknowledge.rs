@@ -1,7 +1,7 @@
 //! Waits for the commits of appended lines in order, and prints which events are durable. A commit is a group
 //! of events that the journal writes together.
 
-use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
+use std::io::{self, BufWriter, StdoutLock, Write};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::Duration;
 
@@ -9,8 +9,7 @@ use serde::Serialize;
 use strandline::Journal;
 use strandline_core::{EventFraming, Seq};
 
-use super::ingest::{Receipt, Stop, StopReason};
-use crate::output::progress::Progress;
+use super::ingest::{Receipt, Stop};
 
 /// The interval between checks for newly durable events while no lines arrive. With the sync policies
 /// `interval` and `never`, events become durable some time after the journal has acknowledged them.
@@ -42,14 +41,11 @@ pub(super) struct Acknowledger {
     /// The number after the last event that the journal has acknowledged. With the sync policies `interval`
     /// and `never`, some acknowledged events are not durable yet.
     acknowledged_end: Seq,
-    counter: Progress,
 }
 
 impl Acknowledger {
     pub(super) fn new(journal: Journal<EventFraming>, ack: bool) -> Self {
         let acks = ack.then(|| BufWriter::new(io::stdout().lock()));
-        // A moving counter would disturb printed numbers and typed input.
-        let counter = Progress::counter("events", !ack && !io::stdin().is_terminal());
         Self {
             journal,
             acks,
@@ -57,17 +53,16 @@ impl Acknowledger {
             first: None,
             printed_end: Seq::ZERO,
             acknowledged_end: Seq::ZERO,
-            counter,
         }
     }
 
     /// Waits for the commits of all receipts. Returns the first line whose commit failed. The journal then
     /// refuses all later lines, because each one must directly follow the line before it.
     pub(super) fn run(&mut self, receipts: Receiver<Receipt>) -> Option<Stop> {
-        while let Some(Receipt { line, ticket }) = self.next(&receipts) {
+        while let Some(Receipt { place, ticket }) = self.next(&receipts) {
             match ticket.wait() {
                 Ok(seq) => self.take(seq),
-                Err(error) => return Some(Stop { line, reason: StopReason::Append(error) }),
+                Err(error) => return Some(Stop::Append(place, error)),
             }
         }
         None
@@ -97,7 +92,6 @@ impl Acknowledger {
     /// # Errors
     /// Returns an error if standard output cannot be written, unless its reader has closed the pipe.
     pub(super) fn print_summary(&mut self) -> io::Result<()> {
-        self.counter.finish();
         let durable_end = self.journal.durable_end().min(self.acknowledged_end);
         let recorded =
             self.first.map(|first| (first, first.until(durable_end))).filter(|(_, count)| *count > 0);
@@ -143,7 +137,6 @@ impl Acknowledger {
             self.printed_end = seq;
         }
         self.acknowledged_end = seq.next();
-        self.counter.add(1);
         self.print();
     }
 

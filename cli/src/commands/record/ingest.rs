@@ -1,23 +1,21 @@
-//! Reads standard input line by line, and appends the events to the journal.
+//! Reads the input, and appends its events to the journal.
 
-use std::io::{self, BufReader, Stdin};
 use std::path::Path;
 use std::sync::mpsc::SyncSender;
 
+use anyhow::anyhow;
 use strandline::{AppendError, Journal, Ticket};
-use strandline_core::{EventDraft, EventFraming, PAYLOAD_BYTES_MAX, Seq};
+use strandline_core::{EventDraft, EventFraming, Seq};
 
-use crate::input::event_lines::{Content, Defaults, EventLines, Reason};
-use crate::input::lines::Lines;
-use crate::outcome::{Failure, first_missing, warn};
-use crate::output::terminal::shell_word;
-
-const INPUT_BUFFER_BYTES: usize = 64 * 1024;
+use crate::input::event_lines::{Defaults, parse_value};
+use crate::input::values::explain::Bad;
+use crate::input::values::place::Place;
+use crate::input::values::{Halt, Input, Step};
+use crate::outcome::{Failure, warn};
 
 /// A line that was appended to the journal and is not committed yet.
 pub(super) struct Receipt {
-    /// The line number, starting with 1.
-    pub(super) line: u64,
+    pub(super) place: Place,
     /// Waits for the commit of the event.
     pub(super) ticket: Ticket<EventFraming>,
 }
@@ -34,46 +32,25 @@ pub(super) struct Ingested {
 /// The first line that is not known to be recorded. Only after `AppendError::Poisoned` can the journal still
 /// contain it or later lines.
 #[derive(Debug)]
-pub(super) struct Stop {
-    /// The line number, starting with 1.
-    pub(super) line: u64,
-    /// The reason for stopping.
-    pub(super) reason: StopReason,
-}
-
-/// The reason for stopping before the end of the input.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum StopReason {
+pub(super) enum Stop {
     /// The line is not an event.
-    #[error("{0}; correct it, or skip it with --skip-bad")]
-    BadLine(Reason),
-    /// Standard input cannot be read.
-    #[error("standard input cannot be read: {0}")]
-    Input(io::Error),
+    Bad(Place, Bad),
+    Input(Halt),
     /// The journal did not accept the line, or its commit failed.
-    #[error(transparent)]
-    Append(AppendError),
+    Append(Place, AppendError),
 }
 
 impl Stop {
     /// Returns the failure to report: the line, the reason, and how to continue.
     pub(super) fn into_failure(self, directory: &Path) -> Failure {
-        let directory = directory.display().to_string();
-        let Self { line, reason } = self;
-        // After this error, the outcome of the line's commit can be unknown. Later lines may already have
-        // been appended too. So the journal may contain any of them.
-        let is_uncertain = matches!(reason, StopReason::Append(AppendError::Poisoned(_)));
-        let message = match is_uncertain {
-            true => format!(
-                "line {line} and later lines may be missing: {reason}. After that, `strandline tail -n 1 {}` shows the last event that was recorded",
-                shell_word(&directory)
-            ),
-            false => first_missing(line, "recorded", "record", &reason),
-        };
-        match reason {
-            StopReason::Input(_) => Failure::cannot_run(anyhow::anyhow!(message)),
-            _ => Failure::problem(anyhow::anyhow!(message)),
-        }
+        const STORED: &str = "recorded";
+        Failure::problem(anyhow!(match self {
+            Self::Bad(place, bad) => {
+                place.first_missing(STORED, &bad.or_advice("correct it, or skip it with --skip-bad"))
+            }
+            Self::Append(place, error) => place.not_appended(STORED, &error, directory),
+            Self::Input(halt) => return halt.failure(|reason| halt.place.first_missing(STORED, reason)),
+        }))
     }
 }
 
@@ -95,39 +72,41 @@ impl Ingest {
         Self { journal, skip_bad, receipts, next: None, skipped: 0 }
     }
 
-    /// Reads the whole standard input.
-    pub(super) fn run(mut self, defaults: Defaults) -> Ingested {
-        let input = BufReader::with_capacity(INPUT_BUFFER_BYTES, io::stdin());
-        let mut lines = EventLines::new(Lines::new(input, PAYLOAD_BYTES_MAX), defaults);
-        let stop = self.append_all(&mut lines);
+    /// Reads the whole input.
+    pub(super) fn run(mut self, mut input: Input, defaults: &Defaults) -> Ingested {
+        let stop = self.append_all(&mut input, defaults);
         Ingested { skipped: self.skipped, stop }
     }
 
     /// Appends lines until the input ends. Returns the line at which it stopped earlier, if any.
-    fn append_all(&mut self, lines: &mut EventLines<BufReader<Stdin>>) -> Option<Stop> {
+    fn append_all(&mut self, input: &mut Input, defaults: &Defaults) -> Option<Stop> {
         loop {
-            let line = lines.number() + 1;
-            let event = match lines.next_line() {
-                Ok(Some(Ok(Content::Event(event)))) => event,
-                Ok(Some(Ok(Content::Blank))) => continue,
-                Ok(Some(Err(bad))) if self.skip_bad => {
-                    warn(format_args!("line {line} was not recorded: {}", bad.reason));
+            let (place, parsed) = match input.next() {
+                Ok(Step::Value { place, text, is_first }) => (place, parse_value(text, is_first, defaults)),
+                Ok(Step::Bad(place, bad)) => (place, Err(bad)),
+                Ok(Step::Pause | Step::Unreadable { .. }) => continue,
+                Ok(Step::End) => return None,
+                Err(halt) => return Some(Stop::Input(halt)),
+            };
+            let event = match parsed {
+                Ok(Some(event)) => event,
+                Ok(None) => continue,
+                Err(bad) if self.skip_bad => {
+                    warn(format_args!("{place} was not recorded: {bad}"));
                     self.skipped += 1;
                     continue;
                 }
-                Ok(Some(Err(bad))) => return Some(Stop { line, reason: StopReason::BadLine(bad.reason) }),
-                Ok(None) => return None,
-                Err(error) => return Some(Stop { line, reason: StopReason::Input(error) }),
+                Err(bad) => return Some(Stop::Bad(place, bad)),
             };
             match self.append(event.draft()) {
                 Ok(ticket) => {
                     self.next = Some(ticket.seq().next());
                     // Sending fails only if the main thread has stopped, because an earlier line was lost.
-                    self.receipts.send(Receipt { line, ticket }).ok()?;
+                    self.receipts.send(Receipt { place, ticket }).ok()?;
                 }
                 // Earlier lines were lost. The main thread waits for these lines and reports their loss.
                 Err(AppendError::NotNext { .. }) => return None,
-                Err(error) => return Some(Stop { line, reason: StopReason::Append(error) }),
+                Err(error) => return Some(Stop::Append(place, error)),
             }
         }
     }

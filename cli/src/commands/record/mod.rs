@@ -1,4 +1,4 @@
-//! `record`: appends JSON Lines from standard input to an event journal.
+//! `record`: appends JSON from files or standard input to an event journal.
 //!
 //! One thread reads, checks and appends the lines. The main thread waits for their commits in order, and
 //! prints which events are durable. So a slow producer gets this answer while the input is still open. A
@@ -22,7 +22,10 @@ use crate::input::event_lines::Defaults;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::leave_cluster;
 use crate::input::units::{parse_duration, parse_size};
+use crate::input::values::reader::Options;
+use crate::input::values::{Input, InputFlags};
 use crate::outcome::{Failure, Outcome, warn};
+use crate::signals;
 
 /// The maximum number of appended lines whose commits the main thread has not checked yet. The journal itself
 /// limits only the bytes of uncommitted records.
@@ -33,7 +36,7 @@ const SEGMENT_BYTES_MIN: u64 = 4 * 1024;
 /// faster.
 const PREALLOCATE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Record events: append JSON Lines from standard input to a journal.
+/// Record events: append JSON Lines from files or standard input to a journal.
 ///
 /// Every line is one JSON value, and is stored byte for byte as the payload of an event. A CloudEvents 1.0
 /// object also sets the type and the source of the event. Blank lines are ignored. At the end, all events are
@@ -43,6 +46,8 @@ pub(crate) struct Flags {
     /// Directory of the journal; created if it is missing
     #[arg(value_name = "DIR")]
     directory: PathBuf,
+    #[command(flatten)]
+    input: InputFlags,
     /// Name of the journal within the directory
     #[arg(long, value_name = "NAME", default_value = "event-journal")]
     journal: String,
@@ -88,6 +93,7 @@ fn parse_sync(text: &str) -> Result<SyncPolicy, String> {
 /// The checked flags of `record`.
 pub(crate) struct Settings {
     directory: PathBuf,
+    input: Input,
     journal: JournalName,
     config: Config,
     ack: bool,
@@ -105,6 +111,8 @@ impl Settings {
                 flags.segment_size
             )));
         }
+        // A moving line would disturb printed numbers.
+        let input = Input::check(&flags.input, Options::OF_PAYLOADS, !flags.ack)?;
         let Flags { event_type, source, domain, skip_bad, lock, .. } = flags;
         let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
         let config = Config {
@@ -114,19 +122,32 @@ impl Settings {
             preallocate_bytes: PREALLOCATE_BYTES,
             ..Config::default()
         };
-        Ok(Self { directory: flags.directory, journal, config, ack: flags.ack, defaults, skip_bad, lock })
+        Ok(Self {
+            directory: flags.directory,
+            input,
+            journal,
+            config,
+            ack: flags.ack,
+            defaults,
+            skip_bad,
+            lock,
+        })
     }
 }
 
 /// Records lines until the input ends or a failure occurs.
 pub(crate) fn run(settings: Settings) -> Result<Outcome, Failure> {
-    let Settings { directory, journal: name, config, ack, defaults, skip_bad, lock } = settings;
+    let Settings { directory, input, journal: name, config, ack, defaults, skip_bad, lock } = settings;
     let journal = open(&directory, &name, config, lock)?;
+    signals::defer();
+    if ack {
+        signals::limit_delay();
+    }
     let (sender, receipts) = sync_channel(RECEIPTS_MAX);
     let ingest = Ingest::new(journal.clone(), skip_bad, sender);
     let reading = thread::Builder::new()
         .name("stdin".to_string())
-        .spawn(move || ingest.run(defaults))
+        .spawn(move || ingest.run(input, &defaults))
         .map_err(Failure::cannot_run)?;
 
     let mut acknowledger = Acknowledger::new(journal.clone(), ack);

@@ -237,6 +237,7 @@ async fn serve(
     let [Ok(terminate), Ok(interrupt)] = signals else {
         return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
     };
+    crate::signals::leave_to_command();
     let mut end = Box::pin(wait_for_either(terminate, interrupt));
     let waiting = async {
         match &mut listening {

@@ -1,0 +1,69 @@
+//! `import --dry-run`: shows how the first values would be read.
+
+use std::io::Write as _;
+
+use serde::Serialize;
+
+use super::line::Fields;
+use super::times::Doubts;
+use crate::input::values::explain::excerpt;
+use crate::input::values::{Input, Step};
+use crate::outcome::{Failure, Outcome, warn};
+use crate::output::records::{Format, rfc3339};
+use crate::output::terminal::Output;
+
+/// The number of values to show.
+const VALUES: usize = 10;
+
+#[derive(Serialize)]
+struct Shown<'a> {
+    line: u64,
+    /// `None` if the event gets the time of the import.
+    time: Option<String>,
+    #[serde(rename = "type")]
+    event_type: &'a str,
+    source: &'a str,
+    bytes: usize,
+}
+
+pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure> {
+    let (mut out, mut doubts) = (Output::new(Format::Jsonl), Doubts::default());
+    let (mut shown, mut outcome, mut form, mut has_timeless) = (0, Outcome::Sound, None, false);
+    while shown < VALUES {
+        let read = match input.next().map_err(|halt| halt.failure(|why| format!("{}: {why}", halt.place)))? {
+            Step::Value { place, text, is_first } => {
+                fields.parse(place, text, is_first).map_err(|bad| format!("{place}: {bad}"))
+            }
+            Step::Bad(place, bad) => Err(format!("{place}: {bad}")),
+            Step::Unreadable { text, .. } => Err(format!("for the salvage file: {}", excerpt(text, 0))),
+            Step::Pause => continue,
+            Step::End => break,
+        };
+        (shown, form) = (shown + 1, Some(input.form()));
+        match read {
+            Ok(None) => {}
+            Ok(Some(imported)) => {
+                doubts.report(&imported);
+                let event = &imported.event;
+                has_timeless |= event.timestamp.is_none();
+                let line = Shown {
+                    line: imported.place.position.line,
+                    time: event.timestamp.and_then(rfc3339),
+                    event_type: &event.event_type,
+                    source: &event.source,
+                    bytes: event.payload.len(),
+                };
+                writeln!(out, "{}", serde_json::to_string(&line)?)?;
+                out.flush()?;
+            }
+            Err(message) => {
+                warn(message);
+                outcome = Outcome::Problem;
+            }
+        }
+    }
+    let timeless =
+        if has_timeless { "; without --time-field, events get the time of the import" } else { "" };
+    warn(format_args!("nothing was stored; the input is {}{timeless}", form.as_deref().unwrap_or("empty")));
+    Ok(outcome)
+}

@@ -1,0 +1,43 @@
+//! The file of `import --salvage`, for everything that cannot be imported.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+use crate::outcome::Failure;
+
+pub(super) struct Rejected {
+    pub(super) path: PathBuf,
+    file: File,
+    /// The number of pieces in the file.
+    pub(super) count: u64,
+}
+
+impl Rejected {
+    pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
+        match OpenOptions::new().create_new(true).write(true).open(&path) {
+            Ok(file) => Ok(Self { path, file, count: 0 }),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                Err(Failure::cannot_run(anyhow::anyhow!(
+                    "--salvage {}: the file exists already; choose a new file, or move this one away",
+                    path.display()
+                )))
+            }
+            Err(error) => Err(Failure::cannot_run(error).context(format!("--salvage {}", path.display()))),
+        }
+    }
+
+    /// Writes a piece on a line of its own. If it is cut, the next piece continues that line.
+    pub(super) fn write(&mut self, bytes: &[u8], is_cut: bool) -> io::Result<()> {
+        self.count += 1;
+        self.file.write_all(bytes)?;
+        self.file.write_all(if is_cut { b"" } else { b"\n" })
+    }
+
+    /// Makes the pieces durable, because they may have come from a pipe.
+    pub(super) fn finish(&self) -> Result<(), Failure> {
+        self.file
+            .sync_all()
+            .map_err(|error| Failure::cannot_run(error).context(self.path.display().to_string()))
+    }
+}

@@ -1,0 +1,78 @@
+//! Reads the times of imported events, and reports each kind of assumption once.
+
+use clap::Args;
+use jiff::tz::TimeZone;
+use serde_json::value::RawValue;
+use strandline_http::cloud_event::Members;
+use strandline_http::time::{Doubt, Format, Reading, TimeError, TimeParser, parse_zone};
+
+use super::line::Imported;
+use crate::input::values::explain::{Bad, excerpt};
+use crate::outcome::warn;
+use crate::output::records::rfc3339;
+
+/// The flags that settle how times are read.
+#[derive(Args)]
+#[group(skip)]
+pub(super) struct TimeSettings {
+    /// Format of the times: s, ms, us, ns (since 1970), julian, excel, ticks, filetime, or a pattern such as
+    /// '%d.%m.%Y %H:%M:%S'
+    #[arg(long, value_name = "FORMAT", requires = "time_field")]
+    time_format: Option<Format>,
+    /// Zone of times that state none: a name such as Europe/Berlin, an offset such as +09:00, or local; the
+    /// default is UTC, with a warning
+    #[arg(long, value_name = "ZONE", value_parser = parse_zone, allow_hyphen_values = true)]
+    time_zone: Option<TimeZone>,
+}
+
+impl TimeSettings {
+    pub(super) fn parser(self) -> TimeParser {
+        TimeParser::new(strandline::timestamp()).in_zone(self.time_zone).in_format(self.time_format)
+    }
+}
+
+/// Reads the value of the member `name` as a time.
+pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result<Reading, Bad> {
+    // MongoDB writes {"$date":"..."}, or {"$date":{"$numberLong":"..."}} with milliseconds.
+    let inner = |value, name| Members::parse(RawValue::get(value)).ok()?.get(name);
+    let value = inner(member, "$date").unwrap_or(member);
+    let value = inner(value, "$numberLong").unwrap_or(value).get();
+    let reading = match serde_json::from_str::<String>(value) {
+        Ok(text) => parser.text(&text),
+        Err(_) => parser.number(value),
+    };
+    reading.map_err(|error| {
+        let remedy = match &error {
+            TimeError::OtherFormat { format, .. } => {
+                format!(
+                    "if it is, add --time-format {format}, or else state its unit, as with --time-format s"
+                )
+            }
+            TimeError::Zone(_) => "name the zone that has this abbreviation with --time-zone".into(),
+            _ => "describe it with --time-format, or set such lines aside with --salvage FILE".into(),
+        };
+        let shown = excerpt(member.get().as_bytes(), 0);
+        Bad::with_remedy(format!("the member {name:?} is not a time: it has {shown}, and {error}; {remedy}"))
+    })
+}
+
+/// The assumptions that were reported.
+#[derive(Default)]
+pub(super) struct Doubts(Vec<Doubt>);
+
+impl Doubts {
+    pub(super) fn report(&mut self, event: &Imported) {
+        let Some(doubt) = event.doubt.filter(|doubt| !self.0.contains(doubt)) else { return };
+        self.0.push(doubt);
+        let (place, time) = (event.place, event.event.timestamp.and_then(rfc3339).unwrap_or_default());
+        let (what, remedy) = match doubt {
+            Doubt::NoZone => ("states no zone, and is read in UTC", "state the zone with --time-zone"),
+            Doubt::ClockChange => (
+                "falls into a change of the clocks, and is read with the earlier offset",
+                "a fixed offset such as --time-zone +01:00 overrides that",
+            ),
+            _ => ("is an implausible number, and its unit is guessed", "state the unit with --time-format"),
+        };
+        warn(format_args!("{place}: the time {what} as {time}, like later ones of this kind; {remedy}"));
+    }
+}

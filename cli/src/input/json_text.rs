@@ -1,0 +1,77 @@
+//! Finds the ends of JSON values in text, without building them.
+
+use serde::de::IgnoredAny;
+
+/// The byte order mark of UTF-8.
+pub(crate) const MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The first JSON value of a text. Its strings need not be UTF-8.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Scan {
+    /// The value ends before this offset.
+    Whole(usize),
+    /// The text ends inside the value.
+    Unfinished,
+    /// The parser has stopped at the byte with this offset, for this reason.
+    Invalid(usize, String),
+}
+
+pub(crate) fn scan(text: &[u8]) -> Scan {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    match values.next() {
+        Some(Ok(_)) => Scan::Whole(values.byte_offset()),
+        Some(Err(error)) if !error.is_eof() => {
+            let feed =
+                error.line().checked_sub(2).and_then(|earlier| memchr::memchr_iter(b'\n', text).nth(earlier));
+            let at = (feed.map_or(0, |feed| feed + 1) + error.column()).saturating_sub(1);
+            // The parser calls a number that ends with its sign, point or exponent invalid.
+            let is_cut = at + 1 >= text.len() && text.last().is_some_and(|last| b"+-.eE".contains(last));
+            if is_cut { Scan::Unfinished } else { Scan::Invalid(at, cause(&error)) }
+        }
+        _ => Scan::Unfinished,
+    }
+}
+
+/// Whether the text is one value, perhaps with white space around it.
+pub(crate) fn is_one_value(text: &[u8]) -> bool {
+    serde_json::from_slice::<IgnoredAny>(text).is_ok()
+}
+
+/// Whether a valid value is an object or an array with something in it.
+pub(crate) fn has_content(value: &[u8]) -> bool {
+    matches!(value.trim_ascii(), [b'{' | b'[', inner @ .., _] if !inner.trim_ascii().is_empty())
+}
+
+/// Returns the message of an error without its position.
+pub(crate) fn cause(error: &serde_json::Error) -> String {
+    error.to_string().split(" at line ").next().unwrap_or_default().into()
+}
+
+/// Returns the offset after the string that begins at `quote` in valid JSON.
+pub(crate) fn string_end(json: &[u8], quote: usize) -> usize {
+    let mut at = quote + 1;
+    while let Some(found) = json.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        at += found + 1;
+        if json[at - 1] == b'"' {
+            return at;
+        }
+        at += 1;
+    }
+    json.len()
+}
+
+/// Removes the white space between the tokens of valid JSON. Returns the new length.
+pub(crate) fn compact(json: &mut [u8]) -> usize {
+    let (mut at, mut len) = (0, 0);
+    while let Some(&byte) = json.get(at) {
+        if byte == b'"' {
+            let end = string_end(json, at);
+            json.copy_within(at..end, len);
+            (len, at) = (len + end - at, end);
+        } else {
+            json[len] = byte;
+            (len, at) = (len + usize::from(!byte.is_ascii_whitespace()), at + 1);
+        }
+    }
+    len
+}

@@ -1,0 +1,124 @@
+//! Explains invalid input: shows the text, and names its form.
+
+use std::fmt::{self, Write as _};
+
+use strandline_core::PAYLOAD_BYTES_MAX;
+
+use crate::input::event_lines::Reason;
+
+/// The maximum number of bytes to show on each side of a fault.
+const SHOWN_BYTES: usize = 32;
+
+/// The reason why a part of the input is not an event.
+#[derive(Debug)]
+pub(crate) struct Bad {
+    message: String,
+    /// Whether the message has a remedy for the whole input. Skipping lines would then store only fragments.
+    pub(crate) has_remedy: bool,
+    pub(super) is_too_long: bool,
+}
+
+impl Bad {
+    pub(crate) fn new(message: impl fmt::Display) -> Self {
+        Self { message: message.to_string(), has_remedy: false, is_too_long: false }
+    }
+
+    /// Creates a reason whose message states what to do.
+    pub(crate) fn with_remedy(message: impl fmt::Display) -> Self {
+        Self { has_remedy: true, ..Self::new(message) }
+    }
+
+    pub(super) fn too_long(bytes_max: usize, is_array: bool) -> Self {
+        let message = format!("longer than {bytes_max} bytes ({} MiB)", bytes_max >> 20);
+        let bad = match is_array {
+            true => Self::with_remedy(format!(
+                "an array that is {message}; make its elements events with --split-arrays"
+            )),
+            false => Self::new(message),
+        };
+        Self { is_too_long: true, ..bad }
+    }
+
+    /// Explains why a line is invalid. Only the first line of an input shows the form of the others.
+    pub(crate) fn of_line(reason: &Reason, line: &[u8], is_first: bool) -> Self {
+        let column = match reason {
+            Reason::Nul(column) | Reason::Encoding(column) => *column,
+            Reason::Json(message) => message.rsplit(' ').next().and_then(|it| it.parse().ok()).unwrap_or(1),
+            Reason::Draft(_) if line.len() > PAYLOAD_BYTES_MAX => {
+                return Self::too_long(PAYLOAD_BYTES_MAX, line.starts_with(b"["));
+            }
+            _ => return Self::new(reason),
+        };
+        let message = format!("{reason}, in {}", excerpt(line, column.saturating_sub(1)));
+        match (reason, other_form(line.trim_ascii(), is_first)) {
+            (Reason::Json(_), Some((name, remedy))) => {
+                Self::with_remedy(format!("{message}; this looks like {name}: {remedy}"))
+            }
+            (Reason::Json(_), None) if is_first && line.first().is_some_and(u8::is_ascii_alphanumeric) => {
+                Self::new(format!("{message}; `jq -R .` turns plain text into JSON"))
+            }
+            (Reason::Encoding(_), _) => {
+                Self::new(format!("{message}; `iconv` converts other encodings, such as Latin-1"))
+            }
+            _ => Self::new(message),
+        }
+    }
+
+    /// Returns the message with the command's own advice, unless it has a better one.
+    pub(crate) fn or_advice(&self, advice: &str) -> String {
+        if self.has_remedy { self.message.clone() } else { format!("{}; {advice}", self.message) }
+    }
+}
+
+impl fmt::Display for Bad {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+/// Returns the name of the form of a line that is not JSON, and how to convert it.
+fn other_form(line: &[u8], is_first: bool) -> Option<(&'static str, &'static str)> {
+    const CONVERT: &str = "convert it to JSON first";
+    let word = line.split(u8::is_ascii_whitespace).next()?;
+    let is_separated = |by: u8| line.contains(&by) && !line.windows(2).any(|two| two == [by, b' ']);
+    Some(match line {
+        [b'{' | b'['] => ("JSON over several lines among JSON Lines", "convert it with `jq -c .`"),
+        _ if !is_first => return None,
+        [0x1e, ..] => ("a JSON text sequence", "remove its separators with `tr -d '\\036'`"),
+        [b'{', b'\'', ..] | [b'[', b'{', b'\'', ..] => ("a value of Python", "write it with `json.dumps`"),
+        [b'{' | b'[', ..] if line.windows(3).any(|three| three == b"}\r{") => {
+            ("lines that end with carriage returns", "convert them with `tr '\\r' '\\n'`")
+        }
+        [b'{' | b'[', ..] => return None,
+        [b'<', ..] => ("XML or HTML", CONVERT),
+        _ if word == b"---" => ("YAML", CONVERT),
+        // The end of a torn record has commas too.
+        _ if line.ends_with(b"}") => return None,
+        _ if word.contains(&b'=') => ("logfmt", "convert it with `mlr --ojsonl cat`"),
+        _ if word.contains(&b',') && is_separated(b',') => {
+            ("CSV", "convert it with `mlr --icsv --ojsonl cat`")
+        }
+        _ if word.contains(&b';') && is_separated(b';') => ("CSV with semicolons", CONVERT),
+        _ if line.get(word.len()) == Some(&b'\t') => ("TSV", "convert it with `mlr --itsv --ojsonl cat`"),
+        _ => return None,
+    })
+}
+
+/// Returns the text around an offset, in quotes and with escapes for everything that is not printable.
+pub(crate) fn excerpt(text: &[u8], at: usize) -> String {
+    let is_inside_character = |at: &usize| text.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);
+    let boundary =
+        |at: usize| (at..at + 3).find(|at| !is_inside_character(at)).unwrap_or(at + 3).min(text.len());
+    let start = if at > SHOWN_BYTES { boundary(at - SHOWN_BYTES) } else { 0 };
+    let end = boundary(start + 2 * SHOWN_BYTES);
+    let mut shown = String::from(if start > 0 { "`…" } else { "`" });
+    for chunk in text[start..end].trim_ascii().utf8_chunks() {
+        for c in chunk.valid().chars() {
+            if matches!(c, '"' | '\'' | '\\') { shown.push(c) } else { shown.extend(c.escape_debug()) }
+        }
+        for byte in chunk.invalid() {
+            let _ = write!(shown, "\\x{byte:02x}");
+        }
+    }
+    shown + if end < text.len() { "…`" } else { "`" }
+}

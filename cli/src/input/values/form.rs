@@ -1,0 +1,58 @@
+//! Tells JSON Lines from JSON over several lines.
+
+use std::io;
+
+use super::window::Window;
+use crate::input::json_text::{Scan, has_content, is_one_value, scan};
+
+/// The layout of the values in an input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// All values so far look the same in both forms, as numbers and `{}` do.
+    Unknown,
+    /// Each line is one value.
+    Lines,
+    /// A value can have several lines, and the elements of such an array are values.
+    Indented,
+}
+
+/// Recognises the form by the line that ends at `end`. If its value is unfinished, it is either a torn record or
+/// the beginning of indented JSON. The next two lines decide, because two whole records never continue a value.
+pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::Result<Form> {
+    let first = window.text()[..end].trim_ascii();
+    let is_object = first.starts_with(b"{");
+    match scan(&window.text()[..window.text().len().min(end + 1)]) {
+        _ if !is_object && !first.starts_with(b"[") => return Ok(Form::Unknown),
+        Scan::Whole(_) if is_one_value(first) && !has_content(first) => return Ok(Form::Unknown),
+        Scan::Whole(_) => return Ok(Form::Lines),
+        // Text such as `[INFO] started` can precede either form.
+        Scan::Invalid(..) => return Ok(if is_object { Form::Lines } else { Form::Unknown }),
+        Scan::Unfinished => {}
+    }
+    let is_only_bracket = first.len() == 1;
+    let mut records = 0;
+    while records < 2 {
+        let start = end + 1;
+        if start > window.text().len() {
+            return Ok(if is_only_bracket && !is_object { Form::Indented } else { Form::Lines });
+        }
+        let Some(next) = window.line_end(start, max)? else { return Ok(Form::Indented) };
+        let line = &window.text()[start..next];
+        end = next;
+        if line.trim_ascii().is_empty() {
+            continue;
+        }
+        let may_be_record =
+            is_one_value(line) || is_object && line.starts_with(b"{") && !line.trim_ascii().ends_with(b",");
+        let is_indented = is_only_bracket && matches!(line, [b' ' | b'\t', ..]);
+        match scan(&window.text()[..end]) {
+            Scan::Whole(_) => return Ok(Form::Indented),
+            _ if is_indented => return Ok(Form::Indented),
+            Scan::Invalid(..) => return Ok(Form::Lines),
+            Scan::Unfinished if may_be_record => records += 1,
+            Scan::Unfinished => return Ok(Form::Indented),
+        }
+    }
+    // Both lines continue the value, but they can be torn records too.
+    Ok(if is_object { Form::Lines } else { Form::Indented })
+}

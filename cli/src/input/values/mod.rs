@@ -1,0 +1,280 @@
+//! The one way in for `record`, `import` and `pub`: JSON values from files and pipes, in any common form.
+//!
+//! The bytes pass through `raw`, `decode`, `splitter` and `reader`. This module joins several inputs.
+
+mod decode;
+pub(crate) mod explain;
+mod form;
+#[cfg(any(test, feature = "fuzzing"))]
+#[allow(unreachable_pub, reason = "only the feature `fuzzing` exports it")]
+pub(crate) mod in_memory;
+pub(crate) mod place;
+mod raw;
+pub(crate) mod reader;
+mod splitter;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::collections::{HashSet, VecDeque};
+use std::io::{self, ErrorKind, IsTerminal as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::anyhow;
+use clap::Args;
+
+use crate::input::json_text::has_content;
+use crate::outcome::{Failure, warn};
+use crate::output::progress::Progress;
+use explain::Bad;
+use place::{Place, Position};
+use raw::{Raw, Signalled};
+use reader::{Item, Options, Reader};
+
+/// The name of standard input among files.
+const STDIN: &str = "-";
+
+/// The flags that choose the input.
+#[derive(Args)]
+#[group(skip)]
+pub(crate) struct InputFlags {
+    /// Files to read in order; the default, and `-`, is standard input
+    ///
+    /// A file has JSON Lines, indented JSON, or an array over several lines, whose elements become events. It
+    /// can be UTF-8 or UTF-16, and compressed with gzip.
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Make each element an event also if an array has only one line
+    #[arg(long)]
+    split_arrays: bool,
+    /// Skip everything before this line, or with 83:5 before the fifth value of line 83
+    #[arg(long, value_name = "LINE", value_parser = Position::parse, overrides_with = "from_line")]
+    from_line: Option<Position>,
+    /// Skip the files before this one; --from-line then applies to it
+    #[arg(long, value_name = "FILE", overrides_with = "from_file", allow_hyphen_values = true)]
+    from_file: Option<PathBuf>,
+}
+
+/// The next step of an [`Input`].
+pub(crate) enum Step<'a> {
+    /// A line or a value that should be an event. Only the first one shows the form of an input.
+    Value {
+        place: Place,
+        text: &'a [u8],
+        is_first: bool,
+    },
+    Bad(Place, Bad),
+    /// Text without a record, from a salvage. If it is cut, the next such step continues it.
+    Unreadable {
+        place: Place,
+        text: &'a [u8],
+        is_cut: bool,
+    },
+    /// The input has no more text at the moment.
+    Pause,
+    End,
+}
+
+/// The place at which the input cannot be read further, and the reason.
+#[derive(Debug)]
+pub(crate) struct Halt {
+    pub(crate) place: Place,
+    error: io::Error,
+}
+
+impl Halt {
+    pub(crate) fn by_signal(place: Place) -> Self {
+        Self { place, error: io::Error::other(Signalled) }
+    }
+
+    /// Returns the failure, with the message that `describe` makes of the reason.
+    pub(crate) fn failure(&self, describe: impl FnOnce(&dyn std::fmt::Display) -> String) -> Failure {
+        let Self { error, .. } = self;
+        if error.kind() == ErrorKind::InvalidData || error.get_ref().is_some_and(|it| it.is::<Signalled>()) {
+            return Failure::problem(anyhow!(describe(error)));
+        }
+        Failure::cannot_run(anyhow!(describe(&format_args!("the input cannot be read: {error}"))))
+    }
+}
+
+/// The values of all inputs.
+pub(crate) struct Input {
+    /// The inputs that are not open yet.
+    waiting: VecDeque<Place>,
+    /// The open input, and the position at which it is used.
+    place: Place,
+    reader: Option<Reader>,
+    options: Options,
+    progress: Arc<Progress>,
+    /// The number of items that the open input has had.
+    count: u64,
+    /// Whether one of them was not skipped.
+    has_started: bool,
+    /// Whether the first value was an array, and whether the user has got the hint for that.
+    array: (bool, bool),
+    has_paused: bool,
+}
+
+impl Input {
+    /// Checks all files, so that a wrong name stops a command before it stores anything.
+    pub(crate) fn check(flags: &InputFlags, options: Options, shows_progress: bool) -> Result<Self, Failure> {
+        let (mut waiting, mut names, mut total) = (VecDeque::new(), HashSet::new(), Some(0));
+        for path in &flags.files {
+            let refused = |error| Failure::cannot_run(error).context(path.display().to_string());
+            if !names.insert(path) {
+                return Err(refused(io::Error::other("the file is named twice; name it once")));
+            }
+            if waiting.is_empty() && flags.from_file.as_ref().is_some_and(|from| from != path) {
+                continue;
+            }
+            total = total.zip(length(path).map_err(refused)?).map(|(total, len)| total + len);
+            // Every event carries its place to the end of the command.
+            let file = Some(&*Box::leak(path.clone().into_boxed_path()));
+            waiting.push_back(Place { file, has_other_files: flags.files.len() > 1, ..Place::FIRST });
+        }
+        match &flags.from_file {
+            Some(from) if waiting.is_empty() => {
+                let from = from.display();
+                return Err(Failure::cannot_run(anyhow!(
+                    "--from-file {from}: name this file as an argument too"
+                )));
+            }
+            None if waiting.is_empty() => {
+                total = length(Path::new(STDIN)).unwrap_or_default();
+                waiting.push_back(Place::FIRST);
+            }
+            _ => {}
+        }
+        waiting[0].position = flags.from_line.unwrap_or(Position::FIRST);
+        // A moving line would disturb typed input.
+        let is_typed = waiting.iter().any(|place| path_of(place).is_none()) && io::stdin().is_terminal();
+        Ok(Self {
+            place: waiting[0],
+            waiting,
+            reader: None,
+            options: Options { splits_arrays: flags.split_arrays, ..options },
+            progress: Arc::new(Progress::of_reading(total, shows_progress && !is_typed)),
+            count: 0,
+            has_started: false,
+            array: (false, false),
+            has_paused: true,
+        })
+    }
+
+    /// Describes the form of the open input.
+    pub(crate) fn form(&self) -> String {
+        self.reader.as_ref().map(Reader::form).unwrap_or_default()
+    }
+
+    /// Returns a place after all returned values, and not after any other.
+    pub(crate) fn place(&self) -> Place {
+        let position = self.reader.as_ref().map_or(Position::FIRST, Reader::position);
+        Place { position: position.max(self.place.position), ..self.place }
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Step<'_>, Halt> {
+        let (position, item) = loop {
+            let Some(reader) = &mut self.reader else {
+                let Some(next) = self.waiting.front() else { return Ok(Step::End) };
+                // The first read of a pipe can take any time.
+                if !std::mem::replace(&mut self.has_paused, true) && !path_of(next).is_some_and(Path::is_file)
+                {
+                    return Ok(Step::Pause);
+                }
+                self.open()?;
+                continue;
+            };
+            match reader.next() {
+                Ok(Some((position, item))) => {
+                    (self.has_paused, self.count) = (false, self.count + 1);
+                    match item {
+                        _ if position < self.place.position => {}
+                        Item::SkippedThrough(last) => {
+                            warn(format_args!("the text that was left out ends in line {last}"));
+                        }
+                        item => break (position, item),
+                    }
+                }
+                Ok(None) => self.close(),
+                // The first pause after a value is too short to count.
+                Err(error) if window::is_pause(&error) && !std::mem::replace(&mut self.has_paused, true) => {}
+                Err(error) if window::is_pause(&error) => return Ok(Step::Pause),
+                Err(error) => return Err(Halt { place: self.place(), error }),
+            }
+        };
+        let (place, is_first) = (Place { position, ..self.place }, self.count == 1);
+        self.has_started = true;
+        if let (Item::Value(text), true) = (&item, is_first) {
+            self.notice_array(text.clone());
+        }
+        let reader = self.reader.as_ref().expect("the item is from an open input");
+        Ok(match item {
+            Item::Value(text) => Step::Value { place, text: reader.text(text), is_first },
+            Item::Bad(bad) => Step::Bad(place, bad),
+            Item::Unreadable { text, is_cut } => Step::Unreadable { place, text: reader.text(text), is_cut },
+            Item::SkippedThrough(_) => unreachable!("the loop reports it"),
+        })
+    }
+
+    fn open(&mut self) -> Result<(), Halt> {
+        self.place = self.waiting.pop_front().expect("an input waits");
+        let raw = Raw::open(path_of(&self.place), Arc::clone(&self.progress));
+        let reader = raw.and_then(|raw| Reader::new(Box::new(raw), self.options));
+        self.reader = Some(reader.map_err(|error| Halt { place: self.place, error })?);
+        (self.count, self.has_started, self.array.0) = (0, false, false);
+        Ok(())
+    }
+
+    fn close(&mut self) {
+        if self.array.0 && self.count == 1 {
+            self.hint_at_splitting();
+        }
+        if !self.has_started && self.place.position > Position::FIRST {
+            warn(format_args!("the input has nothing from {} on", self.place));
+        }
+        (self.reader, self.has_paused) = (None, false);
+    }
+
+    /// Gives the hint if the first value is an array of objects. Other arrays get it only if nothing follows.
+    fn notice_array(&mut self, text: std::ops::Range<usize>) {
+        let Some(reader) = self.reader.as_ref().filter(|reader| reader.has_lines()) else { return };
+        let text = reader.text(text).trim_ascii();
+        self.array.0 = text.starts_with(b"[") && has_content(text) && super::json_text::is_one_value(text);
+        if self.array.0 && text[1..].trim_ascii_start().starts_with(b"{") {
+            self.hint_at_splitting();
+        }
+    }
+
+    fn hint_at_splitting(&mut self) {
+        if !std::mem::replace(&mut self.array.1, true) {
+            warn(
+                "an array on one line is one event; to make each of its elements an event, use --split-arrays",
+            );
+        }
+    }
+}
+
+impl Drop for Input {
+    fn drop(&mut self) {
+        self.progress.finish();
+    }
+}
+
+/// Returns the path of an input, or `None` for standard input.
+fn path_of(place: &Place) -> Option<&'static Path> {
+    place.file.filter(|file| file.as_os_str() != STDIN)
+}
+
+/// Checks that an input can be read. Returns its length, unless it is a pipe.
+fn length(path: &Path) -> io::Result<Option<u64>> {
+    let is_stdin = path.as_os_str() == STDIN;
+    let file = if is_stdin { raw::stdin()?.metadata()? } else { path.metadata()? };
+    if file.is_dir() {
+        return Err(io::Error::other("this is a directory; name the files in it"));
+    }
+    if file.is_file() && !is_stdin {
+        std::fs::File::open(path)?;
+    }
+    Ok(file.is_file().then_some(file.len()))
+}

@@ -1,0 +1,81 @@
+//! The place of a value in the input, and the flags that continue there.
+
+use std::fmt;
+use std::path::Path;
+
+use strandline::AppendError;
+
+use crate::output::terminal::shell_word;
+
+/// The line in which a value begins, and its number among the values that begin there. Both start with 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Position {
+    pub(crate) line: u64,
+    pub(crate) value: u64,
+}
+
+impl Position {
+    pub(crate) const FIRST: Self = Self { line: 1, value: 1 };
+
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        let (line, value) = text.split_once(':').unwrap_or((text, "1"));
+        let [line, value] = [line, value].map(|number| number.parse().ok().filter(|number| *number > 0));
+        let position = line.zip(value).map(|(line, value)| Self { line, value });
+        position
+            .ok_or("write the number of a line, such as 83, or 83:5 for its fifth value; both start with 1")
+    }
+}
+
+/// A position in one of the inputs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place {
+    /// The file as the user has named it. `None` for standard input alone.
+    pub(crate) file: Option<&'static Path>,
+    pub(super) has_other_files: bool,
+    pub(crate) position: Position,
+}
+
+impl Place {
+    /// The place of the first value on standard input.
+    pub(crate) const FIRST: Self = Self { file: None, has_other_files: false, position: Position::FIRST };
+
+    /// Describes the first value that a command has not stored, and how to continue with it. `stored` is the
+    /// participle for this command, such as "recorded".
+    pub(crate) fn first_missing(self, stored: &str, reason: &dyn fmt::Display) -> String {
+        format!("{self} is the first that was not {stored}: {reason}; {}", self.how_to_continue())
+    }
+
+    /// Works like [`first_missing`](Self::first_missing) for an append that has failed in `directory`.
+    pub(crate) fn not_appended(self, stored: &str, error: &AppendError, directory: &Path) -> String {
+        // The outcome of the commit is unknown, and later values may already have been appended too.
+        if let AppendError::Poisoned(_) = error {
+            let directory = directory.to_string_lossy();
+            return format!(
+                "{self} and later lines may be missing: {error}. After that, `strandline tail -n 1 {}` shows the last event that was {stored}",
+                shell_word(&directory)
+            );
+        }
+        self.first_missing(stored, error)
+    }
+
+    /// Returns advice that stays true if it is followed again, because skipped lines keep their numbers.
+    pub(crate) fn how_to_continue(self) -> String {
+        let file = self.file.filter(|_| self.has_other_files).map(Path::to_string_lossy);
+        let file = file.map(|file| format!("--from-file {} ", shell_word(&file))).unwrap_or_default();
+        let Position { line, value } = self.position;
+        let value = if value > 1 { format!(":{value}") } else { String::new() };
+        format!(
+            "to continue there, repeat the command on the whole input with `{file}--from-line {line}{value}`"
+        )
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.position.value > 1 {
+            write!(f, "value {} in ", self.position.value)?;
+        }
+        write!(f, "line {}", self.position.line)?;
+        self.file.map_or(Ok(()), |file| write!(f, " of {}", file.display()))
+    }
+}

@@ -1,0 +1,176 @@
+//! Reads the values of one input, numbers them, and salvages damaged text.
+
+use std::collections::VecDeque;
+use std::io;
+use std::ops::Range;
+
+use strandline_core::PAYLOAD_BYTES_MAX;
+
+use super::decode::{Bytes, decode};
+use super::explain::Bad;
+use super::form::Form;
+use super::place::Position;
+use super::splitter::{Part, Splitter};
+use crate::input::damaged_lines::{Salvager, Span, Surroundings};
+
+/// The settings of a reader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Options {
+    /// The maximum length of the decoded text of a value.
+    pub(crate) bytes_max: usize,
+    pub(crate) splits_arrays: bool,
+    /// Whether to search damaged text for records, and to return the rest.
+    pub(crate) salvages: bool,
+}
+
+impl Options {
+    /// The settings for values that are payloads themselves.
+    pub(crate) const OF_PAYLOADS: Self =
+        Self { bytes_max: PAYLOAD_BYTES_MAX, splits_arrays: false, salvages: false };
+}
+
+/// A part of an input. [`Reader::text`] returns the text of a range.
+#[derive(Debug)]
+pub(crate) enum Item {
+    /// A line or a value that should be an event.
+    Value(Range<usize>),
+    Bad(Bad),
+    /// The text of the last [`Item::Bad`] has ended in this later line.
+    SkippedThrough(u64),
+    /// Text without a record, from a salvage. If it is cut, the next such item continues it.
+    Unreadable {
+        text: Range<usize>,
+        is_cut: bool,
+    },
+}
+
+pub(crate) struct Reader {
+    splitter: Splitter,
+    layers: Vec<&'static str>,
+    salvager: Option<Salvager>,
+    /// The items that a salvage has found, with their lines.
+    found: VecDeque<(u64, Item)>,
+    /// The position of the last item.
+    last: Position,
+    /// Whether the last damaged text was cut.
+    is_cut: bool,
+    /// The error that follows the found items.
+    failure: Option<io::Error>,
+}
+
+impl Reader {
+    /// Recognises the compression and the encoding.
+    pub(crate) fn new(input: Bytes, options: Options) -> io::Result<Self> {
+        let (text, layers) = decode(input)?;
+        Ok(Self {
+            splitter: Splitter::new(text, options.bytes_max, options.splits_arrays),
+            layers,
+            salvager: options.salvages.then(Salvager::default),
+            found: VecDeque::new(),
+            last: Position { line: 1, value: 0 },
+            is_cut: false,
+            failure: None,
+        })
+    }
+
+    pub(super) fn has_lines(&self) -> bool {
+        self.splitter.form != Form::Indented
+    }
+
+    /// Describes the form of the input.
+    pub(super) fn form(&self) -> String {
+        let form = if self.has_lines() { "JSON Lines" } else { "JSON in any layout" };
+        [&self.layers[..], &[form]].concat().join(", ")
+    }
+
+    pub(crate) fn text(&self, range: Range<usize>) -> &[u8] {
+        self.splitter.window.taken(range)
+    }
+
+    /// Returns a position after all returned items, and not after any other.
+    pub(super) fn position(&self) -> Position {
+        self.next_in(self.found.front().map_or(self.splitter.window.line, |(line, _)| *line))
+    }
+
+    fn next_in(&self, line: u64) -> Position {
+        Position { line, value: if line == self.last.line { self.last.value + 1 } else { 1 } }
+    }
+
+    /// Returns the next item, or `None` at the end. After an error that is a pause, the next call continues.
+    pub(crate) fn next(&mut self) -> io::Result<Option<(Position, Item)>> {
+        let (line, item) = loop {
+            if let Some(found) = self.found.pop_front() {
+                break found;
+            }
+            self.failure.take().map_or(Ok(()), Err)?;
+            let is_in_array = self.splitter.is_in_array();
+            let part = match self.splitter.next() {
+                Ok(part) => part,
+                // Invalid data ends the input for good, so the text before it cannot be read again.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData && self.salvager.is_some() => {
+                    self.failure = Some(error);
+                    Part::Damaged { len: self.splitter.window.text().len(), is_cut: false }
+                }
+                Err(error) => return Err(error),
+            };
+            let line = self.splitter.line;
+            match (part, &mut self.salvager) {
+                (Part::End, _) => return Ok(None),
+                (Part::Line(text) | Part::Value(text), None) => break (line, Item::Value(text)),
+                (Part::Value(text), Some(salvager)) => {
+                    salvager.learn(self.splitter.window.taken(text.clone()));
+                    break (line, Item::Value(text));
+                }
+                (Part::Line(text), Some(salvager)) => {
+                    let spans = salvager.split_line(self.splitter.window.taken(text.clone()));
+                    self.queue(text, &spans, false);
+                }
+                // The search shows whether such text has anything but records and NUL bytes.
+                (Part::Bad(bad), Some(_)) if bad.is_too_long && !bad.has_remedy => {}
+                (Part::Bad(bad), _) => break (line, Item::Bad(bad)),
+                (Part::Damaged { len, is_cut }, Some(_)) => self.salvage(len, is_cut, is_in_array),
+                (Part::Damaged { len, is_cut }, None) => {
+                    let text = self.splitter.window.take(len);
+                    let last = self.splitter.window.line - u64::from(self.text(text).ends_with(b"\n"));
+                    if !is_cut && last > self.last.line {
+                        return Ok(Some((self.last, Item::SkippedThrough(last))));
+                    }
+                }
+            }
+        };
+        self.last = self.next_in(line);
+        Ok(Some((self.last, item)))
+    }
+
+    fn salvage(&mut self, mut len: usize, is_cut: bool, is_in_array: bool) {
+        let Some(salvager) = &mut self.salvager else { return };
+        let around = Surroundings { begins_line: !self.is_cut, is_in_array };
+        let mut spans = salvager.search(&self.splitter.window.text()[..len], around);
+        // A record may begin before the cut, so the second half of the last piece is searched again.
+        if let Some(last) = spans.last_mut().filter(|last| is_cut && !last.is_record) {
+            len = last.range.start.max(len / 2).max(1);
+            last.range.end = last.range.end.min(len);
+        }
+        spans.retain(|span| !span.range.is_empty());
+        self.is_cut = is_cut;
+        self.splitter.line = self.splitter.window.line;
+        let text = self.splitter.window.take(len);
+        self.queue(text, &spans, is_cut);
+    }
+
+    fn queue(&mut self, text: Range<usize>, spans: &[Span], is_cut: bool) {
+        let (mut line, mut counted) = (self.splitter.line, text.start);
+        for Span { range, is_record } in spans {
+            let range = text.start + range.start..text.start + range.end;
+            let first_line =
+                line + memchr::memchr_iter(b'\n', self.text(counted..range.start)).count() as u64;
+            line = first_line + memchr::memchr_iter(b'\n', self.text(range.clone())).count() as u64;
+            counted = range.end;
+            let item = match is_record {
+                true => Item::Value(self.splitter.window.on_one_line(range)),
+                false => Item::Unreadable { is_cut: is_cut && range.end == text.end, text: range },
+            };
+            self.found.push_back((first_line, item));
+        }
+    }
+}

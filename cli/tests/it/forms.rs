@@ -1,0 +1,181 @@
+//! `record`, `import` and `pub` read the same events from files of any common form, and name other forms.
+
+use std::fs;
+use std::io::Write as _;
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::http::serve;
+use crate::program::{Place, Ran, feed, program, webhooks};
+
+fn gzip(bytes: &[u8]) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes).unwrap();
+    encoder.finish().unwrap()
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+fn payloads(place: &Place) -> String {
+    place.run("cat", &["-o", "payload"]).succeeds().text().into()
+}
+
+/// Runs a command that stores events, with a server if it needs one. Returns its result and the payloads.
+fn store(command: &str, flags: &[&str], input: &[u8]) -> (Ran, String) {
+    let place = Place::new();
+    let ran = match command {
+        "pub" => {
+            let (server, address) = serve(&place, "127.0.0.1:0", &[]);
+            let ran = feed(program("pub").arg(address).args(flags), input);
+            server.terminate();
+            ran
+        }
+        _ => place.feed(command, flags, input),
+    };
+    (ran, place.run("cat", &["-o", "payload"]).text().into())
+}
+
+#[test]
+fn webhooks_in_each_form_give_the_same_events_through_each_command() {
+    let events: Vec<Value> = webhooks().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let each = |write: fn(&Value) -> String| events.iter().map(write).collect::<Vec<_>>();
+    let lines = each(|event| format!("{event}\n")).concat();
+    let array = Value::Array(events.clone());
+    let forms: [(&str, Vec<u8>, &[&str]); 7] = [
+        ("mark", format!("\u{feff}{lines}").into(), &[]),
+        ("UTF-16", utf16(&lines), &[]),
+        ("gzip", gzip(lines.as_bytes()), &[]),
+        ("indented", each(|event| format!("{event:#}\n")).concat().into(), &[]),
+        ("array", format!("[\n{}\n]", each(Value::to_string).join(",\n")).into(), &[]),
+        ("all at once", gzip(&utf16(&format!("{array:#}"))), &[]),
+        ("array on one line", array.to_string().into(), &["--split-arrays"]),
+    ];
+    for command in ["record", "import", "pub"] {
+        for (form, input, flags) in &forms {
+            let (ran, stored) = store(command, flags, input);
+            assert_eq!(ran.succeeds().json()[0]["count"], events.len(), "{command}, {form}");
+            assert!(stored == lines, "{command}, {form}");
+        }
+    }
+}
+
+#[test]
+fn an_array_on_one_line_is_one_event_with_a_hint() {
+    for command in ["record", "import", "pub"] {
+        for (input, hints) in
+            [("[{\"a\":1},{\"a\":2}]\n[{\"a\":3}]\n", 1), ("[1,2]\n", 1), ("[1,2]\n[3]\n", 0)]
+        {
+            let (ran, stored) = store(command, &[], input.as_bytes());
+            assert_eq!((ran.code, stored.lines().count()), (0, input.lines().count()), "{ran:?}");
+            assert_eq!(ran.err.matches("--split-arrays").count(), hints, "{ran:?}");
+        }
+    }
+}
+
+#[test]
+fn another_form_is_named_and_shown() {
+    let tar = [&b"a.jsonl"[..], &[0; 250], b"ustar\x0000", &[0; 247], b"{}\n"].concat();
+    let cases: [(&[u8], &[&str]); 9] = [
+        (b"\x28\xb5\x2f\xfd\x04\n1\n", &["zstd", "`(\\xb5/\\xfd"]),
+        (&gzip(&tar), &["tar archive", "`a.jsonl\\0"]),
+        (b"\xff\xfe\0\x001\0\0\0", &["UTF-32", "iconv"]),
+        (b"id,total\n1,2\n", &["CSV", "`id,total`"]),
+        (b"level=info msg=ok\n", &["logfmt"]),
+        (b"<html>\n", &["XML or HTML"]),
+        (b"{'a': 1}\n", &["Python"]),
+        (b"{\"a\":NaN}\n", &["column 6, in `{\"a\":NaN}`"]),
+        (b"{\n  \"a\": 1,\n  \"b\": NaN\n}\n", &["line 1 is the first", "in line 3, at `\"b\": NaN`"]),
+    ];
+    for (input, words) in cases {
+        for command in ["record", "import"] {
+            let (ran, stored) = store(command, &[], input);
+            ran.fails(1, words);
+            assert_eq!(stored, "");
+        }
+    }
+    let (ran, stored) = store("record", &["--skip-bad"], cases[0].0);
+    assert_eq!((ran.code, &*stored), (1, ""), "no fragment is stored");
+}
+
+#[test]
+fn files_are_read_in_order_and_checked_first() {
+    let place = Place::new();
+    let [a, b, missing] = ["a", "b.gz", "missing"].map(|name| place.sibling(name).display().to_string());
+    fs::write(&a, "1\n2").unwrap();
+    fs::write(&b, gzip(b"[\n4\n]")).unwrap();
+    let parent = place.sibling("").display().to_string();
+    for (files, words) in
+        [([&a, &missing], "missing: No such"), ([&a, &a], "twice"), ([&a, &parent], "directory")]
+    {
+        place.run("record", &files.map(String::as_str)).fails(2, &[words]);
+    }
+    place.run("record", &[&a, "--from-file", &b]).fails(2, &["--from-file"]);
+    assert!(!place.journal.exists());
+    place.feed("record", &[&a, "-", &b], b"3").succeeds();
+    assert_eq!(payloads(&place), "1\n2\n3\n4\n");
+}
+
+#[test]
+fn following_the_advice_again_and_again_stores_each_value_once() {
+    for command in ["record", "import", "pub"] {
+        let place = Place::new();
+        let server = (command == "pub").then(|| serve(&place, "127.0.0.1:0", &[]));
+        let target =
+            server.as_ref().map_or(place.journal.display().to_string(), |(_, address)| address.clone());
+        let mut files = [("a", "1\nbad2\n3\nbad4\n".to_string()), ("b", "[5,bad6,7,\n bad8,9]".into())];
+        let mut advice = Vec::<String>::new();
+        for bad in [2, 4, 6, 8, 0] {
+            files.iter().for_each(|(name, text)| fs::write(place.sibling(name), text).unwrap());
+            let mut run = program(command);
+            let ran = feed(
+                run.current_dir(place.sibling("")).args([&target, "a", "b", "--split-arrays"]).args(&advice),
+                b"",
+            );
+            assert_eq!(ran.code, i32::from(bad > 0), "{ran:?}");
+            advice.extend(ran.err.rsplit('`').nth(1).unwrap_or_default().split_whitespace().map(Into::into));
+            files
+                .iter_mut()
+                .for_each(|(_, text)| *text = text.replace(&format!("bad{bad}"), &bad.to_string()));
+        }
+        let stored: Vec<_> = place.run("cat", &[]).json().iter().map(|event| event["data"].clone()).collect();
+        assert_eq!(stored, [1, 2, 3, 4, 5, 6, 7, 8, 9], "{command}: {advice:?}");
+    }
+}
+
+#[test]
+fn skipping_reports_the_lines_of_an_indented_value_and_a_start_past_the_end() {
+    let input = b"{\n \"a\": [\n  x,\n  2\n ]\n}\n{\n \"a\": 3\n}\n";
+    let (ran, stored) = store("record", &["--skip-bad"], input);
+    assert_eq!((ran.code, &*stored), (1, "{\"a\":3}\n"));
+    assert!(ran.err.contains("line 1 was not recorded") && ran.err.contains("ends in line 6"), "{ran:?}");
+    assert!(store("record", &["--from-line", "8"], input).0.err.contains("nothing from line 8 on"));
+}
+
+#[test]
+fn the_salvage_file_gets_a_record_that_is_too_long() {
+    let place = Place::new();
+    let (rest, long) = (place.sibling("rest"), format!("\"{}\"\n", "x".repeat(40 << 20)));
+    let input = gzip(format!("{{\"a\":1}}\n{long}{{\"a\":2}}\n").as_bytes());
+    assert_eq!(place.feed("import", &["--salvage", rest.to_str().unwrap()], &input).code, 1);
+    assert_eq!(payloads(&place), "{\"a\":1}\n{\"a\":2}\n");
+    assert!(fs::read_to_string(rest).unwrap() == long);
+}
+
+/// The input has no end, so the test would not end if a command waited for that.
+#[test]
+fn an_endless_compressed_line_is_refused_in_little_memory() {
+    for (command, start, filler) in
+        [("record", "\"", b'x'), ("import", "[\n\"", b'x'), ("import", "[\n1,", b' ')]
+    {
+        let place = Place::new();
+        fs::write(place.sibling("start"), gzip(start.as_bytes())).unwrap();
+        fs::write(place.sibling("more"), gzip(&vec![filler; 1 << 20]).repeat(8)).unwrap();
+        let script = "ulimit -v 262144 2>/dev/null; { cat start; while cat more; do :; done; } 2>/dev/null | \"$0\" \"$1\" journal";
+        let mut shell = Command::new("sh");
+        shell.current_dir(place.sibling("")).args(["-c", script, env!("CARGO_BIN_EXE_strandline"), command]);
+        feed(&mut shell, b"").fails(1, &["longer than"]);
+    }
+}

@@ -1,0 +1,110 @@
+//! Slow input is stored when it pauses, and SIGTERM ends commands without a loss of what they have read.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use crate::http::serve;
+use crate::program::{Place, Running, program};
+
+const SIGTERM: i32 = 15;
+
+/// Waits until a journal has this number of events.
+fn wait_for(place: &Place, count: usize) {
+    for _ in 0..3_000 {
+        if place.run("cat", &[]).lines().len() == count {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    panic!("the journal does not get {count} events");
+}
+
+#[test]
+fn import_stores_what_it_has_when_the_input_pauses() {
+    for parts in [["1\n2\n3", "\n"], ["[\n1,\n{\n\"a\":2},\n{", "\"a\":3}"]] {
+        let place = Place::new();
+        let mut import = Running::start(program("import").arg(&place.journal));
+        import.write(parts[0]);
+        wait_for(&place, 2);
+        import.write(parts[1]);
+        wait_for(&place, 3);
+    }
+}
+
+#[test]
+fn a_signal_stores_the_whole_lines_and_names_the_first_other_one() {
+    for command in ["record", "import", "pub"] {
+        let place = Place::new();
+        let server = (command == "pub").then(|| serve(&place, "127.0.0.1:0", &[]));
+        let target =
+            server.as_ref().map_or(place.journal.display().to_string(), |(_, address)| address.clone());
+        let mut running = Running::start(program(command).arg(target));
+        // `pub` waits only briefly for an answer after a signal.
+        let (early, late) = if command == "pub" { ("1\n2\n", "34") } else { ("1\n", "2\n34") };
+        running.write(early);
+        wait_for(&place, early.lines().count());
+        // The signal overtakes this text, which ends in the middle of a number.
+        assert!(strandline_testkit::signal("-STOP", running.id()));
+        running.write(late);
+        assert!(["-TERM", "-CONT"].iter().all(|signal| strandline_testkit::signal(signal, running.id())));
+        // The reading thread of `record` could see the end of the input before another one handles the signal.
+        let _open = (command == "record").then(|| running.take_stdin());
+        let (status, _, err) = running.wait();
+        assert_eq!(status.signal(), Some(SIGTERM), "{command}: {err}");
+        assert!(err.contains("line 3 is the first") && err.contains("`--from-line 3`"), "{command}: {err}");
+        assert_eq!(place.run("cat", &[]).lines().len(), 2, "{command}");
+    }
+}
+
+#[test]
+fn a_signal_ends_a_command_that_waits_for_a_lock_or_for_its_reader() {
+    let place = Place::new();
+    let mut stuck = program("record");
+    let (unread, out) = std::io::pipe().unwrap();
+    stuck.arg(&place.journal).arg("--ack").stdout(out);
+    let mut stuck = Running::start_with_stderr(&mut stuck, Stdio::null());
+    let mut input = stuck.take_stdin();
+    // More numbers than a pipe holds.
+    std::thread::spawn(move || while std::io::Write::write_all(&mut input, &b"1\n".repeat(1_000)).is_ok() {});
+    while place.run("cat", &["--after", "15000", "--limit", "1"]).out.is_empty() {}
+    let mut waiting = Running::start(program("import").arg(&place.journal).args(["--wait", "1h"]));
+    // A write of more than the pipe holds returns only after the command has begun to read.
+    waiting.write(&format!("{}1\n", "\n".repeat(1 << 18)));
+    for running in [waiting, stuck] {
+        assert!(strandline_testkit::signal("-TERM", running.id()));
+        assert_eq!(running.wait().0.signal(), Some(SIGTERM));
+    }
+    drop(unread);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_signal_ends_the_first_process_of_a_container() {
+    let contained = || {
+        let mut unshare = Command::new("unshare");
+        unshare.args(["--map-root-user", "--pid", "--kill-child"]);
+        unshare
+    };
+    if !contained().arg("true").status().is_ok_and(|status| status.success()) {
+        return strandline_testkit::skip("`unshare` cannot create a namespace of processes");
+    }
+    let (place, other, third) = (Place::new(), Place::new(), Place::new());
+    let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
+    let [bus, journal, new_bus] = [&place, &other, &third].map(|place| place.journal.to_str().unwrap());
+    for (arguments, code) in [
+        (["pub", &address, "--ack"].as_slice(), 143),
+        (&["record", journal, "--ack"], 143),
+        (&["sub", &address, "--after", "0"], 143),
+        (&["tail", bus, "--follow"], 143),
+        (&["serve", new_bus, "--listen", "127.0.0.1:0"], 0),
+    ] {
+        let mut running = Running::start(contained().arg(env!("CARGO_BIN_EXE_strandline")).args(arguments));
+        running.write("1\n");
+        running.line();
+        let children = format!("/proc/{0}/task/{0}/children", running.id());
+        let first = std::fs::read_to_string(children).unwrap().trim().parse().unwrap();
+        assert!(strandline_testkit::signal("-TERM", first));
+        assert_eq!(running.wait().0.code(), Some(code), "{arguments:?}");
+    }
+}
