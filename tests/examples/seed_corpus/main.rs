@@ -43,6 +43,7 @@ fn main() -> Outcome {
     pieces(&root.join("journal_pieces"))?;
     lines(&root.join("lines"))?;
     operations(&root.join("operations"))?;
+    parsers::forms(&root.join("forms"))?;
     parsers::http(&root.join("http"))?;
     parsers::import(&root.join("import"))?;
     parsers::records(&root.join("records"))?;

@@ -1,4 +1,4 @@
-//! The first inputs of the targets `http`, `import`, `records` and `salvage`.
+//! The first inputs of the targets `forms`, `http`, `import`, `records` and `salvage`.
 
 use std::path::Path;
 
@@ -36,6 +36,23 @@ pub(super) fn http(folder: &Path) -> Outcome {
         .try_for_each(|(name, what, parts)| write(folder, name, &[&[*what], parts.concat().as_bytes()]))
 }
 
+pub(super) fn forms(folder: &Path) -> Outcome {
+    let gzip = b"\x1f\x8b\x08\0\0\0\0\0\0\x03\x33\xe4\x02\0\x53\xfc\x51\x67\x02\0\0\0";
+    let inputs: [(&str, &[u8]); 8] = [
+        ("lines", b"\xef\xbb\xbf{\"a\":1}\r\n[1.5e3,null]\n\"\\u00e4\""),
+        ("indented", b"{\n  \"a\": {\n    \"b\": [1]\n  }\n}\n{\n  \"a\": -2\n}\n"),
+        ("array", b"[\n  {\"a\":1},\n  {\"a\":\"\\\\\"},\n  true\n]\n[1,2]"),
+        ("torn-lines", b"{\"a\":1}\n{\"a\":{\"a\":2}\n\0\0{\"a\":\"x{\"a\":3}\nError {}\n"),
+        ("torn-array", b"[\n  {\n    \"a\": 1\n  },\n  {\n    \"a\": tr  {\n    \"a\": 2\n  },\n  {\"a\":3}"),
+        ("utf-16", b"\xff\xfe\"\0\x3d\xd8\"\0\n\x001\0"),
+        ("gzip", gzip),
+        ("csv", b"id,total\n1,2\n"),
+    ];
+    inputs.iter().try_for_each(|(name, input)| {
+        write(folder, name, &[&[if input.len() > 50 { 30 } else { 200 }, 2], input])
+    })
+}
+
 pub(super) fn import(folder: &Path) -> Outcome {
     let exported = r#"{"sequence":1,"domain":1,"type":"t","source":"s","time":"#;
     let inputs: &[(&str, u8, &[&str])] = &[
@@ -44,6 +61,10 @@ pub(super) fn import(folder: &Path) -> Outcome {
         ("exported-bytes", 0, &[exported, r#""2026-01-02","data_base64":"/w=="}"#]),
         ("cloud-event", 0, &[EVENT]),
         ("array", 0, &[r#"[1,"a",2,"b","c",null]"#]),
+        ("time-in-words", 3, &["Tue, 05 Mar 2024 1:30:45,1 PM GMT+0100 (CET)"]),
+        ("time-in-zone", 3, &["\nEurope/Berlin\n[27/Oct/2024:02:30:45 CEST]"]),
+        ("time-by-pattern", 3, &["%d.%m.%Y %H:%M %z\n+09:00\n05.03.2024 13:30 +0100"]),
+        ("time-by-unit", 3, &["excel\nUTC\n45356.5"]),
         ("date", 1, &[r#"{"kind":"a","at":"2026-01-02T03:04:05-08:00"}"#]),
         ("seconds", 1, &[r#"{"kind":7,"at":1767355200}"#]),
         ("torn-write", 2, &[r#"{"a":1,"b":{"c":2},"d{"a":3} {"e":4}"#, "\0\0{}"]),

@@ -5,6 +5,7 @@
 
 mod agreement;
 mod exchange_messages;
+mod forms;
 mod frames;
 mod http;
 mod http_answers;
@@ -41,8 +42,9 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 12] = [
     Target { name: "exchange_messages", run: exchange_messages::run },
+    Target { name: "forms", run: forms::run },
     Target { name: "frames", run: frames::run },
     Target { name: "http", run: http::run },
     Target { name: "import", run: import::run },
