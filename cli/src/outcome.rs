@@ -9,6 +9,7 @@ use strandline::{DirectoryError, InspectError, ListingError, OpenError};
 use strandline_core::{IoCause, RecoveryError, Refusal};
 
 use crate::output::log_queue;
+use crate::output::terminal::printable;
 
 /// The result of a command that ran to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -177,12 +178,6 @@ fn one_line(error: &anyhow::Error) -> String {
         }
     }
     line.replace('\n', " ")
-}
-
-/// Escapes control characters, because a message can quote text from a file or from another program.
-fn printable(text: &str) -> String {
-    let shown = |c: char| if c.is_control() { c.escape_unicode().to_string() } else { c.to_string() };
-    text.chars().map(shown).collect()
 }
 
 #[cfg(test)]

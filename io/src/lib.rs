@@ -79,6 +79,7 @@ mod fork;
 mod journal;
 mod read;
 pub mod session;
+mod shell;
 #[cfg(feature = "stream")]
 mod stream;
 mod sync;

@@ -16,3 +16,4 @@ pub use crate::journal::opening::{Opened, accept_faults, open_journal};
 pub use crate::read::as_opened::as_opened;
 pub use crate::read::survey::{faults_after, faults_of, kind_of, known_journals};
 pub use crate::session::provenance::{open_request, provenance};
+pub use crate::shell::{controls_terminal, shell_quoted};

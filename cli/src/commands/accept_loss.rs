@@ -1,6 +1,6 @@
 //! `accept-loss`: lets a directory continue without the files that it has lost.
 
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -11,6 +11,7 @@ use strandline_core::directory::Fault;
 
 use super::salvage::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};
+use crate::output::terminal::stdout;
 
 /// The step that replaces the events of a session.
 pub(super) const REBUILD: &str =
@@ -38,7 +39,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let directory = Directory::open(&flags.directory)?;
     let faults = accept_faults(directory.disk(), &Config::new(random_seed(), timestamp()))
         .map_err(|error| explain(error).context(flags.directory.display().to_string()))?;
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     for fault in &faults {
         writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
     }

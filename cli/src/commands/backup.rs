@@ -1,6 +1,6 @@
 //! `backup` and `restore`: copy all journals of a directory.
 
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,6 +15,7 @@ use crate::input::units::parse_time;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::records::rfc3339;
+use crate::output::terminal::stdout;
 
 /// Back up all journals of a directory, also while a program writes to them.
 ///
@@ -136,7 +137,7 @@ fn failure(error: BackupError) -> Failure {
 }
 
 fn print(copies: &[JournalBackup]) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     for JournalBackup { journal, report } in copies {
         let line = Line {
             journal: journal.as_str(),

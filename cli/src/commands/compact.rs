@@ -15,7 +15,7 @@ use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::terminal::{print_table, shell_word};
+use crate::output::terminal::{print_table, shell_word, stdout};
 
 /// Drop old events of a bus or a journal, and report which subscriptions lose events.
 ///
@@ -163,7 +163,7 @@ pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
 }
 
 fn print(document: &Document, settings: &Settings) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if settings.json {
         serde_json::to_writer(&mut out, document)?;
         writeln!(out)?;
@@ -291,10 +291,9 @@ impl Document {
             rows.push([loss.name.clone(), format!("{loses} {} events that match its filter", loss.events)]);
         }
         if !self.losses.is_empty() {
-            let directory = directory.display().to_string();
             let covers = format!(
                 "each gap ends at the newest event, so it also covers retained events; `strandline cat {}` prints those",
-                shell_word(&directory)
+                shell_word(directory)
             );
             rows.push(["gaps".to_string(), covers]);
         } else {

@@ -12,6 +12,7 @@ use strandline_core::RecordFraming;
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, exit_code};
+use crate::output::terminal::stdout;
 use crate::replay_check::states::StateLine;
 
 /// The approximate number of states that one run compares. They are spread evenly over a range of commands.
@@ -94,7 +95,7 @@ fn compare(flags: &Flags) -> Result<Outcome, Failure> {
     if every < sampled_every {
         found = find_difference(&mut search, first, until, every)?.or(found);
     }
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     match found {
         Some(command) => print_difference(&search, command, &mut out)?,
         None if first == 0 && every == 1 && has_bytes => {

@@ -1,6 +1,6 @@
 //! `salvage`: copies every valid record of a corrupt directory into a new one.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use strandline_core::{CorrectedBit, JournalName, Seq};
 
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
+use crate::output::terminal::stdout;
 
 /// Copy every valid record of a corrupt directory into a new one, which opens like any other.
 ///
@@ -76,7 +77,7 @@ impl<'a> Summary<'a> {
     }
 
     fn print(&self) -> Result<(), Failure> {
-        let mut out = io::stdout().lock();
+        let mut out = stdout();
         serde_json::to_writer(&mut out, self)?;
         writeln!(out)?;
         Ok(out.flush()?)

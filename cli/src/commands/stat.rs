@@ -15,7 +15,7 @@ use super::verify::range;
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
 use crate::output::records::{Printable, rfc3339};
-use crate::output::terminal::print_table;
+use crate::output::terminal::{print_table, stdout};
 use crate::output::verdict::Finding;
 
 /// Show the size, the records and the state of each journal in a directory.
@@ -79,7 +79,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 fn print(journals: Vec<Description>, json: bool) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if json {
         serde_json::to_writer(&mut out, &Document { journals })?;
         writeln!(out)?;

@@ -1,6 +1,6 @@
 //! `sub`: prints the events of a server.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -15,7 +15,7 @@ use crate::input::filter_flags::FilterFlags;
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::reader_watch::ReaderWatch;
-use crate::output::terminal::escape_for_terminal;
+use crate::output::terminal::stdout;
 
 /// Follow the events of a server until Ctrl-C.
 ///
@@ -118,12 +118,7 @@ fn exit_with_problem_on_signal() {
 }
 
 fn print_line(line: &Line<'_>) -> Result<(), Failure> {
-    let mut text = serde_json::to_string(line)?;
-    let mut out = io::stdout().lock();
-    // If standard output is not a terminal, the text stays as it was published.
-    if out.is_terminal() {
-        text = escape_for_terminal(&text).into_owned();
-    }
+    let (text, mut out) = (serde_json::to_string(line)?, stdout());
     writeln!(out, "{text}")?;
     Ok(out.flush()?)
 }

@@ -1,6 +1,6 @@
 //! `subscriptions`: lists the durable subscriptions of a bus, or removes one.
 
-use std::io::{self, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -12,7 +12,7 @@ use crate::input::membership::leave_cluster;
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::terminal::print_table;
+use crate::output::terminal::{print_table, stdout};
 
 /// List the durable subscriptions of a bus and their positions.
 ///
@@ -59,7 +59,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if subscriptions.is_empty() {
         warn(format_args!("{}: there is no durable subscription", flags.directory.display()));
     }
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if flags.json {
         serde_json::to_writer(&mut out, &document)?;
         writeln!(out)?;
@@ -88,7 +88,7 @@ fn remove(directory: &Path, name: &str) -> Result<Outcome, Failure> {
             server.answer(client.remove_subscription(name))?;
         }
     }
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     serde_json::to_writer(&mut out, &Removed { removed: name, lag_events: status.lag_events })?;
     writeln!(out)?;
     Ok(Outcome::Sound)

@@ -12,7 +12,7 @@ use strandline_core::{
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
-use crate::output::terminal::print_table;
+use crate::output::terminal::{print_table, stdout};
 use crate::output::verdict::{Finding, row, unproven};
 
 /// Check all journals of a directory for corruption: read every byte, and change nothing.
@@ -133,7 +133,7 @@ fn verify<F: Framing>(flags: &Flags, source: &Source) -> Result<Outcome, Failure
 }
 
 fn print(document: &Document<'_>, report: &Report, json: bool) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if json {
         serde_json::to_writer(&mut out, document)?;
         writeln!(out)?;

@@ -1,7 +1,10 @@
 //! Formats output for people: aligned tables, and JSON without characters that control a terminal.
 
 use std::borrow::Cow;
+use std::ffi::OsStr;
 use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write};
+
+use strandline::tools::{controls_terminal, shell_quoted};
 
 use crate::output::records::{Format, OUTPUT_BUFFER_BYTES};
 
@@ -10,13 +13,14 @@ const GAP: usize = 2;
 
 /// Prints rows in columns. Each column is as wide as its widest cell. Lines have no trailing spaces.
 pub(crate) fn print_table<const N: usize>(rows: &[[String; N]], out: &mut impl Write) -> io::Result<()> {
+    let rows: Vec<_> = rows.iter().map(|row| row.each_ref().map(|cell| printable(cell))).collect();
     let mut widths = [0; N];
-    for row in rows {
+    for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
         }
     }
-    for row in rows {
+    for row in &rows {
         let mut line = String::new();
         for (width, cell) in widths.iter().zip(row) {
             let missing = width - cell.chars().count();
@@ -28,14 +32,25 @@ pub(crate) fn print_table<const N: usize>(rows: &[[String; N]], out: &mut impl W
     Ok(())
 }
 
-/// Returns a path as one word of a shell command, which the user can copy. Adds quotes if the path needs
-/// them.
-pub(crate) fn shell_word(text: &str) -> Cow<'_, str> {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+,:@%".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', "'\\''")).into()
+/// Escapes the characters that would control a terminal or start a line, in text from a user, a file or
+/// another program.
+pub(crate) fn printable(text: &str) -> String {
+    let shown = |c: char| if controls_terminal(c) { c.escape_unicode().to_string() } else { c.to_string() };
+    text.chars().map(shown).collect()
+}
+
+/// Returns a path as one word of a shell command, which the user can copy, and which no program takes for a
+/// flag.
+pub(crate) fn shell_word(path: &(impl AsRef<OsStr> + ?Sized)) -> String {
+    let path = path.as_ref();
+    let folder = if path.as_encoded_bytes().starts_with(b"-") { "./" } else { "" };
+    format!("{folder}{}", shell_quoted(path))
+}
+
+/// Returns standard output for a report or a JSON document. Each complete line is written at once.
+pub(crate) fn stdout() -> Output<StdoutLock<'static>> {
+    let out = io::stdout().lock();
+    Output { is_escaped: out.is_terminal(), out }
 }
 
 /// Standard output. On a terminal, it escapes the control characters of JSON. Pipes and files get the
@@ -72,7 +87,7 @@ impl<W: Write> Write for Output<W> {
 /// Escapes every character that could control a terminal, except for line feeds. The JSON value stays the
 /// same: in a string, an escape means the same character. Outside of strings, JSON allows no control
 /// characters except white space.
-pub(crate) fn escape_for_terminal(json: &str) -> Cow<'_, str> {
+fn escape_for_terminal(json: &str) -> Cow<'_, str> {
     if !json.contains(is_unsafe) {
         return json.into();
     }
@@ -93,11 +108,8 @@ pub(crate) fn escape_for_terminal(json: &str) -> Cow<'_, str> {
     escaped.into()
 }
 
-/// Returns whether a terminal would obey the character, or change the direction of the text around it.
 fn is_unsafe(c: char) -> bool {
-    let is_direction =
-        matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}' | '\u{61c}');
-    (c.is_control() && c != '\n') || is_direction
+    controls_terminal(c) && c != '\n'
 }
 
 #[cfg(test)]
@@ -132,6 +144,33 @@ mod tests {
         {
             assert_eq!(shell_word(path), word);
         }
+    }
+
+    #[test]
+    fn a_shell_reads_any_path_back_and_no_program_takes_it_for_a_flag() {
+        use std::os::unix::ffi::OsStrExt as _;
+        let paths: [&[u8]; 6] =
+            [b"-r f", b"$(x)`y`;*", b"a\nb'\\c\x1b1", b"\xff", "\u{202e}ä".as_bytes(), b"~"];
+        for path in paths {
+            let word = shell_word(OsStr::from_bytes(path));
+            assert_eq!(printable(&word), word);
+            let shell =
+                std::process::Command::new("bash").args(["-c", &format!("printf %s {word}")]).output();
+            let Ok(read) = shell else { return strandline_testkit::skip("bash is missing") };
+            let folder: &[u8] = if path[0] == b'-' { b"./" } else { b"" };
+            assert_eq!(read.stdout, [folder, path].concat(), "{word}");
+        }
+    }
+
+    #[test]
+    fn a_cell_cannot_control_the_terminal_or_start_a_row() {
+        let rows = [["\x1b\n\u{202e}", "x"], ["a", "y"]].map(|row| row.map(str::to_string));
+        let mut out = Vec::new();
+        print_table(&rows, &mut out).unwrap();
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            format!("\\u{{1b}}\\u{{a}}\\u{{202e}}  x\n{:21}y\n", "a")
+        );
     }
 
     #[test]

@@ -38,6 +38,7 @@ use strandline_core::directory::{EVENTS, Fault};
 
 use crate::outcome::{Failure, Outcome, exit_code};
 use crate::output::progress::Progress;
+use crate::output::terminal::stdout;
 use resaved::{Resaved, RestoredDiffers, describe_panic};
 use states::hex;
 
@@ -278,7 +279,7 @@ fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Res
     if json {
         return print(&Document::Same { after, commands, events, sha256, skipped, not_compared });
     }
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if let Some(after) = after {
         writeln!(out, "start     the snapshot after command {after}")?;
     }
@@ -295,7 +296,7 @@ fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Res
 }
 
 fn print(document: &Document) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     serde_json::to_writer(&mut out, document)?;
     writeln!(out)?;
     Ok(out.flush()?)

@@ -15,6 +15,7 @@ use strandline_core::session::StateDigest;
 use super::resaved::describe_panic;
 use super::{Flags, cannot_check, require_whole_archive};
 use crate::outcome::{Failure, Outcome};
+use crate::output::terminal::{printable, stdout};
 
 /// The number of bytes that take about as long to digest as an empty piece takes to save.
 const PIECE_COST: u64 = 64;
@@ -42,7 +43,7 @@ pub(super) fn print_states<E: Engine>(
 ) -> Result<Outcome, Failure> {
     let (from, until) = (flags.from.unwrap_or(0), flags.until.unwrap_or(u64::MAX));
     let (mut digest, mut next_event) = (EventDigest::default(), FIRST_EVENT);
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     visit::<E>(flags, disk, |applied| {
         for event in applied.events.iter() {
             digest.update(next_event, event);
@@ -90,7 +91,7 @@ pub(super) fn print_state<E: Engine>(
         if !is_found {
             return Ok(ControlFlow::Break(()));
         }
-        let mut out = io::stdout().lock();
+        let mut out = stdout();
         writeln!(out, "command {command}: {}", describe::<E>(Part::Command, applied.command))?;
         let show =
             |part, bytes: &[u8]| if flags.saved_bytes { hex(bytes) } else { describe::<E>(part, bytes) };
@@ -140,7 +141,7 @@ fn warn_of_snapshot<E: Engine>(disk: Arc<dyn Disk>) {
         Err(panic) => format!("the snapshot was not compared: {}", describe_panic(&*panic)),
     };
     // Ignore a failure, because the requested output is complete.
-    let _ = writeln!(io::stderr(), "warning: {warning}");
+    let _ = writeln!(io::stderr(), "warning: {}", printable(&warning));
 }
 
 /// Passes each piece of the state to `take`.

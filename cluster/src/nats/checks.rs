@@ -105,19 +105,39 @@ pub(super) const fn is_nearly_full(bytes: u64, limit: u64) -> bool {
 
 /// Returns the remedy for a full stream.
 pub(super) fn make_room(name: &str) -> String {
-    format!(
-        "run `strandline cluster trim {name}`, if needed with a lower `--keep`, or raise the limit with `nats stream edit {name} --max-bytes SIZE`"
-    )
+    let (trim, edit) =
+        (command("strandline cluster trim", name, ""), command("nats stream edit", name, "--max-bytes SIZE"));
+    format!("run `{trim}`, if needed with a lower `--keep`, or raise the limit with `{edit}`")
+}
+
+/// Returns a shell command for a stream, which the user can copy whatever the stream's name is.
+pub(super) fn command(start: &str, name: &str, flags: &str) -> String {
+    let word = strandline::tools::shell_quoted(name.as_ref());
+    let words = if name.starts_with('-') { [start, flags, "--", &word] } else { [start, &word, flags, ""] };
+    words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
 /// Describes a stream that has lost all its records, so that no node can find its position.
 pub(super) fn purged(info: &stream::Info) -> Option<String> {
     let name = &info.config.name;
     (info.state.messages == 0 && info.state.last_sequence > 0).then(|| {
-        format!("stream {name}: it was purged completely; delete it with `nats stream rm {name}`, {RECREATE}")
+        let remove = command("nats stream rm", name, "");
+        format!("stream {name}: it was purged completely; delete it with `{remove}`, {RECREATE}")
     })
 }
 
 fn wrong(found: &stream::Config, problem: &str, flag: &str) -> NatsError {
     NatsError::Config { stream: found.name.as_str().into(), problem: problem.into(), flag: flag.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suggested_command_has_the_name_of_the_stream_as_one_argument() {
+        assert_eq!(command("edit", "a", "--x 1"), "edit a --x 1");
+        assert_eq!(command("edit", "a;$b", ""), "edit 'a;$b'");
+        assert_eq!(command("edit", "-a", "--x 1"), "edit --x 1 -- -a");
+    }
 }

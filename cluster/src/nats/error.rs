@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::checks::command;
 use super::monitor::VERSION_MIN;
 
 /// The reason why a cluster on JetStream cannot be used.
@@ -80,7 +81,7 @@ pub enum NatsError {
         why: Box<str>,
     },
     /// A setting of the stream could lose commands.
-    #[error("stream {stream}: {problem}; correct it with `nats stream edit {stream} {flag}`")]
+    #[error("stream {stream}: {problem}; correct it with `{}`", command("nats stream edit", .stream, .flag))]
     Config {
         /// The name of the stream.
         stream: Box<str>,

@@ -163,8 +163,9 @@ impl Guard {
         for report in self.servers(info).keys().filter_map(|name| known.reports.get(name)) {
             if info.config.max_bytes <= 0 && checks::is_nearly_full(report.used_bytes, report.storage_bytes) {
                 warnings.push(format!(
-                    "NATS server {}: its storage is over 80% full; run `strandline cluster trim {}` now, or raise `max_file_store`",
-                    report.name, self.api.name
+                    "NATS server {}: its storage is over 80% full; run `{}` now, or raise `max_file_store`",
+                    report.name,
+                    checks::command("strandline cluster trim", &self.api.name, "")
                 ));
             }
         }

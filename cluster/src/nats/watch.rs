@@ -49,9 +49,8 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
         Err(error) => (0, vec![api.failed(error).to_string()]),
     };
     if stream.as_ref().is_ok_and(|info| info.config.num_replicas == 1) {
-        problems.push(format!(
-            "stream {name}: only one server stores it; correct it with `nats stream edit {name} --replicas 3`"
-        ));
+        let edit = checks::command("nats stream edit", name, "--replicas 3");
+        problems.push(format!("stream {name}: only one server stores it; correct it with `{edit}`"));
     }
     Ok(ClusterReport { nodes, end, stream: stream.ok(), servers, problems })
 }

@@ -91,7 +91,8 @@ fn trim(flags: &TrimFlags) -> Result<Outcome, Failure> {
         flags.keep,
     );
     let (view, removed) = runtime.block_on(trimmed)?;
-    let nodes: Vec<_> = view.nodes.iter().map(|node| view::printable(&node.node)).collect();
+    let nodes: Vec<_> =
+        view.nodes.iter().map(|node| crate::output::terminal::printable(&node.node)).collect();
     writeln!(
         std::io::stdout(),
         "removed {removed} records, kept the newest {}; running nodes: {}",
@@ -115,13 +116,9 @@ fn status(flags: &StatusFlags) -> Result<Outcome, Failure> {
     let runtime = crate::input::server_flags::runtime()?;
     let view = runtime.block_on(inspect(&flags.servers, flags.nats.login(&flags.servers)?, &flags.name))?;
     let document = view::Document::new(&view, flags.nodes);
-    let mut out = std::io::stdout().lock();
+    let mut out = crate::output::terminal::stdout();
     if flags.json {
-        writeln!(
-            out,
-            "{}",
-            crate::output::terminal::escape_for_terminal(&serde_json::to_string(&document)?)
-        )?;
+        writeln!(out, "{}", serde_json::to_string(&document)?)?;
     } else {
         document.print(&mut out)?;
     }

@@ -8,7 +8,7 @@ use strandline_cluster::core::Role;
 use strandline_cluster::nats::{ClusterReport, NodeReport};
 
 use crate::outcome::Failure;
-use crate::output::terminal::print_table;
+use crate::output::terminal::{print_table, printable};
 
 /// The output of `status`.
 #[derive(Serialize)]
@@ -174,9 +174,4 @@ fn absences(running: usize, missing: &BTreeSet<Box<str>>, expected: Option<usize
         Some(_) => Vec::new(),
         None => missing.iter().map(describe).collect(),
     }
-}
-
-/// Escapes the control characters in a name that another program has chosen.
-pub(super) fn printable(name: &str) -> String {
-    name.chars().map(|c| if c.is_control() { c.escape_unicode().to_string() } else { c.into() }).collect()
 }

@@ -86,7 +86,7 @@ impl Diagnosis {
         self.add_way("put the original files back", "nothing");
         self.add_way("restore a backup", "the records that are newer than the backup");
         if all.iter().all(|fault| fault.kind.can_be_accepted()) {
-            let accept = format!("strandline accept-loss {}", shell_word(&directory.display().to_string()));
+            let accept = format!("strandline accept-loss {}", shell_word(directory));
             self.add_way(
                 &if fault.outdates_events() { format!("{accept}, then {REBUILD}") } else { accept },
                 &loses,

@@ -24,7 +24,7 @@ use ways_out::{WayOut, ways_out};
 
 use crate::commands::salvage::{describe_records, journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};
-use crate::output::terminal::print_table;
+use crate::output::terminal::{print_table, stdout};
 
 /// Explain every problem of a directory: its likely cause, the affected records, and every way out.
 ///
@@ -128,7 +128,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 fn print(document: &Document, json: bool) -> Result<(), Failure> {
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if json {
         serde_json::to_writer(&mut out, document)?;
         writeln!(out)?;

@@ -120,8 +120,9 @@ pub(super) fn with_skip(journal: &JournalName, loses: &str) -> String {
 }
 
 pub(super) fn salvage_command(directory: &Path) -> String {
-    let directory = directory.components().collect::<PathBuf>().display().to_string();
-    let new = format!("{directory}.new");
+    let directory = directory.components().collect::<PathBuf>().into_os_string();
+    let mut new = directory.clone();
+    new.push(".new");
     let (from, to) = (shell_word(&directory), shell_word(&new));
     format!("strandline salvage {from} --to {to}")
 }
