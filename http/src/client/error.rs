@@ -4,6 +4,7 @@ use std::io;
 
 use axum::http::StatusCode;
 
+use super::refusal::FROM_PROXY;
 use super::sse::SseError;
 use crate::Gap;
 
@@ -13,7 +14,7 @@ use crate::Gap;
 pub enum ClientError {
     /// The address is not valid.
     #[error(
-        "`{address}` is not the address of a bus; use http://HOST:PORT or http://HOST:PORT/PATH, or unix:PATH on the command line"
+        "`{address}` is not the address of a bus; use http://HOST:PORT or http://HOST:PORT/PATH, the same with https://, or unix:PATH on the command line"
     )]
     Address {
         /// The address, as the caller passed it, but without credentials.
@@ -55,6 +56,10 @@ pub enum ClientError {
     /// A load names no source, so no condition could cover its events.
     #[error("no source is named; pass the sources to load to `Unchanged::new`")]
     NoSources,
+    /// A connection to an `https://` address is not possible, for example because the certificate is not
+    /// trusted. The request was not sent.
+    #[error("no TLS connection is possible: {0}")]
+    Tls(String),
 }
 
 impl From<SseError> for ClientError {
@@ -78,34 +83,42 @@ impl ClientError {
         }
     }
 
-    /// Whether the cause is in one node, so that another node can do better.
-    pub(super) fn is_node_failure(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::Http(_))
-            || self.status().is_some_and(|status| matches!(status.as_u16(), 502..=504 | 507))
+    /// Whether the server, or a proxy in front of it, asks to try again. Some proxies have their own statuses
+    /// from 520 on.
+    pub(super) fn is_temporary_answer(&self) -> bool {
+        self.status().is_some_and(|it| matches!(it.as_u16(), 408 | 425 | 429 | 500 | 502..=504 | 520..=524))
     }
 
-    /// Whether a node may have executed the request despite this error, or may do so later.
+    /// Whether a refusal has no explanation from the bus.
+    pub(super) fn is_from_proxy(&self) -> bool {
+        matches!(self, Self::Refused { detail, .. } if detail.starts_with(FROM_PROXY))
+    }
+
+    /// Whether the cause is in one node, so that another node can do better.
+    pub(super) fn is_node_failure(&self) -> bool {
+        match self {
+            Self::Connection(_) | Self::Http(_) | Self::Tls(_) => true,
+            Self::Refused { status: StatusCode::INSUFFICIENT_STORAGE, .. } => true,
+            Self::Refused { status, .. } => {
+                self.is_temporary_answer() && (status.is_server_error() || self.is_from_proxy())
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a node may have executed the request despite this error, or may do so later. A proxy can give
+    /// up after it has passed the request on.
     pub(super) fn may_take_effect(&self) -> bool {
         match self {
             // Other errors of this kind occur while connecting, before the request is sent.
             Self::Connection(error) => matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::Other),
+            Self::Tls(_) => false,
             _ => self.is_node_failure(),
         }
     }
 
     /// Whether the same request can succeed later.
     pub(super) fn is_temporary(&self) -> bool {
-        match self {
-            Self::Connection(_) | Self::Http(_) => true,
-            Self::Refused { status, .. } => {
-                *status == StatusCode::TOO_MANY_REQUESTS || *status == StatusCode::SERVICE_UNAVAILABLE
-            }
-            Self::Address { .. }
-            | Self::Answer(_)
-            | Self::Ended
-            | Self::NoSources
-            | Self::Conflict { .. }
-            | Self::Incomplete(_) => false,
-        }
+        matches!(self, Self::Connection(_) | Self::Http(_)) || self.is_temporary_answer()
     }
 }

@@ -12,11 +12,14 @@ mod nodes;
 mod operator;
 mod publish;
 mod readiness;
+pub(crate) mod refusal;
 mod route;
 pub(crate) mod sse;
 mod subscriber;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "tls")]
+mod tls;
 
 use std::fmt;
 use std::future::Future;
@@ -25,13 +28,12 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use axum::http::{Method, Request, Response, StatusCode};
+use axum::http::{Method, Request, Response};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use serde::Deserialize;
 use strandline_core::HistoryId;
 use tokio::time::timeout;
 
@@ -40,6 +42,7 @@ pub use connect::{Address, Connect, Connecting};
 pub use error::ClientError;
 pub use load::Unchanged;
 use nodes::{Node, Nodes};
+use refusal::refused;
 use route::Route;
 pub use strandline::bus::SubscribeRequest;
 pub use subscriber::{Received, Subscriber};
@@ -107,22 +110,23 @@ impl fmt::Debug for Token {
     }
 }
 
-#[derive(Deserialize)]
-struct Detail {
-    detail: String,
-    conflict: Option<u64>,
-}
-
 impl Client {
     /// Creates a client of the server at `http://HOST:PORT`, or at `http://HOST:PORT/PATH` if the bus is
     /// mounted under a path.
     ///
+    /// With the feature `tls`, an address can start with `https://`. The client trusts the authorities of the
+    /// system, or instead those in the variables `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    ///
+    /// The client repeats a request for a few seconds after a temporary answer of the server or a proxy, such
+    /// as 429 or 502.
+    ///
     /// Separate the nodes of one bus with commas: `http://a:7878,http://b:7878`. The client starts at the
-    /// first. It moves on if a node is unreachable, is silent for 5 s, or answers 502, 503, 504 or 507. It
+    /// first. It moves on if a node is unreachable, is silent for 5 s, is full or gives such an answer. It
     /// repeats a request for about a minute, and a subscriber never gives up.
     ///
     /// # Errors
-    /// Returns [`ClientError::Address`] if the address has another form.
+    /// Returns [`ClientError::Address`] if the address has another form, and [`ClientError::Tls`] if it needs
+    /// the feature `tls`.
     pub fn new(address: &str) -> Result<Self, ClientError> {
         Nodes::parse(address).map(Self::of)
     }
@@ -163,11 +167,21 @@ impl Client {
     /// [`Subscriber::connection`].
     ///
     /// With several nodes, the request goes to the node that holds the connection. If it is not a current
-    /// connection of this client or a clone, the client asks each node once.
+    /// connection of this client or a clone, the client asks each node.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the acknowledgement or does not answer.
     pub async fn acknowledge(
+        &self,
+        subscription: &str,
+        connection: u64,
+        sequence: u64,
+    ) -> Result<(), ClientError> {
+        let attempt = || self.acknowledge_at_holder(subscription, connection, sequence);
+        self.repeat(ClientError::is_temporary_answer, attempt).await.map_err(|failed| failed.last)
+    }
+
+    async fn acknowledge_at_holder(
         &self,
         subscription: &str,
         connection: u64,
@@ -279,7 +293,9 @@ impl Client {
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
         let node = &self.nodes.list[node];
-        let connection = in_time(node.connect.connect()).await??;
+        let connection = in_time(node.connect.connect()).await?;
+        let connection =
+            connection.map_err(|error| error.downcast().unwrap_or_else(ClientError::Connection))?;
         let (mut sender, connection) = in_time(http1::handshake(TokioIo::new(connection))).await??;
         // The connection closes after the body of the answer.
         tokio::spawn(async move {
@@ -295,7 +311,9 @@ impl Client {
             head = head.header(DIRECTORY, &**directory);
         }
         let request = head.body(Body::from(body)).map_err(|error| ClientError::Answer(error.to_string()))?;
-        Ok(in_time(sender.send_request(request)).await??)
+        let response = in_time(sender.send_request(request)).await??;
+        refusal::check_head(response.status(), response.headers())?;
+        Ok(response)
     }
 }
 
@@ -313,16 +331,4 @@ async fn in_time<T>(answer: impl Future<Output = T>) -> Result<T, ClientError> {
 
 fn no_answer() -> ClientError {
     std::io::Error::new(std::io::ErrorKind::TimedOut, "the server did not answer in time").into()
-}
-
-fn refused(status: StatusCode, body: &[u8]) -> ClientError {
-    match serde_json::from_slice(body) {
-        Ok(Detail { conflict: Some(sequence), .. }) if status == StatusCode::CONFLICT => {
-            ClientError::Conflict { sequence }
-        }
-        Ok(Detail { detail, .. }) => ClientError::Refused { status, detail },
-        Err(_) => {
-            ClientError::Refused { status, detail: String::from_utf8_lossy(body).chars().take(200).collect() }
-        }
-    }
 }

@@ -45,9 +45,7 @@ impl Nodes {
 
     /// Parses addresses that are separated by commas.
     pub(super) fn parse(addresses: &str) -> Result<Self, ClientError> {
-        let bad = |address| ClientError::Address { address: hide_credentials(address) };
-        let nodes = split(addresses).into_iter().map(|one| Node::parse(one).ok_or_else(|| bad(one)));
-        nodes.collect::<Result<_, _>>().map(Self::new)
+        split(addresses).into_iter().map(Node::parse).collect::<Result<_, _>>().map(Self::new)
     }
 
     pub(super) fn are_several(&self) -> bool {
@@ -93,26 +91,35 @@ impl Node {
         Self { connect: Box::new(connect), host: host.to_string(), base: String::new(), name }
     }
 
-    fn parse(address: &str) -> Option<Self> {
-        let uri: Uri = address.parse().ok()?;
-        let (authority, host) = (uri.authority()?.as_str(), uri.host()?);
-        let has_more = uri.query().is_some() || address.contains('#') || host.contains(',');
-        if uri.scheme_str() != Some("http") || has_more {
-            return None;
+    fn parse(address: &str) -> Result<Self, ClientError> {
+        let name = hide_credentials(address);
+        let bad = || ClientError::Address { address: name.clone() };
+        let uri: Uri = address.parse().map_err(|_| bad())?;
+        let authority = uri.authority().ok_or_else(bad)?.as_str();
+        let host = uri.host().filter(|host| !host.is_empty() && !host.contains(',')).ok_or_else(bad)?;
+        // An invalid port is an error, not the default port.
+        let has_bad_port = uri.port_u16().is_none() && authority.len() > host.len();
+        if has_bad_port || uri.query().is_some() || address.contains('#') {
+            return Err(bad());
         }
-        let port = match uri.port_u16() {
-            Some(port) => port,
-            // An invalid port is an error, not port 80.
-            None if authority.len() > host.len() => return None,
-            None => 80,
+        let (host, port) = (host.trim_matches(['[', ']']), uri.port_u16());
+        // Proxies log the `Host` header, so it must not contain credentials.
+        let authority = authority.rsplit('@').next().unwrap_or_default();
+        let node = match uri.scheme_str() {
+            Some("http") => Self::new(Address::Tcp(host.into(), port.unwrap_or(80)), authority),
+            #[cfg(feature = "tls")]
+            Some("https") => {
+                Self::new(super::tls::Tls::new(host, port.unwrap_or(443)).ok_or_else(bad)?, authority)
+            }
+            #[cfg(not(feature = "tls"))]
+            Some("https") => {
+                return Err(ClientError::Tls(format!(
+                    "`{name}` needs the feature `tls`; build the command line with `--features tls`, or enable this feature of strandline-http"
+                )));
+            }
+            _ => return Err(bad()),
         };
-        let connect = Address::Tcp(host.trim_matches(['[', ']']).to_string(), port);
-        Some(Self {
-            base: uri.path().trim_end_matches('/').to_string(),
-            name: hide_credentials(address),
-            // Proxies log the `Host` header, so it must not contain credentials.
-            ..Self::new(connect, authority.rsplit('@').next()?)
-        })
+        Ok(Self { base: uri.path().trim_end_matches('/').to_string(), name, ..node })
     }
 }
 

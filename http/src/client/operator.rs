@@ -45,13 +45,18 @@ impl Client {
     }
 
     /// Drops old events, and returns which subscriptions lose some. Each node drops its own events, so
-    /// this request always goes to the first address.
+    /// this request always goes to the first address. Only a dry run is repeated after a temporary answer,
+    /// because a repetition would not report the losses of an attempt that took effect.
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the request or does not answer.
     pub async fn compact(&self, request: &CompactRequest) -> Result<CompactDocument, ClientError> {
         let bad = |error: serde_json::Error| ClientError::Answer(error.to_string());
         let body = serde_json::to_vec(request).map_err(bad)?;
-        serde_json::from_slice(&self.post(0, "/v1/compact", body.into()).await?).map_err(bad)
+        let is_worth_repeating =
+            if request.dry_run { ClientError::is_temporary_answer } else { |_: &_| false };
+        let answer =
+            self.repeat(is_worth_repeating, || self.post(0, "/v1/compact", body.clone().into())).await;
+        serde_json::from_slice(&answer.map_err(|failed| failed.last)?).map_err(bad)
     }
 }

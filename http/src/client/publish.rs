@@ -2,19 +2,15 @@
 
 use std::ops::Range;
 
+use axum::http::Method;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use strandline_core::HistoryId;
 
-use super::backoff::Backoff;
 use super::route::Failed;
 use super::{Client, ClientError, Unchanged};
-
-/// The maximum number of attempts to publish to a single server.
-const TRIES_MAX: u32 = 8;
 
 /// The answer to a published event.
 #[derive(Deserialize)]
@@ -35,19 +31,24 @@ impl Client {
     ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the event or does not answer. After
-    /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), the event may have been
-    /// published.
+    /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), and after a status from 500
+    /// on other than 507, the event may have been published.
     pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
         let body = Bytes::copy_from_slice(event.as_bytes());
         match self.post_events("/v1/events", None, "application/cloudevents+json", body).await {
             Ok(Published { sequence }) => Ok(sequence),
-            // A refusal of the event itself proves that no node has stored it.
+            // A node's refusal of the event itself proves that no node has stored it.
+            Err(Failed { last, .. })
+                if last.status().is_some_and(|it| matches!(it.as_u16(), 400 | 413))
+                    && !last.is_from_proxy() =>
+            {
+                Err(last)
+            }
+            // The status shows that the outcome is unknown.
             Err(Failed { last, .. })
                 if !self.nodes.are_several()
-                    || matches!(
-                        last.status(),
-                        Some(StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE)
-                    ) =>
+                    && last.is_temporary_answer()
+                    && last.status().is_some_and(|status| status.is_server_error()) =>
             {
                 Err(last)
             }
@@ -147,23 +148,7 @@ impl Client {
         if self.nodes.are_several() {
             return self.at_any_node(attempt).await;
         }
-        let (mut backoff, mut tries, mut is_uncertain) = (Backoff::new(self.seed), 0, false);
-        loop {
-            let last = match attempt(0).await {
-                Ok(answer) => return Ok(answer),
-                Err(error) => error,
-            };
-            // A full disk of a single server has stored nothing.
-            is_uncertain |= last.may_take_effect() && last.status() != Some(StatusCode::INSUFFICIENT_STORAGE);
-            tries += 1;
-            if !last.is_temporary() || tries == TRIES_MAX {
-                return Err(Failed { last, is_uncertain });
-            }
-            if tries == 1 {
-                tracing::warn!("{last}; trying to publish again for a few seconds");
-            }
-            backoff.pause().await;
-        }
+        self.repeat(ClientError::is_temporary, || attempt(0)).await
     }
 }
 

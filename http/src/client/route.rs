@@ -4,8 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use tokio::time::{Instant, timeout_at};
 
+use super::backoff::Backoff;
 use super::error::ClientError;
 use super::nodes::Nodes;
 use super::{ANSWER_TIMEOUT, Client, no_answer};
@@ -15,6 +17,8 @@ use super::{ANSWER_TIMEOUT, Client, no_answer};
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time after which a request is no longer repeated. It outlasts an election among the NATS servers.
 pub(super) const REPEAT_FOR: Duration = Duration::from_secs(60);
+/// The maximum number of attempts at one server.
+const TRIES_MAX: u32 = 8;
 
 /// The current node of a request or a subscriber.
 #[derive(Debug)]
@@ -80,14 +84,42 @@ impl Route {
 }
 
 impl Client {
-    /// Sends a request to one node after the other, so repeating it must be harmless. With one server, makes
-    /// one attempt.
+    /// Makes attempts for a few seconds, while they fail with an error that `is_worth_repeating`.
+    pub(super) async fn repeat<T, F>(
+        &self,
+        is_worth_repeating: fn(&ClientError) -> bool,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Failed>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let (mut backoff, mut tries, mut is_uncertain) = (Backoff::new(self.seed), 0, false);
+        loop {
+            let last = match attempt().await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            // A full disk of a single server has stored nothing.
+            is_uncertain |= last.may_take_effect() && last.status() != Some(StatusCode::INSUFFICIENT_STORAGE);
+            tries += 1;
+            if !is_worth_repeating(&last) || tries == TRIES_MAX {
+                return Err(Failed { last, is_uncertain });
+            }
+            if tries == 1 {
+                tracing::warn!("{last}; trying again for a few seconds");
+            }
+            backoff.pause().await;
+        }
+    }
+
+    /// Sends a request to one node after the other, so repeating it must be harmless. With one server, repeats
+    /// it only after a temporary answer, so that a caller learns at once that no server runs.
     pub(super) async fn at_any_node<T, F>(&self, request: impl Fn(usize) -> F) -> Result<T, Failed>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
         if !self.nodes.are_several() {
-            return request(0).await.map_err(|last| Failed { last, is_uncertain: false });
+            return self.repeat(ClientError::is_temporary_answer, || request(0)).await;
         }
         let (mut route, mut backoff) = (Route::new(self), self.backoff(self.seed));
         let (end, mut is_uncertain) = (Instant::now() + REPEAT_FOR, false);
@@ -118,8 +150,8 @@ impl Failed {
     /// Returns the error of a publish. A refusal by the last node does not prove that no node stored the
     /// events. A conflict does, because a node recognises a repetition first.
     pub(super) fn into_publish_error(self) -> ClientError {
-        if self.is_uncertain && self.last.status().is_some() {
-            return io::Error::other(format!("no node confirmed the event: {}", self.last)).into();
+        if self.is_uncertain && matches!(self.last, ClientError::Refused { .. } | ClientError::Tls(_)) {
+            return io::Error::other(format!("no answer confirmed the event: {}", self.last)).into();
         }
         self.last
     }

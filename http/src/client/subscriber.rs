@@ -231,15 +231,23 @@ impl Subscriber {
     }
 
     /// Ends the connection. With several nodes, first repeats an unconfirmed acknowledgement for up to a
-    /// minute, so that the next run does not get its events again.
+    /// minute, so that the next run does not get its events again. With one server, repeats it for a few
+    /// seconds if the answer is a temporary one.
     ///
     /// # Errors
-    /// Returns a [`ClientError`] if none of several nodes confirms the acknowledgement.
+    /// Returns a [`ClientError`] if these repetitions fail.
     pub async fn close(mut self) -> Result<(), ClientError> {
         // Events are discarded from here on, and the end of a fetched gap would acknowledge them.
         (self.fetches_missed, self.missed) = (false, None);
+        if !self.client.nodes.are_several() {
+            let connection = self.connection.as_ref().filter(|connection| connection.history == self.history);
+            let open = self.request.name.as_ref().zip(connection.and_then(Connection::number));
+            let Some(((name, number), sequence)) = open.zip(self.unconfirmed()) else { return Ok(()) };
+            let answer = self.client.acknowledge(name, number, sequence).await;
+            return answer.or_else(|error| if error.is_temporary_answer() { Err(error) } else { Ok(()) });
+        }
         let confirm = async {
-            while self.client.nodes.are_several() && self.unconfirmed().is_some() {
+            while self.unconfirmed().is_some() {
                 match self.receive().await {
                     Ok(Some(Received::Gap(_))) => return Err(ClientError::Answer("it reports a gap".into())),
                     Ok(_) => {}

@@ -514,7 +514,8 @@ fn an_invalid_address_is_refused() {
         "http://localhost:99999",
         "http://localhost:",
         "http://a@localhost",
-        "https://localhost",
+        "https://localhost:99999",
+        "ftp://localhost",
         "localhost",
     ] {
         assert!(matches!(Client::new(bad), Err(ClientError::Address { .. })), "{bad}");

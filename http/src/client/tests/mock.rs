@@ -18,7 +18,9 @@ pub(super) enum Reply {
     Status(u16),
     Json(&'static str),
     Problem(u16, &'static str),
-    /// The same after this many seconds.
+    /// A status, a header and a body.
+    Page(u16, &'static str, &'static str),
+    /// JSON after this many seconds.
     Slow(u64, &'static str),
     /// These messages, then heartbeats.
     Events(String),
@@ -63,6 +65,11 @@ impl Mock {
             Reply::Status(status) => (status, ""),
             Reply::Problem(status, body) => (status, body),
             Reply::Json(body) => (200, body),
+            Reply::Page(status, header, body) => {
+                return stream
+                    .write_all(format!("HTTP/1.1 {status} Mock\r\n{header}\r\n\r\n{body}").as_bytes())
+                    .await;
+            }
             Reply::Slow(seconds, body) => {
                 sleep(Duration::from_secs(seconds)).await;
                 (200, body)

@@ -1,6 +1,7 @@
 //! A client of several nodes, with a paused clock.
 
 mod mock;
+mod proxy;
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -87,7 +88,8 @@ async fn a_refusal_after_a_lost_answer_is_reported_as_uncertain() {
     let error = nodes([&vec![Silence; 100], &full]).0.publish("").await.unwrap_err();
     assert!(matches!(error, ClientError::Connection(_)), "{error}");
     for (status, is_certain) in [(401, false), (400, true)] {
-        let error = nodes([&[Silence], &[Status(status)]]).0.publish("").await.unwrap_err();
+        let error =
+            nodes([&[Silence], &[Problem(status, r#"{"detail":""}"#)]]).0.publish("").await.unwrap_err();
         assert_eq!(error.status().is_some(), is_certain, "{error}");
     }
 }

@@ -1,0 +1,64 @@
+//! Turns the answers that are not a success into errors. They can come from the bus or from a proxy.
+
+use axum::http::header::{CONTENT_TYPE, LOCATION};
+use axum::http::{HeaderMap, StatusCode};
+use serde::Deserialize;
+use strandline::tools::controls_terminal;
+
+use super::error::ClientError;
+
+/// The start of the detail of a refusal that has no explanation from the bus.
+pub(super) const FROM_PROXY: &str = "the answer is probably from a proxy";
+/// The maximum number of characters that a message quotes from such an answer.
+const QUOTE_MAX: usize = 200;
+
+#[derive(Deserialize)]
+struct Detail {
+    detail: String,
+    conflict: Option<u64>,
+}
+
+/// Refuses a redirect and a web page, which the bus never sends to this client. Following a redirect could
+/// send the token to another server, and a page with status 200 would look like a confirmation.
+pub(super) fn check_head(status: StatusCode, headers: &HeaderMap) -> Result<(), ClientError> {
+    let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if status.is_redirection() {
+        let target = quote(header(LOCATION).split('?').next().unwrap_or_default());
+        let detail = format!("the client follows no redirect; correct the address to match `{target}`");
+        return Err(ClientError::Refused { status, detail });
+    }
+    if status.is_success() && header(CONTENT_TYPE).to_ascii_lowercase().starts_with("text/html") {
+        return Err(ClientError::Answer("it is a web page; check the path in the address".into()));
+    }
+    Ok(())
+}
+
+pub(crate) fn refused(status: StatusCode, body: &[u8]) -> ClientError {
+    match serde_json::from_slice(body) {
+        Ok(Detail { conflict: Some(sequence), .. }) if status == StatusCode::CONFLICT => {
+            ClientError::Conflict { sequence }
+        }
+        Ok(Detail { detail, .. }) => ClientError::Refused { status, detail },
+        Err(_) => ClientError::Refused { status, detail: describe_foreign(status, body) },
+    }
+}
+
+/// Describes an answer without its markup. Only the title of a page is quoted, if it adds to the status.
+fn describe_foreign(status: StatusCode, body: &[u8]) -> String {
+    let body = str::from_utf8(body).unwrap_or_default();
+    let title = body.split_once("<title>").and_then(|(_, rest)| rest.split('<').next());
+    let text = quote(if body.contains('<') { title.unwrap_or_default() } else { body });
+    let text = if status.to_string().contains(&text) { String::new() } else { format!(" (\"{text}\")") };
+    let remedy = match status.as_u16() {
+        401 | 403 => "check the access rules of the proxy",
+        404 | 405 => "check the path in the address",
+        413 => "raise its limit for bodies, such as `client_max_body_size` of nginx",
+        500.. => "check that the bus runs, and that the proxy reaches it",
+        _ => "see its log",
+    };
+    format!("{FROM_PROXY}{text}; {remedy}")
+}
+
+fn quote(text: &str) -> String {
+    text.trim().chars().take_while(|c| !controls_terminal(*c)).take(QUOTE_MAX).collect()
+}
