@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
+use crate::encoding::utf8_text;
 use crate::problem::Problem;
 use crate::server::ServerSettings;
 
@@ -86,4 +87,9 @@ impl Bodies {
 enum BodyError {
     NoRoom,
     Body(Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// Returns the text of a JSON body, without a byte order mark.
+pub(crate) fn text(body: &[u8]) -> Result<&str, Problem> {
+    utf8_text(body).map_err(|form| Problem::bad(format!("the body is {form}")))
 }

@@ -1,16 +1,17 @@
 //! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
 
+use axum::http::StatusCode;
 pub use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use strandline::bus::{EventQuery, Found, SubscribeRequest};
 use strandline_core::{Event, EventDraft, Seq, Timestamp};
 
-use crate::client::{ClientError, Received, missed, sse};
+use crate::client::{ClientError, Received, missed, refusal, sse};
 use crate::fetch::batch::Batch;
 use crate::fetch::request::PageRequest;
 use crate::follow::subscriptions::Acknowledgement;
 use crate::publish::parse::parse;
-use crate::{CompactRequest, Guard, Problem, follow};
+use crate::{CompactRequest, Guard, Origin, Problem, follow, origin, parameters};
 
 /// The fields `id`, `event` and `data` of an SSE message.
 pub type SseMessage = (Option<String>, String, String);
@@ -49,8 +50,18 @@ pub fn compact(body: &[u8]) -> Result<CompactRequest, Problem> {
 }
 
 /// Checks the `Host`, the origin, the directory and the token of a request.
-pub fn admit(guard: &Guard, headers: &HeaderMap) -> Result<(), Problem> {
-    guard.check_client(headers)
+pub fn admit(guard: &Guard, allowed: &[Origin], headers: &HeaderMap) -> Result<(), Problem> {
+    guard.check_client(headers, origin::named(allowed, headers).is_some())
+}
+
+/// Returns the path that a proxy has removed from a request.
+pub fn prefix(headers: &HeaderMap) -> Result<&str, Problem> {
+    parameters::prefix(headers)
+}
+
+/// Returns the client's error for an answer with status 502.
+pub fn read_refusal(body: &[u8]) -> ClientError {
+    refusal::refused(StatusCode::BAD_GATEWAY, body)
 }
 
 /// Encodes an event as an SSE message and as a page.

@@ -1,5 +1,5 @@
 //! Decides which requests the server accepts. Any page in a browser can send requests to this machine. The
-//! server therefore refuses requests from pages of other origins.
+//! server therefore refuses requests from pages of other origins, unless the operator has named them.
 //!
 //! Without a token, the server also refuses any `Host` other than `localhost` or a loopback address. This
 //! prevents DNS rebinding: a page changes the address of its own host name to that of this machine. For the
@@ -16,6 +16,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use subtle::ConstantTimeEq;
 
+use crate::origin::NamedOrigin;
 use crate::parameters::header;
 use crate::problem::Problem;
 
@@ -60,7 +61,8 @@ pub(crate) async fn check_host(State(guard): State<Arc<Guard>>, request: Request
 
 /// Accepts a request if its `Host`, its origin, its directory and its token are all valid.
 pub(crate) async fn check_client(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
-    match guard.check_client(request.headers()) {
+    let is_origin_named = request.extensions().get::<NamedOrigin>().is_some();
+    match guard.check_client(request.headers(), is_origin_named) {
         Ok(()) => next.run(request).await,
         Err(problem) => {
             let is_unauthorized = problem.status == StatusCode::UNAUTHORIZED;
@@ -74,8 +76,11 @@ pub(crate) async fn check_client(State(guard): State<Arc<Guard>>, request: Reque
 }
 
 impl Guard {
-    pub(crate) fn check_client(&self, headers: &HeaderMap) -> Result<(), Problem> {
-        check_origin(headers, self.check_host(headers)?)?;
+    pub(crate) fn check_client(&self, headers: &HeaderMap, is_origin_named: bool) -> Result<(), Problem> {
+        let host = self.check_host(headers)?;
+        if !is_origin_named {
+            check_origin(headers, host)?;
+        }
         self.check_directory(headers)?;
         self.check_token(headers)
     }
@@ -89,7 +94,7 @@ impl Guard {
         if self.token.is_some() || self.any_host || is_this_machine(host) {
             return Ok(host);
         }
-        let detail = "without a token, the bus only answers requests to localhost or a loopback address; use one of these in the URL";
+        let detail = "without a token, the bus only answers requests to localhost or a loopback address; use one of these in the URL, or start the server with --token-file";
         Err(Problem::new(StatusCode::MISDIRECTED_REQUEST, detail))
     }
 
@@ -122,13 +127,20 @@ impl Guard {
 fn check_origin(headers: &HeaderMap, host: &str) -> Result<(), Problem> {
     let is_foreign =
         headers.get_all("sec-fetch-site").iter().any(|site| site != "same-origin" && site != "none");
-    let origins = headers.get_all(ORIGIN).iter().map(|origin| origin.to_str().unwrap_or_default());
-    let are_own = origins.map(|origin| origin.strip_prefix("http://").or(origin.strip_prefix("https://")));
-    if is_foreign || !are_own.into_iter().all(|origin| origin == Some(host)) {
-        let detail = "a page of another origin cannot use this bus";
-        return Err(Problem::new(StatusCode::FORBIDDEN, detail));
-    }
-    Ok(())
+    let is_own = |it: &&str| it.strip_prefix("http://").or(it.strip_prefix("https://")) == Some(host);
+    let mut origins = headers.get_all(ORIGIN).iter().map(|origin| origin.to_str().unwrap_or_default());
+    // `same-origin` does not outweigh the two headers. A proxy that replaces `Host` also hides DNS rebinding.
+    let remedy = match origins.find(|origin| !is_own(origin)) {
+        None if !is_foreign => return Ok(()),
+        Some(origin) if !is_foreign => format!(
+            "`Origin: {origin}` differs from `Host: {host}`, so let your proxy pass `Host` on (nginx: `proxy_set_header Host $http_host`), or name the origin with `serve --allow-origin`"
+        ),
+        _ => "name the origin with `serve --allow-origin`".into(),
+    };
+    Err(Problem::new(
+        StatusCode::FORBIDDEN,
+        format!("a page of another origin cannot use this bus; {remedy}"),
+    ))
 }
 
 /// Returns whether `host`, with or without a port, is `localhost` or a loopback address.

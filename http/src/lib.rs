@@ -54,6 +54,8 @@ pub mod cloud_event;
 mod compact;
 mod connections;
 mod deprecated;
+#[doc(hidden)]
+pub mod encoding;
 mod fetch;
 mod follow;
 #[cfg(feature = "fuzzing")]
@@ -62,6 +64,7 @@ pub mod fuzzing;
 mod guard;
 mod history;
 mod observe;
+mod origin;
 mod page;
 mod parameters;
 mod problem;
@@ -76,6 +79,7 @@ pub use connections::{BusStopped, ConnectionLimits, Listener, OwnSocket};
 pub use follow::{FilterDescription, Gap, SubscriptionDescription, SubscriptionDocument};
 pub use guard::Guard;
 pub use observe::{DiskMeasures, MeasuredDisk};
+pub use origin::{Origin, OriginError};
 pub use problem::Problem;
 pub use publish::{BatchError, event_identity};
 pub use server::{Server, ServerSettings};

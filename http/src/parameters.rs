@@ -146,3 +146,14 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
     })?;
     Ok(Some(text))
 }
+
+/// Returns the path that a proxy has removed from the request, without a final slash.
+pub(crate) fn prefix(headers: &HeaderMap) -> Result<&str, Problem> {
+    let prefix = header(headers, "Strandline-Prefix")?.unwrap_or_default().trim_end_matches('/');
+    // Two slashes would start the name of another host.
+    let is_path = prefix.starts_with('/') && !prefix.starts_with("//");
+    if prefix.is_empty() || (is_path && !prefix.contains([' ', '\t', '\\', '?', '#'])) {
+        return Ok(prefix);
+    }
+    Err(Problem::bad("the header `Strandline-Prefix` is not a path; set it to one such as /bus"))
+}

@@ -19,6 +19,7 @@ use crate::connections::Shutdown;
 use crate::follow::{self, MessageCache, Streams, subscriptions};
 use crate::guard::{self, Guard};
 use crate::observe::{self, DiskMeasures, Metrics, RecentShortage};
+use crate::origin::{self, Origin};
 use crate::page;
 use crate::problem::Problem;
 use crate::publish::{self, Published};
@@ -66,6 +67,7 @@ impl Default for ServerSettings {
 /// An HTTP server for a bus.
 pub struct Server {
     router: Router,
+    origins: Vec<Origin>,
     pub(crate) streams: Streams,
     pub(crate) body_bytes_max: usize,
     /// Returns the failure of the bus, if it stopped.
@@ -124,16 +126,25 @@ impl Server {
             shortage: RecentShortage::default(),
         };
         let stopped = Box::new(move || stops.stopped());
-        Ok(Self { router: routes(Arc::new(shared)), streams, body_bytes_max, stopped })
+        Ok(Self { router: routes(Arc::new(shared)), origins: Vec::new(), streams, body_bytes_max, stopped })
+    }
+
+    /// Lets the web pages of these origins use all routes (CORS). They still need the token, if the server has
+    /// one. By default, the server refuses pages of other origins than its own.
+    #[must_use]
+    pub fn allow_origins(mut self, origins: impl IntoIterator<Item = Origin>) -> Self {
+        self.origins.extend(origins);
+        self
     }
 
     /// Returns the routes, for a router of your own. [`serve_router`](Self::serve_router) can serve your
     /// router. If you serve it in another way, call [`end`](Self::end) before you wait for connections to
     /// close, because streams stay open until that call.
-    ///
-    /// The web page of the server only works if the routes are mounted at the root.
     pub fn router(&self) -> Router {
-        self.router.clone()
+        if self.origins.is_empty() {
+            return self.router.clone();
+        }
+        self.router.clone().layer(middleware::from_fn_with_state(self.origins.clone().into(), origin::share))
     }
 
     /// Informs all clients that the server ends, and ends their streams.
@@ -165,7 +176,10 @@ fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
         .layer(host)
         .route("/healthz", get(|| async { "ok\n" }).fallback(Problem::not_allowed))
         .fallback(|uri: Uri| async move {
-            Problem::new(StatusCode::NOT_FOUND, format!("there is nothing at {}; see /v1/events", uri.path()))
+            let has_prefix = uri.path().find("/v1/").is_some_and(|at| at > 0);
+            let remedy =
+                if has_prefix { "a proxy has to remove the path before /v1/" } else { "see /v1/events" };
+            Problem::new(StatusCode::NOT_FOUND, format!("there is nothing at {}; {remedy}", uri.path()))
         })
         .layer(count)
         .with_state(shared)

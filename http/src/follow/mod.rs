@@ -47,13 +47,14 @@ pub(crate) async fn subscribe<S: Backend>(
     if fetch::is_requested(&headers) {
         return fetch::answer(&shared.backend, &headers, uri.query()).await;
     }
+    let prefix = crate::parameters::prefix(&headers)?;
     let (mut request, dialect) = parse_request(&headers, uri.query())?;
     let followed = history::followed(&headers, uri.query(), PARAMETERS)?;
     if let Some(known) = request.last_sequence.max(request.received) {
         shared.backend.confirm(known).await?;
     }
     correct_position(&mut request, &shared.backend);
-    answer(&shared.backend, shared.streams.clone(), request, followed, dialect).await
+    answer(&shared.backend, shared.streams.clone(), request, followed, dialect, prefix).await
 }
 
 /// Answers `HEAD` like `GET`, but does not subscribe.
@@ -170,6 +171,8 @@ struct EventStream<S: Backend> {
     in_flight: Arc<InFlight>,
     mode: Mode,
     dialect: Dialect,
+    /// The path that a proxy has removed from the request.
+    prefix: String,
     heartbeat: Instant,
     is_over: bool,
 }
@@ -181,6 +184,7 @@ async fn answer<S: Backend>(
     mut request: SubscribeRequest,
     mut followed: Option<HistoryId>,
     dialect: Dialect,
+    prefix: &str,
 ) -> Result<Response, Problem> {
     let (name, filter) = (request.name.clone(), request.filter.clone());
     let mode = match (&name, request.ack_mode) {
@@ -211,6 +215,7 @@ async fn answer<S: Backend>(
         in_flight: Arc::default(),
         mode,
         dialect,
+        prefix: prefix.into(),
         heartbeat: Instant::now() + HEARTBEAT,
         is_over: false,
     };
@@ -306,7 +311,8 @@ impl<S: Backend> EventStream<S> {
     fn missed_events(&self, gap: &SubscriptionGap) -> Option<String> {
         let is_known = matches!(gap.reason, GapReason::TooMany | GapReason::Expired);
         let are_retained = is_known && self.backend.first() <= gap.to;
-        are_retained.then(|| fetch::page_url(gap.from.get(), gap.to.get(), &self.filter))
+        are_retained
+            .then(|| self.prefix.clone() + &fetch::page_url(gap.from.get(), gap.to.get(), &self.filter))
     }
 
     /// Ends the stream because the memory for unread messages is full. There is no notice, and the stream may

@@ -70,7 +70,8 @@ async function detail(response) {
     const { detail, title } = JSON.parse(text);
     return String(detail ?? title);
   } catch {
-    return text.slice(0, 300) || `the server answered ${response.status}`;
+    // A proxy sends a whole web page.
+    return (text.includes('<') ? '' : text.slice(0, 300)) || `the server answered ${response.status}`;
   }
 }
 

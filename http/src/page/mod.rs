@@ -3,15 +3,18 @@
 //! that markup in an event cannot run a script.
 
 use axum::Router;
+use axum::extract::OriginalUri;
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 
 use crate::problem::Problem;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+const INDEX: &str = include_str!("index.html");
 
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -19,7 +22,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
 const FILES: [(&str, &str, &str); 17] = [
-    ("/", HTML, include_str!("index.html")),
+    ("/index.html", HTML, INDEX),
     ("/page/icon.svg", "image/svg+xml", include_str!("icon.svg")),
     ("/page/page.css", CSS, include_str!("page.css")),
     ("/page/parts.css", CSS, include_str!("parts.css")),
@@ -43,10 +46,19 @@ const FILES: [(&str, &str, &str); 17] = [
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     FILES
         .into_iter()
-        .fold(Router::new(), |router, (path, media_type, text)| {
+        .fold(Router::new().route("/", get(start)), |router, (path, media_type, text)| {
             router.route(path, get(move || async move { file(media_type, text) }))
         })
         .method_not_allowed_fallback(Problem::not_allowed)
+}
+
+/// Serves the page. Under a path such as `/bus`, its relative links would lead outside of that path. The
+/// redirect names a file, because `Router::nest` does not pass `/bus/` on.
+async fn start(OriginalUri(uri): OriginalUri) -> Response {
+    match uri.path().rsplit('/').next().unwrap_or_default() {
+        "" => file(HTML, INDEX).into_response(),
+        folder => Redirect::temporary(&format!("./{folder}/index.html")).into_response(),
+    }
 }
 
 fn file(media_type: &'static str, text: &'static str) -> impl IntoResponse {

@@ -17,6 +17,7 @@ use strandline_core::{EventDraft, EventFraming, Framing as _, PAYLOAD_BYTES_MAX}
 
 use super::atomic::Atomic;
 use super::validate;
+use crate::body::text;
 use crate::cloud_event::{CloudEvent, Members};
 use crate::parameters::{Parameters, header};
 use crate::problem::Problem;
@@ -101,7 +102,7 @@ pub(crate) fn parse(headers: &HeaderMap, query: Option<&str>, body: &[u8]) -> Re
 
 fn parse_body(headers: &HeaderMap, parameters: &Parameters, body: &[u8]) -> Result<ParsedBody, Problem> {
     let domain = parameters.domain()?;
-    let content_type = header(headers, "Content-Type")?;
+    let content_type = header(headers, "Content-Type")?.filter(|value| !value.is_empty());
     check_encoding(headers)?;
     let media_type = content_type.unwrap_or_default().split(';').next().unwrap_or_default();
     let is_binary = headers.contains_key("ce-specversion");
@@ -133,11 +134,6 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
             Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail))
         }
     }
-}
-
-fn text(body: &[u8]) -> Result<&str, Problem> {
-    std::str::from_utf8(body)
-        .map_err(|error| Problem::bad(format!("the body is not valid UTF-8 at byte {}", error.valid_up_to())))
 }
 
 fn invalid_json(error: &serde_json::Error) -> Problem {
@@ -247,19 +243,27 @@ fn binary(
 
 /// Returns the data as the last member of a JSON object: `,"data":...` or `,"data_base64":...`.
 fn data_member(content_type: Option<&str>, body: &[u8]) -> Result<String, Problem> {
-    let content_type = content_type.unwrap_or("application/json").to_ascii_lowercase();
-    let media_type = content_type.split(';').next().unwrap_or_default().trim();
-    let is_json =
-        media_type == "application/json" || media_type.ends_with("+json") || media_type == "text/json";
-    if is_json {
-        let json: &RawValue = serde_json::from_str(text(body)?).map_err(|error| invalid_json(&error))?;
-        return Ok(format!(",\"data\":{}", json.get()));
+    let content_type = content_type.unwrap_or_default().to_ascii_lowercase();
+    let mut parts = content_type.split(';').map(str::trim);
+    let media_type = parts.next().unwrap_or_default();
+    let charset = parts.find_map(|part| part.strip_prefix("charset=")).unwrap_or("utf-8").trim_matches('"');
+    let is_utf8 = matches!(charset, "utf-8" | "utf8");
+    let is_json = matches!(media_type, "application/json" | "text/json") || media_type.ends_with("+json");
+    let json = |text| serde_json::from_str::<&RawValue>(text).map(|json| format!(",\"data\":{json}"));
+    if is_json && is_utf8 {
+        return json(text(body)?).map_err(|error| invalid_json(&error));
     }
-    let as_text = media_type.starts_with("text/").then(|| std::str::from_utf8(body).ok()).flatten();
-    Ok(match as_text {
-        Some(text) => format!(",\"data\":{}", Value::from(text)),
-        None => format!(",\"data_base64\":\"{}\"", BASE64_STANDARD.encode(body)),
-    })
+    let member = if is_json || media_type.ends_with("/json") {
+        text(body).ok().and_then(|text| json(text).ok())
+    } else if media_type.is_empty() {
+        str::from_utf8(body).ok().and_then(|text| json(text).ok())
+    } else {
+        // The bytes of another character set can be valid UTF-8 by chance, and then mean other characters.
+        let extends_ascii = ["us-ascii", "iso-8859-", "windows-125"].iter().any(|it| charset.starts_with(it));
+        let is_text = media_type.starts_with("text/") && (is_utf8 || (extends_ascii && body.is_ascii()));
+        str::from_utf8(body).ok().filter(|_| is_text).map(|text| format!(",\"data\":{}", Value::from(text)))
+    };
+    Ok(member.unwrap_or_else(|| format!(",\"data_base64\":\"{}\"", BASE64_STANDARD.encode(body))))
 }
 
 /// Removes the double quotes that older clients put around a value (RFC 7230, 3.2.6). `None` if the quotes do

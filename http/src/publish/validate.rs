@@ -62,17 +62,14 @@ fn check_member(name: &str, value: &str) -> Result<(), BadAttribute> {
         serde_json::Value::String(_) | serde_json::Value::Null => Ok(()),
         _ if STRINGS.contains(&name) => Err(BadAttribute::Empty { name: name.into() }),
         serde_json::Value::Bool(_) => Ok(()),
-        serde_json::Value::Number(number)
-            if number.as_i64().is_some_and(|number| i32::try_from(number).is_ok()) =>
-        {
-            Ok(())
-        }
+        // The text is parsed, because `Value` takes `-0` for a fraction.
+        serde_json::Value::Number(_) if value.parse::<i32>().is_ok() => Ok(()),
         _ => Err(bad()),
     }
 }
 
-/// Returns whether `text` is a timestamp exactly as RFC 3339 defines it. `jiff` accepts more, such as the
-/// name of a time zone in brackets, but the readers of the event might refuse it.
+/// Returns whether `text` is a timestamp exactly as RFC 3339 defines it. `jiff` accepts other forms, such as
+/// the name of a time zone in brackets, and refuses the end of the year 9999 and more than nine decimals.
 fn is_rfc_3339(text: &str) -> bool {
     let shape: Vec<u8> = text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }).collect();
     let Some((b"0000-00-00", [b'T' | b't', time @ ..])) = shape.split_at_checked(10) else { return false };
@@ -84,7 +81,14 @@ fn is_rfc_3339(text: &str) -> bool {
         }
         None => rest,
     };
-    matches!(offset, b"Z" | b"z" | b"+00:00" | b"-00:00") && text.parse::<jiff::Timestamp>().is_ok()
+    let is_at_most = |at: usize, max: u8| text[at..at + 2].parse().is_ok_and(|number: u8| number <= max);
+    let has_offset = match offset {
+        // RFC 3339 ends at 23 hours, but earlier releases accepted 25.
+        b"+00:00" | b"-00:00" => is_at_most(text.len() - 5, 25) && is_at_most(text.len() - 2, 59),
+        other => matches!(other, b"Z" | b"z"),
+    };
+    let has_time = is_at_most(11, 23) && is_at_most(14, 59) && is_at_most(17, 60);
+    has_offset && has_time && text[..10].parse::<jiff::civil::Date>().is_ok()
 }
 
 /// Checks that the specification allows all names and values of the attributes. Returns the first error.
@@ -100,10 +104,12 @@ pub(crate) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
             _ => check_member(&name, value.get())?,
         }
     }
-    if seen.contains("data") && seen.contains("data_base64") {
+    // Some libraries write both members, and set the unused one to null.
+    let set = |name| event.member(name).filter(|value| value.get() != "null");
+    if set("data").is_some() && set("data_base64").is_some() {
         return Err(BadAttribute::DataTwice);
     }
-    match event.member("data_base64").map(text) {
+    match set("data_base64").map(text) {
         Some(base64) if base64.as_deref().is_none_or(|text| BASE64_STANDARD.decode(text).is_err()) => {
             Err(BadAttribute::Base64)
         }
@@ -123,6 +129,10 @@ mod tests {
             "2026-11-30T23:59:60Z",
             "2026-11-30T12:00:00.123456789+05:45",
             "2026-11-30T12:00:00.5-08:00",
+            "2026-11-30T12:00:00.1234567890123-00:00",
+            "0000-01-01T00:00:00+23:59",
+            "9999-12-31T23:59:59-23:59",
+            "2028-02-29T12:00:00Z",
         ] {
             assert!(is_rfc_3339(time), "{time}");
         }
@@ -140,6 +150,11 @@ mod tests {
             "20261130T120000Z",
             "2026-13-30T12:00:00Z",
             "2026-11-30T12:00:00+99:00",
+            "2026-11-30T12:00:00+01:60",
+            "2026-02-29T12:00:00Z",
+            "2026-11-30T24:00:00Z",
+            "2026-11-30T12:60:00Z",
+            "2026-11-30T12:00:61Z",
             "2026-11-30T12:00:00Zé",
         ] {
             assert!(!is_rfc_3339(time), "{time}");

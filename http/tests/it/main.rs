@@ -6,10 +6,12 @@ mod deprecated; // The names and requests of 249e39d.
 mod fetching; // Pages of past events.
 mod fetching_last; // Pages of the newest events.
 mod following; // Streams of events, and the client that reads them.
+mod forms; // Rare forms of events, and encodings of bodies.
 mod guarding; // Access control and connection limits.
 mod loading; // Loading an entity, and its condition.
 mod observing; // Readiness, failures of the journal, and metrics.
 mod operating; // Requests of operators.
+mod origins; // Origins of pages, and the headers of proxies.
 mod publishing; // Publishing events.
 mod restoring; // Subscribers of a bus that was restored from a backup.
 mod server; // Helpers: a server for each test, and a plain client.

@@ -81,7 +81,13 @@ impl Page {
         for domain in ["Page.enable", "Runtime.enable", "Log.enable"] {
             self.call(domain, &json!({}));
         }
-        self.call("Page.navigate", &json!({"url": format!("http://{}/", running.address)}));
+        self.go_to(&format!("http://{}/", running.address));
+    }
+
+    /// Loads another document, and forgets the messages about the previous one.
+    pub(crate) fn go_to(&mut self, url: &str) {
+        self.events.clear();
+        self.call("Page.navigate", &json!({"url": url}));
         while !self.events.iter().any(|event| event["method"] == "Page.loadEventFired") {
             let message = self.message();
             self.events.push(message);

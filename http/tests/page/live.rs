@@ -8,7 +8,7 @@ use crate::browser::Page;
 use crate::server::Running;
 
 /// Runs a test with an open page. Skips it if there is no browser.
-fn with_page(running: Running, test: impl FnOnce(Running, &mut Page) -> Running) {
+pub(crate) fn with_page(running: Running, test: impl FnOnce(Running, &mut Page) -> Running) {
     let mut page = match Tool::Browser.find() {
         Ok(browser) => Page::open(&browser, &running),
         Err(reason) => {

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails at the first error")]
 
 mod browser; // Helpers: controls Chromium over a pipe.
+mod elsewhere;
 mod files; // The served files and their security policy.
 mod live; // The page of a running bus.
 mod pure; // The scripts that need no document.

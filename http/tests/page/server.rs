@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 
+use axum::Router;
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{Directory, EventDraft};
 use strandline_http::{ConnectionLimits, Guard, Server, ServerSettings};
@@ -29,23 +30,41 @@ impl Running {
     }
 
     pub(crate) fn with(settings: BusSettings, guard: Guard) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        listener.set_nonblocking(true).unwrap();
-        Self::begin(Arc::new(TempDir::new().unwrap()), listener, settings, guard)
+        Self::with_routes(settings, guard, |server| (server.router(), server))
     }
 
-    fn begin(root: Arc<TempDir>, listener: TcpListener, settings: BusSettings, guard: Guard) -> Self {
+    /// Starts a server whose routes the test can change.
+    pub(crate) fn with_routes(
+        settings: BusSettings,
+        guard: Guard,
+        routes: impl FnOnce(Server) -> (Router, Server),
+    ) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        Self::begin(Arc::new(TempDir::new().unwrap()), listener, settings, guard, routes)
+    }
+
+    fn begin(
+        root: Arc<TempDir>,
+        listener: TcpListener,
+        settings: BusSettings,
+        guard: Guard,
+        routes: impl FnOnce(Server) -> (Router, Server),
+    ) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let (bus, _) = EventBus::open_with(&Directory::open(root.path()).unwrap(), settings).unwrap();
         let settings = ServerSettings { guard, ..ServerSettings::default() };
-        let server = runtime.block_on(Server::new(bus.clone(), settings)).unwrap();
+        let (router, server) = routes(runtime.block_on(Server::new(bus.clone(), settings)).unwrap());
         let address = listener.local_addr().unwrap();
         let accepts = listener.try_clone().unwrap();
         let (end, ended) = oneshot::channel::<()>();
         let served = runtime.spawn(async move {
             let accepts = tokio::net::TcpListener::from_std(accepts).unwrap();
-            server.serve(accepts, ConnectionLimits::default(), async { _ = ended.await }).await.unwrap();
+            server
+                .serve_router(router, accepts, ConnectionLimits::default(), async { _ = ended.await })
+                .await
+                .unwrap();
         });
         Self { root, listener, runtime, bus, address, end, served }
     }
@@ -103,6 +122,8 @@ pub(crate) struct Ended {
 impl Ended {
     /// Starts another server with the same directory and address.
     pub(crate) fn begin_again(self) -> Running {
-        Running::begin(self.root, self.listener, BusSettings::default(), Guard::default())
+        Running::begin(self.root, self.listener, BusSettings::default(), Guard::default(), |server| {
+            (server.router(), server)
+        })
     }
 }

@@ -11,11 +11,14 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use strandline::bus::EventQuery;
 use strandline::core::{EventDraft, EventFraming, Filter, Framing, PAYLOAD_BYTES_MAX, Seq, Timestamp};
+use strandline_http::encoding::utf8_text;
 use strandline_http::fuzzing::{self as parsers, HeaderMap, HeaderName, HeaderValue};
 use strandline_http::{Guard, Problem, event_identity};
 
-use super::http_answers::{check_delivery, check_page, check_stream};
+use super::http_answers::{check_delivery, check_page, check_refusal, check_stream};
 use super::plain_time::nanoseconds;
+
+const NAMED: &str = "http://app";
 
 struct Request<'a> {
     query: &'a str,
@@ -32,7 +35,10 @@ pub(super) fn run(bytes: &[u8]) {
         4 => check_guard,
         5 => return check_commands(rest),
         6 => return check_stream(rest),
-        _ => return check_page(rest),
+        _ => {
+            check_refusal(rest);
+            return check_page(rest);
+        }
     };
     if let Some(Err(problem)) = Request::read(rest).as_ref().map(check) {
         assert!(problem.status.is_client_error() && !problem.detail.is_empty(), "{problem:?}");
@@ -96,6 +102,10 @@ fn unescape(text: &str) -> String {
     String::from_utf8(bytes).expect("only UTF-8 is accepted")
 }
 
+fn unmarked(body: &[u8]) -> &[u8] {
+    body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body)
+}
+
 fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
     let mut payloads = Vec::new();
     parsers::publish(&request.headers, request.query, request.body, |id, draft| {
@@ -120,12 +130,13 @@ fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
     let content_type = request.header("content-type").unwrap_or_default().to_ascii_lowercase();
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     if media_type == "application/cloudevents-batch+json" {
-        let sent: Vec<&RawValue> = serde_json::from_slice(request.body).expect("a batch is an array");
+        let sent: Vec<&RawValue> =
+            serde_json::from_slice(unmarked(request.body)).expect("a batch is an array");
         assert_eq!(payloads, sent.iter().map(|event| event.get().as_bytes()).collect::<Vec<_>>());
     } else if media_type != "application/cloudevents+json" && request.header("ce-specversion").is_some() {
         check_binary(request, &payloads[0]);
     } else {
-        assert_eq!(payloads, [request.body]);
+        assert_eq!(payloads, [unmarked(request.body)]);
     }
     Ok(())
 }
@@ -168,7 +179,9 @@ fn check_binary(request: &Request<'_>, payload: &[u8]) {
     }
     let is_kept = match (event.get("data"), event["data_base64"].as_str()) {
         (Some(Value::String(text)), _) if text.as_bytes() == request.body => true,
-        (Some(data), _) => serde_json::from_slice::<Value>(request.body).is_ok_and(|sent| sent == *data),
+        (Some(data), _) => {
+            serde_json::from_slice::<Value>(unmarked(request.body)).is_ok_and(|sent| sent == *data)
+        }
         (None, base64) => base64.unwrap_or_default() == BASE64_STANDARD.encode(request.body),
     };
     assert!(is_kept, "the data of {event} differs from the body");
@@ -201,6 +214,8 @@ fn check_page_request(request: &Request<'_>) -> Result<(), Problem> {
 }
 
 fn check_subscribe(request: &Request<'_>) -> Result<(), Problem> {
+    let link = format!("{}/v1", parsers::prefix(&request.headers)?).replace('\\', "/").replace('\t', "");
+    assert!(link.starts_with('/') && !link.starts_with("//") && !link.contains(['?', '#']), "{link}");
     let parsed = parsers::subscribe(&request.headers, request.query)?;
     assert_eq!(parsed.filter, request.filter());
     assert_eq!(parsed.name.as_deref(), request.value("subscription").as_deref());
@@ -216,20 +231,26 @@ fn check_subscribe(request: &Request<'_>) -> Result<(), Problem> {
 }
 
 fn check_guard(request: &Request<'_>) -> Result<(), Problem> {
+    let allowed = [NAMED.parse().expect("an origin")];
     let with_token = Guard { token: Some("secret".into()), ..Guard::default() };
-    if parsers::admit(&with_token, &request.headers).is_ok() {
+    if parsers::admit(&with_token, &allowed, &request.headers).is_ok() {
         let shown = request.header("authorization").and_then(|value| value.strip_suffix(" secret"));
         assert!(
             shown.is_some_and(|scheme| scheme.eq_ignore_ascii_case("bearer")),
             "a wrong token was accepted"
         );
     }
-    parsers::admit(&Guard::default(), &request.headers)?;
+    let is_admitted = parsers::admit(&Guard::default(), &[], &request.headers).is_ok();
+    parsers::admit(&Guard::default(), &allowed, &request.headers)?;
     assert_eq!(request.headers.get_all("host").iter().count(), 1);
     let host = request.header("host").unwrap_or_default();
     let name = host.strip_prefix('[').map_or(host.split(':').next(), |rest| rest.split(']').next());
     let name = name.unwrap_or_default().to_ascii_lowercase();
     assert!(name == "localhost" || name.parse::<IpAddr>().is_ok_and(|it| it.is_loopback()), "{host}");
+    if !is_admitted {
+        assert!(request.headers.get_all("origin").iter().eq([NAMED]), "another origin was accepted");
+        return Ok(());
+    }
     for origin in request.headers.get_all("origin") {
         assert!(*origin == format!("http://{host}") || *origin == format!("https://{host}"), "{origin:?}");
     }
@@ -239,7 +260,11 @@ fn check_guard(request: &Request<'_>) -> Result<(), Problem> {
 
 /// Parses the bodies of requests that acknowledge and that compact.
 fn check_commands(body: &[u8]) {
-    let sent = serde_json::from_slice::<Value>(body).unwrap_or_default();
+    match utf8_text(body) {
+        Ok(text) => assert_eq!(text.as_bytes(), unmarked(body)),
+        Err(form) => assert!(serde_json::from_slice::<Value>(body).is_err(), "JSON is {form}"),
+    }
+    let sent = serde_json::from_slice::<Value>(unmarked(body)).unwrap_or_default();
     assert!(!parsers::is_acknowledgement(body) || sent["sequence"].is_u64(), "{sent}");
     if let Ok(request) = parsers::compact(body) {
         let wanted = (sent["max_size"].as_u64(), sent["max_age_ms"].as_u64(), sent["dry_run"] == true);

@@ -1,10 +1,11 @@
 //! Parses the answers of a server as the client does: streams of SSE messages, and pages of missed events.
 
 use serde_json::Value;
+use serde_json::value::RawValue;
 use strandline::core::{Event, EventDraft, Seq, Timestamp};
 use strandline_http::client::Received;
 use strandline_http::cloud_event::CloudEvent;
-use strandline_http::fuzzing::{SseMessage, deliver, read_page, read_stream};
+use strandline_http::fuzzing::{SseMessage, deliver, read_page, read_refusal, read_stream};
 
 /// Checks that the messages are those of a simple second parser, in whatever pieces the stream arrives.
 pub(super) fn check_stream(stream: &[u8]) {
@@ -51,6 +52,17 @@ pub(super) fn check_page(page: &[u8]) {
             }
             Received::AwaitingAck { .. } => panic!("a page contains {received:?}"),
         }
+    }
+}
+
+/// Checks that the answer of a proxy becomes one short line without markup.
+pub(super) fn check_refusal(body: &[u8]) {
+    if serde_json::from_slice::<&RawValue>(body).is_err() {
+        let line = read_refusal(body).to_string();
+        assert!(
+            line.chars().count() < 400 && !line.contains(|c: char| c == '<' || c.is_control()),
+            "{line:?}"
+        );
     }
 }
 

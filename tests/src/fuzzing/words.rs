@@ -3,6 +3,7 @@
 use strandline::core::{FileKind, JournalName, SegmentId};
 use strandline::{Disk as _, files_of};
 use strandline_cli::input::units::{parse_duration, parse_size};
+use strandline_http::Origin;
 use strandline_http::client::Client;
 use strandline_sim::Script;
 use strandline_sim::disk::SimDisk;
@@ -12,6 +13,7 @@ pub(super) fn run(bytes: &[u8]) {
     sizes(&text);
     file_name(&text);
     address(&text);
+    origin(&text);
     durations(&text);
     names(&text);
     files(&text);
@@ -127,6 +129,23 @@ fn file_name(suffix: &str) {
 /// Creates a client, which does not connect yet.
 fn address(text: &str) {
     if Client::new(text).is_ok() {
-        assert!(text.to_ascii_lowercase().starts_with("http://") && !text.contains(['?', '#']), "{text:?}");
+        let text = text.to_ascii_lowercase();
+        let has_scheme = text.starts_with("http://") || text.starts_with("https://");
+        assert!(has_scheme && !text.contains(['?', '#']), "{text:?}");
+    }
+    if let Ok(secure) = Client::new(&format!("https://{text}")) {
+        assert!(secure.address().starts_with("https://") && Client::new(&format!("http://{text}")).is_ok());
+    }
+}
+
+/// Checks that an accepted origin has the form in which a browser sends it.
+fn origin(text: &str) {
+    for text in [text.to_string(), format!("https://{text}")] {
+        let Ok(origin) = text.parse::<Origin>() else { continue };
+        let shown = origin.to_string();
+        let is_plain = |c: char| matches!(c, 'a'..='z' | '0'..='9') || "+-._:/[]".contains(c);
+        assert!(shown.chars().all(is_plain) && shown.matches('/').count() == 2, "{shown}");
+        assert!(!(shown.starts_with("https://") && shown.ends_with(":443")), "{shown}");
+        assert_eq!(shown.parse(), Ok(origin));
     }
 }
