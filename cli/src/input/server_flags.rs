@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use strandline_http::client::{Client, ClientError};
+use strandline_http::encoding::utf8_text;
 use tokio::runtime::Runtime;
 
 use crate::outcome::{Failure, warn};
+use crate::output::log::escaped_fields;
+use crate::output::terminal::shell_word;
 
 /// The server that `pub` and `sub` connect to.
 #[derive(Args)]
@@ -19,6 +22,9 @@ pub(crate) struct ServerFlags {
     ///
     /// With `http://a:7878,http://b:7878`, the command moves to the next node if one is unreachable, silent,
     /// cut off or full. A move neither skips nor doubles events. A list cannot contain unix:PATH.
+    ///
+    /// Behind a proxy, the address can have a path, and start with `https://` if the program was built with
+    /// `--features tls`. To trust a private authority, name its certificate in the variable SSL_CERT_FILE.
     #[arg(value_name = "URL")]
     url: String,
     /// File with the server's token
@@ -63,9 +69,10 @@ const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
 fn read_token_file(path: &Path) -> io::Result<(String, u32)> {
     let file = fs::File::open(path)?;
     let mode = file.metadata()?.mode();
-    let mut text = String::new();
-    file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut text)?;
-    Ok((text, mode))
+    let mut bytes = Vec::new();
+    file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    let text = utf8_text(&bytes).map_err(|form| io::Error::other(format!("the file is {form}")))?;
+    Ok((text.into(), mode))
 }
 
 /// Reads the token from the first line of a file.
@@ -79,9 +86,9 @@ pub(crate) fn read_token(path: &Path) -> Result<Box<str>, Failure> {
     let is_valid = token.len() >= TOKEN_BYTES_MIN && token.bytes().all(|byte| byte.is_ascii_graphic());
     if is_valid {
         if mode & 0o004 != 0 {
-            let shown = path.display();
+            let (shown, word) = (path.display(), shell_word(path));
             warn(format_args!(
-                "{shown}: every user of this machine can read the token; run `chmod o-r {shown}`"
+                "{shown}: every user of this machine can read the token; run `chmod o-r {word}`"
             ));
         }
         return Ok(token.into());
@@ -95,6 +102,7 @@ pub(crate) fn read_token(path: &Path) -> Result<Box<str>, Failure> {
 /// Logs connection failures on standard error, so that standard output carries only data.
 pub(crate) fn log_connection_failures() {
     let log = tracing_subscriber::fmt()
+        .fmt_fields(escaped_fields())
         .with_writer(io::stderr)
         .with_max_level(tracing_subscriber::filter::LevelFilter::WARN);
     let _ = log.without_time().with_target(false).with_ansi(false).log_internal_errors(false).try_init();

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::program::{Place, Running, feed, program};
 
 /// Starts a server, and returns it with its address.
-fn serve(place: &Place, listen: &str, flags: &[&str]) -> (Running, String) {
+pub(crate) fn serve(place: &Place, listen: &str, flags: &[&str]) -> (Running, String) {
     let mut server = program("serve");
     server.arg(&place.journal).args(["--listen", listen]).args(flags);
     let server = Running::start(&mut server);

@@ -16,6 +16,7 @@ mod input; // Bad input: each kind gets one clear error message.
 mod losses;
 mod moving; // The commands `export` and `import`, and the selection by time.
 mod old_files; // Files of format version 1, built byte by byte.
+mod origins; // The flag `serve --allow-origin`.
 mod places; // Paths: how commands find a journal, and errors of paths and output.
 mod processes; // A writer and its readers in separate processes.
 mod program; // Helpers that run the binary.
@@ -25,3 +26,4 @@ mod running; // Commands that change a bus while its server runs.
 mod salvage; // The command `salvage`: all valid records survive, and lost ones keep their numbers.
 mod soak; // A long run of a server with many clients.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
+mod text; // The text of users stays text.

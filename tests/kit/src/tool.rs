@@ -9,12 +9,20 @@ use std::process::Command;
 pub enum Tool {
     /// Chromium or Google Chrome.
     Browser,
+    /// curl.
+    Curl,
     /// The NATS server. The variable `NATS_SERVER` can name it.
     Nats,
+    /// nginx.
+    Nginx,
     /// Node.js.
     Node,
+    /// The program `openssl`.
+    Openssl,
     /// `prlimit` of util-linux.
     Prlimit,
+    /// `script` of util-linux, which gives a program a terminal.
+    Script,
     /// `strace`, with the permission to trace.
     Strace,
 }
@@ -28,13 +36,19 @@ impl Tool {
         let nats = env::var("NATS_SERVER").unwrap_or_else(|_| "nats-server".into());
         let (names, remedy): (&[&str], _) = match self {
             Self::Browser => (&["chromium", "chromium-browser", "google-chrome"], "install Chromium"),
+            Self::Curl => (&["curl"], "install curl"),
             Self::Nats => (&[&nats], "install nats-server 2.15 or newer, or name it in NATS_SERVER"),
+            Self::Nginx => (&["nginx", "/usr/sbin/nginx"], "install nginx"),
+            Self::Openssl => (&["openssl"], "install OpenSSL"),
+            Self::Script => (&["script"], "install util-linux"),
             Self::Node => (&["node"], "install Node.js"),
             Self::Prlimit => (&["prlimit"], "install util-linux"),
             Self::Strace => (&["strace"], "install strace, and allow it to trace"),
         };
         let trial: &[&str] = match self {
             Self::Strace => &["-o", "/dev/null", "true"],
+            Self::Nginx => &["-v"],
+            Self::Openssl => &["version"],
             _ => &["--version"],
         };
         let works =

@@ -14,7 +14,7 @@ use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCR
 use strandline::tools::LimitsFrom;
 use strandline::{Directory, Disk, StdDisk};
 use strandline_core::directory::BusLimits;
-use strandline_http::{ConnectionLimits, DiskMeasures, Guard, OwnSocket, ServerSettings};
+use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Origin, OwnSocket, ServerSettings};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -22,7 +22,9 @@ use crate::input::running_server::{ServerFile, identity, tcp_address, unix_addre
 use crate::input::server_flags::read_token;
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
+use crate::output::log::escaped_fields;
 use crate::output::log_queue;
+use crate::output::terminal::stdout;
 
 /// Serve an event bus over HTTP: publish with POST, follow with server-sent events.
 ///
@@ -45,6 +47,9 @@ pub(crate) struct Flags {
     /// File whose first line is the token that every client must send; at least 16 visible ASCII characters
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// Origin whose web pages can use the bus, such as `https://app.example.com`; repeat the flag for several
+    #[arg(long, value_name = "ORIGIN")]
+    allow_origin: Vec<Origin>,
     /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = ConnectionLimits::default().connections_max, value_parser = at_least_one)]
     max_connections: usize,
@@ -150,7 +155,7 @@ fn start_log() -> io::Result<()> {
     log_queue::start()?;
     let is_terminal = io::stderr().is_terminal();
     let log = tracing_subscriber::fmt().with_writer(log_queue::stderr).with_ansi(is_terminal);
-    let _ = log.log_internal_errors(false).try_init();
+    let _ = log.fmt_fields(escaped_fields()).log_internal_errors(false).try_init();
     // The default hook writes to standard error directly, which can block.
     std::panic::set_hook(Box::new(|panic| {
         warn(panic);
@@ -246,7 +251,7 @@ async fn serve(
     };
     let server = tokio::select! {
         never = waiting, if flags.nodes.servers.is_some() => match never {},
-        server = nodes::server(bus.clone(), settings, &flags.nodes) => server?,
+        server = nodes::server(bus.clone(), settings, &flags.nodes) => server?.allow_origins(flags.allow_origin.clone()),
         () = &mut end => return Ok(Outcome::Sound),
     };
     let served = match listening {
@@ -290,7 +295,7 @@ fn write_address(disk: &Arc<dyn Disk>, address: io::Result<String>, flags: &Flag
 
 /// Prints the address for clients. The server keeps running if standard output cannot be written.
 fn print_address(address: impl Display) {
-    let mut out = io::stdout().lock();
+    let mut out = stdout();
     if let Err(error) = writeln!(out, "listening on {address}").and_then(|()| out.flush()) {
         warn(format_args!("standard output cannot be written: {error}; listening on {address}"));
     }

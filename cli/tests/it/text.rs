@@ -1,0 +1,78 @@
+//! The text of users stays text in reports, logs and suggested commands.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+use std::thread;
+
+use strandline::bus::{EventBus, Filter, SubscribeRequest};
+use strandline_testkit::need;
+
+use crate::http::serve;
+use crate::program::{Place, feed, program};
+
+const CONTROLS: [char; 3] = ['\u{1b}', '\u{9b}', '\u{202e}'];
+
+#[test]
+fn reports_and_json_cannot_control_a_terminal() {
+    let (script, mut place) = (need!(Script), Place::new());
+    let text = String::from_iter(CONTROLS);
+    place.journal = place.sibling(&text);
+    let bus = EventBus::open(&place.journal).unwrap();
+    let request = SubscribeRequest {
+        filter: Filter::all().event_type(&text),
+        ..SubscribeRequest::durable("d\u{202e}")
+    };
+    drop(bus.subscribe(request).unwrap());
+    bus.close().unwrap();
+    for command in [
+        "subscriptions \"$D\"",
+        "subscriptions \"$D\" --json",
+        "backup \"$D\" --to \"$D.b\"",
+        "stat \"$D/x\"",
+        "subscriptions \"$D\" --remove d\u{202e}",
+    ] {
+        let mut terminal = Command::new(&script);
+        terminal.args(["-qc", &format!("\"$S\" {command}"), "/dev/null"]).env("SHELL", "/bin/sh");
+        let ran = feed(terminal.env("S", program("").get_program()).env("D", &place.journal), b"");
+        assert!(!ran.text().contains(CONTROLS), "{command}: {ran:?}");
+        assert!(ran.text().contains("202e") || command.starts_with("backup"), "{command}: {ran:?}");
+    }
+    assert!(place.sibling(&format!("{text}.b")).exists());
+}
+
+#[test]
+fn a_server_cannot_write_lines_into_the_log_of_a_client() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    let server = thread::spawn(move || {
+        for status in [503, 400] {
+            let (mut client, _) = listener.accept().unwrap();
+            client.read_exact(&mut [0]).unwrap();
+            let body = r#"{"detail":"a\nb\u001b\u009b\u202e"}"#;
+            write!(client, "HTTP/1.1 {status} No\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+            let _ = client.read_to_end(&mut Vec::new());
+        }
+    });
+    let ran = feed(program("sub").arg(address), b"");
+    server.join().unwrap();
+    assert!(ran.err.lines().count() == 2 && !ran.err.contains(CONTROLS), "{ran:?}");
+}
+
+#[test]
+fn a_token_file_can_have_a_byte_order_mark_and_other_forms_are_named() {
+    let place = Place::new();
+    let token = place.sibling("-my token");
+    fs::write(&token, "0123456789abcdef").unwrap();
+    fs::set_permissions(&token, fs::Permissions::from_mode(0o644)).unwrap();
+    let (_server, address) = serve(&place, "127.0.0.1:0", &["--token-file", token.to_str().unwrap()]);
+    let publish = |bytes: &[u8]| {
+        fs::write(&token, bytes).unwrap();
+        feed(program("pub").args([&address, "--token-file=-my token"]).current_dir(place.sibling("")), b"1\n")
+    };
+    publish("\u{feff}0123456789abcdef\r\n".as_bytes()).fails(0, &["`chmod o-r ./'-my token'`"]);
+    publish(b"\xff\xfe0\x001\0").fails(2, &["-my token", "is in UTF-16", "iconv"]);
+    publish(b"\x1f\x8b\x08\0").fails(2, &["compressed with gzip"]);
+}

@@ -1,0 +1,232 @@
+//! The commands `pub` and `sub` over TLS, behind nginx with the configuration of the guide.
+#![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
+
+#[path = "../it/program.rs"]
+#[allow(dead_code, reason = "the other tests use the rest")]
+mod program;
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::thread::sleep;
+use std::time::Duration;
+
+use program::{Place, Ran, Running, feed, program};
+use strandline_testkit::need;
+
+const TOKEN: &str = "0123456789abcdef";
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// A server, and nginx in front of it with a certificate for `localhost` from the authority `ca.pem`.
+struct Site {
+    nginx: Child,
+    server: Option<Running>,
+    /// The address of the server itself, without a scheme.
+    upstream: String,
+    port: u16,
+    place: Place,
+}
+
+/// Returns the configuration of the guide, with the ports and files of this test.
+fn configuration(port: u16, upstream: &str) -> String {
+    let guide = include_str!("../../../http/README.md");
+    let mut text = guide.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap().to_string();
+    let listen = format!("listen 127.0.0.1:{port}");
+    for (shown, here) in [("listen 443", &*listen), ("127.0.0.1:7878", upstream), ("/etc/ssl/", "")] {
+        assert!(text.contains(shown), "{shown}");
+        text = text.replace(shown, here);
+    }
+    let folders =
+        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|it| format!("{it}_temp_path {it};"));
+    let folders = folders.concat();
+    format!(
+        "daemon off; master_process off; pid pid; events {{}} http {{ access_log log; {folders} {text} }}"
+    )
+}
+
+fn make_certificates(openssl: &Path, folder: &Path) {
+    for arguments in [
+        "-subj /CN=ca -keyout ca.key -out ca.pem",
+        "-subj /CN=other -keyout other.key -out other.pem",
+        "-subj /CN=localhost -keyout example.com.key -out example.com.pem -CA ca.pem -CAkey ca.key \
+         -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE",
+    ] {
+        let arguments = format!("req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 {arguments}");
+        let ran = feed(Command::new(openssl).current_dir(folder).args(arguments.split_whitespace()), b"");
+        assert_eq!(ran.code, 0, "{ran:?}");
+    }
+}
+
+fn serve(place: &Place, listen: &str) -> (Running, String) {
+    let flags = ["--listen", listen, "--replay-limit", "2", "--token-file"];
+    let server = Running::start(program("serve").arg(&place.journal).args(flags).arg(place.sibling("token")));
+    let address = server.line().strip_prefix("listening on http://").unwrap().to_string();
+    (server, address)
+}
+
+fn with_site(test: impl FnOnce(&mut Site)) {
+    let (nginx, openssl, place) = (need!(Nginx), need!(Openssl), Place::new());
+    let folder = place.sibling("");
+    make_certificates(&openssl, &folder);
+    fs::write(place.sibling("token"), TOKEN).unwrap();
+    fs::set_permissions(place.sibling("token"), fs::Permissions::from_mode(0o600)).unwrap();
+    let (server, upstream) = serve(&place, "127.0.0.1:0");
+    // nginx cannot choose a port, and another program can take a free one first.
+    let (nginx, port) = (0..3).find_map(|_| start_nginx(&nginx, &folder, &upstream)).expect("nginx starts");
+    test(&mut Site { nginx, server: Some(server), upstream, port, place });
+}
+
+/// Returns nginx and its port once it listens. `None` if it has ended.
+fn start_nginx(program: &Path, folder: &Path, upstream: &str) -> Option<(Child, u16)> {
+    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    fs::write(folder.join("nginx.conf"), configuration(port, upstream)).unwrap();
+    let mut nginx =
+        Command::new(program).args(["-e", "errors", "-c", "nginx.conf", "-p"]).arg(folder).spawn().unwrap();
+    while nginx.try_wait().unwrap().is_none() {
+        if folder.join("pid").exists() {
+            return Some((nginx, port));
+        }
+        sleep(PAUSE);
+    }
+    nginx.wait().unwrap();
+    None
+}
+
+impl Site {
+    fn url(&self) -> String {
+        format!("https://localhost:{}/bus", self.port)
+    }
+
+    fn command(&self, command: &str, url: &str) -> Command {
+        let mut program = program(command);
+        program.args([url, "--token-file", "token"]).current_dir(self.place.sibling(""));
+        program.env("SSL_CERT_FILE", "ca.pem").env_remove("SSL_CERT_DIR");
+        program
+    }
+
+    fn publish(&self, url: &str, lines: &str) -> Ran {
+        feed(&mut self.command("pub", url), lines.as_bytes())
+    }
+
+    /// Starts curl, which prints the head and the body of the answer.
+    fn curl(&self, curl: &Path, url: &str, flags: &[&str]) -> Running {
+        let mut command = Command::new(curl);
+        command.args(["-siN", "--noproxy", "*", "--oauth2-bearer", TOKEN, "--cacert"]);
+        Running::start(command.arg(self.place.sibling("ca.pem")).arg(url).args(flags))
+    }
+
+    /// Waits until nginx has given this answer.
+    fn wait_for_answer(&self, method: &str, status: &str) {
+        let log = || fs::read_to_string(self.place.sibling("log")).unwrap();
+        for _ in 0..6_000 {
+            if log().lines().any(|line| line.contains(method) && line.contains(&format!("\" {status} "))) {
+                return;
+            }
+            sleep(PAUSE);
+        }
+        panic!("{}", log());
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        let _ = self.nginx.kill();
+        let _ = self.nginx.wait();
+        if std::thread::panicking() {
+            eprintln!("{}", fs::read_to_string(self.place.sibling("errors")).unwrap_or_default());
+        }
+    }
+}
+
+#[test]
+fn long_events_pages_and_acknowledgements_pass_the_proxy() {
+    with_site(|site| {
+        let long = format!("\"{}\"", "x".repeat(3 << 20));
+        site.publish(&site.url(), &format!("1\n2\n{long}\n")).succeeds();
+        let flags = ["--durable", "a b", "--after", "0", "--fetch-missed", "--limit", "3"];
+        let read = feed(site.command("sub", &(site.url() + "/")).args(flags), b"");
+        assert_eq!(read.succeeds().json()[2]["event"]["data"].to_string(), long);
+        site.wait_for_answer("POST /bus/v1/subscriptions/a%20b/ack", "204");
+    });
+}
+
+#[test]
+fn pub_and_sub_outlast_a_restart_of_the_server() {
+    with_site(|site| {
+        let subscriber =
+            Running::start(site.command("sub", &site.url()).args(["--after", "0", "--limit", "2"]));
+        site.publish(&site.url(), "1\n").succeeds();
+        assert!(subscriber.line().starts_with(r#"{"sequence":1,"#), "the stream is not buffered");
+        site.server.take().unwrap().terminate();
+        site.wait_for_answer("GET", "502");
+        let mut publisher = Running::start(&mut site.command("pub", &site.url()));
+        publisher.write("2\n");
+        site.wait_for_answer("POST", "502");
+        site.server = Some(serve(&site.place, &site.upstream).0);
+        let (code, lines, log) = publisher.finish();
+        assert_eq!((code, &*lines[0]), (0, r#"{"first":2,"last":2,"count":1}"#), "{log}");
+        assert!(log.contains("502 Bad Gateway") && !log.contains('<'), "{log}");
+        let (code, lines, log) = subscriber.finish();
+        assert!(code == 0 && lines[0].starts_with(r#"{"sequence":2,"#), "{log}");
+    });
+}
+
+#[test]
+fn nothing_is_sent_to_a_server_whose_certificate_is_not_trusted() {
+    with_site(|site| {
+        let (url, by_address) = (site.url(), site.url().replace("localhost", "127.0.0.1"));
+        for (url, authority, words) in [
+            (&by_address, "ca.pem", "use a name of the certificate"),
+            (&url, "other.pem", "to trust a private authority"),
+            (&url, "missing.pem", "no trusted certificate"),
+        ] {
+            for command in ["pub", "sub"] {
+                let mut command = site.command(command, url);
+                let ran = feed(command.env("SSL_CERT_FILE", authority), b"1\n");
+                assert!(ran.code == 2 && ran.err.contains(words) && !ran.err.contains("again"), "{ran:?}");
+            }
+        }
+        let moved = site.publish(&format!("{by_address},{url}"), "1\n");
+        assert_eq!(moved.text(), "{\"first\":1,\"last\":1,\"count\":1}\n", "{moved:?}");
+    });
+}
+
+#[test]
+fn a_wrong_scheme_or_path_gets_its_remedy() {
+    with_site(|site| {
+        for (url, words) in [
+            (site.url().replace("https", "http"), "HTTP request was sent to HTTPS port"),
+            (format!("https://{}", site.upstream), "use http://"),
+            (site.url().replace("/bus", "/train"), "check the path"),
+        ] {
+            let ran = site.publish(&url, "1\n");
+            assert!(ran.code == 2 && ran.err.contains(words) && !ran.err.contains('<'), "{ran:?}");
+        }
+    });
+}
+
+#[test]
+fn the_page_and_the_link_of_a_gap_stay_under_the_path() {
+    let curl = need!(Curl);
+    with_site(|site| {
+        let answer = |url: &str, flags: &[&str]| site.curl(&curl, url, flags).finish().1.join("\n");
+        let origin = format!("https://localhost:{}", site.port);
+        let page = answer(&site.url(), &["-L"]);
+        assert!(page.contains("Location: /bus/") && page.contains("src=\"page/page.js\""), "{page}");
+        let events = site.url() + "/v1/events";
+        for _ in 0..3 {
+            let flags =
+                ["-H", &format!("Origin: {origin}"), "-H", "Content-Type: application/json", "-d", "1"];
+            let published = answer(&format!("{events}?type=t&source=s"), &flags);
+            assert!(published.starts_with("HTTP/1.1 201"), "{published}");
+        }
+        let stream = site.curl(&curl, &format!("{events}?last_sequence=0"), &[]);
+        let gap = std::iter::repeat_with(|| stream.line()).find(|line| line.starts_with("data: ")).unwrap();
+        let gap: serde_json::Value = serde_json::from_str(&gap["data: ".len()..]).unwrap();
+        let link = origin + gap["events"].as_str().unwrap();
+        let missed = answer(&link, &["-H", "Accept: application/cloudevents-batch+json"]);
+        assert_eq!(missed.matches("strandlineseq").count(), 3, "{missed}");
+    });
+}
