@@ -112,7 +112,11 @@ impl Client {
         })?;
         Ok(Page {
             events,
-            has_older: headers.contains_key(LINK),
+            // A proxy can add other links.
+            has_older: headers
+                .get_all(LINK)
+                .iter()
+                .any(|it| it.to_str().is_ok_and(|it| it.contains("rel=\"prev\""))),
             last_seen,
             history: history::read(&headers),
         })

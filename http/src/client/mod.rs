@@ -121,7 +121,7 @@ impl Client {
     /// as 429 or 502.
     ///
     /// Separate the nodes of one bus with commas: `http://a:7878,http://b:7878`. The client starts at the
-    /// first. It moves on if a node is unreachable, is silent for 5 s, is full or gives such an answer. It
+    /// first. It moves on if a node is unreachable, is silent for 5 s, is full or sends such an answer. It
     /// repeats a request for about a minute, and a subscriber never gives up.
     ///
     /// # Errors

@@ -151,7 +151,7 @@ pub struct Gap {
     pub resume_after: u64,
     /// The URL of the first page of the missing events, without the address of the server. Only gaps that a
     /// stream reports have this URL, and only for the reasons `too_many` and `expired`. `None` if no missing
-    /// event is retained.
+    /// event is retained. The URL starts with the path that a proxy has sent in `Strandline-Prefix`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<String>,
 }

@@ -11,7 +11,7 @@ fn proxy(status: u16) -> Reply {
 
 #[tokio::test(start_paused = true)]
 async fn every_request_is_repeated_after_a_temporary_answer() {
-    let page = Page(200, "strandline-last-seen: 0", "[]");
+    let page = Page(200, "strandline-last-seen: 0\r\nlink: </a.css>; rel=preload", "[]");
     let report = Json(r#"{"dry_run":true,"first":1,"dropped":0,"retained":2,"losses":[]}"#);
     for status in [408, 425, 429, 500, 502, 503, 504, 520, 524] {
         let client = |reply: &Reply| nodes([&[proxy(status), proxy(status), reply.clone()]]).0;
