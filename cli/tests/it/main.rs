@@ -17,6 +17,7 @@ mod input; // Bad input: each kind gets one clear error message.
 mod losses;
 mod moving; // The commands `export` and `import`, and the selection by time.
 mod old_files; // Files of format version 1, built byte by byte.
+mod origins; // The flag `serve --allow-origin`.
 mod pipes; // Slow input and signals.
 mod places; // Paths: how commands find a journal, and errors of paths and output.
 mod processes; // A writer and its readers in separate processes.
@@ -27,4 +28,5 @@ mod running; // Commands that change a bus while its server runs.
 mod salvage; // The command `salvage`: all valid records survive, and lost ones keep their numbers.
 mod soak; // A long run of a server with many clients.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
-mod times; // Times in flags and in imported lines.
+mod text;
+mod times; // Times in flags and in imported lines. // The text of users stays text.
