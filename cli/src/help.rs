@@ -1,8 +1,12 @@
 //! The examples in `--help` and in the manual pages: one for each command.
 
+use std::io::{self, Write as _};
+
 use clap::{Command, CommandFactory as _};
+use strandline::tools::controls_terminal;
 
 use crate::Cli;
+use crate::output::terminal::printable;
 
 /// An example of each command.
 const EXAMPLES: [(&str, &str); 29] = [
@@ -42,6 +46,18 @@ pub(crate) fn command() -> Command {
     EXAMPLES.iter().fold(Cli::command(), |cli, (name, example)| {
         cli.mut_subcommand(name, |command| command.after_help(format!("Example:\n  {example}")))
     })
+}
+
+/// Prints an error of the arguments or the help, and ends the process. An error can quote an argument.
+pub(crate) fn exit(error: &clap::Error) -> ! {
+    let is_plain = |argument: std::ffi::OsString| !argument.to_string_lossy().contains(controls_terminal);
+    if !error.use_stderr() || std::env::args_os().all(is_plain) {
+        error.exit()
+    }
+    for line in error.to_string().lines() {
+        let _ = writeln!(io::stderr(), "{}", printable(line));
+    }
+    std::process::exit(error.exit_code())
 }
 
 #[cfg(test)]

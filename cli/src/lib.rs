@@ -90,8 +90,8 @@ enum Command {
 #[must_use]
 pub fn run() -> ExitCode {
     signals::install();
-    let Cli { command } =
-        Cli::from_arg_matches(&help::command().get_matches()).unwrap_or_else(|error| error.exit());
+    let parsed = help::command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
+    let Cli { command } = parsed.unwrap_or_else(|error| help::exit(&error));
     let outcome = match command {
         Command::Record(flags) => record::Settings::check(flags).and_then(record::run),
         Command::Cat(flags) => cat::run(&flags),

@@ -156,7 +156,7 @@ fn publish_all(
 fn is_uncertain(error: &ClientError) -> bool {
     match error {
         ClientError::Refused { status, .. } => status.is_server_error() && status.as_u16() != 507,
-        ClientError::Address { .. } | ClientError::Ended => false,
+        ClientError::Address { .. } | ClientError::Ended | ClientError::Tls(_) => false,
         _ => true,
     }
 }

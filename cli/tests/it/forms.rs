@@ -179,3 +179,17 @@ fn an_endless_compressed_line_is_refused_in_little_memory() {
         feed(&mut shell, b"").fails(1, &["longer than"]);
     }
 }
+
+#[test]
+fn errors_escape_the_text_of_arguments_and_files() {
+    let place = Place::new();
+    let name = "it's \u{9b}31m\u{202e}";
+    fs::write(place.sibling(name), format!("{name}\n")).unwrap();
+    for arguments in [[name, "-"], ["--domain", name]] {
+        let ran = feed(program("record").current_dir(place.sibling("")).arg("journal").args(arguments), b"");
+        assert!(
+            ran.code > 0 && ran.err.contains("31m") && !ran.err.contains(['\u{9b}', '\u{202e}']),
+            "{ran:?}"
+        );
+    }
+}

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use strandline::AppendError;
+use strandline::tools::shell_quoted;
 
 use crate::output::terminal::shell_word;
 
@@ -49,10 +50,9 @@ impl Place {
     pub(crate) fn not_appended(self, stored: &str, error: &AppendError, directory: &Path) -> String {
         // The outcome of the commit is unknown, and later values may already have been appended too.
         if let AppendError::Poisoned(_) = error {
-            let directory = directory.to_string_lossy();
             return format!(
                 "{self} and later lines may be missing: {error}. After that, `strandline tail -n 1 {}` shows the last event that was {stored}",
-                shell_word(&directory)
+                shell_word(directory)
             );
         }
         self.first_missing(stored, error)
@@ -60,8 +60,9 @@ impl Place {
 
     /// Returns advice that stays true if it is followed again, because skipped lines keep their numbers.
     pub(crate) fn how_to_continue(self) -> String {
-        let file = self.file.filter(|_| self.has_other_files).map(Path::to_string_lossy);
-        let file = file.map(|file| format!("--from-file {} ", shell_word(&file))).unwrap_or_default();
+        let file = self.file.filter(|_| self.has_other_files);
+        let file =
+            file.map(|file| format!("--from-file {} ", shell_quoted(file.as_os_str()))).unwrap_or_default();
         let Position { line, value } = self.position;
         let value = if value > 1 { format!(":{value}") } else { String::new() };
         format!(
