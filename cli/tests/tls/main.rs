@@ -145,10 +145,10 @@ fn long_events_pages_and_acknowledgements_pass_the_proxy() {
     with_site(|site| {
         let long = format!("\"{}\"", "x".repeat(3 << 20));
         site.publish(&site.url(), &format!("1\n2\n{long}\n")).succeeds();
-        let flags = ["--durable", "a b", "--after", "0", "--fetch-missed", "--limit", "3"];
+        let flags = ["--durable", "a b/c", "--after", "0", "--fetch-missed", "--limit", "3"];
         let read = feed(site.command("sub", &(site.url() + "/")).args(flags), b"");
         assert_eq!(read.succeeds().json()[2]["event"]["data"].to_string(), long);
-        site.wait_for_answer("POST /bus/v1/subscriptions/a%20b/ack", "204");
+        site.wait_for_answer("POST /bus/v1/subscriptions/a%20b%2Fc/ack", "204");
     });
 }
 

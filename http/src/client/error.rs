@@ -62,6 +62,9 @@ pub enum ClientError {
     Tls(String),
 }
 
+/// The beginning of the server's answer to a path that it does not have.
+const NO_ROUTE: &str = "there is nothing at ";
+
 impl From<SseError> for ClientError {
     fn from(error: SseError) -> Self {
         Self::Answer(error.to_string())
@@ -72,7 +75,8 @@ impl ClientError {
     /// Whether the server does not know the subscription or the connection. A new connection can solve this.
     pub(super) fn is_unknown(&self) -> bool {
         let unknown = [StatusCode::CONFLICT, StatusCode::NOT_FOUND];
-        matches!(self, Self::Refused { status, .. } if unknown.contains(status))
+        // A proxy that changes the path would make every repetition fail.
+        matches!(self, Self::Refused { status, detail } if unknown.contains(status) && !detail.starts_with(NO_ROUTE))
     }
 
     /// The status of a refusal.

@@ -37,13 +37,6 @@ impl Client {
         let body = Bytes::copy_from_slice(event.as_bytes());
         match self.post_events("/v1/events", None, "application/cloudevents+json", body).await {
             Ok(Published { sequence }) => Ok(sequence),
-            // A node's refusal of the event itself proves that no node has stored it.
-            Err(Failed { last, .. })
-                if last.status().is_some_and(|it| matches!(it.as_u16(), 400 | 413))
-                    && !last.is_from_proxy() =>
-            {
-                Err(last)
-            }
             // The status shows that the outcome is unknown.
             Err(Failed { last, .. })
                 if !self.nodes.are_several()

@@ -22,7 +22,8 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The path, the media type and the text of each file.
 const FILES: [(&str, &str, &str); 17] = [
-    ("/index.html", HTML, INDEX),
+    // A program that merges these routes may have its own `/index.html`.
+    ("/strandline.html", HTML, INDEX),
     ("/page/icon.svg", "image/svg+xml", include_str!("icon.svg")),
     ("/page/page.css", CSS, include_str!("page.css")),
     ("/page/parts.css", CSS, include_str!("parts.css")),
@@ -57,7 +58,7 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
 async fn start(OriginalUri(uri): OriginalUri) -> Response {
     match uri.path().rsplit('/').next().unwrap_or_default() {
         "" => file(HTML, INDEX).into_response(),
-        folder => Redirect::temporary(&format!("./{folder}/index.html")).into_response(),
+        folder => Redirect::temporary(&format!("./{folder}/strandline.html")).into_response(),
     }
 }
 

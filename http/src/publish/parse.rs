@@ -247,7 +247,9 @@ fn data_member(content_type: Option<&str>, body: &[u8]) -> Result<String, Proble
     let mut parts = content_type.split(';').map(str::trim);
     let media_type = parts.next().unwrap_or_default();
     let charset = parts.find_map(|part| part.strip_prefix("charset=")).unwrap_or("utf-8").trim_matches('"');
-    let is_utf8 = matches!(charset, "utf-8" | "utf8");
+    // Such text can be valid UTF-8 by chance. In other character sets, that is nearly always a wrong label.
+    let is_wide = ["utf-16", "utf-32", "ucs"].iter().any(|wide| charset.starts_with(wide));
+    let is_utf8 = matches!(charset, "utf-8" | "utf8") || !is_wide && str::from_utf8(body).is_ok();
     let is_json = matches!(media_type, "application/json" | "text/json") || media_type.ends_with("+json");
     let json = |text| serde_json::from_str::<&RawValue>(text).map(|json| format!(",\"data\":{json}"));
     if is_json && is_utf8 {
@@ -258,9 +260,7 @@ fn data_member(content_type: Option<&str>, body: &[u8]) -> Result<String, Proble
     } else if media_type.is_empty() {
         str::from_utf8(body).ok().and_then(|text| json(text).ok())
     } else {
-        // The bytes of another character set can be valid UTF-8 by chance, and then mean other characters.
-        let extends_ascii = ["us-ascii", "iso-8859-", "windows-125"].iter().any(|it| charset.starts_with(it));
-        let is_text = media_type.starts_with("text/") && (is_utf8 || (extends_ascii && body.is_ascii()));
+        let is_text = media_type.starts_with("text/") && is_utf8;
         str::from_utf8(body).ok().filter(|_| is_text).map(|text| format!(",\"data\":{}", Value::from(text)))
     };
     Ok(member.unwrap_or_else(|| format!(",\"data_base64\":\"{}\"", BASE64_STANDARD.encode(body))))

@@ -35,7 +35,9 @@ pub struct Reading {
 }
 
 impl Reading {
-    fn of_ms(ms: i64) -> Self {
+    /// Creates the reading of a number of milliseconds since 1970.
+    #[must_use]
+    pub fn of_ms(ms: i64) -> Self {
         Self { nanoseconds: i128::from(ms) * NANOSECONDS_IN_MS, doubt: None }
     }
 
@@ -206,9 +208,15 @@ impl TimeParser {
         let invalid = |error: jiff::Error| TimeError::Invalid(error.to_string());
         let parts = BrokenDownTime::parse(pattern, text).map_err(invalid)?;
         if let Some(time) = parts.timestamp() {
-            return Ok(Reading { nanoseconds: time.as_nanosecond(), doubt: None });
+            let fraction = i128::from(parts.subsec_nanosecond().unwrap_or(0));
+            let fraction = if time.as_second() < 0 { -fraction } else { fraction };
+            return Ok(Reading { nanoseconds: time.as_nanosecond() + fraction, doubt: None });
         }
         let stated = StatedZone { offset: parts.offset(), name: parts.iana_time_zone().map(Into::into) };
-        stated.resolve(parts.to_datetime().map_err(invalid)?, self.zone.as_ref())
+        let date = parts.to_datetime().map_err(invalid)?;
+        if (0..100).contains(&date.year()) && !text.contains(&format!("{:04}", date.year())) {
+            return Err(TimeError::Invalid("its year has only two digits, which needs %y".into()));
+        }
+        stated.resolve(date, self.zone.as_ref())
     }
 }

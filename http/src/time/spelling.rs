@@ -37,9 +37,11 @@ pub(super) fn dotnet(text: &str) -> Option<i64> {
 pub(super) fn words(text: &str) -> Option<(DateTime, StatedZone)> {
     let text = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     // JavaScript explains the zone in brackets, and Go adds the reading of a second clock.
-    let text = text.split(" (").next()?.split(" m=").next()?;
-    if let Some((date, _)) = text.strip_suffix(['Z', 'z']).and_then(iso) {
-        return Some((date, StatedZone { offset: None, name: Some("Z".into()) }));
+    let text = text.split(" m=").next()?;
+    let (text, explained) =
+        text.strip_suffix(')').and_then(|text| text.split_once(" (")).unwrap_or((text, ""));
+    if let Some((date, zone)) = text.strip_suffix(['Z', 'z']).and_then(iso) {
+        return Some((date, StatedZone { name: Some("Z".into()), ..zone }));
     }
     let mut words = text.split_whitespace().map(|word| word.trim_end_matches(',')).peekable();
     words.next_if(|word| ["%a", "%A"].iter().any(|day| BrokenDownTime::parse(day, word).is_ok()));
@@ -63,6 +65,10 @@ pub(super) fn words(text: &str) -> Option<(DateTime, StatedZone)> {
             }
             None => date.push(word),
         }
+    }
+    if !explained.is_empty() {
+        zone.offset = zone.offset.or(parse_offset(explained));
+        zone.name.get_or_insert(explained.into());
     }
     let time = match (clock, half) {
         (None, _) => Time::MIN,

@@ -32,6 +32,8 @@ fn the_spellings_of_databases_and_loggers_give_the_same_time() {
         "2024-03-05 15:30:45 +0300 +03",
         "2024-03-05T13:30:45+01:00[Europe/Berlin]",
         "2024/03/05 12:30:45Z",
+        "2024/03/05 12:30:45 (UTC)",
+        "2024-03-05T14:30:45+02:00Z",
         "[05/Mar/2024:04:30:45 -0800]",
         "Tue, 05 Mar 2024 12:30:45 GMT",
         "Tue Mar  5 07:30:45 EST 2024",
@@ -127,8 +129,10 @@ fn a_pattern_reads_any_order() {
     let by = |pattern: &str, text| read(parser().in_format(pattern.parse().ok()).text(text));
     assert_eq!(by("%m/%d/%Y %H:%M:%S", "03/05/2024 12:30:45"), Ok((MS, Some(Doubt::NoZone))));
     assert_eq!(by("%d.%m.%y %H:%M:%S %z", "05.03.24 13:30:45 +0100"), Ok((MS, None)));
+    assert_eq!(by("%s.%f", "1709641845.678"), Ok((MS + 678, None)));
     assert_eq!(by("@%s", "@1709641845"), Ok((MS, None)));
     assert!(by("%b %d %H:%M:%S", "Mar 5 12:30:45").is_err(), "the year is missing");
+    assert!(by("%m/%d/%Y", "03/05/24").is_err() && by("%m/%d/%Y", "01/01/0001").is_ok());
 }
 
 #[test]

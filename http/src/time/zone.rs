@@ -88,7 +88,10 @@ pub(super) fn parse_offset(text: &str) -> Option<Offset> {
 pub fn parse_zone(text: &str) -> Result<TimeZone, String> {
     let zone = match parse_offset(text) {
         Some(offset) => Ok(TimeZone::fixed(offset)),
-        None if text == "local" => TimeZone::try_system(),
+        None if text == "local" => {
+            return TimeZone::try_system()
+                .map_err(|_| "the zone of this machine is unknown; check the variable TZ".into());
+        }
         None if text.eq_ignore_ascii_case("UTC") || text == "Z" => Ok(TimeZone::UTC),
         None => TimeZone::get(text),
     };

@@ -43,7 +43,7 @@ fn null_attributes_and_extreme_values_are_accepted() {
 #[test]
 fn a_binary_body_is_data_only_if_its_meaning_stays_the_same() {
     with_server(|running| async move {
-        let cases: [(Option<&str>, &[u8], &str, Value); 11] = [
+        let cases: [(Option<&str>, &[u8], &str, Value); 13] = [
             (None, b"hello", "data_base64", json!("aGVsbG8=")),
             (None, b"\x01\xff", "data_base64", json!("Af8=")),
             (Some(""), b"1", "data", json!(1)),
@@ -52,7 +52,9 @@ fn a_binary_body_is_data_only_if_its_meaning_stays_the_same() {
             (Some("model/json"), b"[", "data_base64", json!("Ww==")),
             (Some("application/json; charset=utf-16"), b"\xff\xfe1\0", "data_base64", json!("//4xAA==")),
             (Some("text/plain; charset=utf-16le"), b"a\0", "data_base64", json!("YQA=")),
-            (Some("text/plain; charset=ISO-8859-1"), b"\xc3\xa4", "data_base64", json!("w6Q=")),
+            (Some("text/plain; charset=ISO-8859-1"), b"\xc3\xa4", "data", json!("ä")),
+            (Some("text/plain; charset=latin1"), b"\xe4", "data_base64", json!("5A==")),
+            (Some("text/csv; charset=Shift_JIS"), b"a", "data", json!("a")),
             (Some("text/plain; charset=ISO-8859-1"), b"a", "data", json!("a")),
             (Some("application/gzip"), b"\x1f\x8b", "data_base64", json!("H4s=")),
         ];

@@ -87,10 +87,11 @@ async fn a_refusal_after_a_lost_answer_is_reported_as_uncertain() {
     let full = vec![Status(507); 100];
     let error = nodes([&vec![Silence; 100], &full]).0.publish("").await.unwrap_err();
     assert!(matches!(error, ClientError::Connection(_)), "{error}");
-    for (status, is_certain) in [(401, false), (400, true)] {
+    // Nodes of different releases can disagree on whether an event is valid.
+    for status in [401, 400, 413] {
         let error =
             nodes([&[Silence], &[Problem(status, r#"{"detail":""}"#)]]).0.publish("").await.unwrap_err();
-        assert_eq!(error.status().is_some(), is_certain, "{error}");
+        assert!(matches!(error, ClientError::Connection(_)), "{error}");
     }
 }
 
