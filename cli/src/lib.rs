@@ -90,8 +90,8 @@ enum Command {
 #[must_use]
 pub fn run() -> ExitCode {
     signals::install();
-    let parsed = help::command().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
-    let Cli { command } = parsed.unwrap_or_else(|error| help::exit(&error));
+    let matches = help::command().try_get_matches().unwrap_or_else(|error| help::exit(&error));
+    let Cli { command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| help::exit(&error));
     let outcome = match command {
         Command::Record(flags) => record::Settings::check(flags).and_then(record::run),
         Command::Cat(flags) => cat::run(&flags),
@@ -101,7 +101,7 @@ pub fn run() -> ExitCode {
         Command::Backup(flags) => backup::run(&flags),
         Command::Restore(flags) => backup::restore(&flags),
         Command::Export(flags) => export::run(&flags),
-        Command::Import(flags) => import::run(flags),
+        Command::Import(flags) => import::run(flags, matches.subcommand().map_or(&matches, |(_, own)| own)),
         Command::Completions(flags) => documentation::completions(&flags),
         Command::Man(flags) => documentation::man(&flags),
         Command::Doctor(flags) => doctor::run(&flags),

@@ -89,7 +89,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     };
     if let Err(stopped) = publish_all(flags, (input, &defaults), &run, &mut summary, publish, &mut out) {
         warn(summary.describe_until(&stopped));
-        return Err(stopped.failure.followed_by(&stopped.place.how_to_continue()));
+        let first = if stopped.is_uncertain {
+            "unless that line is a CloudEvent, first check with `strandline sub` that the server lacks it; "
+        } else {
+            ""
+        };
+        return Err(stopped.failure.followed_by(&format!("{first}{}", stopped.place.how_to_continue())));
     }
     serde_json::to_writer(&mut out, &summary)?;
     writeln!(out)?;

@@ -47,14 +47,14 @@ pub(crate) struct Span {
 /// The surroundings of damaged text.
 #[derive(Clone, Copy)]
 pub(crate) struct Surroundings {
-    pub(crate) begins_line: bool,
+    pub(crate) after: After,
     /// Whether commas separate the records.
     pub(crate) is_in_array: bool,
 }
 
 /// The text before an object.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum After {
+pub(crate) enum After {
     /// The beginning of a line, or a record.
     Boundary,
     /// NUL bytes, or half a record that cannot continue with an object.
@@ -98,7 +98,10 @@ impl Salvager {
         let is_padded = line.contains(&0);
         let is_whole = is_one_value(value) && std::str::from_utf8(value).is_ok();
         if !is_whole || is_padded && value.starts_with(b"{") {
-            let spans = self.search(line, Surroundings { begins_line: true, is_in_array: false });
+            // An indented line among others that are not is a part of a message.
+            let begins_line = !kind(line).1 || self.records.is_empty() || self.kinds.contains(&(b'{', true));
+            let after = if begins_line { After::Boundary } else { After::Anything };
+            let spans = self.search(line, Surroundings { after, is_in_array: false });
             self.follows_damage = spans.last().is_none_or(|last| !last.is_record);
             return spans;
         }
@@ -125,7 +128,7 @@ impl Salvager {
         while let Some(first) = text.get(start..).and_then(|rest| rest.iter().position(|byte| *byte != 0)) {
             start += first;
             let end = memchr::memchr(0, &text[start..]).map_or(text.len(), |len| start + len);
-            let after = if start == 0 && around.begins_line { After::Boundary } else { After::Tear };
+            let after = if start == 0 { around.after } else { After::Tear };
             self.search_between_zeros(&text[..end], start, (after, around.is_in_array), &mut records);
             start = end;
         }
@@ -190,11 +193,13 @@ impl Salvager {
             [b',' | b']' | b'}' | b'"', ..] => false,
             _ => ends_line || !rest.starts_with(b" "),
         };
+        let is_member =
+            matches!(next.strip_prefix(b",").unwrap_or(next).trim_ascii_start(), [b'"' | b'}', ..]);
         let is_record = has_content(object)
             && std::str::from_utf8(object).is_ok()
             && match after {
                 After::Anything => ends_well && self.is_known(object),
-                _ if !ends_well => self.is_known(object),
+                _ if !ends_well => !is_member && self.is_known(object),
                 // The elements of a nested array have the same separators as the records.
                 After::Tear if is_in_array && !self.records.is_empty() => self.is_known(object),
                 After::Tear => !self.is_only_nested(object),
@@ -354,6 +359,7 @@ mod tests {
             "\0\x0077",
             r#"could not send {"id":1,"user":{"id":7}}"#,
             r#"{"retry":3} is not a function"#,
+            "Error: body:\n{\n  \"items\": [\n    {\"sku\":1},\n    {\"sku\":2}\n  ]\n}",
             "TypeError: bad options {} at start\n{}\n404\n\"text\"\n    {\"x\":1}\n[1]",
         ] {
             assert_eq!(records_after(r#"{"id":1,"user":{"id":7}}"#, lines), [""; 0], "{lines}");

@@ -150,7 +150,11 @@ fn skipping_reports_the_lines_of_an_indented_value_and_a_start_past_the_end() {
     let input = b"{\n \"a\": [\n  x,\n  2\n ]\n}\n{\n \"a\": 3\n}\n";
     let (ran, stored) = store("record", &["--skip-bad"], input);
     assert_eq!((ran.code, &*stored), (1, "{\"a\":3}\n"));
-    assert!(ran.err.contains("line 1 was not recorded") && ran.err.contains("ends in line 6"), "{ran:?}");
+    assert!(ran.err.contains("line 1 was not recorded") && ran.err.contains("ends with line 6"), "{ran:?}");
+    let (ran, stored) = store("record", &["--skip-bad", "--split-arrays"], b"[1,x,3]\n[4]");
+    assert!(stored == "1\n4\n" && ran.err.contains("ends with line 1"), "{ran:?}");
+    let (ran, stored) = store("record", &["--skip-bad"], b"[\n {}\n {}\n]");
+    assert!(ran.code == 1 && stored == "{}\n{}\n" && !ran.err.contains("not recorded"), "{ran:?}");
     assert!(store("record", &["--from-line", "8"], input).0.err.contains("nothing from line 8 on"));
 }
 
@@ -192,4 +196,17 @@ fn errors_escape_the_text_of_arguments_and_files() {
             "{ran:?}"
         );
     }
+}
+
+#[test]
+fn a_complete_copy_continues_a_salvage_of_cut_gzip() {
+    let place = Place::new();
+    let lines: String = (1..=1_000).map(|n| format!("{{\"n\":{n}}}\n")).collect();
+    let whole = gzip(lines.as_bytes());
+    let [first, second] = ["first", "second"].map(|name| place.sibling(name).display().to_string());
+    let cut = place.feed("import", &["--salvage", &first], &whole[..whole.len() / 2]);
+    assert!(!fs::read(first).unwrap().is_empty(), "the cut is inside a line");
+    let advice = cut.err.rsplit('`').nth(1).unwrap().split(' ');
+    place.feed("import", &advice.chain(["--salvage", &second]).collect::<Vec<_>>(), &whole).succeeds();
+    assert_eq!(payloads(&place), lines);
 }

@@ -186,6 +186,10 @@ mod tests {
         ] {
             assert_eq!(time(value), Some(Timestamp::from_millis(1_767_355_200_123)), "{value}");
         }
+        assert_eq!(
+            time(r#"{"$date":{"$numberLong":"1000000000"}}"#),
+            Some(Timestamp::from_millis(1_000_000_000))
+        );
         for value in ["null", r#""soon""#, "[]", "true", r#""inf""#, r#""NaN""#, r#""""#, "1e400"] {
             assert_eq!(time(value), None, "{value}");
         }

@@ -10,7 +10,8 @@ mod writer;
 use std::path::PathBuf;
 
 use anyhow::anyhow;
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 use strandline_core::{JournalName, PAYLOAD_BYTES_MAX};
 
 use crate::input::event_lines::Defaults;
@@ -60,9 +61,9 @@ pub(crate) struct Flags {
     time_field: Option<String>,
     #[command(flatten)]
     times: TimeSettings,
-    /// Type of events that do not state one; the default is `event`, but not for lines without --type-field's member
-    #[arg(long = "type", value_name = "TYPE")]
-    event_type: Option<String>,
+    /// Type of events that do not state one; only with this flag may a line lack the member of --type-field
+    #[arg(long = "type", value_name = "TYPE", default_value = "event")]
+    event_type: String,
     /// Source of events that do not state one
     #[arg(long, value_name = "SOURCE", default_value = "import")]
     source: String,
@@ -82,11 +83,10 @@ pub(crate) struct Flags {
     lock: LockFlags,
 }
 
-pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
+pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> {
     let journal = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
-    let Flags { domain, source, type_field: type_member, time_field: time_member, .. } = flags;
-    let has_default_type = flags.event_type.is_some();
-    let event_type = flags.event_type.unwrap_or_else(|| "event".into());
+    let Flags { domain, event_type, source, type_field: type_member, time_field: time_member, .. } = flags;
+    let has_default_type = given.value_source("event_type") == Some(ValueSource::CommandLine);
     let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
     let fields = Fields { defaults, type_member, time_member, has_default_type, times: flags.times.parser() };
     let options =
@@ -114,7 +114,8 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     if let Some(Rejected { path, count, .. }) = &import.rejected {
         if *count > 0 {
             warn(format_args!(
-                "{count} pieces of the input were not imported; they are in {}",
+                "{count} {} not imported; see {}",
+                if *count == 1 { "piece of the input was" } else { "pieces of the input were" },
                 path.display()
             ));
         }

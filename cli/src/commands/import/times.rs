@@ -35,11 +35,14 @@ impl TimeSettings {
 pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result<Reading, Bad> {
     // MongoDB writes {"$date":"..."}, or {"$date":{"$numberLong":"..."}} with milliseconds.
     let inner = |value, name| Members::parse(RawValue::get(value)).ok()?.get(name);
-    let value = inner(member, "$date").unwrap_or(member);
+    let date = inner(member, "$date");
+    let value = date.unwrap_or(member);
     let value = inner(value, "$numberLong").unwrap_or(value).get();
-    let reading = match serde_json::from_str::<String>(value) {
-        Ok(text) => parser.text(&text),
-        Err(_) => parser.number(value),
+    let text = serde_json::from_str::<String>(value);
+    let reading = match (date.and(text.as_deref().unwrap_or(value).parse::<i64>().ok()), text) {
+        (Some(ms), _) => Ok(Reading::of_ms(ms)),
+        (None, Ok(text)) => parser.text(&text),
+        (None, Err(_)) => parser.number(value),
     };
     reading.map_err(|error| {
         let remedy = match &error {
@@ -69,7 +72,7 @@ impl Doubts {
             Doubt::NoZone => ("states no zone, and is read in UTC", "state the zone with --time-zone"),
             Doubt::ClockChange => (
                 "falls into a change of the clocks, and is read with the earlier offset",
-                "a fixed offset such as --time-zone +01:00 overrides that",
+                "to be exact, add their offsets to such times",
             ),
             _ => ("is an implausible number, and its unit is guessed", "state the unit with --time-format"),
         };

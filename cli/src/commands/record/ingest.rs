@@ -25,6 +25,8 @@ pub(super) struct Receipt {
 pub(super) struct Ingested {
     /// The number of bad lines that were skipped.
     pub(super) skipped: u64,
+    /// Whether a wrong comma or bracket was skipped.
+    pub(super) has_faults: bool,
     /// The line at which reading stopped before the end of the input, if any.
     pub(super) stop: Option<Stop>,
 }
@@ -65,17 +67,18 @@ pub(super) struct Ingest {
     /// refuses the next event. Otherwise, that event would take the place of a lost line.
     next: Option<Seq>,
     skipped: u64,
+    has_faults: bool,
 }
 
 impl Ingest {
     pub(super) fn new(journal: Journal<EventFraming>, skip_bad: bool, receipts: SyncSender<Receipt>) -> Self {
-        Self { journal, skip_bad, receipts, next: None, skipped: 0 }
+        Self { journal, skip_bad, receipts, next: None, skipped: 0, has_faults: false }
     }
 
     /// Reads the whole input.
     pub(super) fn run(mut self, mut input: Input, defaults: &Defaults) -> Ingested {
         let stop = self.append_all(&mut input, defaults);
-        Ingested { skipped: self.skipped, stop }
+        Ingested { skipped: self.skipped, has_faults: self.has_faults, stop }
     }
 
     /// Appends lines until the input ends. Returns the line at which it stopped earlier, if any.
@@ -91,6 +94,11 @@ impl Ingest {
             let event = match parsed {
                 Ok(Some(event)) => event,
                 Ok(None) => continue,
+                Err(bad) if self.skip_bad && !bad.has_text => {
+                    warn(format_args!("{place}: {bad}"));
+                    self.has_faults = true;
+                    continue;
+                }
                 Err(bad) if self.skip_bad => {
                     warn(format_args!("{place} was not recorded: {bad}"));
                     self.skipped += 1;

@@ -174,7 +174,7 @@ pub(crate) fn run(settings: Settings) -> Result<Outcome, Failure> {
     }
     // An output error comes last, because problems of the journal matter more.
     printed?;
-    Ok(if ingested.skipped == 0 { Outcome::Sound } else { Outcome::Problem })
+    Ok(if ingested.skipped == 0 && !ingested.has_faults { Outcome::Sound } else { Outcome::Problem })
 }
 
 /// Opens the journal for writing, and reports what recovery changed.

@@ -16,11 +16,17 @@ pub(crate) struct Bad {
     /// Whether the message has a remedy for the whole input. Skipping lines would then store only fragments.
     pub(crate) has_remedy: bool,
     pub(super) is_too_long: bool,
+    /// False if only a comma or a bracket is wrong, so that skipping the fault leaves nothing out.
+    pub(crate) has_text: bool,
 }
 
 impl Bad {
     pub(crate) fn new(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), has_remedy: false, is_too_long: false }
+        Self { message: message.to_string(), has_remedy: false, is_too_long: false, has_text: true }
+    }
+
+    pub(super) fn without_text(message: &str) -> Self {
+        Self { has_text: false, ..Self::new(message) }
     }
 
     /// Creates a reason whose message states what to do.

@@ -24,9 +24,9 @@ pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::
     match scan(&window.text()[..window.text().len().min(end + 1)]) {
         _ if !is_object && !first.starts_with(b"[") => return Ok(Form::Unknown),
         Scan::Whole(_) if is_one_value(first) && !has_content(first) => return Ok(Form::Unknown),
-        Scan::Whole(_) => return Ok(Form::Lines),
+        Scan::Whole(_) if is_one_value(first) => return Ok(Form::Lines),
         // Text such as `[INFO] started` can precede either form.
-        Scan::Invalid(..) => return Ok(if is_object { Form::Lines } else { Form::Unknown }),
+        Scan::Whole(_) | Scan::Invalid(..) => return Ok(if is_object { Form::Lines } else { Form::Unknown }),
         Scan::Unfinished => {}
     }
     let is_only_bracket = first.len() == 1;
@@ -44,7 +44,8 @@ pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::
         }
         let may_be_record =
             is_one_value(line) || is_object && line.starts_with(b"{") && !line.trim_ascii().ends_with(b",");
-        let is_indented = is_only_bracket && matches!(line, [b' ' | b'\t', ..]);
+        let is_element = !is_object && line.trim_ascii().ends_with(b"},");
+        let is_indented = is_only_bracket && (is_element || matches!(line, [b' ' | b'\t', ..]));
         match scan(&window.text()[..end]) {
             Scan::Whole(_) => return Ok(Form::Indented),
             _ if is_indented => return Ok(Form::Indented),
@@ -55,4 +56,28 @@ pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::
     }
     // Both lines continue the value, but they can be torn records too.
     Ok(if is_object { Form::Lines } else { Form::Indented })
+}
+
+/// Returns the least indentation of a brace in the lines after the one that ends at `end`, or `least` if none has
+/// less. In an input without its beginning, objects with more are nested ones.
+pub(super) fn outermost_indent(
+    window: &mut Window,
+    mut end: usize,
+    mut least: usize,
+    max: usize,
+) -> io::Result<usize> {
+    while least > 0 && end < window.text().len() {
+        let Some(next) = window.line_end(end + 1, max.min(1 << 20))? else { break };
+        if let (indent, Some(b'{' | b'}')) = first_token(&window.text()[end + 1..next]) {
+            least = least.min(indent);
+        }
+        end = next;
+    }
+    Ok(least)
+}
+
+/// Returns the indentation of a line, and its first other byte.
+pub(super) fn first_token(line: &[u8]) -> (usize, Option<u8>) {
+    let indent = line.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
+    (indent, line.get(indent).copied())
 }

@@ -137,7 +137,7 @@ impl Input {
             Some(from) if waiting.is_empty() => {
                 let from = from.display();
                 return Err(Failure::cannot_run(anyhow!(
-                    "--from-file {from}: name this file as an argument too"
+                    "--from-file {from}: name this file as an argument too, with the same spelling"
                 )));
             }
             None if waiting.is_empty() => {
@@ -191,7 +191,7 @@ impl Input {
                     match item {
                         _ if position < self.place.position => {}
                         Item::SkippedThrough(last) => {
-                            warn(format_args!("the text that was left out ends in line {last}"));
+                            warn(format_args!("the text that was left out ends with line {last}"));
                         }
                         item => break (position, item),
                     }

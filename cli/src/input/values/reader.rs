@@ -11,7 +11,7 @@ use super::explain::Bad;
 use super::form::Form;
 use super::place::Position;
 use super::splitter::{Part, Splitter};
-use crate::input::damaged_lines::{Salvager, Span, Surroundings};
+use crate::input::damaged_lines::{After, Salvager, Span, Surroundings};
 
 /// The settings of a reader.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub(crate) enum Item {
     /// A line or a value that should be an event.
     Value(Range<usize>),
     Bad(Bad),
-    /// The text of the last [`Item::Bad`] has ended in this later line.
+    /// The text of the last [`Item::Bad`] has ended with this line, perhaps after other values.
     SkippedThrough(u64),
     /// Text without a record, from a salvage. If it is cut, the next such item continues it.
     Unreadable {
@@ -56,6 +56,8 @@ pub(crate) struct Reader {
     is_cut: bool,
     /// The error that follows the found items.
     failure: Option<io::Error>,
+    /// The position of the text that this error has cut. A complete copy of the input has a value there.
+    cut_at: Option<Position>,
 }
 
 impl Reader {
@@ -63,13 +65,14 @@ impl Reader {
     pub(crate) fn new(input: Bytes, options: Options) -> io::Result<Self> {
         let (text, layers) = decode(input)?;
         Ok(Self {
-            splitter: Splitter::new(text, options.bytes_max, options.splits_arrays),
+            splitter: Splitter::new(text, options),
             layers,
             salvager: options.salvages.then(Salvager::default),
             found: VecDeque::new(),
             last: Position { line: 1, value: 0 },
             is_cut: false,
             failure: None,
+            cut_at: None,
         })
     }
 
@@ -89,7 +92,8 @@ impl Reader {
 
     /// Returns a position after all returned items, and not after any other.
     pub(super) fn position(&self) -> Position {
-        self.next_in(self.found.front().map_or(self.splitter.window.line, |(line, _)| *line))
+        let line = self.found.front().map_or(self.splitter.window.line, |(line, _)| *line);
+        self.cut_at.unwrap_or(self.next_in(line))
     }
 
     fn next_in(&self, line: u64) -> Position {
@@ -132,19 +136,24 @@ impl Reader {
                 (Part::Damaged { len, is_cut }, None) => {
                     let text = self.splitter.window.take(len);
                     let last = self.splitter.window.line - u64::from(self.text(text).ends_with(b"\n"));
-                    if !is_cut && last > self.last.line {
+                    if !is_cut && (last > self.last.line || is_in_array) {
                         return Ok(Some((self.last, Item::SkippedThrough(last))));
                     }
                 }
             }
         };
         self.last = self.next_in(line);
+        if self.failure.is_some() && self.found.is_empty() && matches!(item, Item::Unreadable { .. }) {
+            self.cut_at = Some(self.last);
+        }
         Ok(Some((self.last, item)))
     }
 
     fn salvage(&mut self, mut len: usize, is_cut: bool, is_in_array: bool) {
         let Some(salvager) = &mut self.salvager else { return };
-        let around = Surroundings { begins_line: !self.is_cut, is_in_array };
+        let after = if self.is_cut { After::Tear } else { After::Boundary };
+        let after = if std::mem::take(&mut self.splitter.is_nested) { After::Anything } else { after };
+        let around = Surroundings { after, is_in_array };
         let mut spans = salvager.search(&self.splitter.window.text()[..len], around);
         // A record may begin before the cut, so the second half of the last piece is searched again.
         if let Some(last) = spans.last_mut().filter(|last| is_cut && !last.is_record) {

@@ -5,9 +5,13 @@ use std::ops::Range;
 
 use super::decode::Bytes;
 use super::explain::{Bad, excerpt};
-use super::form::{Form, recognise};
+use super::form::{Form, first_token, outermost_indent, recognise};
+use super::reader::Options;
 use super::window::Window;
-use crate::input::json_text::{MARK, Scan, scan};
+use crate::input::json_text::{MARK, Scan, is_one_value, scan};
+
+/// The maximum number of bytes to check after a doubtful element.
+const CHECKED_BYTES: usize = 256;
 
 /// The next part of an input. Ranges refer to [`Window::taken`].
 #[derive(Debug)]
@@ -40,7 +44,11 @@ pub(super) struct Splitter {
     pub(super) form: Form,
     bytes_max: usize,
     splits_arrays: bool,
+    salvages: bool,
+    /// Whether a line that is not JSON has preceded the first record. The input may then have lost its beginning.
+    has_met_text: bool,
     array: Option<Needed>,
+    has_objects: bool,
     /// The line in which the last part begins.
     pub(super) line: u64,
     /// The number of spaces before the window, and whether the line has nothing else before it.
@@ -50,21 +58,34 @@ pub(super) struct Splitter {
     /// Whether members are not indented, so that a nested object can look like the next value.
     is_flat: bool,
     is_in_damage: bool,
+    /// Whether the damaged text begins inside a value.
+    pub(super) is_nested: bool,
+    /// The number of bytes that the search for the end of the damaged value has read.
+    searched: usize,
+    /// Whether such a search has run far into later values. Later searches then stop at the next value, because
+    /// each could read the whole input again.
+    is_wary: bool,
 }
 
 impl Splitter {
-    pub(super) fn new(input: Bytes, bytes_max: usize, splits_arrays: bool) -> Self {
+    pub(super) fn new(input: Bytes, Options { bytes_max, splits_arrays, salvages }: Options) -> Self {
         Self {
             window: Window::new(input),
             form: if splits_arrays { Form::Indented } else { Form::Unknown },
             bytes_max,
             splits_arrays,
+            salvages,
+            has_met_text: false,
             array: None,
+            has_objects: false,
             line: 1,
             spaces: (0, true),
             indent: None,
             is_flat: false,
             is_in_damage: false,
+            is_nested: false,
+            searched: 0,
+            is_wary: false,
         }
     }
 
@@ -96,12 +117,29 @@ impl Splitter {
         let max = self.bytes_max + MARK.len() + 1;
         let Some(end) = self.window.line_end(0, max)? else { return Ok(Some(self.too_long())) };
         // Joined files have a mark in the middle.
-        if self.window.text().starts_with(MARK) {
-            self.window.take_in_line(MARK.len());
+        let marks = self.window.text().chunks(MARK.len()).take_while(|chunk| *chunk == MARK).count();
+        if marks > 0 {
+            self.window.take_in_line(marks * MARK.len());
             return Ok(None);
         }
         if self.form == Form::Unknown {
-            self.form = recognise(&mut self.window, end, max)?;
+            let form = recognise(&mut self.window, end, max)?;
+            let line = &self.window.text()[..end];
+            let (indent, first) = first_token(line);
+            if form == Form::Unknown {
+                self.has_met_text |= first.is_some_and(|byte| byte != b'\r') && !is_one_value(line);
+            } else if self.has_met_text && indent > 0 {
+                let outermost = outermost_indent(&mut self.window, end, indent, max)?;
+                if outermost < indent || form == Form::Indented {
+                    self.array = (outermost > 0).then_some(Needed::ElementOrEnd);
+                    (self.form, self.indent, self.is_in_damage) =
+                        (Form::Indented, Some(outermost), outermost < indent);
+                    self.is_nested = self.is_in_damage;
+                    let nested = || Part::Bad(Bad::new("it is a part of a value whose beginning is missing"));
+                    return Ok(self.is_in_damage.then(nested));
+                }
+            }
+            self.form = form;
         }
         let text = self.window.text();
         let line = text[..end].strip_suffix(b"\r").unwrap_or(&text[..end]);
@@ -122,12 +160,20 @@ impl Splitter {
         while matches!(self.window.text(), [] | [0xef] | [0xef, 0xbb]) && self.window.read()? {}
         let text = self.window.text();
         let Some(&byte) = text.first() else {
-            let open =
-                self.array.take().map(|_| Bad::new("the input ends inside an array; it may be incomplete"));
+            let open = self
+                .array
+                .take()
+                .map(|_| Bad::without_text("the input ends inside an array; it may be incomplete"));
             return Ok(Some(open.map_or(Part::End, Part::Bad)));
         };
         if text.starts_with(MARK) || b" \t\r\n".contains(&byte) {
             return Ok(self.skip_space());
+        }
+        if byte == b']' && self.array.is_some() && self.spaces.1 {
+            let end = self.window.line_end(0, CHECKED_BYTES)?.unwrap_or(CHECKED_BYTES);
+            if matches!(self.window.text()[1..end].trim_ascii(), [b',' | b']' | b'}', ..]) {
+                return Ok(Some(self.invalid(0, "the end of a value whose beginning is missing")));
+            }
         }
         self.array = match (self.array, byte) {
             (Some(Needed::ElementOrEnd | Needed::CommaOrEnd), b']') => None,
@@ -140,13 +186,8 @@ impl Splitter {
             }
             (Some(Needed::CommaOrEnd), _) => return Ok(Some(self.invalid(0, "expected `,` or `]`"))),
             (None, b'[') => {
-                if !self.splits_arrays {
-                    let Some(end) = self.window.line_end(0, self.bytes_max)? else {
-                        return Ok(Some(self.too_long()));
-                    };
-                    if scan(&self.window.text()[..end]) != Scan::Unfinished {
-                        return self.value().map(Some);
-                    }
+                if !self.splits_arrays && !self.continues_after_line()? {
+                    return self.value().map(Some);
                 }
                 Some(Needed::ElementOrEnd)
             }
@@ -156,6 +197,19 @@ impl Splitter {
         self.window.take_in_line(1);
         self.spaces = (0, false);
         Ok(None)
+    }
+
+    /// Whether the value is unfinished at the end of its line. Reads little more than the value.
+    fn continues_after_line(&mut self) -> io::Result<bool> {
+        let mut len = CHECKED_BYTES;
+        loop {
+            let end = self.window.line_end(0, len)?;
+            let is_unfinished = scan(&self.window.text()[..end.unwrap_or(len)]) == Scan::Unfinished;
+            if end.is_some() || !is_unfinished || len > self.bytes_max {
+                return Ok(is_unfinished && end.is_some());
+            }
+            len *= 2;
+        }
     }
 
     fn skip_space(&mut self) -> Option<Part> {
@@ -173,8 +227,10 @@ impl Splitter {
         if self.spaces.1 {
             self.indent.get_or_insert(self.spaces.0);
         }
+        let mut wanted = if self.is_wary { CHECKED_BYTES } else { usize::MAX };
         let len = loop {
-            let (text, has_ended) = (self.window.text(), self.window.has_ended);
+            let all = self.window.text();
+            let (text, has_ended) = (all.get(..wanted).unwrap_or(all), self.window.has_ended);
             match scan(text) {
                 Scan::Whole(len) if len > self.bytes_max => return Ok(self.too_long()),
                 Scan::Whole(len) if matches!(text[0], b'{' | b'[') => break len,
@@ -182,24 +238,64 @@ impl Splitter {
                 Scan::Whole(len) => match text[len..].iter().position(|byte| !b" \t\r".contains(byte)) {
                     Some(next) if self.array.is_some() || text[len + next] == b'\n' => break len,
                     Some(next) => return Ok(self.invalid(len + next, "trailing characters")),
+                    None if text.len() < all.len() => {}
                     None if has_ended && (self.array.is_none() || text[0] == b'"') => break len,
                     None => {}
                 },
                 Scan::Invalid(at, cause) => return Ok(self.invalid(at, &cause)),
+                Scan::Unfinished if self.is_wary && self.has_next_value(text) => {
+                    return Ok(self.invalid(0, "the next value begins inside the one"));
+                }
                 Scan::Unfinished => {}
             }
             if text.len() > self.bytes_max {
                 return Ok(self.too_long());
+            }
+            if text.len() < all.len() {
+                wanted *= 2;
+                continue;
             }
             if has_ended {
                 return Ok(self.invalid(text.trim_ascii_end().len(), "the input ends inside the value"));
             }
             self.window.double(self.bytes_max)?;
         };
+        let is_object = self.window.text()[0] == b'{';
+        let is_doubted = match self.array {
+            Some(_) => self.has_objects && !is_object || self.salvages && self.spaces.1,
+            None => self.salvages,
+        };
+        if is_doubted && let Some((at, cause)) = self.fault_after(len)? {
+            return Ok(self.invalid(at, &cause));
+        }
+        self.has_objects |= is_object;
         self.notice_flat(len);
         (self.array, self.spaces) = (self.array.and(Some(Needed::CommaOrEnd)), (0, false));
         let value = self.window.take(len);
         Ok(Part::Value(self.window.on_one_line(value)))
+    }
+
+    /// Whether a later line of the text begins like a value of the input, or like the end of its array.
+    fn has_next_value(&self, text: &[u8]) -> bool {
+        let mut lines = memchr::memchr_iter(b'\n', text).map(|feed| first_token(&text[feed + 1..]));
+        lines.any(|(indent, first)| {
+            indent <= self.indent.unwrap_or(0) && matches!(first, Some(b'{' | b'[' | b']'))
+        })
+    }
+
+    /// Checks the rest of the line after a value. A message or the end of a torn record can begin with one.
+    fn fault_after(&mut self, len: usize) -> io::Result<Option<(usize, String)>> {
+        let before: &[u8] = if self.array.is_some() { b"[0 " } else { b"[]" };
+        let end = self.window.line_end(len, len + CHECKED_BYTES)?.unwrap_or(len + CHECKED_BYTES);
+        let rest = [before, &self.window.text()[len..end]].concat();
+        let fault = match scan(&rest) {
+            Scan::Invalid(at, cause) => Some((at, cause)),
+            Scan::Whole(at) if !matches!(rest[at..].trim_ascii(), [] | [b'[' | b'{', ..]) => {
+                Some((at, "trailing characters".into()))
+            }
+            _ => None,
+        };
+        Ok(fault.map(|(at, cause)| (len + at.saturating_sub(before.len()), cause)))
     }
 
     /// Checks whether the second line of the value in the first `len` bytes is a member without indentation.
@@ -212,7 +308,7 @@ impl Splitter {
 
     fn wrong_separator(&mut self, cause: &str) -> Part {
         self.array = Some(Needed::ElementOrEnd);
-        Part::Bad(Bad::new(cause))
+        Part::Bad(Bad::without_text(cause))
     }
 
     fn invalid(&mut self, at: usize, cause: &str) -> Part {
@@ -221,13 +317,13 @@ impl Splitter {
         let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |feed| feed + 1);
         let end = memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |feed| at + feed);
         let shown = excerpt(&text[start..end], at - start);
-        self.is_in_damage = true;
+        (self.is_in_damage, self.searched) = (true, at);
         Part::Bad(Bad::new(format!("not valid JSON: {cause} in line {line}, at {shown}")))
     }
 
     fn too_long(&mut self) -> Part {
         let is_array = self.array.is_none() && self.window.text().trim_ascii_start().starts_with(b"[");
-        self.is_in_damage = true;
+        (self.is_in_damage, self.searched) = (true, self.bytes_max);
         Part::Bad(Bad::too_long(self.bytes_max, is_array))
     }
 
@@ -272,13 +368,8 @@ impl Splitter {
             }
         };
         (self.is_in_damage, self.spaces) = (false, (0, true));
+        self.is_wary |= self.searched > len + 16 * CHECKED_BYTES;
         self.array = self.array.and(Some(Needed::ElementOrEnd));
         Ok(Part::Damaged { len, is_cut: false })
     }
-}
-
-/// Returns the indentation of a line, and its first other byte.
-fn first_token(line: &[u8]) -> (usize, Option<u8>) {
-    let indent = line.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
-    (indent, line.get(indent).copied())
 }

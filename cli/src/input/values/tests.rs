@@ -74,6 +74,43 @@ fn invalid_indented_json_gives_no_fragments() {
 }
 
 #[test]
+fn text_that_has_lost_its_beginning_gives_no_fragments() {
+    let records: Vec<_> = (0..3).map(|id| json!({"id": id, "items": [{"a": 1}, {"a": 2}]})).collect();
+    let wanted: Vec<_> = records[1..].iter().map(Value::to_string).collect();
+    for text in [format!("{:#}", json!(records)), records.iter().map(|it| format!("{it:#}\n")).collect()] {
+        for cut in text.find("id").unwrap()..text.find("items").unwrap() + 5 {
+            assert_eq!(salvaged(&text.as_bytes()[cut..], 4_000).0, wanted, "{}", &text[cut..]);
+        }
+    }
+    let record = r#"{"id":2,"user":{"id":77},"tags":["a","b"]}"#;
+    for cut in 1..record.len() {
+        let text = format!("[\n{{\"id\":1}},\n{},\n{{\"id\":3}}\n]\n", &record[cut..]);
+        assert_eq!(salvaged(text.as_bytes(), 4_000).0, [r#"{"id":1}"#, r#"{"id":3}"#], "{text}");
+    }
+}
+
+#[test]
+fn messages_around_indented_records_are_not_salvaged() {
+    let input = "[1234] started\n{\n \"a\": 1\n}\n[5] up\n{\n \"a\": 2\n}\n{\"retry\":3} is not a function\n{\n \"a\": 3\n}";
+    assert_eq!(salvaged(input.as_bytes(), 100).0, [r#"{"a":1}"#, r#"{"a":2}"#, r#"{"a":3}"#]);
+    assert_eq!(parts("[\n{\"a\":NaN},\n{\"a\":2},\n{\"a\":3}\n]", PLAIN), r#"2! 3={"a":2} 4={"a":3}"#);
+}
+
+/// A search of the whole rest for each part would take hours.
+#[test]
+fn many_unfinished_or_short_values_are_read_soon() {
+    for part in ["{\"a\":[\n", "{\"a\":1}{\"a\":[\n", "[\n", "[1]", "\u{feff}"] {
+        let input = format!("{{\n \"a\": 1\n}}\n{}", part.repeat(20_000));
+        for flags in [PLAIN, SALVAGE] {
+            assert_eq!(
+                read(input.as_bytes(), 1 << 16, 1 << 24, flags)[0],
+                Found::Value(1, br#"{"a":1}"#.into())
+            );
+        }
+    }
+}
+
+#[test]
 fn the_limit_applies_to_each_decoded_value() {
     let (long, spaces) = ("x".repeat(99), " ".repeat(300));
     assert_eq!(parts(gzip(format!("\"{long}\"\n1").as_bytes()), PLAIN), "1! 2=1");

@@ -111,8 +111,9 @@ impl Window {
     pub(super) fn line_end(&mut self, mut from: usize, max: usize) -> io::Result<Option<usize>> {
         loop {
             let text = self.text();
-            if let Some(feed) = memchr::memchr(b'\n', &text[from..]) {
-                return Ok(Some(from + feed).filter(|end| *end <= max));
+            let allowed = text.get(from..text.len().min(max + 1)).unwrap_or_default();
+            if let Some(feed) = memchr::memchr(b'\n', allowed) {
+                return Ok(Some(from + feed));
             }
             from = text.len();
             if from > max {
