@@ -230,10 +230,10 @@ impl Subscription {
         view.first_match(&self.filter, from, view.durable_end()).map(|place| place.seq)
     }
 
-    /// Returns whether the subscriber may acknowledge `sequence`: a delivered event, or the end of a reported
-    /// gap.
+    /// Returns whether the subscriber may acknowledge `sequence`: a delivered or acknowledged event, or the end of
+    /// a reported gap.
     pub(super) fn may_acknowledge(&self, sequence: Seq) -> bool {
-        sequence <= self.delivered || self.reported_end() == Some(sequence)
+        sequence <= self.delivered.max(self.acknowledged) || self.reported_end() == Some(sequence)
     }
 
     /// Returns whether the subscription has a gap that was not reported on the current connection.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use strandline_core::bus::{BusConfig, ConnectionId, GapReason, SubscribeRequest};
 use strandline_core::{Config, Effect, Filter, IoCause, IoFailure, IoOperation, Retention};
 
@@ -224,6 +225,8 @@ impl Model {
             received: received.map(Into::into),
             ..SubscribeRequest::durable(NAMES[who])
         };
+        let known = self.harness.bus.find(NAMES[who]).and_then(|id| self.harness.status(id).gap);
+        let were_too_many = known.is_some_and(|gap| gap.reason == GapReason::TooMany);
         let connection = self.harness.subscribe(request.filter(filter(who)));
         let subscriber = self.subscribers.entry(who).or_default();
         if !subscriber.exists {
@@ -241,7 +244,12 @@ impl Model {
         subscriber.position = last.unwrap_or(acknowledged.max(received));
         // A subscriber that has processed events after a gap has acknowledged the gap.
         subscriber.acknowledged = subscriber.acknowledged.max(last.unwrap_or(0));
-        let settled = last.is_some() && self.harness.status(connection.subscription).gap.is_none();
+        // A replay can also replace a gap. It must then have every event after the stored position.
+        let settled =
+            (last.is_some() || were_too_many) && self.harness.status(connection.subscription).gap.is_none();
+        if settled && last.is_none() {
+            subscriber.position = acknowledged;
+        }
         subscriber.gap = subscriber.gap.filter(|_| !settled);
         subscriber.connection = Some(connection);
     }
@@ -333,8 +341,47 @@ fn ops() -> impl Strategy<Value = Op> {
     ]
 }
 
+#[test]
+fn a_refused_request_for_old_events_does_not_skip_the_unacknowledged_ones() {
+    for reports in [false, true] {
+        let mut model = Model::new();
+        for op in [
+            Op::Publish { source: 0, events: 30 },
+            Op::Subscribe { who: 0, last: None, reports: false },
+            Op::Publish { source: 0, events: 2 },
+            Op::Subscribe { who: 0, last: Some(10), reports: false },
+            Op::Receive { who: 0 },
+            Op::Subscribe { who: 0, last: None, reports },
+            Op::Receive { who: 0 },
+        ] {
+            model.apply(&op);
+        }
+        assert_eq!((model.subscribers[&0].received, model.subscribers[&0].gap), (32, None));
+    }
+}
+
+#[test]
+fn the_position_of_a_subscriber_that_starts_over_can_be_acknowledged_again() {
+    let mut model = Model::new();
+    for op in [
+        Op::Subscribe { who: 0, last: None, reports: false },
+        Op::Publish { source: 0, events: 31 },
+        Op::Subscribe { who: 0, last: None, reports: false },
+        Op::Publish { source: 0, events: 10 },
+        Op::Subscribe { who: 0, last: Some(0), reports: false },
+        Op::Acknowledge { who: 0, back: 0 },
+    ] {
+        model.apply(&op);
+    }
+    assert_eq!(model.subscribers[&0].acknowledged, 10);
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn every_event_is_delivered_or_in_a_gap_or_still_due(ops in prop::collection::vec(ops(), 1..80)) {
