@@ -2,6 +2,7 @@
 //! scan. After a successful opening, the next opening must find a sound journal.
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use strandline_core::{
     Config, EventDraft, EventFraming, Framing, RecordFraming, RecoveryError, SegmentId, Seq, Verdict,
     verdict::Diagnosis,
@@ -106,7 +107,12 @@ fn journal<F: Framing>(config: &Config, draft: F::Draft<'_>, commits: usize) -> 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 2_000,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn scan_and_recovery_agree_on_corrupt_records(

@@ -1,6 +1,7 @@
 //! Appended records are read back unchanged, for all sizes, limits and policies.
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use strandline_core::{Config, EventDraft, EventFraming, ReadUpTo, RecordFraming, Seq, SyncPolicy, Verdict};
 
 use crate::disk::{Disk, at, close, drain, idle, open, read_from, scan_all, small};
@@ -34,7 +35,12 @@ fn any_payloads() -> impl Strategy<Value = Vec<(Vec<u8>, bool)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 150,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn appended_records_are_read_back(config in any_config(), payloads in any_payloads(), clean: bool) {

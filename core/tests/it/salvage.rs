@@ -2,6 +2,7 @@
 //! the durable records.
 
 use proptest::prelude::{ProptestConfig, Strategy, any, prop, prop_oneof, proptest};
+use proptest::test_runner::RngSeed;
 use strandline_core::{
     Config, CorrectedBit, EventDraft, EventFraming, Framing, InvalidRange, RecordFraming, SalvageStep,
     SalvagedSegment, SegmentFile, SegmentId, SegmentSalvage, Seq, SyncPolicy,
@@ -251,7 +252,12 @@ fn a_file_that_becomes_shorter_ends_the_search() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 200,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn any_bytes_are_searched_to_their_end(

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use strandline_core::{
     Condition, Config, Cursor, CursorStep, EventDraft, EventFraming, Filter, Framing, IndexBuilder, IoCause,
     IoFailure, IoOperation, Journal, LOST_TYPE, ReadError, ReadRequest, ReadUpTo, SelectionCursor,
@@ -235,7 +236,11 @@ fn ops() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn a_selection_equals_a_plain_list_from_both_ends(

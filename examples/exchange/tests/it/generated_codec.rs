@@ -3,6 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
 use proptest::sample::Index;
+use proptest::test_runner::RngSeed;
 use strandline_core::sbe::SbeError;
 use strandline_ergo as ergo;
 use strandline_exchange::{
@@ -242,7 +243,12 @@ fn compare_decoding(bytes: &[u8]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 1_000,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn every_command_matches_the_generated_codec(mut material in material()) {

@@ -3,6 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, Strategy, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::sample::Index;
+use proptest::test_runner::RngSeed;
 use strandline_exchange::{Command, Event, ExchangeSetup, Halt, Instrument};
 
 use crate::material::{LONGEST, command, event, material, setup};
@@ -10,7 +11,12 @@ use crate::material::{LONGEST, command, event, material, setup};
 const HEADER: usize = 8;
 
 fn config() -> ProptestConfig {
-    ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() }
+    ProptestConfig {
+        cases: 1_000,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 /// Generates random bytes, random bytes after a valid header, and messages with a few changed bytes.

@@ -1,6 +1,7 @@
 //! Matching of orders, and refused commands.
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use strandline_core::{Engine, Events, Seq};
 use strandline_exchange::{
     CancelOrder, Command, Event, Exchange, ExchangeSetup, ModifyOrder, OrderKind, PlaceOrder, SetupError,
@@ -265,7 +266,12 @@ fn any_command() -> impl Strategy<Value = Command<'static>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 400,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn the_exchange_matches_the_model(commands in prop::collection::vec(any_command(), 1..80)) {
