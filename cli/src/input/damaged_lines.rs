@@ -135,7 +135,7 @@ impl Salvager {
         let (mut spans, mut unread) = (Vec::new(), 0);
         for record in records.into_iter().map(Some).chain([None]) {
             let range = trimmed(text, unread..record.as_ref().map_or(text.len(), |record| record.start));
-            let is_separator = around.is_in_array && text[range.clone()] == *b",";
+            let is_separator = around.is_in_array && matches!(text[range.clone()], [b',' | b']']);
             spans.extend((!range.is_empty() && !is_separator).then_some(Span { range, is_record: false }));
             unread = record.as_ref().map_or(text.len(), |record| record.end);
             spans.extend(record.map(|range| Span { range, is_record: true }));

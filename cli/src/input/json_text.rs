@@ -32,6 +32,40 @@ pub(crate) fn scan(text: &[u8]) -> Scan {
     }
 }
 
+/// Works like [`scan`], but checks only the structure. So it finds the end of a value that has a word such as `NaN`,
+/// a wrong escape, or a comma before a closing bracket. It does not accept a torn value.
+pub(crate) fn outline(text: &[u8]) -> Scan {
+    let is_in_word = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+-._".contains(byte);
+    let (mut closers, mut last, mut at) = (Vec::new(), b':', 0);
+    while let Some(&byte) = text.get(at) {
+        let needs_value = b"{[,:".contains(&last);
+        let end = match byte {
+            b' ' | b'\t' | b'\r' | b'\n' => {
+                at += 1;
+                continue;
+            }
+            b'{' | b'[' if needs_value && (last == b':' || closers.last() == Some(&b']')) => {
+                closers.push(if byte == b'{' { b'}' } else { b']' });
+                Some(at + 1)
+            }
+            b'}' | b']' => (last != b':' && closers.pop() == Some(byte)).then_some(at + 1),
+            b':' if closers.last() != Some(&b'}') => None,
+            b',' | b':' => (!needs_value).then_some(at + 1),
+            _ if !needs_value => None,
+            b'"' => {
+                Some(string_end(text, at)).filter(|end| memchr::memchr2(b'\n', 0, &text[at..*end]).is_none())
+            }
+            _ => Some(at + text[at..].iter().take_while(is_in_word).count()).filter(|end| *end > at),
+        };
+        let Some(end) = end else { return Scan::Invalid(at, String::new()) };
+        if closers.is_empty() && (end < text.len() || b"}]".contains(&byte)) {
+            return Scan::Whole(end);
+        }
+        (last, at) = (byte, end);
+    }
+    Scan::Unfinished
+}
+
 /// Whether the text is one value, perhaps with white space around it.
 pub(crate) fn is_one_value(text: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(text).is_ok()

@@ -152,10 +152,33 @@ fn skipping_reports_the_lines_of_an_indented_value_and_a_start_past_the_end() {
     assert_eq!((ran.code, &*stored), (1, "{\"a\":3}\n"));
     assert!(ran.err.contains("line 1 was not recorded") && ran.err.contains("ends with line 6"), "{ran:?}");
     let (ran, stored) = store("record", &["--skip-bad", "--split-arrays"], b"[1,x,3]\n[4]");
-    assert!(stored == "1\n4\n" && ran.err.contains("ends with line 1"), "{ran:?}");
+    assert!(stored == "1\n3\n4\n" && ran.err.contains("value 2 in line 1 was not"), "{ran:?}");
     let (ran, stored) = store("record", &["--skip-bad"], b"[\n {}\n {}\n]");
     assert!(ran.code == 1 && stored == "{}\n{}\n" && !ran.err.contains("not recorded"), "{ran:?}");
     assert!(store("record", &["--from-line", "8"], input).0.err.contains("nothing from line 8 on"));
+}
+
+#[test]
+fn a_start_after_damaged_text_skips_nothing_silently() {
+    let after_word = b"[\n{\"a\":1},\n{\"a\":NaN}, {\"a\":3},\n{\"a\":4}\n]\n";
+    let after_tear = b"[\n{\"a\":1},\n{\"a{\"a\":3},\n{\"a\":4}\n]\n";
+    for command in ["record", "import", "pub"] {
+        let (ran, stored) = store(command, &["--from-line", "3:2"], after_word);
+        assert_eq!((ran.code, stored.matches("\"a\"").count()), (0, 2), "{ran:?}");
+        let (ran, stored) = store(command, &["--from-line", "3:2"], after_tear);
+        assert!(ran.code == 1 && stored.is_empty() && ran.err.contains("from line 3 to line 3"), "{ran:?}");
+        let (ran, stored) = store(command, &["--from-line", "4"], after_tear);
+        assert_eq!((ran.code, stored.lines().count()), (0, 1), "{ran:?}");
+    }
+    let place = Place::new();
+    let salvage = place.sibling("rest").display().to_string();
+    for (command, flags) in [("record", &["--skip-bad"][..]), ("import", &["--salvage", &salvage])] {
+        for input in [&after_word[..], after_tear] {
+            let stored = store(command, &[flags, &["--from-line", "3:2"]].concat(), input).1;
+            assert_eq!(stored, "{\"a\":3}\n{\"a\":4}\n", "{command}");
+            let _ = fs::remove_file(&salvage);
+        }
+    }
 }
 
 #[test]

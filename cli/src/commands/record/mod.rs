@@ -112,7 +112,11 @@ impl Settings {
             )));
         }
         // A moving line would disturb printed numbers.
-        let input = Input::check(&flags.input, Options::OF_PAYLOADS, !flags.ack)?;
+        let input = Input::check(
+            &flags.input,
+            Options { skips: flags.skip_bad, ..Options::OF_PAYLOADS },
+            !flags.ack,
+        )?;
         let Flags { event_type, source, domain, skip_bad, lock, .. } = flags;
         let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
         let config = Config {

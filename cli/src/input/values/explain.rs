@@ -34,6 +34,13 @@ impl Bad {
         Self { has_remedy: true, ..Self::new(message) }
     }
 
+    /// Creates the reason for damaged text that begins before `--from-line`, and may hide values after it.
+    pub(super) fn around_start(first: u64, last: u64) -> Self {
+        Self::new(format!(
+            "--from-line points into damaged text from line {first} to line {last}, whose values cannot be counted"
+        ))
+    }
+
     pub(super) fn too_long(bytes_max: usize, is_array: bool) -> Self {
         let message = format!("longer than {bytes_max} bytes ({} MiB)", bytes_max >> 20);
         let bad = match is_array {

@@ -45,7 +45,7 @@ pub fn read(
     [splits_arrays, salvages]: [bool; 2],
 ) -> Vec<Found> {
     let input = Box::new(Slow { input: Cursor::new(input.into()), piece_bytes, has_paused: false });
-    let mut reader = match Reader::new(input, Options { bytes_max, splits_arrays, salvages }) {
+    let mut reader = match Reader::new(input, Options { bytes_max, splits_arrays, salvages, skips: true }) {
         Ok(reader) => reader,
         Err(error) => return vec![Found::Failure(error.to_string())],
     };
@@ -57,7 +57,7 @@ pub fn read(
             Ok(Some((_, Item::Unreadable { text, .. }))) => {
                 found.push(Found::Unreadable(reader.text(text).into()));
             }
-            Ok(Some((_, Item::SkippedThrough(_)))) => {}
+            Ok(Some((_, Item::SkippedThrough { .. }))) => {}
             Ok(None) => return found,
             Err(error) if is_pause(&error) => {}
             Err(error) => return [found, vec![Found::Failure(error.to_string())]].concat(),

@@ -111,8 +111,8 @@ pub(crate) struct Input {
     count: u64,
     /// Whether one of them was not skipped.
     has_started: bool,
-    /// Whether the first value was an array, and whether the user has got the hint for that.
-    array: (bool, bool),
+    begins_with_array: bool,
+    has_hinted: bool,
     has_paused: bool,
 }
 
@@ -157,7 +157,8 @@ impl Input {
             progress: Arc::new(Progress::of_reading(total, shows_progress && !is_typed)),
             count: 0,
             has_started: false,
-            array: (false, false),
+            begins_with_array: false,
+            has_hinted: false,
             has_paused: true,
         })
     }
@@ -189,10 +190,16 @@ impl Input {
                 Ok(Some((position, item))) => {
                     (self.has_paused, self.count) = (false, self.count + 1);
                     match item {
-                        _ if position < self.place.position => {}
-                        Item::SkippedThrough(last) => {
-                            warn(format_args!("the text that was left out ends with line {last}"));
+                        Item::SkippedThrough { line, may_have_values } => {
+                            let start = self.place.position;
+                            if position < start && start.line <= line && may_have_values {
+                                break (start, Item::Bad(Bad::around_start(position.line, line)));
+                            }
+                            if position >= start && (line > position.line || may_have_values) {
+                                warn(format_args!("the text that was left out ends with line {line}"));
+                            }
                         }
+                        _ if position < self.place.position => {}
                         item => break (position, item),
                     }
                 }
@@ -213,7 +220,7 @@ impl Input {
             Item::Value(text) => Step::Value { place, text: reader.text(text), is_first },
             Item::Bad(bad) => Step::Bad(place, bad),
             Item::Unreadable { text, is_cut } => Step::Unreadable { place, text: reader.text(text), is_cut },
-            Item::SkippedThrough(_) => unreachable!("the loop reports it"),
+            Item::SkippedThrough { .. } => unreachable!("the loop reports it"),
         })
     }
 
@@ -222,12 +229,12 @@ impl Input {
         let raw = Raw::open(path_of(&self.place), Arc::clone(&self.progress));
         let reader = raw.and_then(|raw| Reader::new(Box::new(raw), self.options));
         self.reader = Some(reader.map_err(|error| Halt { place: self.place, error })?);
-        (self.count, self.has_started, self.array.0) = (0, false, false);
+        (self.count, self.has_started, self.begins_with_array) = (0, false, false);
         Ok(())
     }
 
     fn close(&mut self) {
-        if self.array.0 && self.count == 1 {
+        if self.begins_with_array && self.count == 1 {
             self.hint_at_splitting();
         }
         if !self.has_started && self.place.position > Position::FIRST {
@@ -240,14 +247,15 @@ impl Input {
     fn notice_array(&mut self, text: std::ops::Range<usize>) {
         let Some(reader) = self.reader.as_ref().filter(|reader| reader.has_lines()) else { return };
         let text = reader.text(text).trim_ascii();
-        self.array.0 = text.starts_with(b"[") && has_content(text) && super::json_text::is_one_value(text);
-        if self.array.0 && text[1..].trim_ascii_start().starts_with(b"{") {
+        self.begins_with_array =
+            text.starts_with(b"[") && has_content(text) && super::json_text::is_one_value(text);
+        if self.begins_with_array && text[1..].trim_ascii_start().starts_with(b"{") {
             self.hint_at_splitting();
         }
     }
 
     fn hint_at_splitting(&mut self) {
-        if !std::mem::replace(&mut self.array.1, true) {
+        if !std::mem::replace(&mut self.has_hinted, true) {
             warn(
                 "an array on one line is one event; to make each of its elements an event, use --split-arrays",
             );

@@ -7,7 +7,7 @@ use std::ops::Range;
 use strandline_core::PAYLOAD_BYTES_MAX;
 
 use super::decode::{Bytes, decode};
-use super::explain::Bad;
+use super::explain::{Bad, excerpt};
 use super::form::Form;
 use super::place::Position;
 use super::splitter::{Part, Splitter};
@@ -21,12 +21,14 @@ pub(crate) struct Options {
     pub(crate) splits_arrays: bool,
     /// Whether to search damaged text for records, and to return the rest.
     pub(crate) salvages: bool,
+    /// Whether to search damaged indented JSON for records, and to report the rest as invalid.
+    pub(crate) skips: bool,
 }
 
 impl Options {
     /// The settings for values that are payloads themselves.
     pub(crate) const OF_PAYLOADS: Self =
-        Self { bytes_max: PAYLOAD_BYTES_MAX, splits_arrays: false, salvages: false };
+        Self { bytes_max: PAYLOAD_BYTES_MAX, splits_arrays: false, salvages: false, skips: false };
 }
 
 /// A part of an input. [`Reader::text`] returns the text of a range.
@@ -35,8 +37,11 @@ pub(crate) enum Item {
     /// A line or a value that should be an event.
     Value(Range<usize>),
     Bad(Bad),
-    /// The text of the last [`Item::Bad`] has ended with this line, perhaps after other values.
-    SkippedThrough(u64),
+    /// The text of the last [`Item::Bad`] has ended with this line.
+    SkippedThrough {
+        line: u64,
+        may_have_values: bool,
+    },
     /// Text without a record, from a salvage. If it is cut, the next such item continues it.
     Unreadable {
         text: Range<usize>,
@@ -48,12 +53,16 @@ pub(crate) struct Reader {
     splitter: Splitter,
     layers: Vec<&'static str>,
     salvager: Option<Salvager>,
-    /// The items that a salvage has found, with their lines.
+    returns_rest: bool,
+    /// Whether the text of the last [`Item::Bad`] comes next. It has the same position, so that the values after it
+    /// have the same numbers with and without a salvage.
+    is_reported: bool,
+    /// The items that a search has found, with their lines.
     found: VecDeque<(u64, Item)>,
     /// The position of the last item.
     last: Position,
-    /// Whether the last damaged text was cut.
-    is_cut: bool,
+    /// The text before the next damaged text.
+    after: After,
     /// The error that follows the found items.
     failure: Option<io::Error>,
     /// The position of the text that this error has cut. A complete copy of the input has a value there.
@@ -67,10 +76,12 @@ impl Reader {
         Ok(Self {
             splitter: Splitter::new(text, options),
             layers,
-            salvager: options.salvages.then(Salvager::default),
+            salvager: (options.salvages || options.skips).then(Salvager::default),
+            returns_rest: options.salvages,
+            is_reported: false,
             found: VecDeque::new(),
             last: Position { line: 1, value: 0 },
-            is_cut: false,
+            after: After::Boundary,
             failure: None,
             cut_at: None,
         })
@@ -111,14 +122,15 @@ impl Reader {
             let part = match self.splitter.next() {
                 Ok(part) => part,
                 // Invalid data ends the input for good, so the text before it cannot be read again.
-                Err(error) if error.kind() == io::ErrorKind::InvalidData && self.salvager.is_some() => {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData && self.returns_rest => {
                     self.failure = Some(error);
                     Part::Damaged { len: self.splitter.window.text().len(), is_cut: false }
                 }
                 Err(error) => return Err(error),
             };
             let line = self.splitter.line;
-            match (part, &mut self.salvager) {
+            let searches = self.returns_rest || !self.has_lines();
+            match (part, self.salvager.as_mut().filter(|_| searches)) {
                 (Part::End, _) => return Ok(None),
                 (Part::Line(text) | Part::Value(text), None) => break (line, Item::Value(text)),
                 (Part::Value(text), Some(salvager)) => {
@@ -130,19 +142,39 @@ impl Reader {
                     self.queue(text, &spans, false);
                 }
                 // The search shows whether such text has anything but records and NUL bytes.
-                (Part::Bad(bad), Some(_)) if bad.is_too_long && !bad.has_remedy => {}
+                (Part::Bad(bad), _) if self.returns_rest && bad.is_too_long && !bad.has_remedy => {}
                 (Part::Bad(bad), _) => break (line, Item::Bad(bad)),
+                (Part::Invalid(text), _) if self.returns_rest => {
+                    break (line, Item::Unreadable { text, is_cut: false });
+                }
+                (Part::Invalid(_), _) => {
+                    break (
+                        line,
+                        Item::SkippedThrough { line: self.splitter.window.line, may_have_values: false },
+                    );
+                }
                 (Part::Damaged { len, is_cut }, Some(_)) => self.salvage(len, is_cut, is_in_array),
                 (Part::Damaged { len, is_cut }, None) => {
                     let text = self.splitter.window.take(len);
                     let last = self.splitter.window.line - u64::from(self.text(text).ends_with(b"\n"));
-                    if !is_cut && (last > self.last.line || is_in_array) {
-                        return Ok(Some((self.last, Item::SkippedThrough(last))));
+                    if !is_cut {
+                        break (
+                            line,
+                            Item::SkippedThrough { line: last, may_have_values: !self.has_lines() },
+                        );
                     }
                 }
             }
         };
-        self.last = self.next_in(line);
+        let is_rest = matches!(item, Item::SkippedThrough { .. } | Item::Unreadable { .. });
+        if !(is_rest && self.is_reported) {
+            self.last = self.next_in(line);
+        }
+        self.is_reported = match &item {
+            Item::Bad(bad) => bad.has_text,
+            Item::Unreadable { is_cut, .. } => *is_cut,
+            Item::Value(_) | Item::SkippedThrough { .. } => false,
+        };
         if self.failure.is_some() && self.found.is_empty() && matches!(item, Item::Unreadable { .. }) {
             self.cut_at = Some(self.last);
         }
@@ -151,8 +183,7 @@ impl Reader {
 
     fn salvage(&mut self, mut len: usize, is_cut: bool, is_in_array: bool) {
         let Some(salvager) = &mut self.salvager else { return };
-        let after = if self.is_cut { After::Tear } else { After::Boundary };
-        let after = if std::mem::take(&mut self.splitter.is_nested) { After::Anything } else { after };
+        let after = if std::mem::take(&mut self.splitter.is_nested) { After::Anything } else { self.after };
         let around = Surroundings { after, is_in_array };
         let mut spans = salvager.search(&self.splitter.window.text()[..len], around);
         // A record may begin before the cut, so the second half of the last piece is searched again.
@@ -161,7 +192,11 @@ impl Reader {
             last.range.end = last.range.end.min(len);
         }
         spans.retain(|span| !span.range.is_empty());
-        self.is_cut = is_cut;
+        self.after = match spans.last() {
+            _ if !is_cut => After::Boundary,
+            Some(last) if !last.is_record && last.range.end == len => After::Anything,
+            _ => After::Tear,
+        };
         self.splitter.line = self.splitter.window.line;
         let text = self.splitter.window.take(len);
         self.queue(text, &spans, is_cut);
@@ -169,17 +204,28 @@ impl Reader {
 
     fn queue(&mut self, text: Range<usize>, spans: &[Span], is_cut: bool) {
         let (mut line, mut counted) = (self.splitter.line, text.start);
+        let mut is_reported = self.is_reported;
         for Span { range, is_record } in spans {
             let range = text.start + range.start..text.start + range.end;
             let first_line =
                 line + memchr::memchr_iter(b'\n', self.text(counted..range.start)).count() as u64;
             line = first_line + memchr::memchr_iter(b'\n', self.text(range.clone())).count() as u64;
             counted = range.end;
-            let item = match is_record {
-                true => Item::Value(self.splitter.window.on_one_line(range)),
-                false => Item::Unreadable { is_cut: is_cut && range.end == text.end, text: range },
-            };
-            self.found.push_back((first_line, item));
+            let is_cut = is_cut && range.end == text.end;
+            if *is_record {
+                self.found.push_back((first_line, Item::Value(self.splitter.window.on_one_line(range))));
+            } else if self.returns_rest {
+                self.found.push_back((first_line, Item::Unreadable { text: range, is_cut }));
+            } else {
+                if !is_reported {
+                    let bad = Bad::new(format!("not a whole value: {}", excerpt(self.text(range), 0)));
+                    self.found.push_back((first_line, Item::Bad(bad)));
+                }
+                self.found.extend(
+                    (!is_cut).then_some((line, Item::SkippedThrough { line, may_have_values: true })),
+                );
+            }
+            is_reported = false;
         }
     }
 }

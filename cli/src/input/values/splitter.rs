@@ -8,7 +8,7 @@ use super::explain::{Bad, excerpt};
 use super::form::{Form, first_token, outermost_indent, recognise};
 use super::reader::Options;
 use super::window::Window;
-use crate::input::json_text::{MARK, Scan, is_one_value, scan};
+use crate::input::json_text::{MARK, Scan, is_one_value, outline, scan};
 
 /// The maximum number of bytes to check after a doubtful element.
 const CHECKED_BYTES: usize = 256;
@@ -20,8 +20,10 @@ pub(super) enum Part {
     Line(Range<usize>),
     /// Valid JSON, on one line.
     Value(Range<usize>),
-    /// Invalid or too long text begins here. It follows as [`Part::Damaged`], unless only a separator is wrong.
+    /// Invalid or too long text begins here. It follows as the next part, unless only a separator is wrong.
     Bad(Bad),
+    /// The text of the last [`Part::Bad`], if it is certain to be one value.
+    Invalid(Range<usize>),
     /// The window begins with this number of bytes of damaged text. The caller takes them. If the text is cut, more
     /// follows, and the caller may take fewer.
     Damaged {
@@ -39,6 +41,27 @@ enum Needed {
     Element,
 }
 
+/// The text that an error was reported for, and that is not taken yet.
+#[derive(Clone, Copy)]
+enum Damage {
+    /// One value of this length.
+    Value(usize),
+    /// Text with an unknown end. A search for that end has read this number of bytes.
+    Open { searched: usize },
+}
+
+/// The white space before the window, in the same line.
+#[derive(Clone, Copy)]
+struct Spaces {
+    count: usize,
+    begins_line: bool,
+}
+
+impl Spaces {
+    const NEW_LINE: Self = Self { count: 0, begins_line: true };
+    const AFTER_TOKEN: Self = Self { count: 0, begins_line: false };
+}
+
 pub(super) struct Splitter {
     pub(super) window: Window,
     pub(super) form: Form,
@@ -51,24 +74,21 @@ pub(super) struct Splitter {
     has_objects: bool,
     /// The line in which the last part begins.
     pub(super) line: u64,
-    /// The number of spaces before the window, and whether the line has nothing else before it.
-    spaces: (usize, bool),
+    spaces: Spaces,
     /// The indentation of the values, if they begin their lines. The next one is found by it after damaged text.
     indent: Option<usize>,
     /// Whether members are not indented, so that a nested object can look like the next value.
     is_flat: bool,
-    is_in_damage: bool,
+    damage: Option<Damage>,
     /// Whether the damaged text begins inside a value.
     pub(super) is_nested: bool,
-    /// The number of bytes that the search for the end of the damaged value has read.
-    searched: usize,
-    /// Whether such a search has run far into later values. Later searches then stop at the next value, because
-    /// each could read the whole input again.
+    /// Whether the search for the end of a damaged value has run far into later values. Later searches then stop at
+    /// the next value, because each could read the whole input again.
     is_wary: bool,
 }
 
 impl Splitter {
-    pub(super) fn new(input: Bytes, Options { bytes_max, splits_arrays, salvages }: Options) -> Self {
+    pub(super) fn new(input: Bytes, Options { bytes_max, splits_arrays, salvages, .. }: Options) -> Self {
         Self {
             window: Window::new(input),
             form: if splits_arrays { Form::Indented } else { Form::Unknown },
@@ -79,12 +99,11 @@ impl Splitter {
             array: None,
             has_objects: false,
             line: 1,
-            spaces: (0, true),
+            spaces: Spaces::NEW_LINE,
             indent: None,
             is_flat: false,
-            is_in_damage: false,
+            damage: None,
             is_nested: false,
-            searched: 0,
             is_wary: false,
         }
     }
@@ -100,10 +119,11 @@ impl Splitter {
         }
         loop {
             self.line = self.window.line;
-            let part = match self.form {
-                _ if self.is_in_damage => Some(self.damaged()?),
-                Form::Indented => self.token()?,
-                Form::Unknown | Form::Lines => self.next_line()?,
+            let part = match (self.damage, self.form) {
+                (Some(Damage::Value(len)), _) => Some(Part::Invalid(self.take_value(len))),
+                (Some(Damage::Open { searched }), _) => Some(self.damaged(searched)?),
+                (None, Form::Indented) => self.token()?,
+                (None, Form::Unknown | Form::Lines) => self.next_line()?,
             };
             if let Some(part) = part {
                 return Ok(part);
@@ -132,11 +152,11 @@ impl Splitter {
                 let outermost = outermost_indent(&mut self.window, end, indent, max)?;
                 if outermost < indent || form == Form::Indented {
                     self.array = (outermost > 0).then_some(Needed::ElementOrEnd);
-                    (self.form, self.indent, self.is_in_damage) =
+                    (self.form, self.indent, self.is_nested) =
                         (Form::Indented, Some(outermost), outermost < indent);
-                    self.is_nested = self.is_in_damage;
+                    self.damage = self.is_nested.then_some(Damage::Open { searched: 0 });
                     let nested = || Part::Bad(Bad::new("it is a part of a value whose beginning is missing"));
-                    return Ok(self.is_in_damage.then(nested));
+                    return Ok(self.is_nested.then(nested));
                 }
             }
             self.form = form;
@@ -169,7 +189,7 @@ impl Splitter {
         if text.starts_with(MARK) || b" \t\r\n".contains(&byte) {
             return Ok(self.skip_space());
         }
-        if byte == b']' && self.array.is_some() && self.spaces.1 {
+        if byte == b']' && self.array.is_some() && self.spaces.begins_line {
             let end = self.window.line_end(0, CHECKED_BYTES)?.unwrap_or(CHECKED_BYTES);
             if matches!(self.window.text()[1..end].trim_ascii(), [b',' | b']' | b'}', ..]) {
                 return Ok(Some(self.invalid(0, "the end of a value whose beginning is missing")));
@@ -181,7 +201,9 @@ impl Splitter {
             (Some(Needed::Element), b']') => {
                 return Ok(Some(self.wrong_separator("a comma precedes the end of the array")));
             }
-            (Some(Needed::CommaOrEnd), b'{') if self.spaces.1 && Some(self.spaces.0) == self.indent => {
+            (Some(Needed::CommaOrEnd), b'{')
+                if self.spaces.begins_line && Some(self.spaces.count) == self.indent =>
+            {
                 return Ok(Some(self.wrong_separator("a comma is missing before this line")));
             }
             (Some(Needed::CommaOrEnd), _) => return Ok(Some(self.invalid(0, "expected `,` or `]`"))),
@@ -195,7 +217,7 @@ impl Splitter {
         };
         self.indent = self.indent.filter(|_| byte == b',');
         self.window.take_in_line(1);
-        self.spaces = (0, false);
+        self.spaces = Spaces::AFTER_TOKEN;
         Ok(None)
     }
 
@@ -216,16 +238,19 @@ impl Splitter {
         let text = self.window.text();
         let mut len = if text.starts_with(MARK) { MARK.len() } else { 0 };
         for byte in text[len..].iter().take_while(|byte| b" \t\r\n".contains(byte)) {
-            self.spaces = if *byte == b'\n' { (0, true) } else { (self.spaces.0 + 1, self.spaces.1) };
+            self.spaces = match byte {
+                b'\n' => Spaces::NEW_LINE,
+                _ => Spaces { count: self.spaces.count + 1, ..self.spaces },
+            };
             len += 1;
         }
         self.window.take(len);
-        (self.spaces.0 > self.bytes_max).then(|| self.too_long())
+        (self.spaces.count > self.bytes_max).then(|| self.too_long())
     }
 
     fn value(&mut self) -> io::Result<Part> {
-        if self.spaces.1 {
-            self.indent.get_or_insert(self.spaces.0);
+        if self.spaces.begins_line {
+            self.indent.get_or_insert(self.spaces.count);
         }
         let mut wanted = if self.is_wary { CHECKED_BYTES } else { usize::MAX };
         let len = loop {
@@ -242,9 +267,9 @@ impl Splitter {
                     None if has_ended && (self.array.is_none() || text[0] == b'"') => break len,
                     None => {}
                 },
-                Scan::Invalid(at, cause) => return Ok(self.invalid(at, &cause)),
+                Scan::Invalid(at, cause) => return self.invalid_value(at, &cause),
                 Scan::Unfinished if self.is_wary && self.has_next_value(text) => {
-                    return Ok(self.invalid(0, "the next value begins inside the one"));
+                    return Ok(self.invalid(0, "the value has no end"));
                 }
                 Scan::Unfinished => {}
             }
@@ -262,7 +287,7 @@ impl Splitter {
         };
         let is_object = self.window.text()[0] == b'{';
         let is_doubted = match self.array {
-            Some(_) => self.has_objects && !is_object || self.salvages && self.spaces.1,
+            Some(_) => self.has_objects && !is_object || self.salvages && self.spaces.begins_line,
             None => self.salvages,
         };
         if is_doubted && let Some((at, cause)) = self.fault_after(len)? {
@@ -270,9 +295,47 @@ impl Splitter {
         }
         self.has_objects |= is_object;
         self.notice_flat(len);
-        (self.array, self.spaces) = (self.array.and(Some(Needed::CommaOrEnd)), (0, false));
-        let value = self.window.take(len);
+        let value = self.take_value(len);
         Ok(Part::Value(self.window.on_one_line(value)))
+    }
+
+    fn take_value(&mut self, len: usize) -> Range<usize> {
+        (self.array, self.spaces) = (self.array.and(Some(Needed::CommaOrEnd)), Spaces::AFTER_TOKEN);
+        self.damage = None;
+        self.window.take(len)
+    }
+
+    /// Reports a fault at the offset `at` of a value. The damage ends with the value if its structure is whole.
+    fn invalid_value(&mut self, at: usize, cause: &str) -> io::Result<Part> {
+        let mut wanted = CHECKED_BYTES;
+        let damage = loop {
+            let all = self.window.text();
+            let text = &all[..all.len().min(wanted).min(self.bytes_max)];
+            let (searched, can_grow) = (text.len(), text.len() < all.len() || !self.window.has_ended);
+            match outline(text) {
+                Scan::Whole(len) => {
+                    let is_framed = self.array.is_some() || matches!(text[0], b'{' | b'[');
+                    let is_value = is_framed && len > at && self.fault_after(len)?.is_none();
+                    break if is_value { Damage::Value(len) } else { Damage::Open { searched: len } };
+                }
+                Scan::Invalid(searched, _) => break Damage::Open { searched },
+                Scan::Unfinished if searched < wanted.min(self.bytes_max) && can_grow => {
+                    self.window.double(wanted)?
+                }
+                Scan::Unfinished => {
+                    if !can_grow || searched == self.bytes_max || self.is_wary && self.has_next_value(text) {
+                        break Damage::Open { searched };
+                    }
+                    wanted *= 2;
+                }
+            }
+        };
+        let bad = self.invalid(at, cause);
+        self.damage = Some(match damage {
+            Damage::Open { searched } => Damage::Open { searched: searched.max(at) },
+            value => value,
+        });
+        Ok(bad)
     }
 
     /// Whether a later line of the text begins like a value of the input, or like the end of its array.
@@ -288,8 +351,8 @@ impl Splitter {
         let before: &[u8] = if self.array.is_some() { b"[0 " } else { b"[]" };
         let end = self.window.line_end(len, len + CHECKED_BYTES)?.unwrap_or(len + CHECKED_BYTES);
         let rest = [before, &self.window.text()[len..end]].concat();
-        let fault = match scan(&rest) {
-            Scan::Invalid(at, cause) => Some((at, cause)),
+        let fault = match outline(&rest) {
+            Scan::Invalid(at, _) => Some((at, "unexpected text after the value".into())),
             Scan::Whole(at) if !matches!(rest[at..].trim_ascii(), [] | [b'[' | b'{', ..]) => {
                 Some((at, "trailing characters".into()))
             }
@@ -317,18 +380,18 @@ impl Splitter {
         let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |feed| feed + 1);
         let end = memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |feed| at + feed);
         let shown = excerpt(&text[start..end], at - start);
-        (self.is_in_damage, self.searched) = (true, at);
+        self.damage = Some(Damage::Open { searched: at });
         Part::Bad(Bad::new(format!("not valid JSON: {cause} in line {line}, at {shown}")))
     }
 
     fn too_long(&mut self) -> Part {
         let is_array = self.array.is_none() && self.window.text().trim_ascii_start().starts_with(b"[");
-        (self.is_in_damage, self.searched) = (true, self.bytes_max);
+        self.damage = Some(Damage::Open { searched: self.bytes_max });
         Part::Bad(Bad::too_long(self.bytes_max, is_array))
     }
 
     /// Finds the end of damaged text: the end of its line, or the next line that begins an indented value.
-    fn damaged(&mut self) -> io::Result<Part> {
+    fn damaged(&mut self, searched: usize) -> io::Result<Part> {
         let mut from = 0;
         let len = loop {
             let Some(end) = self.window.line_end(from, self.bytes_max)? else {
@@ -367,8 +430,8 @@ impl Splitter {
                 _ => {}
             }
         };
-        (self.is_in_damage, self.spaces) = (false, (0, true));
-        self.is_wary |= self.searched > len + 16 * CHECKED_BYTES;
+        (self.damage, self.spaces) = (None, Spaces::NEW_LINE);
+        self.is_wary |= searched > len + 16 * CHECKED_BYTES;
         self.array = self.array.and(Some(Needed::ElementOrEnd));
         Ok(Part::Damaged { len, is_cut: false })
     }

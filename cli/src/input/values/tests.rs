@@ -62,7 +62,7 @@ fn a_torn_first_record_does_not_make_the_others_a_part_of_it() {
 fn invalid_indented_json_gives_no_fragments() {
     for (input, wanted) in [
         ("{\n \"a\": NaN,\n \"b\": [\n  {\"c\":1}\n ]\n}\n{\n \"a\": 2\n}", r#"1! 7={"a":2}"#),
-        ("{\n\"a\": 1,\n\"b\": [NaN,\n{\n\"c\": 1\n}\n]\n}\n{\n\"a\": 2\n}", "1!"),
+        ("{\n\"a\": 1,\n\"b\": [NaN,\n{\n\"c\": 1\n}\n]\n}\n{\n\"a\": 2\n}", r#"1! 9={"a":2}"#),
         ("[\n {\"a\":1},\n {\"a\":,\n {\"a\":3}\n]", r#"2={"a":1} 3! 4={"a":3}"#),
         ("[\n {\"a\":1},\n {\"a\":2}\n {\"a\":3},\n]", r#"2={"a":1} 3={"a":2} 4! 4={"a":3} 5!"#),
         ("[\n 1,\n 23", "2=1 3!"),
@@ -70,6 +70,30 @@ fn invalid_indented_json_gives_no_fragments() {
         ("{\n \"a\": 1\n}\n404 not found\n", r#"1={"a":1} 4!"#),
     ] {
         assert_eq!(parts(input, PLAIN), wanted, "{input}");
+    }
+}
+
+#[test]
+fn the_values_after_an_invalid_or_torn_one_are_found_in_any_layout() {
+    for invalid in
+        ["NaN", "-Infinity", r#"{"a":NaN}"#, r#"{"l":[{"a":1},None,],}"#, r#"{"a":"C:\q"}"#, "{a:01}"]
+    {
+        let input = format!(r#"[{invalid},{{"b":2}}, {invalid} ,3]"#);
+        assert_eq!(parts(&input, SPLIT), r#"1! 1={"b":2} 1! 1=3"#, "{input}");
+        assert_eq!(parts(&input, [true, true]), format!(r#"1! ?{invalid} 1={{"b":2}} 1! ?{invalid} 1=3"#));
+    }
+    for torn in [r#"{"a":"x"#, r#"{"a"#, r#"{"a":12"#] {
+        let input = format!(r#"[{{"a":1}},{torn}{{"a":3}},{torn}{{"a":5}},{{"a":6}}]"#);
+        assert_eq!(parts(&input, SPLIT), r#"1={"a":1} 1! 1={"a":3} 1! 1={"a":5} 1={"a":6}"#, "{input}");
+    }
+    assert_eq!(parts("{\n\"a\":1\n}\n{\n\"a\":2,\n{\n\"a\":3\n}", PLAIN), r#"1={"a":1} 4! 6={"a":3}"#);
+}
+
+#[test]
+fn the_elements_in_a_value_that_is_too_long_are_not_records() {
+    for padding in 0..16 {
+        let input = format!(r#"[{{"{}":[{}]}}]"#, "x".repeat(padding), [r#"{"a":1}"#; 60].join(","));
+        assert_eq!(parts(&input, SPLIT), "1!", "{input}");
     }
 }
 
@@ -99,7 +123,7 @@ fn messages_around_indented_records_are_not_salvaged() {
 /// A search of the whole rest for each part would take hours.
 #[test]
 fn many_unfinished_or_short_values_are_read_soon() {
-    for part in ["{\"a\":[\n", "{\"a\":1}{\"a\":[\n", "[\n", "[1]", "\u{feff}"] {
+    for part in ["{\"a\":[\n", "{\"a\":1}{\"a\":[\n", "{\"a\":[NaN,\n", "[\n", "[1]", "\u{feff}"] {
         let input = format!("{{\n \"a\": 1\n}}\n{}", part.repeat(20_000));
         for flags in [PLAIN, SALVAGE] {
             assert_eq!(
