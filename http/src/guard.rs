@@ -117,7 +117,7 @@ impl Guard {
         }
         Err(Problem::new(
             StatusCode::UNAUTHORIZED,
-            "the token is missing or wrong; send `Authorization: Bearer TOKEN`",
+            "the token is missing or wrong; send `Authorization: Bearer TOKEN`, or use --token-file on the command line",
         ))
     }
 }

@@ -180,7 +180,8 @@ fn nothing_is_sent_to_a_server_whose_certificate_is_not_trusted() {
         for (url, authority, words) in [
             (&by_address, "ca.pem", "use a name of the certificate"),
             (&url, "other.pem", "to trust a private authority"),
-            (&url, "missing.pem", "no trusted certificate"),
+            (&url, "missing.pem", "SSL_CERT_FILE names \"missing.pem\""),
+            (&url, "token", "no trusted certificate"),
         ] {
             for command in ["pub", "sub"] {
                 let mut command = site.command(command, url);

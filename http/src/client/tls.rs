@@ -44,6 +44,12 @@ impl Connect for Tls {
 fn config() -> io::Result<Arc<ClientConfig>> {
     let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
     roots.add_parsable_certificates(found.certs);
+    // The authorities of the system can remain, and would hide the mistake behind an unknown issuer.
+    if let Some(file) = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty())
+        && let Err(error) = std::fs::File::open(&file)
+    {
+        return Err(lasting(format!("SSL_CERT_FILE names {file:?}, which cannot be read: {error}")));
+    }
     if roots.is_empty() {
         let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
         return Err(lasting(format!(

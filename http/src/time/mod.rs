@@ -15,8 +15,8 @@ use strandline_core::Timestamp;
 
 pub use duration::parse_duration;
 use number::Unit;
-use zone::StatedZone;
 pub use zone::parse_zone;
+use zone::{StatedZone, offset_in_pattern};
 
 /// The time 0 of a [`Timestamp`].
 pub const EPOCH: DateTime = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0);
@@ -212,7 +212,9 @@ impl TimeParser {
             let fraction = if time.as_second() < 0 { -fraction } else { fraction };
             return Ok(Reading { nanoseconds: time.as_nanosecond() + fraction, doubt: None });
         }
-        let stated = StatedZone { offset: parts.offset(), name: parts.iana_time_zone().map(Into::into) };
+        let name = parts.iana_time_zone().map(String::from);
+        let offset = parts.offset().or_else(|| offset_in_pattern(pattern).filter(|_| name.is_none()));
+        let stated = StatedZone { offset, name };
         let date = parts.to_datetime().map_err(invalid)?;
         if (0..100).contains(&date.year()) && !text.contains(&format!("{:04}", date.year())) {
             return Err(TimeError::Invalid("its year has only two digits, which needs %y".into()));

@@ -160,3 +160,18 @@ fn every_duration_is_also_an_age() {
         assert!(parse_duration(text).is_err(), "{text}");
     }
 }
+
+#[test]
+fn a_zone_that_a_pattern_spells_out_counts() {
+    for (pattern, text) in [
+        ("%Y-%m-%dT%H:%M:%SZ", "2024-03-05T12:30:45Z"),
+        ("%FT%T%.fZ", "2024-03-05T12:30:45.000Z"),
+        ("%b %d %T UTC %Y", "Mar 05 12:30:45 UTC 2024"),
+        ("%F %T+01:00", "2024-03-05 13:30:45+01:00"),
+        ("%F %T (GMT-0500)", "2024-03-05 07:30:45 (GMT-0500)"),
+        ("%F-%H-%M-%S-01", "2024-03-05-21-30-45-01"),
+    ] {
+        let in_tokyo = parser().in_zone(parse_zone("+09:00").ok()).in_format(pattern.parse().ok());
+        assert_eq!(read(in_tokyo.text(text)), Ok((MS, None)), "{pattern}");
+    }
+}
