@@ -305,7 +305,8 @@ impl Model {
             (Ok(()), Some(gap)) if sequence == gap => {
                 let is_due = self.harness.status(connection.subscription).gap.is_some();
                 subscriber.gap = subscriber.gap.filter(|_| is_due);
-                if is_due {
+                // An event that was really delivered can be acknowledged in any case.
+                if is_due && sequence > subscriber.received {
                     return;
                 }
             }
