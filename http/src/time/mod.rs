@@ -3,20 +3,20 @@
 
 mod duration;
 mod number;
+mod pattern;
 mod spelling;
 #[cfg(test)]
 mod tests;
 mod zone;
 
 use jiff::civil::DateTime;
-use jiff::fmt::strtime::BrokenDownTime;
 use jiff::tz::TimeZone;
 use strandline_core::Timestamp;
 
 pub use duration::parse_duration;
 use number::Unit;
+use pattern::Pattern;
 pub use zone::parse_zone;
-use zone::{StatedZone, offset_in_pattern};
 
 /// The time 0 of a [`Timestamp`].
 pub const EPOCH: DateTime = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0);
@@ -99,7 +99,7 @@ pub struct Format(Written);
 #[derive(Clone, Debug)]
 enum Written {
     Number(Unit),
-    Pattern(String),
+    Pattern(Pattern),
 }
 
 impl std::str::FromStr for Format {
@@ -108,7 +108,7 @@ impl std::str::FromStr for Format {
     fn from_str(text: &str) -> Result<Self, String> {
         match Unit::named(text) {
             Some(unit) => Ok(Self(Written::Number(unit))),
-            None if text.contains('%') => Ok(Self(Written::Pattern(text.into()))),
+            None if text.contains('%') => Ok(Self(Written::Pattern(Pattern::new(text)?))),
             None => Err(format!("use one of {}, or a pattern such as '%d.%m.%Y %H:%M:%S'", Unit::names())),
         }
     }
@@ -181,7 +181,7 @@ impl TimeParser {
                 let number = number().ok_or_else(|| TimeError::Invalid("it is not a number".into()))?;
                 unit.read(number, self.zone.as_ref())
             }
-            Some(Format(Written::Pattern(pattern))) => self.by_pattern(pattern, text),
+            Some(Format(Written::Pattern(pattern))) => pattern.read(text, self.zone.as_ref()),
         }
     }
 
@@ -202,23 +202,5 @@ impl TimeParser {
                 .filter(|reading| reading.doubt != Some(Doubt::Implausible))
                 .ok_or(TimeError::Unknown),
         }
-    }
-
-    fn by_pattern(&self, pattern: &str, text: &str) -> Result<Reading, TimeError> {
-        let invalid = |error: jiff::Error| TimeError::Invalid(error.to_string());
-        let parts = BrokenDownTime::parse(pattern, text).map_err(invalid)?;
-        if let Some(time) = parts.timestamp() {
-            let fraction = i128::from(parts.subsec_nanosecond().unwrap_or(0));
-            let fraction = if time.as_second() < 0 { -fraction } else { fraction };
-            return Ok(Reading { nanoseconds: time.as_nanosecond() + fraction, doubt: None });
-        }
-        let name = parts.iana_time_zone().map(String::from);
-        let offset = parts.offset().or_else(|| offset_in_pattern(pattern).filter(|_| name.is_none()));
-        let stated = StatedZone { offset, name };
-        let date = parts.to_datetime().map_err(invalid)?;
-        if (0..100).contains(&date.year()) && !text.contains(&format!("{:04}", date.year())) {
-            return Err(TimeError::Invalid("its year has only two digits, which needs %y".into()));
-        }
-        stated.resolve(date, self.zone.as_ref())
     }
 }

@@ -132,6 +132,9 @@ fn a_pattern_reads_any_order() {
     assert_eq!(by("%s.%f", "1709641845.678"), Ok((MS + 678, None)));
     assert_eq!(by("@%s", "@1709641845"), Ok((MS, None)));
     assert!(by("%b %d %H:%M:%S", "Mar 5 12:30:45").is_err(), "the year is missing");
+    assert_eq!(by("%s.%f", "-0.5"), Ok((-500, None)));
+    assert!(by("%m/%d/%Y %T%.f", "03/05/24 12:00:00.100245").is_err());
+    assert!(["%Y-%m-%d %H:%m", "%F %H:%m", "%Y-%M-%d %T"].iter().all(|it| it.parse::<Format>().is_err()));
     assert!(by("%m/%d/%Y", "03/05/24").is_err() && by("%m/%d/%Y", "01/01/0001").is_ok());
 }
 
@@ -169,6 +172,11 @@ fn a_zone_that_a_pattern_spells_out_counts() {
         ("%b %d %T UTC %Y", "Mar 05 12:30:45 UTC 2024"),
         ("%F %T+01:00", "2024-03-05 13:30:45+01:00"),
         ("%F %T (GMT-0500)", "2024-03-05 07:30:45 (GMT-0500)"),
+        ("%F %T GMT +0100", "2024-03-05 13:30:45 GMT +0100"),
+        ("%F %-I:%M:%S %p UTC, x", "2024-03-05 12:30:45 PM UTC, x"),
+        ("%F %k:%M:%S EST", "2024-03-05 7:30:45 EST"),
+        ("%F %T -05", "2024-03-05 07:30:45 -05"),
+        ("%F-%H-%M-%S-0001", "2024-03-05-21-30-45-0001"),
         ("%F-%H-%M-%S-01", "2024-03-05-21-30-45-01"),
     ] {
         let in_tokyo = parser().in_zone(parse_zone("+09:00").ok()).in_format(pattern.parse().ok());

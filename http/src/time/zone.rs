@@ -81,18 +81,6 @@ pub(super) fn parse_offset(text: &str) -> Option<Offset> {
     Offset::from_seconds(sign * (number(hours, 24)? * 3_600 + number(minutes, 60)? * 60)).ok()
 }
 
-/// Returns the offset that a pattern spells out in the place of `%z`, as `%H:%M:%SZ` and `%T +0100` do.
-pub(super) fn offset_in_pattern(pattern: &str) -> Option<Offset> {
-    let hour = ["%H", "%I", "%R", "%T"].iter().find_map(|directive| pattern.find(directive))?;
-    // Each part but the first begins with the flags and the letter of a directive.
-    let literals = pattern[hour..].split('%').filter_map(|part| part.split_once(char::is_alphabetic));
-    literals.flat_map(|(_, literal)| literal.split([' ', '(', ')', '[', ']'])).find_map(|word| match word {
-        "Z" | "UTC" | "GMT" => Some(Offset::UTC),
-        _ if word.starts_with('-') && word.len() < 5 => None,
-        _ => parse_offset(word),
-    })
-}
-
 /// Parses a zone: a name such as `Europe/Berlin`, `UTC`, an offset such as `+09:00`, or `local`.
 ///
 /// # Errors

@@ -37,13 +37,13 @@ pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result
     let inner = |value, name| Members::parse(RawValue::get(value)).ok()?.get(name);
     let date = inner(member, "$date");
     let value = date.unwrap_or(member);
-    let value = inner(value, "$numberLong").unwrap_or(value).get();
+    let long = inner(value, "$numberLong");
+    let value = long.unwrap_or(value).get();
     let text = serde_json::from_str::<String>(value);
-    let reading = match (date.and(text.as_deref().unwrap_or(value).parse::<i64>().ok()), text) {
-        (Some(ms), _) => Ok(Reading::of_ms(ms)),
-        (None, Ok(text)) => parser.text(&text),
-        (None, Err(_)) => parser.number(value),
-    };
+    let in_ms = (date.is_some() && (long.is_some() || text.is_err()))
+        .then(|| parser.clone().in_format("ms".parse().ok()));
+    let parser = in_ms.as_ref().unwrap_or(parser);
+    let reading = text.map_or_else(|_| parser.number(value), |text| parser.text(&text));
     reading.map_err(|error| {
         let remedy = match &error {
             TimeError::OtherFormat { format, .. } => {
@@ -51,7 +51,9 @@ pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result
                     "if it is, add --time-format {format}, or else state its unit, as with --time-format s"
                 )
             }
-            TimeError::Zone(_) => "name the zone that has this abbreviation with --time-zone".into(),
+            TimeError::Zone(_) => {
+                "name the zone that uses this abbreviation at that date with --time-zone".into()
+            }
             _ => "describe it with --time-format, or set such lines aside with --salvage FILE".into(),
         };
         let shown = excerpt(member.get().as_bytes(), 0);

@@ -1,0 +1,79 @@
+//! Reads times by a pattern of `strptime`.
+
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::TimeZone;
+
+use super::zone::{StatedZone, parse_offset};
+use super::{Reading, TimeError};
+
+#[derive(Clone, Debug)]
+pub(super) struct Pattern(String);
+
+impl Pattern {
+    /// Refuses a pattern that reads a field twice, because the second value would replace the first.
+    pub(super) fn new(text: &str) -> Result<Self, String> {
+        let mut fields = Vec::new();
+        for (letter, _) in directives(text).filter(|(letter, _)| !"nt".contains(*letter)) {
+            let parts =
+                [('F', "Ymd"), ('D', "mdy"), ('T', "HMS"), ('R', "HM")].into_iter().find(|it| it.0 == letter);
+            for field in parts.map_or(letter.to_string(), |(_, parts)| parts.into()).chars() {
+                if fields.contains(&field) {
+                    return Err(format!(
+                        "the pattern reads %{field} twice; %m is the month, and %M the minute"
+                    ));
+                }
+                fields.push(field);
+            }
+        }
+        Ok(Self(text.into()))
+    }
+
+    pub(super) fn read(&self, text: &str, assumed: Option<&TimeZone>) -> Result<Reading, TimeError> {
+        let invalid = |error: jiff::Error| TimeError::Invalid(error.to_string());
+        let parts = BrokenDownTime::parse(&self.0, text).map_err(invalid)?;
+        if let Some(time) = parts.timestamp() {
+            let fraction = i128::from(parts.subsec_nanosecond().unwrap_or(0));
+            let is_negative = time.as_second() < 0 || time.is_zero() && text.contains("-0");
+            let fraction = if is_negative { -fraction } else { fraction };
+            return Ok(Reading { nanoseconds: time.as_nanosecond() + fraction, doubt: None });
+        }
+        let date = parts.to_datetime().map_err(invalid)?;
+        let short = || self.0.replace("%F", "%Y-%m-%d").replace("%Y", "%y");
+        if (0..100).contains(&date.year()) && BrokenDownTime::parse(short(), text).is_ok() {
+            return Err(TimeError::Invalid("its year has only two digits, which needs %y".into()));
+        }
+        match (parts.offset(), parts.iana_time_zone()) {
+            (None, None) => self.spelled_zone(),
+            (offset, name) => StatedZone { offset, name: name.map(Into::into) },
+        }
+        .resolve(date, assumed)
+    }
+
+    /// Returns the zone that the pattern spells out, as `%TZ`, `%T CET` and `%T +0100` do.
+    fn spelled_zone(&self) -> StatedZone {
+        let mut zone = StatedZone::default();
+        for (_, literal) in directives(&self.0) {
+            for (at, word) in literal.split([' ', ',', '(', ')', '[', ']']).enumerate() {
+                // A hyphen directly after a field can also be a separator.
+                let is_separator = at == 0
+                    && word.starts_with('-')
+                    && (word.len() < 5 || !["00", "30", "45"].iter().any(|minutes| word.ends_with(minutes)));
+                let is_name = ["Z", "UT", "UTC"].contains(&word)
+                    || word.len() > 2
+                        && word.ends_with('T')
+                        && word.bytes().all(|byte| byte.is_ascii_uppercase());
+                zone.offset = zone.offset.or(parse_offset(word).filter(|_| !is_separator));
+                zone.name = zone.name.or(is_name.then(|| word.into()));
+            }
+        }
+        zone
+    }
+}
+
+/// Returns the letter of each directive, and the text after it.
+fn directives(pattern: &str) -> impl Iterator<Item = (char, &str)> {
+    pattern.split("%%").flat_map(|part| part.split('%').skip(1)).filter_map(|part| {
+        let (at, letter) = part.char_indices().find(|(_, letter)| letter.is_ascii_alphabetic())?;
+        Some((letter, &part[at + 1..]))
+    })
+}
