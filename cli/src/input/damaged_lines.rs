@@ -215,7 +215,7 @@ impl Salvager {
         shape(value, |_| {}).is_some_and(|own| self.records.contains(&own) && !self.nested.contains(&own))
     }
 
-    fn is_only_nested(&self, value: &[u8]) -> bool {
+    pub(crate) fn is_only_nested(&self, value: &[u8]) -> bool {
         shape(value, |_| {}).is_some_and(|own| !self.records.contains(&own) && self.nested.contains(&own))
     }
 }

@@ -66,6 +66,17 @@ pub(crate) fn outline(text: &[u8]) -> Scan {
     Scan::Unfinished
 }
 
+/// Returns the offset of the first token after the array or object in which a part of valid JSON begins.
+pub(crate) fn after_container(part: &[u8]) -> Option<usize> {
+    let (mut depth, mut at) = (1_usize, 0);
+    while depth > 0 {
+        let byte = *part.get(at)?;
+        depth = depth + usize::from(b"{[".contains(&byte)) - usize::from(b"}]".contains(&byte));
+        at = if byte == b'"' { string_end(part, at) } else { at + 1 };
+    }
+    part[at..].iter().position(|byte| !byte.is_ascii_whitespace()).map(|spaces| at + spaces)
+}
+
 /// Whether the text is one value, perhaps with white space around it.
 pub(crate) fn is_one_value(text: &[u8]) -> bool {
     serde_json::from_slice::<IgnoredAny>(text).is_ok()

@@ -182,6 +182,22 @@ fn a_start_after_damaged_text_skips_nothing_silently() {
 }
 
 #[test]
+fn other_flags_for_the_rest_of_a_line_neither_skip_nor_repeat_a_value() {
+    let place = Place::new();
+    let salvage = place.sibling("rest").display().to_string();
+    let (ran, _) = store("record", &["--from-line", "1:2"], b"[{\"a\":1},{\"a\":NaN},{\"a\":3}]\n[4]\n");
+    assert!(ran.code == 1 && ran.err.contains("--split-arrays"), "{ran:?}");
+    let input = b"[\n{\"a\":1},\n{\"a\":2}x,\n{\"a\":3}\n]\n";
+    let (ran, stored) = store("import", &[], input);
+    assert!(stored == "{\"a\":1}\n{\"a\":2}\n" && ran.err.contains("--from-line 3:2"), "{ran:?}");
+    assert_eq!(store("import", &["--from-line", "3:2", "--salvage", &salvage], input).1, "{\"a\":3}\n");
+    for input in [&b"[\n{\"a\":1},\n\0\0{\"a\":2}\n]"[..], b"[{\"a\":1} {\"a\":2}]"] {
+        let (ran, stored) = store("record", &["--skip-bad", "--split-arrays"], input);
+        assert!(stored.lines().count() == 2 && !ran.err.contains("not recorded"), "{ran:?}");
+    }
+}
+
+#[test]
 fn the_salvage_file_gets_a_record_that_is_too_long() {
     let place = Place::new();
     let (rest, long) = (place.sibling("rest"), format!("\"{}\"\n", "x".repeat(40 << 20)));

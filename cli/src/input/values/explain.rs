@@ -41,6 +41,12 @@ impl Bad {
         ))
     }
 
+    pub(super) fn start_in_whole_line() -> Self {
+        Self::with_remedy(
+            "--from-line counts more values than this line has; add the --split-arrays or --salvage of the earlier command",
+        )
+    }
+
     pub(super) fn too_long(bytes_max: usize, is_array: bool) -> Self {
         let message = format!("longer than {bytes_max} bytes ({} MiB)", bytes_max >> 20);
         let bad = match is_array {

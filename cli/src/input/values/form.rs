@@ -3,7 +3,7 @@
 use std::io;
 
 use super::window::Window;
-use crate::input::json_text::{Scan, has_content, is_one_value, scan};
+use crate::input::json_text::{Scan, has_content, is_one_value, outline, scan};
 
 /// The layout of the values in an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub(super) enum Form {
 pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::Result<Form> {
     let first = window.text()[..end].trim_ascii();
     let is_object = first.starts_with(b"{");
+    // A word such as `NaN` in an array of objects says nothing about the form.
+    let scan = if first.starts_with(b"[{") { outline } else { scan };
     match scan(&window.text()[..window.text().len().min(end + 1)]) {
         _ if !is_object && !first.starts_with(b"[") => return Ok(Form::Unknown),
         Scan::Whole(_) if is_one_value(first) && !has_content(first) => return Ok(Form::Unknown),
@@ -56,6 +58,16 @@ pub(super) fn recognise(window: &mut Window, mut end: usize, max: usize) -> io::
     }
     // Both lines continue the value, but they can be torn records too.
     Ok(if is_object { Form::Lines } else { Form::Indented })
+}
+
+/// Whether the line that ends at `end` is a whole value, and the next one begins an object. A nested value would
+/// be followed by a comma or a closing bracket.
+pub(super) fn precedes_record(window: &mut Window, end: usize, max: usize) -> io::Result<bool> {
+    if end == window.text().len() || !is_one_value(&window.text()[..end]) {
+        return Ok(false);
+    }
+    let next = window.line_end(end + 1, max)?;
+    Ok(next.is_some_and(|next| first_token(&window.text()[end + 1..next]).1 == Some(b'{')))
 }
 
 /// Returns the least indentation of a brace in the lines after the one that ends at `end`, or `least` if none has

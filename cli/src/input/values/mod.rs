@@ -189,17 +189,22 @@ impl Input {
             match reader.next() {
                 Ok(Some((position, item))) => {
                     (self.has_paused, self.count) = (false, self.count + 1);
+                    let start = self.place.position;
                     match item {
                         Item::SkippedThrough { line, may_have_values } => {
-                            let start = self.place.position;
-                            if position < start && start.line <= line && may_have_values {
+                            let hides_start = position < start && start.line <= line && may_have_values;
+                            if hides_start && !self.options.skips {
                                 break (start, Item::Bad(Bad::around_start(position.line, line)));
                             }
-                            if position >= start && (line > position.line || may_have_values) {
+                            if hides_start || position >= start && (line > position.line || may_have_values) {
                                 warn(format_args!("the text that was left out ends with line {line}"));
                             }
                         }
-                        _ if position < self.place.position => {}
+                        _ if position < start => {
+                            if position.line == start.line && reader.has_lines() && !reader.has_found_more() {
+                                break (start, Item::Bad(Bad::start_in_whole_line()));
+                            }
+                        }
                         item => break (position, item),
                     }
                 }

@@ -54,9 +54,13 @@ pub(crate) struct Reader {
     layers: Vec<&'static str>,
     salvager: Option<Salvager>,
     returns_rest: bool,
-    /// Whether the text of the last [`Item::Bad`] comes next. It has the same position, so that the values after it
-    /// have the same numbers with and without a salvage.
+    /// Whether the last item was an [`Item::Bad`] or cut text. The next item of its line has the same position, so
+    /// that values have the same numbers with all flags, and after a correction.
+    is_unfinished: bool,
+    /// Whether the text of the last [`Item::Bad`] comes next.
     is_reported: bool,
+    /// The fault whose text is searched next. Its message must not call a value lost that the search finds.
+    held: Option<(u64, Bad)>,
     /// The items that a search has found, with their lines.
     found: VecDeque<(u64, Item)>,
     /// The position of the last item.
@@ -78,7 +82,9 @@ impl Reader {
             layers,
             salvager: (options.salvages || options.skips).then(Salvager::default),
             returns_rest: options.salvages,
+            is_unfinished: false,
             is_reported: false,
+            held: None,
             found: VecDeque::new(),
             last: Position { line: 1, value: 0 },
             after: After::Boundary,
@@ -107,13 +113,34 @@ impl Reader {
         self.cut_at.unwrap_or(self.next_in(line))
     }
 
+    /// Whether another item of the last line follows in JSON Lines.
+    pub(super) fn has_found_more(&self) -> bool {
+        !self.found.is_empty()
+    }
+
     fn next_in(&self, line: u64) -> Position {
-        Position { line, value: if line == self.last.line { self.last.value + 1 } else { 1 } }
+        Position {
+            line,
+            value: if line == self.last.line { self.last.value + u64::from(!self.is_unfinished) } else { 1 },
+        }
     }
 
     /// Returns the next item, or `None` at the end. After an error that is a pause, the next call continues.
     pub(crate) fn next(&mut self) -> io::Result<Option<(Position, Item)>> {
-        let (line, item) = loop {
+        let Some((line, item)) = self.next_item()? else { return Ok(None) };
+        if !matches!(item, Item::SkippedThrough { .. }) {
+            self.last = self.next_in(line);
+        }
+        self.is_unfinished = matches!(item, Item::Bad(_) | Item::Unreadable { is_cut: true, .. });
+        self.is_reported = matches!(item, Item::Bad(Bad { has_text: true, .. }));
+        if self.failure.is_some() && self.found.is_empty() && matches!(item, Item::Unreadable { .. }) {
+            self.cut_at = Some(self.last);
+        }
+        Ok(Some((self.last, item)))
+    }
+
+    fn next_item(&mut self) -> io::Result<Option<(u64, Item)>> {
+        let next = loop {
             if let Some(found) = self.found.pop_front() {
                 break found;
             }
@@ -128,14 +155,18 @@ impl Reader {
                 }
                 Err(error) => return Err(error),
             };
-            let line = self.splitter.line;
+            let (line, held) = (self.splitter.line, self.held.take());
             let searches = self.returns_rest || !self.has_lines();
             match (part, self.salvager.as_mut().filter(|_| searches)) {
                 (Part::End, _) => return Ok(None),
                 (Part::Line(text) | Part::Value(text), None) => break (line, Item::Value(text)),
                 (Part::Value(text), Some(salvager)) => {
-                    salvager.learn(self.splitter.window.taken(text.clone()));
-                    break (line, Item::Value(text));
+                    let value = self.splitter.window.taken(text.clone());
+                    if line > self.splitter.doubted_through || !salvager.is_only_nested(value) {
+                        salvager.learn(value);
+                        break (line, Item::Value(text));
+                    }
+                    self.queue(text.clone(), &[Span { range: 0..text.len(), is_record: false }], false);
                 }
                 (Part::Line(text), Some(salvager)) => {
                     let spans = salvager.split_line(self.splitter.window.taken(text.clone()));
@@ -143,15 +174,17 @@ impl Reader {
                 }
                 // The search shows whether such text has anything but records and NUL bytes.
                 (Part::Bad(bad), _) if self.returns_rest && bad.is_too_long && !bad.has_remedy => {}
+                (Part::Bad(bad), Some(_)) if bad.has_text && !self.returns_rest => {
+                    (self.held, self.is_reported) = (Some((line, bad)), true);
+                }
                 (Part::Bad(bad), _) => break (line, Item::Bad(bad)),
                 (Part::Invalid(text), _) if self.returns_rest => {
                     break (line, Item::Unreadable { text, is_cut: false });
                 }
                 (Part::Invalid(_), _) => {
-                    break (
-                        line,
-                        Item::SkippedThrough { line: self.splitter.window.line, may_have_values: false },
-                    );
+                    let end =
+                        Item::SkippedThrough { line: self.splitter.window.line, may_have_values: false };
+                    self.found.push_back((line, end));
                 }
                 (Part::Damaged { len, is_cut }, Some(_)) => self.salvage(len, is_cut, is_in_array),
                 (Part::Damaged { len, is_cut }, None) => {
@@ -165,20 +198,12 @@ impl Reader {
                     }
                 }
             }
+            if let Some((line, mut bad)) = held {
+                bad.has_text = !matches!(self.found.front(), Some((_, Item::Value(_))));
+                break (line, Item::Bad(bad));
+            }
         };
-        let is_rest = matches!(item, Item::SkippedThrough { .. } | Item::Unreadable { .. });
-        if !(is_rest && self.is_reported) {
-            self.last = self.next_in(line);
-        }
-        self.is_reported = match &item {
-            Item::Bad(bad) => bad.has_text,
-            Item::Unreadable { is_cut, .. } => *is_cut,
-            Item::Value(_) | Item::SkippedThrough { .. } => false,
-        };
-        if self.failure.is_some() && self.found.is_empty() && matches!(item, Item::Unreadable { .. }) {
-            self.cut_at = Some(self.last);
-        }
-        Ok(Some((self.last, item)))
+        Ok(Some(next))
     }
 
     fn salvage(&mut self, mut len: usize, is_cut: bool, is_in_array: bool) {

@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use super::decode::Bytes;
 use super::explain::{Bad, excerpt};
-use super::form::{Form, first_token, outermost_indent, recognise};
+use super::form::{Form, first_token, outermost_indent, precedes_record, recognise};
 use super::reader::Options;
 use super::window::Window;
-use crate::input::json_text::{MARK, Scan, is_one_value, outline, scan};
+use crate::input::json_text::{MARK, Scan, after_container, is_one_value, outline, scan};
 
 /// The maximum number of bytes to check after a doubtful element.
 const CHECKED_BYTES: usize = 256;
@@ -46,8 +46,9 @@ enum Needed {
 enum Damage {
     /// One value of this length.
     Value(usize),
-    /// Text with an unknown end. A search for that end has read this number of bytes.
-    Open { searched: usize },
+    /// Text with an unknown end. A search for that end has read `searched` bytes, and `nested` of them can be the
+    /// beginning of one value.
+    Open { searched: usize, nested: usize },
 }
 
 /// The white space before the window, in the same line.
@@ -68,6 +69,7 @@ pub(super) struct Splitter {
     bytes_max: usize,
     splits_arrays: bool,
     salvages: bool,
+    skips: bool,
     /// Whether a line that is not JSON has preceded the first record. The input may then have lost its beginning.
     has_met_text: bool,
     array: Option<Needed>,
@@ -82,19 +84,22 @@ pub(super) struct Splitter {
     damage: Option<Damage>,
     /// Whether the damaged text begins inside a value.
     pub(super) is_nested: bool,
+    /// The last line whose values can also be a part of a torn one.
+    pub(super) doubted_through: u64,
     /// Whether the search for the end of a damaged value has run far into later values. Later searches then stop at
     /// the next value, because each could read the whole input again.
     is_wary: bool,
 }
 
 impl Splitter {
-    pub(super) fn new(input: Bytes, Options { bytes_max, splits_arrays, salvages, .. }: Options) -> Self {
+    pub(super) fn new(input: Bytes, Options { bytes_max, splits_arrays, salvages, skips }: Options) -> Self {
         Self {
             window: Window::new(input),
             form: if splits_arrays { Form::Indented } else { Form::Unknown },
             bytes_max,
             splits_arrays,
             salvages,
+            skips,
             has_met_text: false,
             array: None,
             has_objects: false,
@@ -104,6 +109,7 @@ impl Splitter {
             is_flat: false,
             damage: None,
             is_nested: false,
+            doubted_through: 0,
             is_wary: false,
         }
     }
@@ -121,7 +127,7 @@ impl Splitter {
             self.line = self.window.line;
             let part = match (self.damage, self.form) {
                 (Some(Damage::Value(len)), _) => Some(Part::Invalid(self.take_value(len))),
-                (Some(Damage::Open { searched }), _) => Some(self.damaged(searched)?),
+                (Some(Damage::Open { searched, nested }), _) => Some(self.damaged(searched, nested)?),
                 (None, Form::Indented) => self.token()?,
                 (None, Form::Unknown | Form::Lines) => self.next_line()?,
             };
@@ -148,13 +154,13 @@ impl Splitter {
             let (indent, first) = first_token(line);
             if form == Form::Unknown {
                 self.has_met_text |= first.is_some_and(|byte| byte != b'\r') && !is_one_value(line);
-            } else if self.has_met_text && indent > 0 {
+            } else if self.has_met_text && indent > 0 && !precedes_record(&mut self.window, end, max)? {
                 let outermost = outermost_indent(&mut self.window, end, indent, max)?;
-                if outermost < indent || form == Form::Indented {
+                if outermost < indent || form == Form::Indented && first != Some(b'[') {
                     self.array = (outermost > 0).then_some(Needed::ElementOrEnd);
                     (self.form, self.indent, self.is_nested) =
                         (Form::Indented, Some(outermost), outermost < indent);
-                    self.damage = self.is_nested.then_some(Damage::Open { searched: 0 });
+                    self.damage = self.is_nested.then_some(Damage::Open { searched: 0, nested: 0 });
                     let nested = || Part::Bad(Bad::new("it is a part of a value whose beginning is missing"));
                     return Ok(self.is_nested.then(nested));
                 }
@@ -189,7 +195,7 @@ impl Splitter {
         if text.starts_with(MARK) || b" \t\r\n".contains(&byte) {
             return Ok(self.skip_space());
         }
-        if byte == b']' && self.array.is_some() && self.spaces.begins_line {
+        if byte == b']' && self.array.is_some() {
             let end = self.window.line_end(0, CHECKED_BYTES)?.unwrap_or(CHECKED_BYTES);
             if matches!(self.window.text()[1..end].trim_ascii(), [b',' | b']' | b'}', ..]) {
                 return Ok(Some(self.invalid(0, "the end of a value whose beginning is missing")));
@@ -226,7 +232,7 @@ impl Splitter {
         let mut len = CHECKED_BYTES;
         loop {
             let end = self.window.line_end(0, len)?;
-            let is_unfinished = scan(&self.window.text()[..end.unwrap_or(len)]) == Scan::Unfinished;
+            let is_unfinished = outline(&self.window.text()[..end.unwrap_or(len)]) == Scan::Unfinished;
             if end.is_some() || !is_unfinished || len > self.bytes_max {
                 return Ok(is_unfinished && end.is_some());
             }
@@ -287,7 +293,9 @@ impl Splitter {
         };
         let is_object = self.window.text()[0] == b'{';
         let is_doubted = match self.array {
-            Some(_) => self.has_objects && !is_object || self.salvages && self.spaces.begins_line,
+            Some(_) => {
+                self.has_objects && !is_object || (self.salvages || self.skips) && self.spaces.begins_line
+            }
             None => self.salvages,
         };
         if is_doubted && let Some((at, cause)) = self.fault_after(len)? {
@@ -308,33 +316,31 @@ impl Splitter {
     /// Reports a fault at the offset `at` of a value. The damage ends with the value if its structure is whole.
     fn invalid_value(&mut self, at: usize, cause: &str) -> io::Result<Part> {
         let mut wanted = CHECKED_BYTES;
-        let damage = loop {
+        let (searched, is_value) = loop {
             let all = self.window.text();
             let text = &all[..all.len().min(wanted).min(self.bytes_max)];
             let (searched, can_grow) = (text.len(), text.len() < all.len() || !self.window.has_ended);
             match outline(text) {
                 Scan::Whole(len) => {
                     let is_framed = self.array.is_some() || matches!(text[0], b'{' | b'[');
-                    let is_value = is_framed && len > at && self.fault_after(len)?.is_none();
-                    break if is_value { Damage::Value(len) } else { Damage::Open { searched: len } };
+                    break (len, is_framed && len > at && self.fault_after(len)?.is_none());
                 }
-                Scan::Invalid(searched, _) => break Damage::Open { searched },
+                Scan::Invalid(searched, _) => break (searched, false),
                 Scan::Unfinished if searched < wanted.min(self.bytes_max) && can_grow => {
                     self.window.double(wanted)?
                 }
                 Scan::Unfinished => {
                     if !can_grow || searched == self.bytes_max || self.is_wary && self.has_next_value(text) {
-                        break Damage::Open { searched };
+                        break (searched, false);
                     }
                     wanted *= 2;
                 }
             }
         };
         let bad = self.invalid(at, cause);
-        self.damage = Some(match damage {
-            Damage::Open { searched } => Damage::Open { searched: searched.max(at) },
-            value => value,
-        });
+        let nested = searched.max(at);
+        self.damage =
+            Some(if is_value { Damage::Value(searched) } else { Damage::Open { searched: nested, nested } });
         Ok(bad)
     }
 
@@ -380,19 +386,19 @@ impl Splitter {
         let start = memchr::memrchr(b'\n', &text[..at]).map_or(0, |feed| feed + 1);
         let end = memchr::memchr(b'\n', &text[at..]).map_or(text.len(), |feed| at + feed);
         let shown = excerpt(&text[start..end], at - start);
-        self.damage = Some(Damage::Open { searched: at });
+        self.damage = Some(Damage::Open { searched: at, nested: at });
         Part::Bad(Bad::new(format!("not valid JSON: {cause} in line {line}, at {shown}")))
     }
 
     fn too_long(&mut self) -> Part {
         let is_array = self.array.is_none() && self.window.text().trim_ascii_start().starts_with(b"[");
-        self.damage = Some(Damage::Open { searched: self.bytes_max });
+        self.damage = Some(Damage::Open { searched: self.bytes_max, nested: 0 });
         Part::Bad(Bad::too_long(self.bytes_max, is_array))
     }
 
     /// Finds the end of damaged text: the end of its line, or the next line that begins an indented value.
-    fn damaged(&mut self, searched: usize) -> io::Result<Part> {
-        let mut from = 0;
+    fn damaged(&mut self, searched: usize, nested: usize) -> io::Result<Part> {
+        let (mut from, mut inside) = (0, 0);
         let len = loop {
             let Some(end) = self.window.line_end(from, self.bytes_max)? else {
                 return Ok(Part::Damaged { len: self.bytes_max, is_cut: true });
@@ -417,8 +423,14 @@ impl Splitter {
                 self.notice_flat(next);
             }
             match first_token(&self.window.text()[from..next]) {
-                _ if self.is_flat => {}
-                (indent, Some(b'{')) if Some(indent) == self.indent => break from,
+                _ if self.is_flat || from < inside => {}
+                (indent, Some(b'{')) if Some(indent) == self.indent => {
+                    // A value that continues after a list of objects was not torn before them.
+                    let Some(len) = self.window.text().get(from..nested).and_then(after_container) else {
+                        break from;
+                    };
+                    inside = from + len;
+                }
                 (0, Some(b']')) if self.array.is_some() => break from,
                 // A message can begin with a bracket too.
                 (0, Some(b'['))
@@ -431,6 +443,9 @@ impl Splitter {
             }
         };
         (self.damage, self.spaces) = (None, Spaces::NEW_LINE);
+        if let Some(read) = self.window.text().get(..nested).filter(|_| nested > len) {
+            self.doubted_through = self.window.line + memchr::memchr_iter(b'\n', read).count() as u64;
+        }
         self.is_wary |= searched > len + 16 * CHECKED_BYTES;
         self.array = self.array.and(Some(Needed::ElementOrEnd));
         Ok(Part::Damaged { len, is_cut: false })

@@ -90,6 +90,31 @@ fn the_values_after_an_invalid_or_torn_one_are_found_in_any_layout() {
 }
 
 #[test]
+fn objects_at_the_margin_of_a_damaged_record_are_not_records() {
+    for (lines, wanted) in [
+        (r#"[ {"a":1,"l":[{"n":1}]}, {"a":2,"l":[ {"n":2}, {"a":3} ]"#, r#"{"a":1,"l":[{"n":1}]} {"a":3}"#),
+        (r#"[ {"a":1}, {"a":2,"l":[ {"x":1}, {"x":2} ],"m":"a"b"}, {"a":3} ]"#, r#"{"a":1} {"a":3}"#),
+        (r#"[ {"a":1}, {"x":2}]}, {"a":3}], {"a":4} ]"#, r#"{"a":1} {"a":3} {"a":4}"#),
+        (r#"[{"a":1}, {"a":NaN}, {"b":3}]"#, r#"{"a":1} {"b":3}"#),
+        (r#"[{"a":NaN}, {"a":2}, {"b":3}]"#, r#"{"a":2} {"b":3}"#),
+    ] {
+        for flags in [PLAIN, SALVAGE] {
+            let found = read(lines.replace(' ', "\n").as_bytes(), 7, 100, flags).into_iter();
+            let values = found.filter_map(|it| {
+                if let Found::Value(_, text) = it { String::from_utf8(text).ok() } else { None }
+            });
+            assert_eq!(values.collect::<Vec<_>>().join(" "), wanted, "{lines} {flags:?}");
+        }
+    }
+}
+
+#[test]
+fn a_banner_does_not_change_the_form() {
+    assert_eq!(parts("up\n {\"a\":1}\n{\"a\":2}\n", PLAIN), r#"1=up 2= {"a":1} 3={"a":2}"#);
+    assert_eq!(parts("up\n  [\n    {\"a\":1},\n    {\"a\":2}\n  ]\n", PLAIN), r#"1=up 3={"a":1} 4={"a":2}"#);
+}
+
+#[test]
 fn the_elements_in_a_value_that_is_too_long_are_not_records() {
     for padding in 0..16 {
         let input = format!(r#"[{{"{}":[{}]}}]"#, "x".repeat(padding), [r#"{"a":1}"#; 60].join(","));
