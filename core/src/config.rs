@@ -89,8 +89,9 @@ pub struct Config {
     pub segment_bytes: u64,
     /// A new segment is filled with zeros up to this length in bytes, because overwriting zeros syncs faster
     /// than growing a file. Before records use up the zeros, the journal adds more, in steps of at most 4
-    /// MiB. It also adds them to a reopened segment. For bulk loads, set the length to 0, because they sync
-    /// too rarely to profit from the zeros. Default 64 MiB, a whole segment.
+    /// MiB. It also adds them to a reopened segment. The zeros grow with use: at once, the journal adds at most
+    /// twice its size, or 256 KiB if that is more. For bulk loads, set the length to 0, because they sync too
+    /// rarely to profit from the zeros. Default 64 MiB, a whole segment.
     pub preallocate_bytes: u64,
     /// The maximum length in bytes of a payload, and of all records of an atomic batch with their headers.
     /// Default and upper limit 16 MiB.

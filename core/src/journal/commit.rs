@@ -5,7 +5,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::segments::{NewSegment, Preallocation, Room, marks_len};
+use super::segments::{NewSegment, Preallocation, Room, in_proportion, marks_len};
 use super::{Journal, Output};
 use crate::index::TailCommit;
 use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy};
@@ -228,9 +228,11 @@ impl<F: Framing> Journal<F> {
     /// Preallocates zeros after a write that ends at `end`. This runs in the background, in parallel with the
     /// write.
     fn start_preallocation(&mut self, end: u64) {
-        let step = self.config.preallocate_bytes.min(PREALLOCATE_STEP);
+        let sealed = self.sealed_bytes();
+        let step =
+            in_proportion(self.config.preallocate_bytes.min(PREALLOCATE_STEP), sealed.saturating_add(end));
         let from = self.active.extent.max(end);
-        let room = self.room(self.sealed_bytes());
+        let room = self.room(sealed);
         let to = from.saturating_add(step).min(self.config.segment_bytes).min(room);
         let enough = from - end >= step / 2;
         if self.active.preallocation != Preallocation::Idle || enough || to <= from {

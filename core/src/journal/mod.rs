@@ -16,7 +16,7 @@ use commit::Phase;
 pub use output::{Accepted, AppendError, BackupPlan, Output, Poison};
 use queue::Queue;
 use segments::Removal;
-pub(crate) use segments::{Active, NewSegment, Preallocation, push_mark};
+pub(crate) use segments::{Active, NewSegment, Preallocation, in_proportion, push_mark};
 
 use crate::config::Salts;
 use crate::copy::closing_mark;

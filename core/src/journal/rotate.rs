@@ -4,7 +4,7 @@
 
 use super::Journal;
 use super::commit::{AfterTruncateStep, Phase, TruncateStep};
-use super::segments::{NewSegment, Room, marks_len};
+use super::segments::{NewSegment, Room, in_proportion, marks_len};
 use crate::index::SegmentView;
 use crate::{Effect, Framing, IoFailure, Layout, Seq, Shortage};
 
@@ -119,7 +119,8 @@ impl<F: Framing> Journal<F> {
     fn start_create(&mut self) {
         let salt = self.new_salt();
         let (first, logical_first) = (self.view.written_end(), self.view.trimmed());
-        let (layout, room) = (self.next_layout(), self.room(self.view.bytes()));
+        let bytes = self.view.bytes();
+        let (layout, room) = (self.next_layout(), in_proportion(self.room(bytes), bytes));
         let segment =
             NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, self.latest(), room);
         let id = self.emit(segment.create());

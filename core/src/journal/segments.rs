@@ -56,6 +56,12 @@ impl Preallocation {
     }
 }
 
+/// Limits a number of zeros by the size of the journal, so that a small journal takes little space.
+pub(crate) fn in_proportion(zeros: u64, journal_bytes: u64) -> u64 {
+    const ZEROS_MIN: u64 = 256 * 1024;
+    zeros.min(journal_bytes.saturating_mul(2).max(ZEROS_MIN))
+}
+
 /// A segment that is being created.
 #[derive(Debug)]
 pub(crate) struct NewSegment {
@@ -70,7 +76,7 @@ pub(crate) struct NewSegment {
 
 impl NewSegment {
     /// Prepares a segment whose first record will be `first`, for a journal that starts with `logical_first`.
-    /// Preallocated zeros extend the file to at most `room` bytes.
+    /// Preallocated zeros extend the file to at most `len_max` bytes.
     pub(crate) fn new<F: Framing>(
         config: &Config,
         layout: Layout,
@@ -78,7 +84,7 @@ impl NewSegment {
         first: Seq,
         logical_first: Seq,
         latest: Timestamp,
-        room: u64,
+        len_max: u64,
     ) -> Self {
         let mut head = BytesMut::with_capacity(F::HEADER_LEN + F::MARK_LEN);
         F::encode_header(layout.version, first, &mut head);
@@ -90,7 +96,7 @@ impl NewSegment {
         }
         // A version 1 event file has neither a header nor a mark. Zeros would then be its first bytes, where
         // the magic number belongs.
-        let preallocated = config.preallocate_bytes.min(config.segment_bytes).min(room);
+        let preallocated = config.preallocate_bytes.min(config.segment_bytes).min(len_max);
         let file_len = if head.is_empty() { 0 } else { preallocated.max(head.len() as u64) };
         Self { id: SegmentId(first), head: head.freeze(), mark, layout, salt, file_len }
     }

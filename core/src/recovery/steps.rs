@@ -8,7 +8,7 @@ use super::scan::LastSegment;
 use super::{Marking, Plan, Recovery, RecoveryError, RecoveryStep, RepairStep};
 use crate::framing::{Frame, Front, front};
 use crate::index::SegmentView;
-use crate::journal::{Active, NewSegment, Preallocation, push_mark};
+use crate::journal::{Active, NewSegment, Preallocation, in_proportion, push_mark};
 use crate::{
     Answer, Effect, Framing, IoFailure, Journal, Layout, Listing, Mark, ReadRequest, Report, Scan,
     ScanOptions, ScanStep, SegmentId, Seq, Timestamp, Verdict, View,
@@ -238,6 +238,7 @@ impl<F: Framing> Recovery<F> {
         let (first, logical_first) = (plan.report.end, plan.view.trimmed());
         let layout = F::layout(self.config.version);
         let room = self.config.segments_bytes_max.saturating_sub(plan.view.bytes());
+        let room = in_proportion(room, plan.view.bytes());
         let (salt, latest) = (self.salts.next(), self.latest(&plan));
         let segment = NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, latest, room);
         let effect = segment.create();

@@ -64,19 +64,33 @@ fn preallocation_starts_when_less_than_half_a_step_is_left() {
 }
 
 #[test]
-fn a_reopened_segment_is_preallocated_in_steps_of_4_mib() {
-    let mut disk = Disk::default();
-    let (mut journal, _) = open::<RecordFraming>(&mut disk, small(2)).unwrap();
-    journal.append(at(1), b"x").unwrap();
-    close(journal, &mut disk);
-    let large = Config { segment_bytes: 64 << 20, preallocate_bytes: 64 << 20, ..small(2) };
-    let (mut journal, _) = open::<RecordFraming>(&mut disk, large).unwrap();
-    journal.append(at(1), b"y").unwrap();
-    let (effects, _) = take(&mut journal);
+fn a_reopened_segment_is_preallocated_in_steps_that_grow_to_4_mib() {
     // The file has a header, a mark, a record and the closing mark. The new record follows that mark
-    // directly.
-    let end = HEAD + 17 + MARK + 17;
-    assert_eq!(zeros(&effects), Some((end, end + (4 << 20))));
+    // directly. A long record has a mark of its own.
+    let end_after = |len| HEAD + OVERHEAD + len + if len > 1 { 2 * MARK } else { MARK } + 17;
+    for (len, step) in [(1, 256 << 10), (500_000, 2 * end_after(500_000)), (3 << 20, 4 << 20)] {
+        let mut disk = Disk::default();
+        let large = Config { segment_bytes: 64 << 20, preallocate_bytes: 64 << 20, ..small(2) };
+        let (mut journal, _) = open::<RecordFraming>(&mut disk, large.clone()).unwrap();
+        journal.append(at(1), &payload(len)).unwrap();
+        close(journal, &mut disk);
+        let (mut journal, _) = open::<RecordFraming>(&mut disk, large).unwrap();
+        journal.append(at(1), b"y").unwrap();
+        assert_eq!(zeros(&take(&mut journal).0), Some((end_after(len), end_after(len) + step)));
+    }
+}
+
+#[test]
+fn the_first_segment_begins_small_and_the_second_one_whole() {
+    let mut disk = Disk::default();
+    let config = Config { segment_bytes: 1 << 20, preallocate_bytes: 1 << 20, ..small(2) };
+    let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
+    for (len, newest) in [(1, 256 << 10), (900_000, 1 << 20), (200_000, 1 << 20)] {
+        journal.append(at(1), &payload(len)).unwrap();
+        drain(&mut journal, &mut disk);
+        assert_eq!(disk.files.values().next_back().unwrap().len(), newest, "{len}");
+    }
+    assert_eq!(disk.files.len(), 2);
 }
 
 #[test]
