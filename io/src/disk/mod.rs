@@ -134,13 +134,17 @@ impl fmt::Debug for dyn Disk {
 
 /// An open file of a [`Disk`]. Only the disk that opened it knows its type.
 #[derive(Debug)]
-pub struct DiskFile(Box<dyn Any + Send + Sync>);
+pub struct DiskFile {
+    file: Box<dyn Any + Send + Sync>,
+    /// The identity of a real file when it was first looked up. Only its device and inode stay true.
+    identity: std::sync::OnceLock<std_disk::Identity>,
+}
 
 impl DiskFile {
     /// Wraps an open file of any type.
     #[must_use]
     pub fn new(file: impl Any + Send + Sync) -> Self {
-        Self(Box::new(file))
+        Self { file: Box::new(file), identity: std::sync::OnceLock::new() }
     }
 
     /// Returns the open file.
@@ -149,7 +153,7 @@ impl DiskFile {
     /// Panics if the file has another type, because another disk opened it.
     #[must_use]
     pub fn get<F: Any>(&self) -> &F {
-        self.0.downcast_ref().expect("a file is only used with the disk that opened it")
+        self.file.downcast_ref().expect("a file is only used with the disk that opened it")
     }
 }
 

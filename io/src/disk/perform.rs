@@ -144,7 +144,7 @@ impl Performer {
     }
 
     /// Opens the segment's file for a change at `offset`, and checks that the file still has its name. The
-    /// check adds two system calls to each write.
+    /// check adds one system call to each write.
     fn open_to_change(
         &self,
         operation: IoOperation,

@@ -178,7 +178,12 @@ impl Disk for StdDisk {
             let Some(target) = self.identity(name, AtFlags::empty())? else { return Ok(None) };
             found = target;
         }
-        let is_same = found.is_same_file(&Identity::of_open(file.get::<File>())?);
+        // An open file keeps its inode from being used again, so a match needs no second system call.
+        let is_same = file.identity.get().is_some_and(|own| found.is_same_file(own)) || {
+            let own = Identity::of_open(file.get::<File>())?;
+            file.identity.get_or_init(|| own);
+            found.is_same_file(&own)
+        };
         Ok(is_same.then_some(Named { len: found.len, is_linked: is_symbolic || found.links > 1 }))
     }
 

@@ -70,6 +70,8 @@ pub(crate) struct SharedOutcome {
 struct Inner {
     outcome: Option<Outcome>,
     lead_offered: bool,
+    /// Whether a thread has ever slept. Waking none would still cost a system call.
+    has_sleepers: bool,
     wakers: Vec<Waker>,
 }
 
@@ -116,6 +118,7 @@ impl SharedOutcome {
             if let Some(outcome) = &inner.outcome {
                 return Woken::Settled(outcome.clone());
             }
+            inner.has_sleepers = true;
             inner = self.changed.wait(inner).unwrap_or_else(PoisonError::into_inner);
         }
     }
@@ -151,8 +154,12 @@ impl SharedOutcome {
     /// Wakes all waiting threads, and returns the wakers of the tasks. Call this without the journal's lock,
     /// because the waiters need it next.
     pub(crate) fn announce(&self) -> Vec<Waker> {
-        let wakers = std::mem::take(&mut self.inner().wakers);
-        self.changed.notify_all();
+        let mut inner = self.inner();
+        let (wakers, has_sleepers) = (std::mem::take(&mut inner.wakers), inner.has_sleepers);
+        drop(inner);
+        if has_sleepers {
+            self.changed.notify_all();
+        }
         wakers
     }
 
