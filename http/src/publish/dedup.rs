@@ -21,8 +21,29 @@ use crate::transport::BoxFuture;
 /// memory.
 type Identity = [u8; 16];
 
+/// Waits for the outcomes of events that one request has published, and records them. Any request that waits for one
+/// of the events drives it, so it needs no task.
+type Recording = Shared<BoxFuture<'static, Arc<[Result<Seq, AppendError>]>>>;
+
 /// The outcome of an accepted event. Several requests can wait for it.
-type Outcome = Shared<oneshot::Receiver<Result<Seq, AppendError>>>;
+#[derive(Clone, Debug)]
+pub(crate) struct Outcome {
+    recording: Recording,
+    index: usize,
+}
+
+/// Hands a recording to a task if its request is cancelled.
+pub(super) struct Owned(Recording);
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        if self.0.peek().is_none()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(self.0.clone());
+        }
+    }
+}
 
 /// Completes when an atomic batch is stored or refused, and its events have their new states.
 pub(super) type Decided = Shared<oneshot::Receiver<atomic::Outcome>>;
@@ -58,12 +79,13 @@ pub(super) struct Progress<S: Backend> {
     pub(super) receipts: Vec<Receipt>,
     /// The error of the first event that was not accepted.
     pub(super) refused: Option<AppendError>,
+    pub(super) owned: Vec<Owned>,
     previous: Option<S::Accepted>,
 }
 
 impl<S: Backend> Progress<S> {
     pub(super) const fn new() -> Self {
-        Self { receipts: Vec::new(), refused: None, previous: None }
+        Self { receipts: Vec::new(), refused: None, owned: Vec::new(), previous: None }
     }
 }
 
@@ -132,29 +154,59 @@ impl Published {
         progress: &mut Progress<S>,
     ) -> Option<Decided> {
         for chunk in events.get(progress.receipts.len()..)?.chunks(CHUNK_EVENTS_MAX) {
-            let mut known = self.lock();
-            known.forget_before(backend.first());
-            for event in chunk {
-                let identity = identity_of(event);
-                let receipt = match identity.and_then(|identity| known.by_identity.get(&identity)).cloned() {
-                    Some(State::Durable(seq)) => Receipt::Known(seq),
-                    Some(State::InFlight(outcome)) => Receipt::InFlight { outcome, is_new: false },
-                    Some(State::Undecided(decided)) => return Some(decided),
-                    None => {
-                        let accepted = backend.publish(event.draft(), progress.previous.as_ref());
-                        let accepted = accepted.map_err(|error| progress.refused = Some(error)).ok()?;
-                        progress.previous = Some(accepted.clone());
-                        let outcome = self.record_outcome(accepted, identity);
-                        if let Some(identity) = identity {
-                            known.by_identity.insert(identity, State::InFlight(outcome.clone()));
-                        }
-                        Receipt::InFlight { outcome, is_new: true }
-                    }
-                };
-                progress.receipts.push(receipt);
+            let blocked = self.publish_chunk(backend, chunk, progress);
+            if blocked.is_some() || progress.refused.is_some() {
+                return blocked;
             }
         }
         None
+    }
+
+    fn publish_chunk<S: Backend>(
+        self: &Arc<Self>,
+        backend: &S,
+        events: &[Incoming],
+        progress: &mut Progress<S>,
+    ) -> Option<Decided> {
+        let identities: Vec<_> = events.iter().map(identity_of).collect();
+        let mut known = self.lock();
+        known.forget_before(backend.first());
+        // Each event has a receipt already, or the position of its ticket.
+        let (mut found, mut tickets, mut blocked) = (Vec::new(), Vec::<(S::Accepted, _)>::new(), None);
+        for (event, identity) in events.iter().zip(identities) {
+            let repeated = tickets.iter().position(|(_, earlier)| identity.is_some() && *earlier == identity);
+            found.push(
+                match (identity.and_then(|identity| known.by_identity.get(&identity)).cloned(), repeated) {
+                    (Some(State::Durable(seq)), _) => Ok(Receipt::Known(seq)),
+                    (Some(State::InFlight(outcome)), _) => Ok(Receipt::InFlight { outcome, is_new: false }),
+                    (Some(State::Undecided(decided)), _) => {
+                        blocked = Some(decided);
+                        break;
+                    }
+                    (None, Some(index)) => Err((index, false)),
+                    (None, None) => {
+                        let accepted = backend.publish(event.draft(), progress.previous.as_ref());
+                        let Ok(accepted) = accepted.map_err(|error| progress.refused = Some(error)) else {
+                            break;
+                        };
+                        progress.previous = Some(accepted.clone());
+                        tickets.push((accepted, identity));
+                        Err((tickets.len() - 1, true))
+                    }
+                },
+            );
+        }
+        let (tickets, identities): (Vec<_>, Vec<_>) = tickets.into_iter().unzip();
+        let recording = self.record_outcomes(tickets, identities.clone());
+        let outcome = |index| Outcome { recording: recording.clone(), index };
+        for (index, identity) in identities.iter().enumerate() {
+            known.by_identity.extend(identity.map(|identity| (identity, State::InFlight(outcome(index)))));
+        }
+        drop(known);
+        let in_flight = |(index, is_new)| Receipt::InFlight { outcome: outcome(index), is_new };
+        progress.receipts.extend(found.into_iter().map(|found| found.unwrap_or_else(in_flight)));
+        progress.owned.extend((!identities.is_empty()).then(|| Owned(recording.clone())));
+        blocked
     }
 
     /// Publishes events as one atomic batch. A repetition is recognised before the condition is checked, so
@@ -175,7 +227,7 @@ impl Published {
         for identity in &identities {
             numbers.push(match identity.and_then(|identity| known.by_identity.get(&identity)) {
                 Some(State::InFlight(outcome)) => {
-                    return Attempt::Blocked(Box::pin(outcome.clone().map(drop)));
+                    return Attempt::Blocked(Box::pin(outcome.recording.clone().map(drop)));
                 }
                 Some(State::Undecided(decided)) => {
                     return Attempt::Blocked(Box::pin(decided.clone().map(drop)));
@@ -237,19 +289,24 @@ impl Published {
         decided
     }
 
-    /// Waits for the outcome in a new task, so that it is recorded even if the request is cancelled.
-    fn record_outcome(self: &Arc<Self>, accepted: impl PublishTicket, identity: Option<Identity>) -> Outcome {
-        let (sender, outcome) = oneshot::channel();
+    fn record_outcomes(
+        self: &Arc<Self>,
+        tickets: Vec<impl PublishTicket>,
+        identities: Vec<Option<Identity>>,
+    ) -> Recording {
         let published = Arc::clone(self);
-        tokio::spawn(async move {
-            let result = accepted.await;
-            if let Some(identity) = identity {
-                published.lock().settle(identity, result.ok());
+        let recording = async move {
+            let mut results = Vec::with_capacity(tickets.len());
+            for ticket in tickets {
+                results.push(ticket.await);
             }
-            // Sending fails if no request waits for the result any more.
-            let _ = sender.send(result);
-        });
-        outcome.shared()
+            let mut known = published.lock();
+            for (identity, result) in identities.into_iter().zip(&results) {
+                identity.into_iter().for_each(|identity| known.settle(identity, result.ok()));
+            }
+            results.into()
+        };
+        (Box::pin(recording) as BoxFuture<'static, _>).shared()
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
@@ -272,8 +329,8 @@ impl Known {
         match stored {
             Some(seq) => {
                 self.by_identity.insert(identity, State::Durable(seq));
-                // Events with higher numbers may be in the list already, because the tasks for the events of
-                // one commit finish in any order.
+                // Events with higher numbers may be in the list already, because the requests of one commit
+                // finish in any order.
                 let at = self.durable.partition_point(|(before, _)| *before < seq);
                 self.durable.insert(at, (seq, identity));
             }
@@ -298,11 +355,9 @@ impl Receipt {
     pub(crate) async fn wait(self) -> Result<(Seq, bool), AppendError> {
         match self {
             Self::Known(seq) => Ok((seq, false)),
-            Self::InFlight { outcome, is_new } => match outcome.await {
-                Ok(result) => result.map(|seq| (seq, is_new)),
-                // The task was dropped before it finished, which only happens when the runtime shuts down.
-                Err(_) => Err(AppendError::Closed),
-            },
+            Self::InFlight { outcome: Outcome { recording, index }, is_new } => {
+                recording.await[index].map(|seq| (seq, is_new))
+            }
         }
     }
 }

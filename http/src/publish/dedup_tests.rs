@@ -81,3 +81,13 @@ async fn a_batch_is_refused_once_a_plain_request_has_stored_a_part_of_it() {
     bus.wait_for_other(&[1, 2], 2).await;
     assert!(matches!(bus.attempt(&[1, 2], 2), Attempt::Done(Err(BatchError::Duplicate { index: 1 }))));
 }
+
+#[tokio::test]
+async fn the_events_of_a_cancelled_request_are_recorded() {
+    let (bus, plain) = (Bus::new(), events(&[1, 2, 1]));
+    assert!(bus.0.publish(&bus.1, &plain, &mut Progress::new()).is_none());
+    bus.1.publish(EventDraft::new("t", "/b", b"0")).unwrap();
+    tokio::task::yield_now().await;
+    assert_eq!(bus.0.stored(&bus.1, &plain[..2]), Some(Seq::new(2)..Seq::new(4)));
+    assert_eq!(Backend::last(&bus.1), Seq::new(4), "the repeated event is stored once");
+}

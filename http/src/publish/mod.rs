@@ -109,7 +109,8 @@ impl<S: Backend> Request<S> {
             let Some(decided) = blocked else { break };
             let _ = decided.await;
         }
-        let Self { server, publication, progress: Progress { receipts, refused, .. }, body } = self;
+        let Self { server, publication, progress: Progress { receipts, refused, owned: _owned, .. }, body } =
+            self;
         let (accepted, total) = (receipts.len(), publication.events.len());
         drop((publication, body));
         let mut sequences = Vec::with_capacity(accepted);
