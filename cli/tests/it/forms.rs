@@ -153,6 +153,7 @@ fn skipping_reports_the_lines_of_an_indented_value_and_a_start_past_the_end() {
     assert!(ran.err.contains("line 1 was not recorded") && ran.err.contains("ends with line 6"), "{ran:?}");
     let (ran, stored) = store("record", &["--skip-bad", "--split-arrays"], b"[1,x,3]\n[4]");
     assert!(stored == "1\n3\n4\n" && ran.err.contains("value 2 in line 1 was not"), "{ran:?}");
+    assert_eq!(store("record", &["--skip-bad"], b"up {\n \"g\": [\n  \"a\",\n  {}\n ]\n}\n 7\n").1, " 7\n");
     let (ran, stored) = store("record", &["--skip-bad"], b"[\n {}\n {}\n]");
     assert!(ran.code == 1 && stored == "{}\n{}\n" && !ran.err.contains("not recorded"), "{ran:?}");
     assert!(store("record", &["--from-line", "8"], input).0.err.contains("nothing from line 8 on"));
@@ -187,6 +188,8 @@ fn other_flags_for_the_rest_of_a_line_neither_skip_nor_repeat_a_value() {
     let salvage = place.sibling("rest").display().to_string();
     let (ran, _) = store("record", &["--from-line", "1:2"], b"[{\"a\":1},{\"a\":NaN},{\"a\":3}]\n[4]\n");
     assert!(ran.code == 1 && ran.err.contains("--split-arrays"), "{ran:?}");
+    let (ran, stored) = store("record", &["--from-line", "1:3"], b"[\n 1,\n 2,\n 3\n]\n");
+    assert!(ran.code == 1 && stored.is_empty() && ran.err.contains("have changed"), "{ran:?}");
     let input = b"[\n{\"a\":1},\n{\"a\":2}x,\n{\"a\":3}\n]\n";
     let (ran, stored) = store("import", &[], input);
     assert!(stored == "{\"a\":1}\n{\"a\":2}\n" && ran.err.contains("--from-line 3:2"), "{ran:?}");

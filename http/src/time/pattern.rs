@@ -52,16 +52,19 @@ impl Pattern {
     /// Returns the zone that the pattern spells out, as `%TZ`, `%T CET` and `%T +0100` do.
     fn spelled_zone(&self) -> StatedZone {
         let mut zone = StatedZone::default();
+        let has_colons = [":", "%T", "%R"].iter().any(|part| self.0.contains(part));
         for (_, literal) in directives(&self.0) {
             for (at, word) in literal.split([' ', ',', '(', ')', '[', ']']).enumerate() {
+                let word = word.trim_start_matches(|c: char| c.is_ascii_digit() || ".:_".contains(c));
                 // A hyphen directly after a field can also be a separator.
-                let is_separator = at == 0
-                    && word.starts_with('-')
-                    && (word.len() < 5 || !["00", "30", "45"].iter().any(|minutes| word.ends_with(minutes)));
-                let is_name = ["Z", "UT", "UTC"].contains(&word)
+                let is_offset =
+                    has_colons || word.len() > 4 && ["00", "30", "45"].iter().any(|it| word.ends_with(it));
+                let is_separator = at == 0 && word.starts_with('-') && !is_offset;
+                let is_name = ["Z", "UT", "UTC", "MSK"].contains(&word)
                     || word.len() > 2
                         && word.ends_with('T')
-                        && word.bytes().all(|byte| byte.is_ascii_uppercase());
+                        && word.bytes().all(|byte| byte.is_ascii_uppercase())
+                    || word.contains('/') && TimeZone::get(word).is_ok();
                 zone.offset = zone.offset.or(parse_offset(word).filter(|_| !is_separator));
                 zone.name = zone.name.or(is_name.then(|| word.into()));
             }

@@ -109,6 +109,7 @@ pub(crate) struct Input {
     progress: Arc<Progress>,
     /// The number of items that the open input has had.
     count: u64,
+    last_skipped: Position,
     /// Whether one of them was not skipped.
     has_started: bool,
     begins_with_array: bool,
@@ -156,6 +157,7 @@ impl Input {
             options: Options { splits_arrays: flags.split_arrays, ..options },
             progress: Arc::new(Progress::of_reading(total, shows_progress && !is_typed)),
             count: 0,
+            last_skipped: Position { line: 0, value: 0 },
             has_started: false,
             begins_with_array: false,
             has_hinted: false,
@@ -201,9 +203,18 @@ impl Input {
                             }
                         }
                         _ if position < start => {
+                            self.last_skipped = position;
                             if position.line == start.line && reader.has_lines() && !reader.has_found_more() {
                                 break (start, Item::Bad(Bad::start_in_whole_line()));
                             }
+                        }
+                        _ if !self.has_started && start.value > 1 && self.last_skipped.line < start.line => {
+                            let reason = "no value begins in that line, so the lines of the input have changed; \
+                                restore its layout, or find the line of the first missing value";
+                            return Err(Halt {
+                                place: self.place,
+                                error: io::Error::new(ErrorKind::InvalidData, reason),
+                            });
                         }
                         item => break (position, item),
                     }

@@ -61,6 +61,7 @@ pub(crate) struct Reader {
     is_reported: bool,
     /// The fault whose text is searched next. Its message must not call a value lost that the search finds.
     held: Option<(u64, Bad)>,
+    follows_open_line: bool,
     /// The items that a search has found, with their lines.
     found: VecDeque<(u64, Item)>,
     /// The position of the last item.
@@ -85,6 +86,7 @@ impl Reader {
             is_unfinished: false,
             is_reported: false,
             held: None,
+            follows_open_line: false,
             found: VecDeque::new(),
             last: Position { line: 1, value: 0 },
             after: After::Boundary,
@@ -156,9 +158,12 @@ impl Reader {
                 Err(error) => return Err(error),
             };
             let (line, held) = (self.splitter.line, self.held.take());
-            let searches = self.returns_rest || !self.has_lines();
+            let (continues, searches) = (self.salvager.is_some(), self.returns_rest || !self.has_lines());
             match (part, self.salvager.as_mut().filter(|_| searches)) {
                 (Part::End, _) => return Ok(None),
+                (Part::Line(text), None) if continues => {
+                    break (line, self.unless_nested(text));
+                }
                 (Part::Line(text) | Part::Value(text), None) => break (line, Item::Value(text)),
                 (Part::Value(text), Some(salvager)) => {
                     let value = self.splitter.window.taken(text.clone());
@@ -204,6 +209,17 @@ impl Reader {
             }
         };
         Ok(Some(next))
+    }
+
+    /// Refuses a line that is indented below an unfinished one. Damage at the beginning of indented JSON can make
+    /// it look like JSON Lines.
+    fn unless_nested(&mut self, text: Range<usize>) -> Item {
+        let line = self.splitter.window.taken(text.clone());
+        let is_open = matches!(line.trim_ascii_end().last(), Some(b'[' | b'{' | b',' | b':'));
+        if std::mem::replace(&mut self.follows_open_line, is_open) && matches!(line, [b' ' | b'\t', ..]) {
+            return Item::Bad(Bad::new(format!("{} is a part of the value before it", excerpt(line, 0))));
+        }
+        Item::Value(text)
     }
 
     fn salvage(&mut self, mut len: usize, is_cut: bool, is_in_array: bool) {
