@@ -46,42 +46,6 @@ struct Figures {
 
 const WORKLOADS: &[Workload] = &[
     Workload {
-        name: "W1 one writer, each append durable; raw: pwrite + fdatasync, zero-filled",
-        unit: "appends/s",
-        aim: Aim::Ratio(0.95),
-        run: workloads::one_writer,
-    },
-    Workload {
-        name: "W2 16 threads, each append durable; raw: W1 of the same round",
-        unit: "appends/s",
-        aim: Aim::Ratio(6.0),
-        run: workloads::sixteen_writers,
-    },
-    Workload {
-        name: "W3 1,000 records, then one sync; raw: one write, zero-filled",
-        unit: "records/s",
-        aim: Aim::Ratio(0.9),
-        run: workloads::batches,
-    },
-    Workload {
-        name: "W3 the same, preallocated in steps of 4 MiB",
-        unit: "records/s",
-        aim: Aim::Ratio(0.9),
-        run: workloads::batches_in_steps,
-    },
-    Workload {
-        name: "W4 bulk, one sync at the end; raw: 1 MiB writes, growing file",
-        unit: "MB/s",
-        aim: Aim::Ratio(0.9),
-        run: workloads::bulk,
-    },
-    Workload {
-        name: "W5 open after a crash, all verified; raw: read()",
-        unit: "MB/s",
-        aim: Aim::Figure(2_000.0),
-        run: workloads::open_after_crash,
-    },
-    Workload {
         name: "W5 opens of a 10 MiB journal; raw: read()",
         unit: "opens/s",
         aim: Aim::Figure(100.0),

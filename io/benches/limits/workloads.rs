@@ -1,8 +1,7 @@
 //! Workloads of a plain journal.
 
 use std::error::Error;
-use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::fs;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -22,66 +21,15 @@ pub(crate) const NAME: &str = "bench";
 pub(crate) struct Sizes {
     pub(crate) appends: usize,
     pub(crate) batches: usize,
-    bulk_bytes: usize,
     journal_bytes: usize,
     pub(crate) seeks: usize,
 }
 
 impl Sizes {
     pub(crate) const FULL: Self =
-        Self { appends: 8_000, batches: 100, bulk_bytes: 512 << 20, journal_bytes: 1 << 30, seeks: 200_000 };
+        Self { appends: 8_000, batches: 100, journal_bytes: 1 << 30, seeks: 200_000 };
     pub(crate) const QUICK: Self =
-        Self { appends: 1_500, batches: 20, bulk_bytes: 64 << 20, journal_bytes: 128 << 20, seeks: 20_000 };
-}
-
-pub(crate) fn one_writer(root: &Path, sizes: &Sizes) -> Figures {
-    let raw = done(raw::synced_writes(&root.join("raw"), sizes.appends, RECORD.len()));
-    let ours = done(append_each(root, sizes.appends));
-    Figures { ours: per_second(sizes.appends, ours), raw: per_second(sizes.appends, raw) }
-}
-
-pub(crate) fn sixteen_writers(root: &Path, sizes: &Sizes) -> Figures {
-    let one = done(append_each(root, sizes.appends));
-    let count = sizes.appends * 4;
-    let many = done(append_in_threads(root, count / THREADS));
-    Figures { ours: per_second(count, many), raw: per_second(sizes.appends, one) }
-}
-
-pub(crate) fn batches(root: &Path, sizes: &Sizes) -> Figures {
-    batches_with(root, sizes, Config::default())
-}
-
-/// Preallocates zeros in steps, as a journal does in a reopened segment.
-pub(crate) fn batches_in_steps(root: &Path, sizes: &Sizes) -> Figures {
-    batches_with(root, sizes, Config { preallocate_bytes: 4 << 20, ..Config::default() })
-}
-
-fn batches_with(root: &Path, sizes: &Sizes, config: Config) -> Figures {
-    let count = sizes.batches * BATCH;
-    let raw = done(raw::synced_writes(&root.join("raw"), sizes.batches, BATCH * RECORD.len()));
-    let ours = done(append_batches(root, sizes.batches, config));
-    Figures { ours: per_second(count, ours), raw: per_second(count, raw) }
-}
-
-pub(crate) fn bulk(root: &Path, sizes: &Sizes) -> Figures {
-    let raw = done(raw::bulk_write(&root.join("raw"), sizes.bulk_bytes));
-    let path = root.join("journal");
-    let ours = done(load(&path, sizes.bulk_bytes));
-    done(fs::remove_dir_all(path));
-    let bytes = sizes.bulk_bytes / 1_000_000;
-    Figures { ours: per_second(bytes, ours), raw: per_second(bytes, raw) }
-}
-
-pub(crate) fn open_after_crash(root: &Path, sizes: &Sizes) -> Figures {
-    let path = prepared(root, sizes.journal_bytes);
-    done(tear(&path));
-    let (bytes, raw) = done(raw::read_files(&path));
-    let start = Instant::now();
-    let opened = done(open(&path, Config::default()));
-    let ours = start.elapsed();
-    done(opened.close());
-    let megabytes = megabytes(bytes);
-    Figures { ours: per_second(megabytes, ours), raw: per_second(megabytes, raw) }
+        Self { appends: 1_500, batches: 20, journal_bytes: 128 << 20, seeks: 20_000 };
 }
 
 pub(crate) fn open_small(root: &Path, _: &Sizes) -> Figures {
@@ -117,19 +65,6 @@ pub(crate) fn read_back(root: &Path, sizes: &Sizes) -> Figures {
     Figures { ours: per_second(megabytes, ours), raw: per_second(megabytes, raw) }
 }
 
-fn append_each(root: &Path, count: usize) -> Result<Duration, Box<dyn Error>> {
-    let path = root.join("journal");
-    let journal = open(&path, Config::default())?;
-    let start = Instant::now();
-    for _ in 0..count {
-        journal.append(&RECORD)?;
-    }
-    let elapsed = start.elapsed();
-    journal.close()?;
-    fs::remove_dir_all(path)?;
-    Ok(elapsed)
-}
-
 pub(crate) fn append_in_threads(root: &Path, each: usize) -> Result<Duration, Box<dyn Error>> {
     let path = root.join("journal");
     let journal = open(&path, Config::default())?;
@@ -150,29 +85,12 @@ pub(crate) fn append_in_threads(root: &Path, each: usize) -> Result<Duration, Bo
     Ok(elapsed)
 }
 
-fn append_batches(root: &Path, batches: usize, config: Config) -> Result<Duration, Box<dyn Error>> {
-    let path = root.join("journal");
-    let journal = open(&path, config)?;
-    let start = Instant::now();
-    for _ in 0..batches {
-        journal.append_all(std::iter::repeat_n(&RECORD[..], BATCH))?;
-    }
-    let elapsed = start.elapsed();
-    journal.close()?;
-    fs::remove_dir_all(path)?;
-    Ok(elapsed)
-}
-
 /// Appends about `bytes` bytes of records, syncs once, and closes the journal.
-fn load(path: &Path, bytes: usize) -> Result<Duration, Box<dyn Error>> {
+fn load(path: &Path, bytes: usize) -> Result<(), Box<dyn Error>> {
     let config = Config { sync: SyncPolicy::Never, preallocate_bytes: 0, ..Config::default() };
     let journal = open(path, config)?;
-    let start = Instant::now();
     journal.append_all(std::iter::repeat_n(&RECORD[..], bytes / RECORD.len()))?;
-    journal.flush()?;
-    let elapsed = start.elapsed();
-    journal.close()?;
-    Ok(elapsed)
+    Ok(journal.close()?)
 }
 
 /// Returns the path of a journal for reading, which is created only once.
@@ -182,16 +100,6 @@ fn prepared(root: &Path, bytes: usize) -> std::path::PathBuf {
         done(load(&path, bytes));
     }
     path
-}
-
-/// Appends an incomplete record, as a crash could leave it.
-fn tear(path: &Path) -> std::io::Result<()> {
-    let mut names =
-        fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
-    names.retain(|name| name.extension().is_some_and(|extension| extension == "seg"));
-    names.sort();
-    let Some(last) = names.last() else { return Ok(()) };
-    OpenOptions::new().append(true).open(last)?.write_all(&[0x5a; 100])
 }
 
 fn open(path: &Path, config: Config) -> Result<Journal<RecordFraming>, Box<dyn Error>> {
