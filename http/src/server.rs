@@ -172,8 +172,7 @@ fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
         .route("/metrics", get(observe::metrics::<S>))
         .method_not_allowed_fallback(Problem::not_allowed)
         .layer(client)
-        .merge(page::routes())
-        .layer(host)
+        .merge(page::routes().layer(host))
         .route("/healthz", get(|| async { "ok\n" }).fallback(Problem::not_allowed))
         .fallback(|uri: Uri| async move {
             let has_prefix = uri.path().find("/v1/").is_some_and(|at| at > 0);
