@@ -7,14 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::Method;
-use bytes::Bytes;
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::Client;
 use super::error::ClientError;
-use super::missed::read_answer;
 use super::readiness::PROBE_PAUSE;
 
 /// The maximum number of ended connections that the attempts at one node explain.
@@ -86,7 +84,7 @@ struct Named {
 impl Client {
     pub(super) async fn has_subscription(&self, node: usize, name: &str) -> Result<bool, ClientError> {
         let head = self.request(node, Method::GET, "/v1/subscriptions");
-        let body = read_answer(self.send(node, head, Bytes::new()).await?).await?;
+        let body = self.long_answer(node, head).await?.into_body();
         let listed: Listed =
             serde_json::from_slice(&body).map_err(|error| ClientError::Answer(error.to_string()))?;
         Ok(listed.subscriptions.iter().any(|subscription| subscription.name.as_deref() == Some(name)))

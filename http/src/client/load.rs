@@ -1,10 +1,9 @@
 //! Loads the events of an entity, with the condition under which a decision about them can be published.
 
 use axum::http::header::{ACCEPT, LINK};
-use bytes::Bytes;
 use strandline_core::HistoryId;
 
-use super::missed::{parse_page, read_answer};
+use super::missed::parse_page;
 use super::{Client, ClientError, Received};
 use crate::fetch::{BATCH, LAST_SEEN};
 use crate::history;
@@ -91,15 +90,12 @@ impl Client {
             .extend_pairs(since.sources.iter().map(|source| ("source", source)))
             .finish();
         let path = &format!("/v1/events?last={PAGE_EVENTS}&after={}&{query}", since.after);
-        let attempt = |node| async move {
-            let head = self.request_in(node, followed, path).header(ACCEPT, BATCH);
-            let response = self.send(node, head, Bytes::new()).await?;
-            let headers = response.headers().clone();
-            Ok((headers, read_answer(response).await?))
-        };
-        let (headers, body) = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;
+        let attempt =
+            |node| self.long_answer(node, self.request_in(node, followed, path).header(ACCEPT, BATCH));
+        let answer = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;
+        let headers = answer.headers();
         let mut events = Vec::new();
-        for received in parse_page(&body)? {
+        for received in parse_page(answer.body())? {
             match received {
                 Received::Event { sequence, data, .. } => events.push((sequence, data)),
                 Received::Gap(gap) => return Err(ClientError::Incomplete(gap)),
@@ -118,7 +114,7 @@ impl Client {
                 .iter()
                 .any(|it| it.to_str().is_ok_and(|it| it.contains("rel=\"prev\""))),
             last_seen,
-            history: history::read(&headers),
+            history: history::read(headers),
         })
     }
 }

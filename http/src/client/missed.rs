@@ -1,20 +1,18 @@
 //! Fetches the events of a gap, page by page.
 
 use std::collections::VecDeque;
-use std::io;
+use std::sync::atomic::AtomicBool;
 
 use axum::http::Response;
 use axum::http::header::ACCEPT;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use serde_json::value::RawValue;
 use strandline_core::{Filter, HistoryId};
 
 use super::error::ClientError;
 use super::route::Route;
 use super::subscriber::Received;
-use super::{Client, in_time, refused};
+use super::{Client, Reuse};
 use crate::Gap;
 use crate::cloud_event::{CloudEvent, text};
 use crate::fetch::{BATCH, GAP_SOURCE, GAP_TYPE, SEQUENCE, page_url, sequence_member};
@@ -89,16 +87,18 @@ impl Client {
         path: &str,
     ) -> Result<VecDeque<Received>, ClientError> {
         let head = self.request_in(route.node(), followed, path).header(ACCEPT, BATCH);
-        let response = route.attempt(self.send(route.node(), head, Bytes::new())).await?;
-        parse_page(&read_answer(response).await?)
+        parse_page(route.attempt(self.long_answer(route.node(), head)).await?.body())
     }
-}
 
-/// Returns the body of a successful answer that can be as long as a page.
-pub(super) async fn read_answer(response: Response<Incoming>) -> Result<Vec<u8>, ClientError> {
-    let status = response.status();
-    let body = read(response.into_body()).await?;
-    if status.is_success() { Ok(body) } else { Err(refused(status, &body)) }
+    /// Returns the successful answer to a request that only reads. It can be as long as a page.
+    pub(super) async fn long_answer(
+        &self,
+        node: usize,
+        head: axum::http::request::Builder,
+    ) -> Result<Response<Bytes>, ClientError> {
+        self.exchange(node, head, Bytes::new(), PAGE_BYTES_MAX, Reuse::Repeating(&AtomicBool::new(false)))
+            .await
+    }
 }
 
 /// Parses the events and gaps of a page.
@@ -106,18 +106,6 @@ pub(crate) fn parse_page(body: &[u8]) -> Result<VecDeque<Received>, ClientError>
     let events: Vec<&RawValue> =
         serde_json::from_slice(body).map_err(|error| ClientError::Answer(error.to_string()))?;
     events.into_iter().map(|event| parse_event(event.get())).collect()
-}
-
-/// Reads a body. The timeout applies to each piece of the body, so a slow connection can take longer in
-/// total.
-async fn read(body: Incoming) -> Result<Vec<u8>, ClientError> {
-    let (mut body, mut bytes) = (Limited::new(body, PAGE_BYTES_MAX), Vec::new());
-    while let Some(frame) = in_time(body.frame()).await? {
-        if let Ok(data) = frame.map_err(io::Error::other)?.into_data() {
-            bytes.extend_from_slice(&data);
-        }
-    }
-    Ok(bytes)
 }
 
 /// Parses an event of a page into the form in which a stream delivers it.

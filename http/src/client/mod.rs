@@ -4,12 +4,14 @@
 
 mod abandoned;
 mod backoff;
+mod batcher;
 mod connect;
 mod error;
 mod load;
 pub(crate) mod missed;
 mod nodes;
 mod operator;
+mod pool;
 mod publish;
 mod readiness;
 pub(crate) mod refusal;
@@ -24,24 +26,24 @@ mod tls;
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use axum::http::{Method, Request, Response};
+use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use strandline_core::HistoryId;
 use tokio::time::timeout;
 
 use backoff::Backoff;
+#[doc(hidden)]
+pub use batcher::Batcher;
 pub use connect::{Address, Connect, Connecting};
 pub use error::ClientError;
 pub use load::Unchanged;
 use nodes::{Node, Nodes};
+use pool::Connection;
 use refusal::refused;
 use route::Route;
 pub use strandline::bus::SubscribeRequest;
@@ -63,6 +65,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 const MOVE_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A client of one server, or of the nodes of one bus. A clone has the same settings.
+///
+/// A client and its clones reuse their connections for a few seconds. Each runtime has its own connections.
 ///
 /// ```no_run
 /// use strandline_http::client::{Client, Received, SubscribeRequest};
@@ -261,48 +265,62 @@ impl Client {
         head
     }
 
-    /// Sends a request and returns the whole body of the answer.
+    /// Sends a request that is harmless to repeat, and returns the whole body of the answer.
     async fn answer(
         &self,
         node: usize,
         head: axum::http::request::Builder,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        let response = self.send(node, head, body).await?;
-        let status = response.status();
-        let body = in_time(Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect()).await?;
-        let body = body.map_err(|error| ClientError::Connection(std::io::Error::other(error)))?.to_bytes();
-        if status.is_success() { Ok(body) } else { Err(refused(status, &body)) }
+        let reuse = Reuse::Repeating(&AtomicBool::new(false));
+        self.exchange(node, head, body, ANSWER_BYTES_MAX, reuse).await.map(Response::into_body)
     }
 
-    /// Sends a request on a new connection. Boxes the future, because otherwise each program with a client
-    /// would compile the HTTP connection again.
-    fn send(
-        &self,
+    /// Sends a request, and returns its successful answer of at most `bytes_max` bytes. Boxes the future,
+    /// because otherwise each program with a client would compile the HTTP connection again.
+    fn exchange<'a>(
+        &'a self,
         node: usize,
         head: axum::http::request::Builder,
         body: Bytes,
-    ) -> BoxFuture<'_, Result<Response<Incoming>, ClientError>> {
-        Box::pin(self.send_request(node, head, body))
+        bytes_max: usize,
+        reuse: Reuse<'a>,
+    ) -> BoxFuture<'a, Result<Response<Bytes>, ClientError>> {
+        Box::pin(async move {
+            let node = &self.nodes.list[node];
+            let (connection, response) = send(node, self.complete(node, head, body)?, reuse).await?;
+            let answer = node.pool.finish(connection, response, bytes_max).await?;
+            if answer.status().is_success() {
+                Ok(answer)
+            } else {
+                Err(refused(answer.status(), answer.body()))
+            }
+        })
     }
 
-    async fn send_request(
+    /// Requests a stream on a connection of its own. The future is boxed like that of `exchange`.
+    fn stream(
         &self,
         node: usize,
+        head: axum::http::request::Builder,
+    ) -> BoxFuture<'_, Result<Response<Incoming>, ClientError>> {
+        Box::pin(async move {
+            let node = &self.nodes.list[node];
+            let (connection, response) =
+                send(node, self.complete(node, head, Bytes::new())?, Reuse::Never).await?;
+            refusal::check_head(response.status(), response.headers())?;
+            connection.detach();
+            Ok(response)
+        })
+    }
+
+    /// Adds the headers of every request, and the body.
+    fn complete(
+        &self,
+        node: &Node,
         mut head: axum::http::request::Builder,
         body: Bytes,
-    ) -> Result<Response<Incoming>, ClientError> {
-        let node = &self.nodes.list[node];
-        let connection = in_time(node.connect.connect()).await?;
-        let connection =
-            connection.map_err(|error| error.downcast().unwrap_or_else(ClientError::Connection))?;
-        let (mut sender, connection) = in_time(http1::handshake(TokioIo::new(connection))).await??;
-        // The connection closes after the body of the answer.
-        tokio::spawn(async move {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection ended early");
-            }
-        });
+    ) -> Result<Request<Bytes>, ClientError> {
         head = head.header(HOST, &node.host);
         if let Some(Token(token)) = &self.token {
             head = head.header(AUTHORIZATION, format!("Bearer {token}"));
@@ -310,11 +328,41 @@ impl Client {
         if let Some(directory) = &self.directory {
             head = head.header(DIRECTORY, &**directory);
         }
-        let request = head.body(Body::from(body)).map_err(|error| ClientError::Answer(error.to_string()))?;
-        let response = in_time(sender.send_request(request)).await??;
-        refusal::check_head(response.status(), response.headers())?;
-        Ok(response)
+        head.body(body).map_err(|error| ClientError::Answer(error.to_string()))
     }
+}
+
+/// Whether a request can use an idle connection, which the server may be closing at that moment.
+#[derive(Clone, Copy)]
+enum Reuse<'a> {
+    /// The request gets a new connection, because a repetition would have another answer.
+    Never,
+    /// If the idle connection closes, the request is repeated at once on a new one. The flag is then set,
+    /// because the server may have executed the request before it closed the connection.
+    Repeating(&'a AtomicBool),
+}
+
+/// Sends a request, and returns the head of the answer with its connection.
+async fn send(
+    node: &Node,
+    request: Request<Bytes>,
+    reuse: Reuse<'_>,
+) -> Result<(Connection, Response<Incoming>), ClientError> {
+    if let Reuse::Repeating(was_lost) = reuse
+        && let Some(mut connection) = node.pool.take().await
+    {
+        match connection.send(request.clone()).await {
+            Err(ClientError::Http(_)) => was_lost.store(true, Ordering::Relaxed),
+            // Some proxies send this status when they close an idle connection.
+            Ok(response) if response.status() == StatusCode::REQUEST_TIMEOUT => {
+                was_lost.store(true, Ordering::Relaxed);
+            }
+            response => return Ok((connection, response?)),
+        }
+    }
+    let mut connection = Connection::open(&*node.connect).await?;
+    let response = connection.send(request).await?;
+    Ok((connection, response))
 }
 
 /// Returns the path of a subscription.

@@ -8,6 +8,7 @@ use axum::http::Uri;
 
 use super::connect::{Address, Connect};
 use super::error::ClientError;
+use super::pool::Pool;
 
 /// One server, or the nodes of one bus. Other types name a node by its index in this list.
 #[derive(Debug)]
@@ -22,6 +23,7 @@ pub(super) struct Nodes {
 /// The way to one server.
 pub(super) struct Node {
     pub(super) connect: Box<dyn Connect>,
+    pub(super) pool: Pool,
     /// The value of the `Host` header.
     pub(super) host: String,
     /// The path under which the bus is mounted in another server, or an empty string.
@@ -88,7 +90,13 @@ impl Nodes {
 impl Node {
     pub(super) fn new(connect: impl Connect, host: &str) -> Self {
         let name = hide_credentials(host);
-        Self { connect: Box::new(connect), host: host.to_string(), base: String::new(), name }
+        Self {
+            connect: Box::new(connect),
+            pool: Pool::default(),
+            host: host.to_string(),
+            base: String::new(),
+            name,
+        }
     }
 
     fn parse(address: &str) -> Result<Self, ClientError> {

@@ -1,10 +1,11 @@
 //! Requests of operators, who manage the subscriptions and the events of others.
 
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 
 use super::error::ClientError;
-use super::{Client, subscription_path};
+use super::{ANSWER_BYTES_MAX, Client, Reuse, subscription_path};
 use crate::compact::{CompactDocument, CompactRequest};
 
 impl Client {
@@ -33,7 +34,10 @@ impl Client {
     /// Returns a [`ClientError`] if there is no such subscription, or the server does not answer.
     pub async fn remove_subscription(&self, subscription: &str) -> Result<(), ClientError> {
         let path = subscription_path(subscription);
-        let remove = |node| self.answer(node, self.request(node, Method::DELETE, &path), Bytes::new());
+        let remove = |node| {
+            let head = self.request(node, Method::DELETE, &path);
+            self.exchange(node, head, Bytes::new(), ANSWER_BYTES_MAX, Reuse::Never)
+        };
         match self.at_any_node(remove).await {
             Ok(_) => Ok(()),
             // An earlier attempt may have removed it.
@@ -55,8 +59,11 @@ impl Client {
         let body = serde_json::to_vec(request).map_err(bad)?;
         let is_worth_repeating =
             if request.dry_run { ClientError::is_temporary_answer } else { |_: &_| false };
-        let answer =
-            self.repeat(is_worth_repeating, || self.post(0, "/v1/compact", body.clone().into())).await;
-        serde_json::from_slice(&answer.map_err(|failed| failed.last)?).map_err(bad)
+        let attempt = || {
+            let head = self.request(0, Method::POST, "/v1/compact").header(CONTENT_TYPE, "application/json");
+            self.exchange(0, head, body.clone().into(), ANSWER_BYTES_MAX, Reuse::Never)
+        };
+        let answer = self.repeat(is_worth_repeating, attempt).await.map_err(|failed| failed.last)?;
+        serde_json::from_slice(answer.body()).map_err(bad)
     }
 }

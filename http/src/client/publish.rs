@@ -1,6 +1,7 @@
 //! Publishes events and atomic batches, and repeats a request whose answer is lost.
 
 use std::ops::Range;
+use std::sync::atomic::AtomicBool;
 
 use axum::http::Method;
 use axum::http::header::CONTENT_TYPE;
@@ -9,8 +10,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use strandline_core::HistoryId;
 
-use super::route::Failed;
-use super::{Client, ClientError, Unchanged};
+use super::route::{Failed, Route};
+use super::{ANSWER_BYTES_MAX, Client, ClientError, Reuse, Unchanged};
+use crate::fetch::BATCH;
 
 /// The answer to a published event.
 #[derive(Deserialize)]
@@ -34,19 +36,38 @@ impl Client {
     /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), and after a status from 500
     /// on other than 507, the event may have been published.
     pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
+        self.publish_one(event).await.map_err(|failed| self.publish_error(failed))
+    }
+
+    pub(super) async fn publish_one(&self, event: &str) -> Result<u64, Failed> {
         let body = Bytes::copy_from_slice(event.as_bytes());
-        match self.post_events("/v1/events", None, "application/cloudevents+json", body).await {
-            Ok(Published { sequence }) => Ok(sequence),
-            // The status shows that the outcome is unknown.
-            Err(Failed { last, .. })
-                if !self.nodes.are_several()
-                    && last.is_temporary_answer()
-                    && last.status().is_some_and(|status| status.is_server_error()) =>
-            {
-                Err(last)
-            }
-            Err(failed) => Err(failed.into_publish_error()),
-        }
+        let Published { sequence } =
+            self.post_events("/v1/events", None, "application/cloudevents+json", body).await?;
+        Ok(sequence)
+    }
+
+    /// Returns the error of a single event.
+    pub(super) fn publish_error(&self, failed: Failed) -> ClientError {
+        let shows_unknown_outcome = !self.nodes.are_several()
+            && failed.last.is_temporary_answer()
+            && failed.last.status().is_some_and(|status| status.is_server_error());
+        if shows_unknown_outcome { failed.last } else { failed.into_publish_error() }
+    }
+
+    /// Makes one attempt to publish a batch that is not atomic. Returns the number of each event.
+    pub(super) async fn publish_batch_once(
+        &self,
+        route: &mut Route,
+        events: &[impl AsRef<str> + Sync],
+    ) -> Result<Vec<u64>, Failed> {
+        let (node, was_lost) = (route.node(), AtomicBool::new(false));
+        let head = self.request(node, Method::POST, "/v1/events").header(CONTENT_TYPE, BATCH);
+        let last = match route.attempt(self.post_once(node, head, batch_body(events), &was_lost)).await {
+            Ok(PublishedBatch { sequences }) if sequences.len() == events.len() => return Ok(sequences),
+            Ok(_) => ClientError::Answer("it does not have one number for each event".into()),
+            Err(error) => error,
+        };
+        Err(Failed { is_uncertain: was_lost.into_inner() || self.is_uncertain(&last), last })
     }
 
     /// Publishes CloudEvents in JSON as one atomic batch: the bus stores all of them with adjacent numbers,
@@ -105,7 +126,7 @@ impl Client {
         history: Option<HistoryId>,
         body: Bytes,
     ) -> Result<Range<u64>, ClientError> {
-        let answer = self.post_events(path, history, "application/cloudevents-batch+json", body).await;
+        let answer = self.post_events(path, history, BATCH, body).await;
         let PublishedBatch { sequences } = answer.map_err(|mut failed| {
             if let ClientError::Refused { detail, .. } = &mut failed.last
                 && detail.starts_with("there is no parameter `atomic`")
@@ -130,18 +151,31 @@ impl Client {
         content_type: &str,
         body: Bytes,
     ) -> Result<T, Failed> {
+        let was_lost = AtomicBool::new(false);
         let attempt = |node| {
             let head =
                 self.request_in(node, history, path).method(Method::POST).header(CONTENT_TYPE, content_type);
-            let answer = self.answer(node, head, body.clone());
-            async {
-                serde_json::from_slice(&answer.await?).map_err(|error| ClientError::Answer(error.to_string()))
-            }
+            self.post_once(node, head, body.clone(), &was_lost)
         };
-        if self.nodes.are_several() {
-            return self.at_any_node(attempt).await;
-        }
-        self.repeat(ClientError::is_temporary, || attempt(0)).await
+        let answer = if self.nodes.are_several() {
+            self.at_any_node(attempt).await
+        } else {
+            self.repeat(ClientError::is_temporary, || attempt(0)).await
+        };
+        answer
+            .map_err(|failed| Failed { is_uncertain: failed.is_uncertain || was_lost.into_inner(), ..failed })
+    }
+
+    /// Makes one attempt. Sets `was_lost` if a reused connection has closed after it got the request.
+    async fn post_once<T: DeserializeOwned>(
+        &self,
+        node: usize,
+        head: axum::http::request::Builder,
+        body: Bytes,
+        was_lost: &AtomicBool,
+    ) -> Result<T, ClientError> {
+        let answer = self.exchange(node, head, body, ANSWER_BYTES_MAX, Reuse::Repeating(was_lost)).await?;
+        serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))
     }
 }
 

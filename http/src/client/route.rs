@@ -64,6 +64,14 @@ impl Route {
         self.moves = 0;
     }
 
+    /// Moves on after a failed request. Logs only the first round of failures.
+    pub(super) fn leave(&mut self, error: &ClientError) {
+        if self.moves < self.nodes.list.len() {
+            tracing::warn!("{}: {error}; trying the next node", self.name());
+        }
+        self.move_on();
+    }
+
     pub(super) fn move_on(&mut self) {
         self.move_to(self.nodes.after(self.node).next().unwrap_or(self.node));
     }
@@ -99,8 +107,7 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            // A full disk of a single server has stored nothing.
-            is_uncertain |= last.may_take_effect() && last.status() != Some(StatusCode::INSUFFICIENT_STORAGE);
+            is_uncertain |= self.is_uncertain(&last);
             tries += 1;
             if !is_worth_repeating(&last) || tries == TRIES_MAX {
                 return Err(Failed { last, is_uncertain });
@@ -128,16 +135,20 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            is_uncertain |= last.may_take_effect();
+            is_uncertain |= self.is_uncertain(&last);
             if !self.can_retry(&last) || Instant::now() >= end {
                 return Err(Failed { last, is_uncertain });
             }
-            if route.moves < self.nodes.list.len() {
-                tracing::warn!("{}: {last}; trying the next node", route.name());
-            }
-            route.move_on();
+            route.leave(&last);
             backoff.pause().await;
         }
+    }
+
+    /// Returns whether an attempt may have taken effect despite this error, or still can.
+    pub(super) fn is_uncertain(&self, error: &ClientError) -> bool {
+        // A single server with a full disk has not stored the event that it refuses.
+        let is_full = !self.nodes.are_several() && error.status() == Some(StatusCode::INSUFFICIENT_STORAGE);
+        error.may_take_effect() && !is_full
     }
 
     /// Returns whether the same request can succeed later, or at another node.

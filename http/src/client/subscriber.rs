@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
-use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
@@ -517,7 +516,7 @@ impl Subscriber {
         if let Some(last) = self.last.filter(|_| !is_durable) {
             head = head.header("last-event-id", last);
         }
-        let response = self.route.attempt(self.client.send(node, head, Bytes::new())).await?;
+        let response = self.route.attempt(self.client.stream(node, head)).await?;
         let content_type =
             response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
         let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();

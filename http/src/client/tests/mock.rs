@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream, duplex,
+};
 use tokio::time::sleep;
 
 use crate::client::nodes::{Node, Nodes};
@@ -24,6 +26,10 @@ pub(super) enum Reply {
     Slow(u64, &'static str),
     /// These messages, then heartbeats.
     Events(String),
+    /// A status and a body after this many seconds, on a connection that stays open.
+    Kept(u64, u16, &'static str),
+    /// The end of the connection instead of an answer.
+    Close,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +39,7 @@ pub(super) struct Mock {
     requests: Mutex<Vec<String>>,
     pub(super) is_cut_off: AtomicBool,
     pub(super) is_down: AtomicBool,
+    pub(super) connections: AtomicUsize,
 }
 
 /// Returns a client of nodes with these scripts.
@@ -49,7 +56,25 @@ impl Mock {
         self.requests.lock().unwrap().iter().filter(|request| request.contains(text)).count()
     }
 
-    async fn serve(self: Arc<Self>, mut stream: DuplexStream) -> io::Result<()> {
+    /// Returns the body of each request.
+    pub(super) fn bodies(&self) -> Vec<String> {
+        let requests = self.requests.lock().unwrap();
+        requests.iter().map(|request| request.split_once("\r\n\r\n").unwrap().1.to_string()).collect()
+    }
+
+    async fn serve(self: Arc<Self>, stream: DuplexStream) -> io::Result<()> {
+        let mut stream = BufReader::new(stream);
+        while !stream.fill_buf().await?.is_empty() {
+            let reply = self.receive(&mut stream).await?;
+            let Reply::Kept(seconds, status, body) = reply else { return reply.send_last(stream).await };
+            sleep(Duration::from_secs(seconds)).await;
+            let answer = format!("HTTP/1.1 {status} Mock\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            stream.write_all(answer.as_bytes()).await?;
+        }
+        Ok(())
+    }
+
+    async fn receive(&self, stream: &mut BufReader<DuplexStream>) -> io::Result<Reply> {
         // The paused clock advances only after the client has written its whole request.
         sleep(Duration::from_millis(1)).await;
         let mut request = Vec::with_capacity(4096);
@@ -60,21 +85,29 @@ impl Mock {
             self.script.lock().unwrap().pop_front().unwrap_or(Reply::Status(418))
         };
         self.requests.lock().unwrap().push(String::from_utf8(request).unwrap());
-        let (status, body) = match reply {
-            Reply::Silence => return std::future::pending().await,
-            Reply::Status(status) => (status, ""),
-            Reply::Problem(status, body) => (status, body),
-            Reply::Json(body) => (200, body),
-            Reply::Page(status, header, body) => {
+        Ok(reply)
+    }
+}
+
+impl Reply {
+    /// Sends the last reply of a connection.
+    async fn send_last(self, mut stream: BufReader<DuplexStream>) -> io::Result<()> {
+        let (status, body) = match self {
+            Self::Close | Self::Kept(..) => return Ok(()),
+            Self::Silence => return std::future::pending().await,
+            Self::Status(status) => (status, ""),
+            Self::Problem(status, body) => (status, body),
+            Self::Json(body) => (200, body),
+            Self::Page(status, header, body) => {
                 return stream
                     .write_all(format!("HTTP/1.1 {status} Mock\r\n{header}\r\n\r\n{body}").as_bytes())
                     .await;
             }
-            Reply::Slow(seconds, body) => {
+            Self::Slow(seconds, body) => {
                 sleep(Duration::from_secs(seconds)).await;
                 (200, body)
             }
-            Reply::Events(messages) => {
+            Self::Events(messages) => {
                 stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n").await?;
                 stream.write_all(messages.as_bytes()).await?;
                 loop {
@@ -93,6 +126,7 @@ impl Connect for Arc<Mock> {
             if self.is_down.load(Ordering::SeqCst) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
+            self.connections.fetch_add(1, Ordering::SeqCst);
             let (client, server) = duplex(4096);
             tokio::spawn(Arc::clone(self).serve(server));
             Ok(Box::new(client) as Box<dyn Stream>)

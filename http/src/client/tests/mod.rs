@@ -1,7 +1,9 @@
 //! A client of several nodes, with a paused clock.
 
+mod batcher;
 mod mock;
 mod proxy;
+mod reuse;
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

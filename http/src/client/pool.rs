@@ -1,0 +1,150 @@
+//! Keeps the connections to one server open between short requests.
+//!
+//! A request owns its connection and drives it, so an idle connection needs no task. A cancelled request
+//! drops its connection, so no other request can get its late answer.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, Response, StatusCode};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::runtime::{Handle, Id};
+use tokio::time::Instant;
+
+use super::error::ClientError;
+use super::{Connect, Stream, in_time, refusal};
+
+/// The longest time for which an idle connection is reused. The server closes one after 10 s, and some
+/// proxies after 5 s.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(4);
+/// The maximum number of idle connections to one server.
+const IDLE_MAX: usize = 64;
+
+type Driver = http1::Connection<TokioIo<Box<dyn Stream>>, Body>;
+
+/// The idle connections to one server, oldest first.
+#[derive(Default)]
+pub(super) struct Pool(Mutex<Vec<Idle>>);
+
+struct Idle {
+    connection: Connection,
+    since: Instant,
+    /// A socket works only while the runtime that opened it runs, so other runtimes must not use it.
+    runtime: Id,
+}
+
+/// An HTTP connection.
+pub(super) struct Connection {
+    sender: http1::SendRequest<Body>,
+    /// Reads and writes while it is polled. `None` after the connection has closed.
+    driver: Option<Box<Driver>>,
+}
+
+impl Pool {
+    /// Removes and returns a connection that is not known to be closed.
+    pub(super) async fn take(&self) -> Option<Connection> {
+        loop {
+            let mut connection = self.take_newest()?;
+            // A runtime that has not run for a while learns only now that the server closed the socket.
+            tokio::task::yield_now().await;
+            poll_fn(|context| {
+                poll_driver(&mut connection.driver, context);
+                Poll::Ready(())
+            })
+            .await;
+            if connection.driver.is_some() && connection.sender.is_ready() {
+                return Some(connection);
+            }
+        }
+    }
+
+    fn take_newest(&self) -> Option<Connection> {
+        let (mut idle, runtime) = (self.lock(), Handle::current().id());
+        idle.retain(|idle| idle.since.elapsed() < IDLE_TIME_MAX);
+        let newest = idle.iter().rposition(|idle| idle.runtime == runtime)?;
+        Some(idle.remove(newest).connection)
+    }
+
+    /// Reads the body of an answer, and then keeps its connection. The timeout applies to each piece of the
+    /// body, so a slow connection can take longer in total.
+    pub(super) async fn finish(
+        &self,
+        mut connection: Connection,
+        response: Response<Incoming>,
+        bytes_max: usize,
+    ) -> Result<Response<Bytes>, ClientError> {
+        refusal::check_head(response.status(), response.headers())?;
+        let (head, body) = response.into_parts();
+        let (mut body, mut bytes) = (Limited::new(body, bytes_max), Vec::new());
+        while let Some(frame) = drive(&mut connection.driver, body.frame()).await? {
+            if let Ok(data) = frame.map_err(std::io::Error::other)?.into_data() {
+                bytes.extend_from_slice(&data);
+            }
+        }
+        // Other refusals can precede the end of the request, and the server then closes the connection.
+        if connection.driver.is_some() && (head.status.is_success() || head.status == StatusCode::CONFLICT) {
+            let mut idle = self.lock();
+            if idle.len() == IDLE_MAX {
+                idle.remove(0);
+            }
+            idle.push(Idle { connection, since: Instant::now(), runtime: Handle::current().id() });
+        }
+        Ok(Response::from_parts(head, bytes.into()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Idle>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Connection {
+    pub(super) async fn open(connect: &dyn Connect) -> Result<Self, ClientError> {
+        let stream = in_time(connect.connect()).await?;
+        let stream = stream.map_err(|error| error.downcast().unwrap_or_else(ClientError::Connection))?;
+        let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
+        Ok(Self { sender, driver: Some(Box::new(driver)) })
+    }
+
+    /// Sends a request, and waits for the head of the answer.
+    pub(super) async fn send(&mut self, request: Request<Bytes>) -> Result<Response<Incoming>, ClientError> {
+        let response = self.sender.send_request(request.map(Body::from));
+        Ok(drive(&mut self.driver, response).await??)
+    }
+
+    /// Lets a task receive the body of the current answer. The connection closes after that body.
+    pub(super) fn detach(self) {
+        let Some(driver) = self.driver else { return };
+        tokio::spawn(async move { log_end(driver.await) });
+    }
+}
+
+/// Waits for a part of an answer, and meanwhile reads and writes the connection.
+async fn drive<T>(driver: &mut Option<Box<Driver>>, part: impl Future<Output = T>) -> Result<T, ClientError> {
+    let mut part = pin!(part);
+    in_time(poll_fn(|context| {
+        poll_driver(driver, context);
+        part.as_mut().poll(context)
+    }))
+    .await
+}
+
+fn poll_driver(driver: &mut Option<Box<Driver>>, context: &mut Context<'_>) {
+    if let Some(Poll::Ready(end)) = driver.as_mut().map(|driver| Pin::new(driver).poll(context)) {
+        log_end(end);
+        *driver = None;
+    }
+}
+
+fn log_end(end: hyper::Result<()>) {
+    if let Err(error) = end {
+        tracing::debug!(%error, "a connection ended early");
+    }
+}
