@@ -22,6 +22,7 @@ mod pipes; // Slow input and signals.
 mod places; // Paths: how commands find a journal, and errors of paths and output.
 mod processes; // A writer and its readers in separate processes.
 mod program; // Helpers that run the binary.
+mod publishing; // The batches of `pub`: each line is stored once, and the advice is true.
 mod replay; // The command `replay`: missed events, or a gap.
 mod round_trip; // Recorded events are read back byte for byte.
 mod running; // Commands that change a bus while its server runs.

@@ -1,0 +1,256 @@
+//! `pub`: publishes JSON Lines from files or standard input to a server.
+//!
+//! One thread reads events, and another sends all that wait. So no event waits for later input.
+
+mod queue;
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::anyhow;
+use clap::Args;
+use serde::Serialize;
+use strandline_http::Envelope;
+use strandline_http::client::Batcher;
+use tokio::runtime::Runtime;
+
+use crate::input::event_lines::{Defaults, EventLine, parse_value};
+use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
+use crate::input::values::place::Place;
+use crate::input::values::reader::Options;
+use crate::input::values::{Halt, Input, InputFlags, Step};
+use crate::outcome::{Failure, Outcome, warn};
+use crate::signals;
+use queue::{Closer, Event, Queue};
+
+/// The time after a signal for which `pub` publishes the lines that it has read, and then for which it waits for
+/// the last answer.
+const LAST_WAIT: Duration = Duration::from_millis(700);
+
+/// Publish JSON Lines from files or standard input to a server.
+///
+/// Every line is one JSON value. A CloudEvents 1.0 object is published as it is. Any other value becomes the
+/// data of a new CloudEvent. `pub` sends the lines that wait as one batch, which is not atomic, and the next
+/// batch when that one is durable. If an answer is lost, it sends the events again, and the server publishes
+/// each one only once.
+///
+/// If you run `pub` again with the same input, the server recognises CloudEvents by their id and source, and
+/// does not publish them twice. Other lines are new events in every run.
+///
+/// At the end, one line reports what was published: {"first":..,"last":..,"count":..}. If `pub` stops early,
+/// standard error reports how many events were published, and the first line that was not published.
+#[derive(Args)]
+pub(crate) struct Flags {
+    #[command(flatten)]
+    server: ServerFlags,
+    #[command(flatten)]
+    input: InputFlags,
+    /// Type of events that are not CloudEvents
+    #[arg(long = "type", value_name = "TYPE", default_value = "event")]
+    event_type: String,
+    /// Source of events that are not CloudEvents
+    #[arg(long, value_name = "SOURCE", default_value = "stdin")]
+    source: String,
+    /// Print each event's sequence number on its own line
+    #[arg(long)]
+    ack: bool,
+}
+
+/// The published events, which the command prints at the end.
+#[derive(Default, Serialize)]
+struct Summary {
+    first: Option<u64>,
+    last: Option<u64>,
+    count: u64,
+}
+
+/// The line at which publishing stopped, and the reason.
+struct Stopped {
+    place: Place,
+    failure: Failure,
+    /// The number of events from `place` on that may have been published, because no answer confirmed the
+    /// outcome, and the place of the last one. `None` if none was published.
+    unconfirmed: Option<(usize, Place)>,
+}
+
+/// The state of the thread that sends events.
+struct Sender<'a> {
+    flags: &'a Flags,
+    runtime: Runtime,
+    batcher: Batcher,
+    summary: Summary,
+    /// The time at which this thread noticed a signal.
+    signalled: Option<Instant>,
+}
+
+pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
+    let batcher = Batcher::new(flags.server.client()?);
+    log_connection_failures();
+    let mut sender =
+        Sender { flags, runtime: runtime()?, batcher, summary: Summary::default(), signalled: None };
+    let input = Input::check(&flags.input, Options::OF_PAYLOADS, !flags.ack)?;
+    signals::defer();
+    signals::limit_delay();
+    let queue = Queue::default();
+    let published = thread::scope(|scope| {
+        let sending = thread::Builder::new().name("sender".into());
+        let sending = sending.spawn_scoped(scope, || sender.send_all(&queue)).map_err(|error| {
+            Failure::cannot_run(anyhow::Error::new(error).context("cannot start a thread"))
+        })?;
+        let read = read_all(flags, input, &queue);
+        let sent = sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        // The sender stops at an earlier line than the reader.
+        Ok::<_, Failure>(sent.and(read))
+    })?;
+    if let Err(stopped) = published {
+        warn(sender.summary.describe_until(&stopped));
+        let first = match stopped.unconfirmed {
+            None => "",
+            Some((1, _)) => {
+                "unless that line is a CloudEvent, first check with `strandline sub` that the server lacks it; "
+            }
+            Some(_) => {
+                "unless those lines are CloudEvents, first check with `strandline sub` that the server lacks them, and skip those that it has; "
+            }
+        };
+        return Err(stopped.failure.followed_by(&format!("{first}{}", stopped.place.how_to_continue())));
+    }
+    let mut out = io::stdout().lock();
+    serde_json::to_writer(&mut out, &sender.summary)?;
+    writeln!(out)?;
+    Ok(out.flush()?).map(|()| Outcome::Sound)
+}
+
+async fn soon_after_signal() {
+    while signals::received().is_none() {
+        tokio::time::sleep(signals::CHECK_INTERVAL).await;
+    }
+    tokio::time::sleep(LAST_WAIT).await;
+}
+
+/// Queues the events of the input until it ends, a line is invalid or the sender stops.
+fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<Stopped>> {
+    let _closer = Closer(queue);
+    let defaults = Defaults { domain: 1, event_type: flags.event_type.clone(), source: flags.source.clone() };
+    // A random part of the event IDs. Without it, the server would take the events of a second run for
+    // repetitions.
+    let run = format!("{:016x}", std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()));
+    let mut count = 0;
+    loop {
+        let (place, parsed) = match input.next().map_err(|halt| Stopped::at(halt.place, halted(&halt)))? {
+            Step::Value { place, text, is_first } => (place, parse_value(text, is_first, &defaults)),
+            Step::Bad(place, bad) => (place, Err(bad)),
+            // The next step can open a named pipe. That can take for ever, and a signal then ends the process.
+            Step::Pause if queue.flush() => continue,
+            Step::Unreadable { .. } => continue,
+            Step::Pause | Step::End => return Ok(()),
+        };
+        let parsed = parsed.map_err(|bad| Stopped::at(place, Failure::problem(anyhow!("{place}: {bad}"))))?;
+        let is_open = match parsed {
+            Some(line) => {
+                count += 1;
+                let json = cloud_event(&line, &run, count).map_err(|failure| Stopped::at(place, failure))?;
+                queue.push(Event { json, place, next: input.place() })
+            }
+            None => !queue.is_closed(),
+        };
+        if !is_open {
+            return Ok(());
+        }
+    }
+}
+
+fn halted(halt: &Halt) -> Failure {
+    halt.failure(|reason| reason.to_string())
+}
+
+impl Stopped {
+    fn at(place: Place, failure: Failure) -> Box<Self> {
+        Box::new(Self { place, failure, unconfirmed: None })
+    }
+}
+
+impl Sender<'_> {
+    /// Publishes the queued events in order until one fails.
+    fn send_all(&mut self, queue: &Queue) -> Result<(), Box<Stopped>> {
+        let _closer = Closer(queue);
+        loop {
+            let events = queue.take();
+            let Some(last) = events.last() else { return Ok(()) };
+            let mut rest = &*events;
+            while !rest.is_empty() {
+                self.send_some(&mut rest).map_err(|failure| {
+                    let unconfirmed = &rest[..self.batcher.unconfirmed()];
+                    Box::new(Stopped {
+                        place: rest.first().map_or(last.next, |event| event.place),
+                        failure,
+                        unconfirmed: unconfirmed.last().map(|last| (unconfirmed.len(), last.place)),
+                    })
+                })?;
+            }
+        }
+    }
+
+    /// Publishes at least one event, and removes the published ones from `events`.
+    fn send_some(&mut self, events: &mut &[Event]) -> Result<(), Failure> {
+        let by_signal = || halted(&Halt::by_signal(events[0].place));
+        if signals::received().is_some()
+            && self.signalled.get_or_insert_with(Instant::now).elapsed() >= LAST_WAIT
+        {
+            return Err(by_signal());
+        }
+        let numbers = self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                published = self.batcher.publish(events) => published.map_err(|error| self.flags.server.failure(error)),
+                () = soon_after_signal() => Err(by_signal()),
+            }
+        })?;
+        *events = &events[numbers.len()..];
+        self.summary.add(&numbers);
+        if self.flags.ack {
+            let mut lines = String::new();
+            numbers.iter().for_each(|number| _ = writeln!(lines, "{number}"));
+            let mut out = io::stdout().lock();
+            out.write_all(lines.as_bytes()).and_then(|()| out.flush())?;
+        }
+        Ok(())
+    }
+}
+
+impl Summary {
+    fn add(&mut self, numbers: &[u64]) {
+        self.first = self.first.or(numbers.first().copied());
+        self.last = numbers.last().copied().or(self.last);
+        self.count += numbers.len() as u64;
+    }
+
+    /// Describes how much of the input was published before `stopped`.
+    fn describe_until(&self, stopped: &Stopped) -> String {
+        let numbers = match (self.first, self.last) {
+            (Some(first), Some(last)) => {
+                format!(", the first with number {first}, the last with number {last}")
+            }
+            _ => String::new(),
+        };
+        let (place, doubt) =
+            (stopped.place, "may have been published too, because no answer confirmed the outcome");
+        let rest = match stopped.unconfirmed {
+            None => format!("{place} is the first that was not published"),
+            Some((1, _)) => format!("{place} {doubt}"),
+            Some((count, last)) => format!("the {count} events from {place} to {last} {doubt}"),
+        };
+        format!("{} events were published{numbers}; {rest}", self.count)
+    }
+}
+
+fn cloud_event(line: &EventLine<'_>, run: &str, number: u64) -> Result<String, Failure> {
+    let draft = line.draft();
+    if line.is_cloud_event() {
+        return Ok(std::str::from_utf8(draft.payload).map_err(Failure::cannot_run)?.to_string());
+    }
+    let id = format!("{run}-{number}");
+    Ok(Envelope::new(id, draft.event_type, draft.source, draft.payload).to_json())
+}

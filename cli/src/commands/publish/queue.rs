@@ -1,0 +1,94 @@
+//! Passes events from the thread that reads them to the thread that sends them.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use strandline_http::client::Batcher;
+
+use crate::input::values::place::Place;
+
+/// A CloudEvent in JSON, and where it was read.
+pub(super) struct Event {
+    pub(super) json: String,
+    pub(super) place: Place,
+    /// The place at which the input continues.
+    pub(super) next: Place,
+}
+
+impl AsRef<str> for Event {
+    fn as_ref(&self) -> &str {
+        &self.json
+    }
+}
+
+/// The events that wait for the sender: at most one batch, or one longer event.
+#[derive(Default)]
+pub(super) struct Queue {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    events: Vec<Event>,
+    /// The length of `events` in a batch, without its first bracket.
+    bytes: usize,
+    /// Whether the sender has taken events that are not published yet.
+    is_sending: bool,
+    is_closed: bool,
+}
+
+/// Closes a queue when one of its threads ends, also by a panic.
+pub(super) struct Closer<'a>(pub(super) &'a Queue);
+
+impl Queue {
+    /// Waits for room, and adds an event. Returns false if the sender has stopped.
+    pub(super) fn push(&self, event: Event) -> bool {
+        let len = event.json.len() + 1;
+        let mut state = self.wait_while(|state| state.bytes > 0 && state.bytes + len >= Batcher::BYTES_MAX);
+        if state.is_closed {
+            return false;
+        }
+        state.bytes += len;
+        state.events.push(event);
+        if !state.is_sending && state.events.len() == 1 {
+            self.changed.notify_all();
+        }
+        true
+    }
+
+    /// Waits until all events are published. Returns false if the sender has stopped.
+    pub(super) fn flush(&self) -> bool {
+        !self.wait_while(|state| state.is_sending || !state.events.is_empty()).is_closed
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.lock().is_closed
+    }
+
+    /// Notes that the events of the previous call are published, waits for more, and returns all that wait.
+    /// Returns none at the end of the input.
+    pub(super) fn take(&self) -> Vec<Event> {
+        self.lock().is_sending = false;
+        self.changed.notify_all();
+        let mut state = self.wait_while(|state| state.events.is_empty());
+        (state.bytes, state.is_sending) = (0, true);
+        self.changed.notify_all();
+        std::mem::take(&mut state.events)
+    }
+
+    fn wait_while(&self, waits: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
+        let state = self.changed.wait_while(self.lock(), |state| !state.is_closed && waits(state));
+        state.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Closer<'_> {
+    fn drop(&mut self) {
+        self.0.lock().is_closed = true;
+        self.0.changed.notify_all();
+    }
+}
