@@ -123,6 +123,17 @@ fn the_advice_after_a_failed_output_follows_the_whole_batch() {
     );
 }
 
+#[test]
+fn a_named_pipe_is_opened_only_after_the_earlier_lines_are_published() {
+    let place = Place::new();
+    let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
+    // No process opens this pipe to write, so opening it would wait for ever.
+    assert!(Command::new("mkfifo").arg(place.sibling("pipe")).status().unwrap().success());
+    let invalid = r#"{"specversion":"1.0","id":"1","source":"s","type":"t","time":"noon"}"#;
+    let ran = feed(publisher(&place, &address, &format!("1\n{invalid}\n")).arg("pipe"), b"");
+    assert_eq!(first_missing(&ran), 2);
+}
+
 /// Reads the JSON body of the next request.
 fn next_body(connection: &mut BufReader<TcpStream>) -> Value {
     let head: Vec<_> = connection.lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();

@@ -92,3 +92,29 @@ impl Drop for Closer<'_> {
         self.0.changed.notify_all();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn at_most_one_batch_or_one_longer_event_waits() {
+        let (queue, mut count) = (Queue::default(), 0);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let _closer = Closer(&queue);
+                let lengths = [Batcher::BYTES_MAX / 3, Batcher::BYTES_MAX * 2, Batcher::BYTES_MAX / 2];
+                let event = |len| Event { json: "1".repeat(len), place: Place::FIRST, next: Place::FIRST };
+                let events: Vec<_> = lengths.repeat(50).into_iter().map(event).collect();
+                events.into_iter().all(|event| queue.push(event))
+            });
+            let _closer = Closer(&queue);
+            while let events @ [_, ..] = &*queue.take() {
+                let bytes: usize = events.iter().map(|event| event.json.len()).sum();
+                assert!(events.len() == 1 || bytes < Batcher::BYTES_MAX, "{} events", events.len());
+                count += events.len();
+            }
+        });
+        assert_eq!(count, 150);
+    }
+}
