@@ -37,7 +37,9 @@ pub(super) struct Owned(Recording);
 
 impl Drop for Owned {
     fn drop(&mut self) {
-        if self.0.peek().is_none()
+        // `peek` panics if the recording has.
+        if !std::thread::panicking()
+            && self.0.peek().is_none()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(self.0.clone());
@@ -152,9 +154,9 @@ impl Published {
         backend: &S,
         events: &[Incoming],
         progress: &mut Progress<S>,
-    ) -> Option<Decided> {
+    ) -> Option<BoxFuture<'static, ()>> {
         for chunk in events.get(progress.receipts.len()..)?.chunks(CHUNK_EVENTS_MAX) {
-            let blocked = self.publish_chunk(backend, chunk, progress);
+            let blocked = self.publish_chunk(backend, chunk, events.len() > 1, progress);
             if blocked.is_some() || progress.refused.is_some() {
                 return blocked;
             }
@@ -166,8 +168,9 @@ impl Published {
         self: &Arc<Self>,
         backend: &S,
         events: &[Incoming],
+        is_ordered: bool,
         progress: &mut Progress<S>,
-    ) -> Option<Decided> {
+    ) -> Option<BoxFuture<'static, ()>> {
         let identities: Vec<_> = events.iter().map(identity_of).collect();
         let mut known = self.lock();
         known.forget_before(backend.first());
@@ -178,9 +181,14 @@ impl Published {
             found.push(
                 match (identity.and_then(|identity| known.by_identity.get(&identity)).cloned(), repeated) {
                     (Some(State::Durable(seq)), _) => Ok(Receipt::Known(seq)),
+                    // If the other request loses the event, later ones must not be stored without it.
+                    (Some(State::InFlight(outcome)), _) if is_ordered => {
+                        blocked = Some(Box::pin(outcome.recording.map(drop)) as BoxFuture<'static, ()>);
+                        break;
+                    }
                     (Some(State::InFlight(outcome)), _) => Ok(Receipt::InFlight { outcome, is_new: false }),
                     (Some(State::Undecided(decided)), _) => {
-                        blocked = Some(decided);
+                        blocked = Some(Box::pin(decided.map(drop)) as BoxFuture<'static, ()>);
                         break;
                     }
                     (None, Some(index)) => Err((index, false)),
@@ -294,15 +302,18 @@ impl Published {
         tickets: Vec<impl PublishTicket>,
         identities: Vec<Option<Identity>>,
     ) -> Recording {
-        let published = Arc::clone(self);
+        // The states of the events hold the recording.
+        let published = Arc::downgrade(self);
         let recording = async move {
             let mut results = Vec::with_capacity(tickets.len());
             for ticket in tickets {
                 results.push(ticket.await);
             }
-            let mut known = published.lock();
-            for (identity, result) in identities.into_iter().zip(&results) {
-                identity.into_iter().for_each(|identity| known.settle(identity, result.ok()));
+            if let Some(published) = published.upgrade() {
+                let mut known = published.lock();
+                for (identity, result) in identities.into_iter().zip(&results) {
+                    identity.into_iter().for_each(|identity| known.settle(identity, result.ok()));
+                }
             }
             results.into()
         };

@@ -66,8 +66,8 @@ async fn a_batch_does_not_inherit_the_conflict_of_another_with_the_same_ids() {
 #[tokio::test]
 async fn a_plain_batch_keeps_its_order_and_does_not_inherit_a_conflict() {
     let (bus, plain, mut progress) = (Bus::new(), events(&[1, 2, 3]), Progress::new());
-    drop(bus.submit(&[2], 0));
-    let stale = bus.0.publish(&bus.1, &plain, &mut progress).unwrap();
+    let stale = bus.submit(&[2], 0);
+    bus.0.publish(&bus.1, &plain, &mut progress).unwrap().await;
     assert_eq!((progress.receipts.len(), stale.await), (1, Ok(Err(CONFLICT))));
     assert!(bus.0.publish(&bus.1, &plain, &mut progress).is_none());
     let outcomes = futures_util::future::join_all(progress.receipts.into_iter().map(Receipt::wait)).await;
@@ -90,4 +90,17 @@ async fn the_events_of_a_cancelled_request_are_recorded() {
     tokio::task::yield_now().await;
     assert_eq!(bus.0.stored(&bus.1, &plain[..2]), Some(Seq::new(2)..Seq::new(4)));
     assert_eq!(Backend::last(&bus.1), Seq::new(4), "the repeated event is stored once");
+}
+
+#[tokio::test]
+async fn a_batch_continues_only_after_the_outcome_of_its_event_in_another_request() {
+    let (bus, plain, mut progress, mut other) =
+        (Bus::new(), events(&[1, 2]), Progress::new(), Progress::new());
+    assert!(bus.0.publish(&bus.1, &plain[..1], &mut other).is_none());
+    let blocked = bus.0.publish(&bus.1, &plain, &mut progress).unwrap();
+    assert!(progress.receipts.is_empty());
+    blocked.await;
+    assert!(bus.0.publish(&bus.1, &plain, &mut progress).is_none());
+    let outcomes = futures_util::future::join_all(progress.receipts.into_iter().map(Receipt::wait)).await;
+    assert_eq!(outcomes, [Ok((Seq::new(2), false)), Ok((Seq::new(3), true))]);
 }

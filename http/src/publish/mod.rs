@@ -106,8 +106,8 @@ impl<S: Backend> Request<S> {
                     server.published.publish(&server.backend, &publication.events, progress)
                 })
                 .await;
-            let Some(decided) = blocked else { break };
-            let _ = decided.await;
+            let Some(other) = blocked else { break };
+            other.await;
         }
         let Self { server, publication, progress: Progress { receipts, refused, owned: _owned, .. }, body } =
             self;

@@ -52,8 +52,9 @@ impl Pattern {
     /// Returns the zone that the pattern spells out, as `%TZ`, `%T CET` and `%T +0100` do.
     fn spelled_zone(&self) -> StatedZone {
         let mut zone = StatedZone::default();
-        let has_colons = [":", "%T", "%R"].iter().any(|part| self.0.contains(part));
-        for (_, literal) in directives(&self.0) {
+        let mut has_colons = false;
+        for (letter, literal) in directives(&self.0) {
+            has_colons |= "TR".contains(letter) || literal.starts_with(':');
             for (at, word) in literal.split([' ', ',', '(', ')', '[', ']']).enumerate() {
                 let word = word.trim_start_matches(|c: char| c.is_ascii_digit() || ".:_".contains(c));
                 // A hyphen directly after a field can also be a separator.

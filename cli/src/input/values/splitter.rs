@@ -327,7 +327,7 @@ impl Splitter {
                 }
                 Scan::Invalid(searched, _) => break (searched, false),
                 Scan::Unfinished if searched < wanted.min(self.bytes_max) && can_grow => {
-                    self.window.double(wanted)?
+                    self.window.double(wanted)?;
                 }
                 Scan::Unfinished => {
                     if !can_grow || searched == self.bytes_max || self.is_wary && self.has_next_value(text) {
