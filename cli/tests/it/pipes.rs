@@ -62,12 +62,13 @@ fn a_signal_ends_a_command_that_waits_for_a_lock_or_for_its_reader() {
     let place = Place::new();
     let mut stuck = program("record");
     let (unread, out) = std::io::pipe().unwrap();
+    // The pipe is full before the first number.
+    let mut filler = out.try_clone().unwrap();
+    std::thread::spawn(move || std::io::Write::write_all(&mut filler, &vec![b'\n'; 1 << 22]));
     stuck.arg(&place.journal).arg("--ack").stdout(out);
     let mut stuck = Running::start_with_stderr(&mut stuck, Stdio::null());
-    let mut input = stuck.take_stdin();
-    // More numbers than a pipe holds.
-    std::thread::spawn(move || while std::io::Write::write_all(&mut input, &b"1\n".repeat(1_000)).is_ok() {});
-    while place.run("cat", &["--after", "15000", "--limit", "1"]).out.is_empty() {}
+    stuck.write("1\n");
+    wait_for(&place, 1);
     let mut waiting = Running::start(program("import").arg(&place.journal).args(["--wait", "1h"]));
     // A write of more than the pipe holds returns only after the command has begun to read.
     waiting.write(&format!("{}1\n", "\n".repeat(1 << 18)));
