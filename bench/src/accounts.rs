@@ -1,99 +1,55 @@
-//! Measures durable appends of eight writers to eight accounts, and compares them with SQLite.
-//!
-//! Run it with `cargo run --release --manifest-path bench/Cargo.toml [DIRECTORY]`. It needs a C compiler.
+//! Conditional appends of eight writers to eight accounts, beside SQLite.
 
-use std::path::{Path, PathBuf};
-use std::sync::{Barrier, Mutex};
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::Mutex;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use rusqlite::Connection;
 use strandline::{Condition, EventDraft, EventJournal, Filter, Seq};
 
-const WRITERS: u64 = 8;
-const ROUNDS: usize = 21;
-/// The time that each store runs in a round. The first third is not counted: it fills caches, and lets the
-/// log of SQLite reach its final size.
-const RUN: Duration = Duration::from_millis(600);
-const PAYLOAD: &[u8] = &[b'x'; 256];
+use crate::rounds::{Row, Sample, in_threads};
+use crate::stores::{record, sqlite};
 
-/// A way to append. Returns the rate in appends per second.
-type Store = fn(&Path) -> Result<f64>;
-
-const STORES: [(&str, Store); 5] = [
-    ("`append_if`", conditional),
-    ("`append_if` after a `select` of the last event", loading),
-    ("`append`", unconditional),
-    ("SQLite, a connection for each writer", sqlite_each),
-    ("SQLite, one shared connection", sqlite_shared),
-];
-
-fn main() -> Result<()> {
-    let root = std::env::args_os().nth(1).map_or_else(|| PathBuf::from("."), PathBuf::from);
-    let mut rates = [[0.0; STORES.len()]; ROUNDS];
-    for (round, rates) in rates.iter_mut().enumerate() {
-        // Each round begins with another store.
-        for store in (round..round + STORES.len()).map(|at| at % STORES.len()) {
-            rates[store] = STORES[store].1(tempfile::tempdir_in(&root)?.path())?;
-        }
-    }
-    println!("SQLite {}\n", rusqlite::version());
-    println!("| Store | Appends/s | Lowest to highest | `append_if` in relation |\n|---|---|---|---|");
-    for (store, (name, _)) in STORES.iter().enumerate() {
-        let ratios = sorted(rates.map(|round| round[0] / round[store]));
-        let own = sorted(rates.map(|round| round[store]));
-        let (median, lowest, highest) = (own[ROUNDS / 2], own[0], own[ROUNDS - 1]);
-        println!("| {name} | {median:.0} | {lowest:.0} to {highest:.0} | {:.2} |", ratios[ROUNDS / 2]);
-    }
-    Ok(())
-}
-
-fn sorted(mut values: [f64; ROUNDS]) -> [f64; ROUNDS] {
-    values.sort_by(f64::total_cmp);
-    values
+pub fn rows() -> Vec<Row> {
+    let name = "8 accounts, `append_if`";
+    vec![
+        Row::new(name, "appends/s", 3.0)
+            .with("Strandline", conditional)
+            .with("SQLite", sqlite_each)
+            .with("SQLite, one connection", sqlite_shared),
+        Row::new(name, "appends/s", 0.8).with("Strandline", conditional).with("`append`", unconditional),
+        Row::new(format!("{name} after a `select`"), "appends/s", 0.8)
+            .with("Strandline", loading)
+            .with("`append`", unconditional),
+    ]
 }
 
 /// Runs a writer for each account. `writer` returns the function that makes one durable append.
-fn measure<A: FnMut() -> Result<()>>(writer: impl Fn(String) -> Result<A> + Sync) -> Result<f64> {
-    let ready = Barrier::new(WRITERS as usize);
-    let run = |account: u64| -> Result<u32> {
-        let append = writer(format!("/accounts/{account}"));
-        ready.wait();
-        let (mut append, start, mut count) = (append?, Instant::now(), 0);
-        while start.elapsed() < RUN {
-            append()?;
-            count += u32::from((RUN / 3..RUN).contains(&start.elapsed()));
-        }
-        Ok(count)
-    };
-    let count = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..WRITERS).map(|account| scope.spawn(move || run(account))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("no writer panics")).sum::<Result<u32>>()
-    })?;
-    Ok(f64::from(count) / (RUN - RUN / 3).as_secs_f64())
+fn measure<A: FnMut() -> Result<()>>(writer: impl Fn(String) -> Result<A> + Sync) -> Result<Sample> {
+    in_threads(8, |account| writer(format!("/accounts/{account}")))
 }
 
-fn unconditional(path: &Path) -> Result<f64> {
+fn unconditional(path: &Path) -> Result<Sample> {
     let journal = &EventJournal::open(path)?;
     measure(|account| {
-        Ok(move || Ok(journal.append(EventDraft::new("posted", &account, PAYLOAD)).map(drop)?))
+        Ok(move || Ok(journal.append(EventDraft::new("posted", &account, record())).map(drop)?))
     })
 }
 
 /// Like the writers of SQLite, each writer remembers the version of its account.
-fn conditional(path: &Path) -> Result<f64> {
+fn conditional(path: &Path) -> Result<Sample> {
     let journal = &EventJournal::open(path)?;
     measure(|account| {
         let mut seen = Seq::ZERO;
         Ok(move || {
             let unchanged = Condition::unchanged(Filter::all().source(&account), seen);
-            seen = journal.append_if(&unchanged, &[EventDraft::new("posted", &account, PAYLOAD)])?.start;
+            seen = journal.append_if(&unchanged, &[EventDraft::new("posted", &account, record())])?.start;
             Ok(())
         })
     })
 }
 
-fn loading(path: &Path) -> Result<f64> {
+fn loading(path: &Path) -> Result<Sample> {
     let journal = &EventJournal::open(path)?;
     measure(|account| {
         Ok(move || {
@@ -101,19 +57,15 @@ fn loading(path: &Path) -> Result<f64> {
             let mut history = journal.select(filter.clone());
             history.next_back().transpose()?;
             let unchanged = Condition::unchanged(filter, history.last_seen());
-            Ok(journal.append_if(&unchanged, &[EventDraft::new("posted", &account, PAYLOAD)]).map(drop)?)
+            Ok(journal.append_if(&unchanged, &[EventDraft::new("posted", &account, record())]).map(drop)?)
         })
     })
 }
 
 fn connect(path: &Path) -> Result<Connection> {
-    let connection = Connection::open(path.join("events.db"))?;
-    connection.busy_timeout(Duration::from_secs(60))?;
-    let mode: String = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))?;
-    ensure!(mode == "wal", "SQLite uses the mode {mode} in {}; choose another directory", path.display());
+    let connection = sqlite(path)?;
     connection.execute_batch(
-        "PRAGMA synchronous = FULL;
-         CREATE TABLE IF NOT EXISTS events (
+        "CREATE TABLE IF NOT EXISTS events (
              seq INTEGER PRIMARY KEY, account TEXT, version INTEGER, payload BLOB, UNIQUE (account, version))",
     )?;
     Ok(connection)
@@ -123,10 +75,10 @@ fn insert(connection: &Connection, account: &str, version: &mut i64) -> Result<(
     *version += 1;
     let mut insert =
         connection.prepare_cached("INSERT INTO events (account, version, payload) VALUES (?, ?, ?)")?;
-    Ok(insert.execute((account, *version, PAYLOAD)).map(drop)?)
+    Ok(insert.execute((account, *version, record())).map(drop)?)
 }
 
-fn sqlite_each(path: &Path) -> Result<f64> {
+fn sqlite_each(path: &Path) -> Result<Sample> {
     let _first = connect(path)?;
     measure(|account| {
         let (connection, mut version) = (connect(path)?, 0);
@@ -134,7 +86,7 @@ fn sqlite_each(path: &Path) -> Result<f64> {
     })
 }
 
-fn sqlite_shared(path: &Path) -> Result<f64> {
+fn sqlite_shared(path: &Path) -> Result<Sample> {
     let connection = &Mutex::new(connect(path)?);
     measure(|account| {
         let mut version = 0;

@@ -1,0 +1,37 @@
+//! Measures Strandline beside other stores. `docs/performance.md` has the method.
+//!
+//! Run it in `bench/` with `cargo run --release -- [--chart FILE] [WORD]`. It runs the rows
+//! whose names contain the word, in the current directory. It needs a C compiler and `redis-server`.
+
+mod accounts;
+mod appends;
+mod network;
+mod report;
+mod rounds;
+mod stores;
+
+use anyhow::{Result, bail, ensure};
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let (chart, word) = match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        &[appends::CRASH_FLAG, store, path] => return appends::load_and_exit(store, path.as_ref()),
+        &["--chart", file] => (Some(file), ""),
+        &["--chart", file, word] => (Some(file), word),
+        &[word] if !word.starts_with('-') => (None, word),
+        [] => (None, ""),
+        _ => bail!("the arguments are [--chart FILE] [WORD]"),
+    };
+    let mut rows =
+        [appends::rows(), accounts::rows(), network::rows()].into_iter().flatten().collect::<Vec<_>>();
+    rows.retain(|row| row.name.contains(word));
+    ensure!(!rows.is_empty(), "no row has {word:?} in its name");
+    println!("{}", report::HEAD);
+    let mut results = Vec::new();
+    for row in &rows {
+        let result = report::Summary::new(row, &row.run()?);
+        println!("{result}");
+        results.push(result);
+    }
+    chart.map_or(Ok(()), |file| Ok(std::fs::write(file, report::chart(&results))?))
+}
