@@ -3,6 +3,10 @@
 //! Normally they come from the standard library. With `--cfg strandline_shuttle`, they come from a model
 //! checker, which runs the same code through many interleavings. See `thread_tests` and `io/threads.sh`.
 
+/// In tests, the system refuses to start a thread for a journal with this in its name.
+#[cfg(any(test, strandline_shuttle))]
+pub(crate) const THREADLESS: &str = "threadless";
+
 #[cfg(not(strandline_shuttle))]
 mod native {
     pub(crate) use std::sync::{Condvar, Mutex, MutexGuard, atomic};
@@ -14,6 +18,10 @@ mod native {
 
         /// Starts a named thread.
         pub(crate) fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+            #[cfg(test)]
+            if name.contains(crate::sync::THREADLESS) {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
             std::thread::Builder::new().name(name).spawn(run)
         }
     }

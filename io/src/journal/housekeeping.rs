@@ -6,80 +6,135 @@
 //! - It preallocates space, and prepares a spare: a file of zeros that becomes the next segment.
 //! - It removes trimmed segments.
 //!
-//! The thread sleeps until another thread wakes it or the core's next deadline is reached.
+//! The thread sleeps until another thread wakes it or the core's next deadline is reached. Without work and
+//! without a deadline it retires, and the next wake-up starts a new one. So an idle journal has no thread. If
+//! the system refuses a thread, the [`Standby`] thread does the work.
 
-use std::sync::{Arc, PoisonError};
+use std::io;
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
-use strandline_core::{Config, Framing, Monotonic, SegmentId};
+use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId};
 
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{Parked, Shared, State};
-use crate::sync::MutexGuard;
+use crate::journal::standby::{Standby, Turn};
+use crate::sync::thread::{self, ThreadId};
+use crate::sync::{Condvar, Mutex, MutexGuard};
 
 /// How long the thread lingers before it starts a commit for which no other thread waits. More records can
 /// join the commit during this time.
 const LINGER: Duration = Duration::from_millis(1);
+/// How long the thread waits for more work before it retires.
+const IDLE: Duration = Duration::from_millis(200);
 
-/// Runs until the journal is closed or poisoned.
-pub(crate) fn run<F: Framing>(shared: &Arc<Shared<F>>) {
-    let _report = ReportStopOnDrop(shared);
-    let mut state = shared.lock();
-    let mut lingered_for = None;
-    let mut led_at = None;
-    loop {
-        state.parked = Parked::No;
-        if let Some(effect) = state.background.pop_front() {
-            state = shared.perform_in_background(state, effect);
-            // A thread may wait for this effect, for example to close the journal. So do not linger before
-            // the next commit.
-            lingered_for = state.commits.newest_id();
-        } else if state.leading {
-            // The leader wakes this thread if it leaves any work behind.
-            state = shared.park(state, Parked::Forever);
-        } else if state.has_work() {
-            // Linger once for each pending commit, and then lead. If another thread has led meanwhile, a
-            // newer commit is pending now, so linger again.
-            if lingered_for == state.commits.newest_id() || !state.may_linger() {
-                lingered_for = None;
-                state.leading = true;
-                shared.lead(state, LeadUntil::OneCommit);
-                state = shared.lock();
-            } else {
-                lingered_for = state.commits.newest_id();
-                state = shared.park(state, Parked::Linger);
-            }
-        } else if state.closed || state.poisoned().is_some() {
-            // Check this only when no work is left. A failed background effect poisons the journal, and the
-            // branch above then wakes the threads that wait for the journal.
-            break;
-        } else if let Some(len) = state.wanted_spare() {
-            drop(state);
-            // A failure is harmless, because the next segment then gets a new file.
-            let _ = shared.performer.prepare_spare(len);
-            state = shared.lock();
-        } else {
-            state = shared.wait_for_deadline(state, &mut led_at);
-        }
+/// Who does the housekeeping of a journal.
+pub(crate) struct Housekeeping<F: Framing> {
+    shared: Weak<Shared<F>>,
+    /// Whether no thread does it. [`State::parked`] is then [`Parked::Forever`].
+    pub(crate) is_retired: bool,
+    /// The journal's own thread, once it runs.
+    thread: Option<ThreadId>,
+    /// `None` once the housekeeping has ended for good.
+    standby: Option<Arc<Standby>>,
+    standby_thread: ThreadId,
+    shifts: Arc<Shifts>,
+}
+
+impl<F: Framing> Housekeeping<F> {
+    pub(crate) fn new(shared: Weak<Shared<F>>, standby: Arc<Standby>) -> Self {
+        let (standby_thread, standby) = (standby.thread, Some(standby));
+        Self { shared, is_retired: true, thread: None, standby, standby_thread, shifts: Arc::default() }
     }
-    let closed = state.closed.then(|| state.view().clone());
-    let closing = state.closing;
-    drop(state);
-    shared.performer.discard_spare();
-    if let Some(Err(failure)) = closed.map(|view| shared.performer.note_closed(&view)) {
-        // The closing mark states the same, so nothing is lost.
-        tracing::warn!("{}: the manifest was not updated: {failure}", shared.performer.journal());
-    }
-    shared.performer.release_manifest();
-    shared.performer.close_files();
-    if closing {
-        // If this thread or the leader dropped the last handle, `close` could not wait. So this thread
-        // releases the journal's name.
-        shared.end_lease();
+
+    /// Whether the housekeeping may need the calling thread.
+    pub(crate) fn needs_this_thread(&self) -> bool {
+        let current = thread::current().id();
+        self.thread == Some(current) || self.standby_thread == current
     }
 }
 
-/// When the thread ends, reports a failure that stopped the journal, even if the thread panicked.
+/// The housekeeping from a wake-up until it retires or ends.
+struct Shift<F: Framing> {
+    shared: Arc<Shared<F>>,
+    /// Dropped after `shared`, which keeps the directory locked.
+    _counted: Counted,
+}
+
+/// Counts the shifts of a journal that are not dropped yet. A shift can start before the retired one is gone.
+#[derive(Default)]
+struct Shifts {
+    count: Mutex<usize>,
+    changed: Condvar,
+}
+
+impl Shifts {
+    fn lock(&self) -> MutexGuard<'_, usize> {
+        self.count.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Counted(Arc<Shifts>);
+
+impl Counted {
+    fn new(shifts: &Arc<Shifts>) -> Self {
+        *shifts.lock() += 1;
+        Self(Arc::clone(shifts))
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        *self.0.lock() -= 1;
+        self.0.changed.notify_all();
+    }
+}
+
+/// What a shift remembers between its steps.
+#[derive(Default)]
+struct Progress {
+    lingered_for: Option<CommitId>,
+    led_at: Option<Monotonic>,
+}
+
+impl<F: Framing> Shift<F> {
+    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
+        let shift = Arc::clone(self);
+        thread::spawn(format!("strandline-{}", self.shared.performer.journal()), move || shift.run())
+            .map(drop)
+    }
+
+    /// Runs until the journal is idle, closed or poisoned.
+    fn run(&self) {
+        let (shared, mut progress) = (&*self.shared, Progress::default());
+        let mut state = shared.lock();
+        state.housekeeping.thread = Some(thread::current().id());
+        while let Some((next, parked)) = shared.step(state, &mut progress) {
+            state = shared.park(next, parked);
+            if state.parked == Parked::Forever {
+                return state.retire();
+            }
+        }
+    }
+
+    /// Does one step on the standby thread, unless the journal can have its own thread by now.
+    fn take_turn(self: &Arc<Self>, progress: &mut Progress) -> Turn {
+        if self.start_thread().is_ok() {
+            return Turn::Done;
+        }
+        match self.shared.step(self.shared.lock(), progress) {
+            None => Turn::Done,
+            Some((_, Parked::No)) => Turn::Worked,
+            Some((mut state, Parked::Forever)) if state.may_retire() => {
+                state.retire();
+                Turn::Done
+            }
+            Some(_) => Turn::Waits,
+        }
+    }
+}
+
+/// When the housekeeping ends, reports a failure that stopped the journal, even if the thread panicked.
 struct ReportStopOnDrop<'a, F: Framing>(&'a Shared<F>);
 
 impl<F: Framing> Drop for ReportStopOnDrop<'_, F> {
@@ -89,44 +144,134 @@ impl<F: Framing> Drop for ReportStopOnDrop<'_, F> {
 }
 
 impl<F: Framing> Shared<F> {
-    /// Sleeps until the core's next deadline. If the deadline has passed, marks the core as dirty, so that
-    /// this thread leads and the core gets the new time.
-    fn wait_for_deadline<'a>(
+    /// Starts the housekeeping of a journal that has no thread.
+    #[cold]
+    pub(crate) fn start_housekeeping(&self, state: &mut State<F>) {
+        // A thread of a forked process would write the files of the original process.
+        if self.is_forked() {
+            return;
+        }
+        let housekeeping = &mut state.housekeeping;
+        let (Some(shared), Some(standby)) = (housekeeping.shared.upgrade(), &housekeeping.standby) else {
+            return;
+        };
+        housekeeping.is_retired = false;
+        let shift = Arc::new(Shift { shared, _counted: Counted::new(&housekeeping.shifts) });
+        if shift.start_thread().is_err() {
+            let mut progress = Progress::default();
+            standby.take_over(move || shift.take_turn(&mut progress));
+        }
+    }
+
+    /// Waits until the housekeeping of a closed or poisoned journal has ended, and no longer refers to it.
+    pub(crate) fn await_housekeeping(&self) {
+        let mut state = self.lock();
+        self.wake_housekeeping(&mut state);
+        let shifts = Arc::clone(&state.housekeeping.shifts);
+        drop(state);
+        drop(shifts.changed.wait_while(shifts.lock(), |count| *count > 0));
+    }
+
+    /// Does the next piece of work, and returns how long to sleep. `None` if the housekeeping has ended.
+    fn step<'a>(
         &'a self,
-        mut state: MutexGuard<'a, State<F>>,
-        led_at: &mut Option<Monotonic>,
-    ) -> MutexGuard<'a, State<F>> {
+        state: MutexGuard<'a, State<F>>,
+        progress: &mut Progress,
+    ) -> Option<(MutexGuard<'a, State<F>>, Parked)> {
+        let report = ReportStopOnDrop(self);
+        // Declared after the guard. So if this thread panics, it releases the lock before the guard takes it.
+        let (mut state, mut parked) = (state, Parked::No);
+        state.parked = Parked::No;
+        if let Some(effect) = state.background.pop_front() {
+            state = self.perform_in_background(state, effect);
+            // A thread may wait for this effect, for example to close the journal. So do not linger before
+            // the next commit.
+            progress.lingered_for = state.commits.newest_id();
+        } else if state.leading {
+            // The leader wakes this thread if it leaves any work behind.
+            parked = Parked::Forever;
+        } else if state.has_work() {
+            // Linger once for each pending commit, and then lead. If another thread has led meanwhile, a
+            // newer commit is pending now, so linger again.
+            if progress.lingered_for == state.commits.newest_id() || !state.may_linger() {
+                progress.lingered_for = None;
+                state.leading = true;
+                self.lead(state, LeadUntil::OneCommit);
+                state = self.lock();
+            } else {
+                progress.lingered_for = state.commits.newest_id();
+                parked = Parked::Linger;
+            }
+        } else if state.is_over() {
+            // Check this only when no work is left. A failed background effect poisons the journal, and the
+            // branch above then wakes the threads that wait for the journal.
+            self.end_housekeeping(state);
+            return None;
+        } else if let Some(len) = state.wanted_spare() {
+            drop(state);
+            // A failure is harmless, because the next segment then gets a new file.
+            let _ = self.performer.prepare_spare(len);
+            state = self.lock();
+        } else {
+            parked = self.until_deadline(&mut state, &mut progress.led_at);
+        }
+        std::mem::forget(report);
+        Some((state, parked))
+    }
+
+    fn end_housekeeping(&self, state: MutexGuard<'_, State<F>>) {
+        let closed = state.closed.then(|| state.view().clone());
+        let closing = state.closing;
+        drop(state);
+        self.performer.discard_spare();
+        if let Some(Err(failure)) = closed.map(|view| self.performer.note_closed(&view)) {
+            // The closing mark states the same, so nothing is lost.
+            tracing::warn!("{}: the manifest was not updated: {failure}", self.performer.journal());
+        }
+        self.performer.release_manifest();
+        self.performer.close_files();
+        if closing {
+            // If this thread or the leader dropped the last handle, `close` could not wait. So this thread
+            // releases the journal's name.
+            self.end_lease();
+        }
+        self.lock().housekeeping.standby = None;
+    }
+
+    /// Returns the sleep until the core's next deadline. If the deadline has passed, marks the core as dirty,
+    /// so that this thread leads and the core gets the new time.
+    fn until_deadline(&self, state: &mut State<F>, led_at: &mut Option<Monotonic>) -> Parked {
         let now = self.clock.monotonic();
         match state.next_deadline() {
-            None => self.park(state, Parked::Forever),
-            Some(deadline) if deadline > now => self.park(state, Parked::Until(deadline)),
+            None => Parked::Forever,
+            Some(deadline) if deadline > now => Parked::Until(deadline),
             // The core has already got this time, but cannot start the due work yet. Sleep for a moment
             // instead of spinning.
-            Some(_) if *led_at == Some(now) => self.park(state, Parked::Until(now.after(1))),
+            Some(_) if *led_at == Some(now) => Parked::Until(now.after(1)),
             Some(_) => {
                 *led_at = Some(now);
                 state.dirty = true;
-                state
+                Parked::No
             }
         }
     }
 
-    /// Sleeps until the thread is woken, or until the timeout of `parked`.
+    /// Sleeps until the thread is woken, or until the timeout of `parked`. If the state is still
+    /// [`Parked::Forever`] afterwards, the thread must retire.
     fn park<'a>(&'a self, mut state: MutexGuard<'a, State<F>>, parked: Parked) -> MutexGuard<'a, State<F>> {
         state.parked = parked;
         let timeout = match parked {
             Parked::No => return state,
             Parked::Linger => LINGER,
             Parked::Until(deadline) => self.clock.until(deadline),
-            Parked::Forever => {
-                return self
-                    .work
-                    .wait_while(state, |state| state.parked != Parked::No)
-                    .unwrap_or_else(PoisonError::into_inner);
-            }
+            // A journal that was only opened expects no more work.
+            Parked::Forever if state.counted.counts.commits == 0 && !state.leading => Duration::ZERO,
+            Parked::Forever => IDLE,
         };
         let waited = self.work.wait_timeout_while(state, timeout, |state| state.parked != Parked::No);
-        waited.unwrap_or_else(PoisonError::into_inner).0
+        let state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let must_stay = |state: &mut State<F>| state.parked == Parked::Forever && !state.may_retire();
+        self.work.wait_while(state, must_stay).unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -151,6 +296,17 @@ impl SparePlan {
 }
 
 impl<F: Framing> State<F> {
+    /// A journal can be over while a leader still performs an effect. A close then waits for the shift, so
+    /// the shift must last until the files are released.
+    fn may_retire(&self) -> bool {
+        !self.is_over()
+    }
+
+    fn retire(&mut self) {
+        self.parked = Parked::Forever;
+        (self.housekeeping.is_retired, self.housekeeping.thread) = (true, None);
+    }
+
     /// Returns the length of the spare file to prepare now, if any. Returns it only once for each active
     /// segment.
     fn wanted_spare(&mut self) -> Option<u64> {

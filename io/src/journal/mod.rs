@@ -13,7 +13,10 @@ mod index;
 pub(crate) mod open;
 pub(crate) mod opening;
 mod replicate;
+mod standby;
 
+#[cfg(test)]
+mod idle_tests;
 #[cfg(test)]
 mod open_directory_tests;
 pub(crate) mod shared;
@@ -23,7 +26,7 @@ pub(crate) mod ticket;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use strandline_core::{
     EventFraming, Framing, JournalName, Poison, ReadUpTo, RecordFraming, SegmentId, Seq, Shortage, View,
@@ -38,8 +41,7 @@ use crate::journal::error::{AppendError, FlushError, Poisoned};
 use crate::journal::shared::{Parked, Shared, State, Watch};
 use crate::journal::ticket::{Pending, Ticket};
 use crate::read::reader::Reader;
-use crate::sync::Mutex;
-use crate::sync::thread::{self, JoinHandle, ThreadId};
+use crate::sync::thread;
 
 /// An open journal. Clones are handles of the same journal, and many threads can use them at once.
 ///
@@ -53,10 +55,6 @@ pub struct Journal<F: Framing> {
 struct Handle<F: Framing> {
     shared: Arc<Shared<F>>,
     name: JournalName,
-    /// The id of the housekeeping thread, which does the work that no caller waits for.
-    housekeeping: ThreadId,
-    /// The handle of the housekeeping thread. `None` once a close has waited for the thread to end.
-    thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// A journal of events.
@@ -395,6 +393,12 @@ impl<F: Framing> Journal<F> {
         self.shared().lock().parked == Parked::Forever
     }
 
+    /// Whether no thread does the housekeeping.
+    #[cfg(test)]
+    pub(crate) fn is_retired(&self) -> bool {
+        self.shared().lock().housekeeping.is_retired
+    }
+
     /// Whether the journal is closing and only background work of the housekeeping thread is left.
     #[cfg(test)]
     pub(crate) fn close_waits_for_background(&self) -> bool {
@@ -441,20 +445,16 @@ impl<F: Framing> Handle<F> {
         let result = self.finish();
         // If the journal is already closed, the caller still waits here until the housekeeping thread has
         // ended and the journal's name is free.
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(thread) = thread.take() {
-            // The result is ignored, because a panic of the thread has already poisoned the journal.
-            let _ = thread.join();
-        }
+        self.shared.await_housekeeping();
         self.shared.end_lease();
         result
     }
 
-    /// Whether the caller runs on the housekeeping thread. That thread wakes tasks, and a task's waker may
-    /// drop the last handle. The close must then not wait, because the thread would wait for itself, or for a
-    /// close that already waits for it.
+    /// Whether the caller runs on the housekeeping thread or the standby thread. These wake tasks, and a
+    /// task's waker may drop the last handle. The close must then not wait, because the thread would wait for
+    /// itself, or for a close that already waits for it.
     fn is_housekeeping(&self) -> bool {
-        self.housekeeping == thread::current().id()
+        self.shared.lock().housekeeping.needs_this_thread()
     }
 
     /// Whether the caller's thread is the leader. The leader wakes tasks too, so a waker can also drop the
@@ -471,12 +471,12 @@ impl<F: Framing> Handle<F> {
         if let Ok(core) = state.core() {
             core.close();
         }
+        self.shared.wake_housekeeping(&mut state);
     }
 
     fn finish(&self) -> Result<(), Poisoned> {
         let mut state = self.shared.lock();
         if let Some(poisoned) = state.poisoned() {
-            self.shared.wake_housekeeping(&mut state);
             return Err(poisoned);
         }
         if state.closed {
@@ -495,10 +495,8 @@ impl<F: Framing> Handle<F> {
 impl<F: Framing> Drop for Handle<F> {
     fn drop(&mut self) {
         if self.shared.is_forked() {
-            // The system may reuse the handle of the parent's thread for a thread of this process, and
-            // dropping the shared state takes locks.
-            let thread = std::mem::take(&mut self.thread);
-            return std::mem::forget((thread, Arc::clone(&self.shared)));
+            // Dropping the shared state takes locks.
+            return std::mem::forget(Arc::clone(&self.shared));
         }
         // There is no caller that could receive an error.
         let _ = self.close();

@@ -13,11 +13,12 @@ use crate::clock::seeded;
 use crate::disk::directory::{AlreadyOpen, Directory, DirectoryError, Lease};
 use crate::disk::listing::ListingError;
 use crate::disk::perform::Performer;
+use crate::journal::housekeeping::Housekeeping;
 use crate::journal::opening::{Opened, open_journal, read};
 use crate::journal::shared::Shared;
-use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal, housekeeping};
+use crate::journal::standby::Standby;
+use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::read::inspect::InspectError;
-use crate::sync::{Mutex, thread};
 
 /// The error of opening a journal. The journal's records are unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -132,7 +133,7 @@ impl<F: Framing> Journal<F> {
         Self::start(opened, lease, &config).map(|(journal, report)| (journal, report, faults))
     }
 
-    /// Starts the thread of an open journal.
+    /// Starts the housekeeping of an open journal.
     pub(crate) fn start(
         opened: Opened<F>,
         lease: Lease,
@@ -143,12 +144,12 @@ impl<F: Framing> Journal<F> {
         if report.repair.copies_removed > 0 {
             tracing::info!("{name}: removed {} old copies of torn tails", report.repair.copies_removed);
         }
-        let shared = Arc::new(Shared::new(core, performer, lease, config));
-        let for_thread = Arc::clone(&shared);
-        let thread = thread::spawn(format!("strandline-{name}"), move || housekeeping::run(&for_thread))
-            .map_err(OpenError::Thread)?;
-        let (housekeeping, thread) = (thread.thread().id(), Mutex::new(Some(thread)));
-        Ok((Self { handle: Arc::new(Handle { shared, name, housekeeping, thread }) }, report))
+        let standby = Standby::get().map_err(OpenError::Thread)?;
+        let shared = Arc::new_cyclic(|shared| {
+            Shared::new(core, performer, lease, config, Housekeeping::new(shared.clone(), standby))
+        });
+        shared.wake_housekeeping(&mut shared.lock());
+        Ok((Self { handle: Arc::new(Handle { shared, name }) }, report))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::disk::perform::Performer;
 use crate::fork::{LastEnds, Process};
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::error::{AppendError, Poisoned};
-use crate::journal::housekeeping::SparePlan;
+use crate::journal::housekeeping::{Housekeeping, SparePlan};
 use crate::journal::ticket::Pending;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
@@ -68,6 +68,7 @@ pub(crate) struct State<F: Framing> {
     /// Effects that the housekeeping thread will perform.
     pub(crate) background: VecDeque<(EffectId, Effect)>,
     pub(crate) parked: Parked,
+    pub(crate) housekeeping: Housekeeping<F>,
     /// The newest written commit.
     pub(crate) written: CommitId,
     /// The newest durable commit.
@@ -131,7 +132,7 @@ pub(crate) enum Parked {
     Linger,
     /// It sleeps until the core's next deadline.
     Until(Monotonic),
-    /// It sleeps until another thread wakes it.
+    /// It sleeps until another thread wakes it, or it has retired.
     Forever,
 }
 
@@ -145,7 +146,13 @@ pub(crate) struct Wakes {
 }
 
 impl<F: Framing> Shared<F> {
-    pub(crate) fn new(core: Core<F>, performer: Performer, lease: Lease, config: &Config) -> Self {
+    pub(crate) fn new(
+        core: Core<F>,
+        performer: Performer,
+        lease: Lease,
+        config: &Config,
+        housekeeping: Housekeeping<F>,
+    ) -> Self {
         let counted = CommitCounter::from(core.view().written_end());
         let last_ends = LastEnds::default();
         last_ends.note(core.view());
@@ -161,7 +168,8 @@ impl<F: Framing> Shared<F> {
             dirty: true,
             in_hand: None,
             background: VecDeque::new(),
-            parked: Parked::No,
+            parked: Parked::Forever,
+            housekeeping,
             written: CommitId::default(),
             durable: CommitId::default(),
             abandoned: None,
@@ -243,11 +251,14 @@ impl<F: Framing> Shared<F> {
         self.lease.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Wakes the housekeeping thread if it sleeps.
+    /// Wakes the housekeeping thread if it sleeps, or starts one if it has retired.
     pub(crate) fn wake_housekeeping(&self, state: &mut State<F>) {
         if state.parked != Parked::No {
             state.parked = Parked::No;
-            self.work.notify_one();
+            match state.housekeeping.is_retired {
+                true => self.start_housekeeping(state),
+                false => self.work.notify_one(),
+            }
         }
     }
 

@@ -10,6 +10,7 @@
 //!   probability of 1 in [`SPURIOUS_ONE_IN`].
 //! - **The clock.** It advances by a random step at some readings, and to the end of each wait that times
 //!   out.
+//! - **Refused threads.** Most attempts to start a [`THREADLESS`](super::THREADLESS) thread fail.
 //! - **Panics.** A panic that a test injects ends only its thread. Any other panic fails the test.
 //!
 //! The checker treats all atomic operations as sequentially consistent. So it does not find errors that only
@@ -158,6 +159,7 @@ pub(crate) mod thread {
     use std::io;
     use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+    use shuttle::rand::{Rng, thread_rng};
     pub(crate) use shuttle::thread::{JoinHandle, ThreadId, current, yield_now};
 
     /// The payload of a panic that a test injects. Such a panic ends its thread but does not fail the test.
@@ -165,6 +167,9 @@ pub(crate) mod thread {
 
     /// Starts a named thread.
     pub(crate) fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+        if name.contains(crate::sync::THREADLESS) && thread_rng().gen_ratio(7, 8) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
         shuttle::thread::Builder::new().name(name).spawn(move || {
             if let Err(panic) = catch_unwind(AssertUnwindSafe(run))
                 && !panic.is::<Injected>()

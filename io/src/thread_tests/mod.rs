@@ -13,6 +13,7 @@ mod conditions;
 mod failures;
 mod followers;
 mod memory_disk;
+mod retiring;
 mod session;
 mod tasks;
 mod waiters;

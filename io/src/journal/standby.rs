@@ -1,0 +1,116 @@
+//! The standby thread does the housekeeping of journals for which the system refuses to start a thread. All
+//! open journals of a process share it, and it ends with the last one. Normally it only sleeps.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex as StdMutex, PoisonError, Weak};
+use std::time::Duration;
+
+use crate::sync::thread::{self, ThreadId};
+use crate::sync::{Condvar, Mutex, MutexGuard};
+
+/// How long the thread sleeps when all its journals wait.
+const PAUSE: Duration = Duration::from_millis(1);
+/// How often an opening journal tries to lock [`CURRENT`] before it starts another standby thread.
+const LOCK_TRIES: usize = 100;
+
+/// The standby thread, and the id of its process. No thread waits for this lock, because it stays locked for
+/// ever in a process that was forked while it was held.
+static CURRENT: StdMutex<(u32, Weak<Standby>)> = StdMutex::new((0, Weak::new()));
+
+/// The result of one step of a journal's housekeeping.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Turn {
+    Worked,
+    Waits,
+    /// The journal needs no more turns.
+    Done,
+}
+
+type Task = Box<dyn FnMut() -> Turn + Send>;
+
+/// Keeps the standby thread running.
+pub(crate) struct Standby {
+    inbox: Arc<Inbox>,
+    pub(crate) thread: ThreadId,
+}
+
+#[derive(Default)]
+struct Inbox {
+    mail: Mutex<Mail>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Mail {
+    tasks: Vec<Task>,
+    is_last: bool,
+}
+
+impl Standby {
+    /// Returns the standby thread of this process, and starts it if there is none.
+    pub(crate) fn get() -> io::Result<Arc<Self>> {
+        // The runs of the model checker must not share a thread.
+        let tries = if cfg!(strandline_shuttle) { 0 } else { LOCK_TRIES };
+        let lock = |_| CURRENT.try_lock().inspect_err(|_| std::thread::sleep(PAUSE / 10)).ok();
+        let Some(mut current) = (0..tries).find_map(lock) else { return Self::start() };
+        let process = std::process::id();
+        if current.0 == process
+            && let Some(standby) = current.1.upgrade()
+        {
+            return Ok(standby);
+        }
+        Self::start().inspect(|standby| *current = (process, Arc::downgrade(standby)))
+    }
+
+    fn start() -> io::Result<Arc<Self>> {
+        let inbox = Arc::<Inbox>::default();
+        let for_thread = Arc::clone(&inbox);
+        let thread = thread::spawn("strandline-standby".into(), move || for_thread.run())?;
+        Ok(Arc::new(Self { inbox, thread: thread.thread().id() }))
+    }
+
+    /// Calls `task` in turn with the other tasks, until it is done or panics.
+    pub(crate) fn take_over(&self, task: impl FnMut() -> Turn + Send + 'static) {
+        self.inbox.lock().tasks.push(Box::new(task));
+        self.inbox.changed.notify_one();
+    }
+}
+
+impl Drop for Standby {
+    fn drop(&mut self) {
+        self.inbox.lock().is_last = true;
+        self.inbox.changed.notify_one();
+    }
+}
+
+impl Inbox {
+    fn lock(&self) -> MutexGuard<'_, Mail> {
+        self.mail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn run(&self) {
+        let mut tasks: Vec<Task> = Vec::new();
+        loop {
+            let mut has_worked = false;
+            tasks.retain_mut(|task| {
+                // The panic hook reports a panic, which must not affect the other journals.
+                let turn = catch_unwind(AssertUnwindSafe(task)).unwrap_or(Turn::Done);
+                has_worked |= turn == Turn::Worked;
+                turn != Turn::Done
+            });
+            let mut mail = self.lock();
+            if tasks.is_empty() {
+                let waited = self.changed.wait_while(mail, |mail| mail.tasks.is_empty() && !mail.is_last);
+                mail = waited.unwrap_or_else(PoisonError::into_inner);
+            } else if !has_worked {
+                let waited = self.changed.wait_timeout_while(mail, PAUSE, |mail| mail.tasks.is_empty());
+                mail = waited.unwrap_or_else(PoisonError::into_inner).0;
+            }
+            tasks.append(&mut mail.tasks);
+            if tasks.is_empty() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Idle journals share one thread.
+//!
+//! This file has one test, because it counts the threads of the process.
+
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
+
+use std::time::{Duration, Instant};
+
+use strandline::{Config, Directory, RecordJournal, Seq};
+
+/// Few enough for a limit of 1,024 open files. `STRANDLINE_IDLE_JOURNALS` sets another number.
+const JOURNALS: usize = 100;
+
+fn threads() -> usize {
+    std::fs::read_dir("/proc/self/task").unwrap().count()
+}
+
+fn settle_at(count: usize, after: &str) {
+    let (start, before) = (Instant::now(), threads());
+    while threads() != count {
+        assert!(start.elapsed() < Duration::from_secs(120), "{} threads after {after}", threads());
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    println!("after {after}: from {before} to {count} threads in {:?}", start.elapsed());
+}
+
+#[test]
+fn idle_journals_share_one_thread() {
+    let count = std::env::var("STRANDLINE_IDLE_JOURNALS").map_or(JOURNALS, |count| count.parse().unwrap());
+    let (root, before) = (tempfile::tempdir().unwrap(), threads());
+    let open = |n: usize| {
+        let directory = Directory::open(root.path().join(n.to_string())).unwrap();
+        let config = Config { preallocate_bytes: 4_096, ..Config::default() };
+        RecordJournal::open_with(&directory, "a", config).unwrap().0
+    };
+    let journals: Vec<_> = (0..count).map(open).collect();
+    settle_at(before + 1, "opening");
+    for journal in &journals {
+        journal.append(b"waits").unwrap();
+    }
+    settle_at(before + 1, "append");
+    for journal in &journals {
+        drop(journal.append_nowait(b"does not wait").unwrap());
+    }
+    settle_at(before + 1, "append_nowait");
+    assert!(journals.iter().all(|journal| journal.durable_end() == Seq::new(2)));
+    drop(journals);
+    settle_at(before, "closing");
+}
