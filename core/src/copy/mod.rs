@@ -8,6 +8,7 @@ mod salvage;
 mod salvaged_record;
 mod split;
 mod switch;
+mod unchanged;
 mod whole_batches;
 
 pub use crate::recovery::first_of_version_1;
@@ -18,4 +19,5 @@ pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};
 pub use salvaged_record::Copied;
 pub use split::{Split, SplitWriter};
 pub use switch::{Switch, names};
+pub use unchanged::ComparedFile;
 pub use whole_batches::WholeBatches;

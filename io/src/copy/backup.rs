@@ -8,14 +8,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, end_of, names, source_faults};
-use strandline_core::directory::{Fault, Survey, judge};
+use strandline_core::directory::{Fault, Survey};
 use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict};
 
+use crate::copy::alongside::Alongside;
 use crate::copy::destination::Destination;
 use crate::copy::error::BackupError;
+use crate::copy::read_back::{Written, verify};
 use crate::copy::stage::Stage;
 use crate::disk::Disk;
-use crate::disk::switch::Switched;
 use crate::read::as_opened::as_opened;
 use crate::read::inspect::{Inspection, PAUSE, TRIES, open_directory};
 use crate::read::survey::{Scanned, known_journals, manifests, survey_all};
@@ -205,40 +206,30 @@ impl CopyRequest {
             ..ScanOptions::default()
         };
         let tries = if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 };
-        let (surveys, scans): (Vec<_>, Vec<_>) =
-            survey_all(&from, &names, options, tries)?.into_iter().unzip();
-        let surveys: Vec<_> = surveys.iter().collect();
-        let (mut planned, mut notes) = (Vec::new(), Vec::new());
-        for (survey, scanned) in
-            surveys.iter().zip(scans).filter_map(|(survey, scanned)| Some((*survey, scanned?)))
-        {
-            let until = end_of(&survey.name, &surveys, until);
-            let plan = match &scanned {
-                Scanned::Records(source) => self.plan(survey, source, &surveys, None)?,
-                Scanned::Events(source) => self.plan(survey, source, &surveys, until)?,
-            };
-            if let (Scanned::Events(source), Some(end)) = (&scanned, until)
-                && source.view.batch_start(end) < end
-            {
-                let (last, first) = (end.previous(), plan.parts.end);
-                notes.push(format!(
-                    "event {last} is inside an atomic batch, so the copy ends before event {first}"
-                ));
-            }
-            planned.push((survey, scanned, plan));
+        let scanned = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
+        let (surveys, mut scans): (Vec<_>, Vec<_>) =
+            survey_all(&(Arc::clone(&scanned) as Arc<dyn Disk>), &names, options, tries)?.into_iter().unzip();
+        let mut stage = Stage { to, from, scanned: &scanned, switch: Switch::default(), notes: Vec::new() };
+        let (all, mut plans): (Vec<_>, _) = (surveys.iter().collect(), Vec::new());
+        for (survey, scan) in surveys.iter().zip(&scans) {
+            let plan = |scan| self.plan_scanned((survey, scan), &all, until, &mut stage.notes);
+            plans.push(scan.as_ref().map(plan).transpose()?);
         }
-        let faults = source_faults(&surveys, until);
-        if let Some(fault) = blocking_fault(&faults, &surveys) {
+        let faults = source_faults(&all, until);
+        if let Some(fault) = blocking_fault(&faults, &all) {
             return Err(fault.clone().into());
         }
 
-        let (mut stage, mut journals) = (Stage { to, switch: Switch::default(), notes }, Vec::new());
-        for (survey, scanned, plan) in &mut planned {
-            let report = match scanned {
-                Scanned::Records(source) => stage.add((survey, source), plan)?,
-                Scanned::Events(source) => stage.add((survey, source), plan)?,
+        let (mut written, mut journals) = (Vec::new(), Vec::new());
+        for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
+            let (Some(scan), Some(mut plan)) = (scan, plan) else { continue };
+            let (report, current) = match scan {
+                Scanned::Records(scan) => stage.add((&source, scan), &mut plan)?,
+                Scanned::Events(scan) => stage.add((&source, scan), &mut plan)?,
             };
-            journals.insert(0, JournalBackup { journal: survey.name.clone(), report });
+            journals.insert(0, JournalBackup { journal: source.name.clone(), report });
+            // A restore can end before the original, whose survey then does not describe the copy.
+            written.push(Written { source, plan, current: if until.is_none() { current } else { 0 } });
         }
         if let Some(source) =
             to.source.as_ref().filter(|_| self.kind == CopyKind::Backup && !stage.has_same_path())
@@ -246,10 +237,30 @@ impl CopyRequest {
             stage.write(names::SOURCE, source)?;
         }
         to.complete(&mut stage.switch, &names)?;
-        let (names, plans): (Vec<_>, Vec<_>) =
-            planned.into_iter().map(|(survey, _, plan)| (survey.name.clone(), plan)).unzip();
-        verify(to, &stage.switch, &names, &plans)?;
+        verify(to, &stage.switch, written)?;
         Ok((stage.switch, CopyOutcome { journals, faults, notes: stage.notes }))
+    }
+
+    fn plan_scanned(
+        &self,
+        (survey, scanned): (&Survey, &Scanned),
+        all: &[&Survey],
+        until: Option<Seq>,
+        notes: &mut Vec<String>,
+    ) -> Result<CopyPlan, BackupError> {
+        let source = match scanned {
+            Scanned::Records(source) => return self.plan(survey, source, all, None),
+            Scanned::Events(source) => source,
+        };
+        let until = end_of(&survey.name, all, until);
+        let plan = self.plan(survey, source, all, until)?;
+        if let Some(end) = until.filter(|end| source.view.batch_start(*end) < *end) {
+            let (last, first) = (end.previous(), plan.parts.end);
+            notes.push(format!(
+                "event {last} is inside an atomic batch, so the copy ends before event {first}"
+            ));
+        }
+        Ok(plan)
     }
 
     fn plan<F: Framing>(
@@ -275,22 +286,4 @@ impl CopyRequest {
                 .map_err(|NotRetained { end, first }| BackupError::NotRetained { end, first }),
         }
     }
-}
-
-/// Reads the destination as it will be after the switch, and checks that it opens as a whole.
-fn verify(
-    to: &Destination,
-    switch: &Switch,
-    names: &[JournalName],
-    plans: &[CopyPlan],
-) -> Result<(), BackupError> {
-    let copy: Arc<dyn Disk> = Arc::new(Switched::new(Arc::clone(&to.disk), switch.clone()));
-    let all = survey_all(&copy, names, ScanOptions::default(), 1)?;
-    let surveys: Vec<_> = all.iter().map(|(survey, _)| survey).collect();
-    if let Some((_, survey)) = plans.iter().zip(&surveys).find(|(plan, survey)| !plan.is_fulfilled_by(survey))
-    {
-        let why = format!("the journal {} cannot be read back", survey.name);
-        return Err(BackupError::Unsound { path: to.path.clone(), why });
-    }
-    blocking_fault(&judge(&surveys), &surveys).map_or(Ok(()), |fault| Err(fault.clone().into()))
 }

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use strandline_core::copy::{Copied, EarlierFile, head_salt};
+use strandline_core::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, head_salt};
 use strandline_core::{
     Framing, IoCause, IoFailure, IoOperation, ReadError, ReadRequest, ReadUpTo, SegmentFile, Seq,
 };
@@ -52,6 +52,18 @@ pub(super) fn is_equal((from, name, len): (&dyn Disk, &str, u64), to: &dyn Disk)
 /// Returns the salt of a segment, if its first mark is readable and valid.
 pub(super) fn salt_of<F: Framing>(disk: &dyn Disk, name: &str) -> Option<u64> {
     head_salt::<F>(&read_whole(disk, name, (F::HEADER_LEN + F::MARK_LEN) as u64).ok()??)
+}
+
+/// Recognises a backup's file by its ends, if its first `equal` bytes are those of the journal.
+pub(super) fn recognise<F: Framing>(
+    plan: &CopyPlan,
+    (to, name): (&dyn Disk, &str),
+    file: SegmentFile,
+    equal: u64,
+) -> Option<EarlierFile> {
+    let (open, mut tail) = (to.open(name, Access::Read).ok()?, vec![0; F::MARK_LEN]);
+    let read = read_full(to, &open, file.len.saturating_sub(F::MARK_LEN as u64), &mut tail).ok()?;
+    plan.recognise::<F>(ComparedFile { file, equal, salt: salt_of::<F>(to, name), tail: &tail[..read] })
 }
 
 /// Compares each valid record of a backup's file with the record of `source` that has its number. `next` is

@@ -1,9 +1,13 @@
 //! Performs the copies that [`strandline_core::copy`] plans, on any disk and without threads.
 
+mod alongside;
 pub(crate) mod backup;
 mod compare;
 pub(crate) mod destination;
 pub(crate) mod error;
+mod read_back;
+#[cfg(test)]
+mod reading_tests;
 pub(crate) mod salvage;
 pub(crate) mod split;
 mod stage;

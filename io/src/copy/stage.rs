@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use strandline_core::copy::{
-    Conflict, Copied, CopyPlan, Earlier, EarlierFile, Fate, KeptFile, Switch, names,
-};
+use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch, names};
 use strandline_core::directory::{Manifest, Survey};
 use strandline_core::{FileKind, IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
 
+use crate::copy::alongside::Alongside;
 use crate::copy::backup::BackupReport;
-use crate::copy::compare::{compare_records, each_chunk, is_equal, salt_of};
+use crate::copy::compare::{compare_records, each_chunk, is_equal, recognise};
 use crate::copy::destination::Destination;
 use crate::copy::error::BackupError;
 use crate::disk::failure::failed;
@@ -26,6 +25,10 @@ use crate::read::segment_reader::Target;
 /// One attempt of a backup or a restore, before its switch.
 pub(super) struct Stage<'a> {
     pub(super) to: &'a Destination,
+    /// The original.
+    pub(super) from: Arc<dyn Disk>,
+    /// The disk through which the original was scanned.
+    pub(super) scanned: &'a Alongside,
     pub(super) switch: Switch,
     /// Changes of the earlier backup that the user should know.
     pub(super) notes: Vec<String>,
@@ -59,11 +62,13 @@ pub(super) fn kept_files(
 }
 
 impl Stage<'_> {
+    /// Returns the report, and the number of oldest segments that the backup already had.
     pub(super) fn add<F: Copied>(
         &mut self,
         (survey, source): (&Survey, &mut Inspection<F>),
         plan: &mut CopyPlan,
-    ) -> Result<BackupReport, BackupError> {
+    ) -> Result<(BackupReport, usize), BackupError> {
+        source.disk = Arc::clone(&self.from);
         source.view = source.view.clone().with_trimmed();
         let (name, staging) = (&survey.name, self.to.staging());
         let earlier = self.read_earlier(name, source, plan)?;
@@ -81,12 +86,14 @@ impl Stage<'_> {
             removed: update.leaving.len(),
             end: parts.end,
         };
+        let mut current = parts.segments.len();
         for (index, (segment, len)) in parts.segments.iter().copied().enumerate() {
             let mark = parts.mark.as_ref().filter(|_| index + 1 == parts.segments.len());
             let mark = mark.map_or(&[][..], |(_, mark)| mark);
             report.bytes += len + mark.len() as u64;
             let position = earlier.files.binary_search_by_key(&segment, |file| file.id);
             if !position.is_ok_and(|position| earlier.files[position].is_current) {
+                current = current.min(index);
                 let copied = copy_file((&*source.disk, &name.segment_file(segment), len), mark, &staging);
                 report.copied_bytes += copied.map_err(|failure| BackupError::Copy { segment, failure })?;
             }
@@ -101,7 +108,7 @@ impl Stage<'_> {
                 "journal `{name}`: the backup keeps records {first} to {last}, which the original has lost"
             ));
         }
-        Ok(report)
+        Ok((report, current))
     }
 
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
@@ -127,34 +134,11 @@ impl Stage<'_> {
     ) -> Result<Earlier, BackupError> {
         let to = &*self.to.disk;
         let listed = Survey::new(name.clone(), files_of_backup(to, name)?.listing, None).files;
-        let sealed: BTreeMap<_, _> =
-            plan.parts.segments.windows(2).map(|pair| (pair[0].0, (pair[0].1, pair[1].0.0))).collect();
         let mut files = Vec::new();
         for (index, file) in listed.iter().copied().enumerate() {
-            let (id, file_name) = (file.id, name.segment_file(file.id));
-            let is_current = |len| is_equal((&*source.disk, &file_name, len), to);
-            files.push(match sealed.get(&id) {
-                Some(&(len, end))
-                    if is_current(len).map_err(|failure| BackupError::Copy { segment: id, failure })? =>
-                {
-                    let salt = salt_of::<F>(to, &file_name);
-                    EarlierFile {
-                        id,
-                        salt,
-                        end,
-                        is_current: true,
-                        has_equal: true,
-                        has_different: false,
-                        has_unknown: false,
-                    }
-                }
-                _ => compare_records(
-                    source,
-                    (to, &file_name),
-                    file,
-                    listed.get(index + 1).map(|next| next.id.0),
-                )?,
-            });
+            let (file_name, next) = (name.segment_file(file.id), listed.get(index + 1).map(|next| next.id.0));
+            let known = recognise::<F>(plan, (to, &file_name), file, self.scanned.equal_bytes(&file_name));
+            files.push(known.map_or_else(|| compare_records(source, (to, &file_name), file, next), Ok)?);
         }
         let manifest = read_manifest(to, name).map_err(self.to.failed())?.and_then(Result::ok);
         let has_kept = !kept_files(to, name)?.is_empty() || !kept_files(&*source.disk, name)?.is_empty();
