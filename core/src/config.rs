@@ -56,8 +56,8 @@ pub enum Verify {
     /// number of this last record must directly precede the first number of the next segment. With this
     /// setting, a journal of 20 GiB opens in milliseconds.
     ///
-    /// If the last record of a segment is longer than 256 KiB, the whole segment is still read. An event bus
-    /// always reads all segments, because it needs an index of its events.
+    /// If the last record of a segment is longer than 256 KiB, the whole segment is still read. So is a
+    /// segment whose index of events is needed, unless a bus has stored that index.
     Tail,
 }
 

@@ -200,7 +200,7 @@ impl View<EventFraming> {
     pub fn ages(&self) -> impl Iterator<Item = (Timestamp, Seq)> {
         let all = self.indexes(self.first(), Seq::new(u64::MAX)).flat_map(|(_, events)| events.ages());
         let mut newest = None;
-        all.copied().filter(move |(at, _)| {
+        all.filter(move |(at, _)| {
             let rises = Some(*at) > newest;
             newest = newest.max(Some(*at));
             rises

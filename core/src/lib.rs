@@ -105,6 +105,15 @@ mod seq;
 pub mod session;
 mod time;
 
+/// The side files of sealed segments, from which a large bus starts without reading its events.
+#[doc(hidden)]
+pub mod side {
+    pub use crate::index::identities::{
+        Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
+    };
+    pub use crate::index::{Fingerprint, SideFile, StoredIndex};
+}
+
 pub use bus::retention::{DiskUsage, Retention, TrimReason};
 pub use condition::{Condition, ConditionError, Unmet};
 pub use config::{Config, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, RecoveryPolicy, SyncPolicy, Verify};
@@ -126,6 +135,8 @@ pub use history::{HistoryId, InvalidHistory};
 pub use index::IndexBuilder;
 pub use index::{EventPlace, SegmentView, View};
 pub use journal::{Accepted, AppendError, BackupPlan, Journal, Output, Poison};
+#[doc(hidden)]
+pub use recovery::Ahead;
 pub use recovery::{
     Cause, CorrectedBit, InvalidBytes, InvalidRange, Proof, Recovery, RecoveryError, RecoveryStep, Refusal,
     Repair, Report, SalvageStep, SalvagedSegment, Scan, ScanOptions, ScanStep, SegmentReport, SegmentSalvage,

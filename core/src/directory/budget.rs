@@ -38,8 +38,10 @@ pub struct Budget {
     pub config: BusConfig,
     /// A segment of events. The spare file, which is prepared for the next segment, has the same size.
     pub event_segment: u64,
-    /// All segments of events.
+    /// All segments of events, with their side files.
     pub events: u64,
+    /// Only larger segments get side files. A bus of smaller ones is read quickly, and fits in memory.
+    pub side_files_above: u64,
     record_segment: u64,
     payload: u64,
 }
@@ -65,7 +67,14 @@ impl Budget {
         let payload = (events.checked_sub(event_segment)? / 2).checked_sub(rules.event_overhead)?;
         let subscriptions_bytes_max = usize::try_from(subscriptions).unwrap_or(usize::MAX);
         let config = BusConfig { subscriptions_bytes_max, ..config };
-        Some(Self { config, event_segment, events, record_segment, payload })
+        Some(Self {
+            config,
+            event_segment,
+            events,
+            side_files_above: rules.bytes_min,
+            record_segment,
+            payload,
+        })
     }
 
     /// Returns the settings of the journal of events, from those that the caller has given.

@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::numbers::{Fields, Numbers, Packed, Parts};
 use super::{SegmentView, View};
 use crate::{Framing, Seq};
 
@@ -19,6 +20,17 @@ impl Batches {
     fn is_linked(&self, at: u64) -> bool {
         let word = self.linked.as_ref().and_then(|words| words.get(usize::try_from(at / 64).ok()?));
         word.is_some_and(|word| word >> (at % 64) & 1 == 1)
+    }
+
+    pub(super) fn encode(&self, out: &mut Parts) {
+        Packed::new(self.linked.iter().flat_map(|words| words.iter().copied())).encode(out);
+    }
+
+    /// Reads the bits of a segment with this many records.
+    pub(super) fn decode(fields: &mut Fields, records: u64) -> Option<Self> {
+        let words = Packed::decode(fields).filter(|words| words.len() as u64 <= records.div_ceil(64))?;
+        let linked = (words.len() > 0).then(|| Arc::new(Numbers::Packed(words).iter().collect()));
+        Some(Self { linked, unread: 0 })
     }
 
     fn link(&mut self, at: u64) {
@@ -63,7 +75,8 @@ impl SegmentView {
 impl<F: Framing> View<F> {
     /// Returns the first record of the atomic batch that contains `seq`. Outside of a batch, returns `seq`.
     ///
-    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch.
+    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless a bus
+    /// has its index.
     #[must_use]
     pub fn batch_start(&self, seq: Seq) -> Seq {
         self.segment_of(seq).map_or(seq, |segment| segment.batch_start(seq))
@@ -71,7 +84,8 @@ impl<F: Framing> View<F> {
 
     /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
     ///
-    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch.
+    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless a bus
+    /// has its index.
     #[must_use]
     pub fn batch_end(&self, end: Seq) -> Seq {
         self.segment_of(end).map_or(end, |segment| segment.batch_end(end))

@@ -63,7 +63,7 @@ impl IndexBuilder {
         while !self.left.is_empty() {
             let frame_len = match front::<EventFraming>(self.layout, rest) {
                 Front::Whole { len, frame: Frame::Record(event, _) } if event.seq == self.left.start => {
-                    self.index.note(&event, self.offset);
+                    self.index.note(&event, rest, self.offset);
                     self.left.start = event.seq.next();
                     len
                 }

@@ -1,13 +1,14 @@
-//! An index of the events in one segment by source, type, domain and age. It exists only in memory. A scan
-//! or an [`IndexBuilder`](super::IndexBuilder) builds it, each commit adds to it, and it is dropped with its
-//! segment.
+//! An index of the events in one segment by source, type, domain and age. A scan or an
+//! [`IndexBuilder`](super::IndexBuilder) builds it, each commit adds to it, and it is dropped with its segment.
 
-use alloc::vec::Vec;
+mod packed;
+
 use core::ops::Range;
 
 use super::column::{Chosen, Column};
+use super::numbers::{BLOCK, Numbers, blocks};
 use super::{SegmentView, View};
-use crate::{Event, EventFraming, Filter, LOST_TYPE, SegmentId, Seq, Timestamp};
+use crate::{Event, EventFraming, Filter, Framing as _, LOST_TYPE, SegmentId, Seq, Timestamp};
 
 /// Minimum difference in milliseconds between the timestamps of two entries of `EventIndex::ages`.
 const AGE_STRIDE_MS: i64 = 100;
@@ -22,14 +23,14 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-/// The index of the events in one segment. It takes 20 bytes per event, and about 30 bytes plus the text for
-/// each distinct text.
+/// The index of the events in one segment. While it grows, it takes 20 bytes per event, and about 30 bytes plus
+/// the text for each distinct text. Packed, it takes a few bits for each field that varies.
 #[derive(Clone, Debug)]
 pub(crate) struct EventIndex {
     /// The first event. All others follow without gaps.
     first: Seq,
     /// The offset of each event in the file.
-    offsets: Vec<u64>,
+    offsets: Numbers,
     sources: Column,
     event_types: Column,
     domains: Column,
@@ -37,11 +38,27 @@ pub(crate) struct EventIndex {
     last_domain: Option<u8>,
     /// The timestamps of some events, ascending. An event is added if its timestamp is at least
     /// [`AGE_STRIDE_MS`] later than the last one here.
-    ages: Vec<(Timestamp, Seq)>,
+    age_times: Numbers,
+    /// The numbers of these events.
+    age_events: Numbers,
     /// The earliest timestamp. `None` without events.
     earliest: Option<Timestamp>,
     /// Whether an event is lost or could not be read.
     has_lost: bool,
+    /// The sum of [`digest_of`] all events.
+    digest: u64,
+    /// The digest of the last event alone.
+    last_digest: u64,
+}
+
+/// Returns a digest of the checksum of an event and its offset.
+pub(super) fn digest_of(frame: &[u8], offset: u64) -> u64 {
+    // The checksum ends the header.
+    let checksum = frame.get(..EventFraming::FRAME_LEN_MIN).and_then(<[u8]>::last_chunk);
+    let both =
+        checksum.map_or(0, |checksum| u64::from(u32::from_le_bytes(*checksum))) ^ offset.rotate_left(32);
+    let mixed = (both ^ both >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    mixed ^ mixed >> 29
 }
 
 impl EventIndex {
@@ -51,19 +68,24 @@ impl EventIndex {
         let column = || Column::new(seed);
         Self {
             first: Seq::ZERO,
-            offsets: Vec::new(),
+            offsets: Numbers::new(),
             sources: column(),
             event_types: column(),
             domains: column(),
             last_domain: None,
-            ages: Vec::new(),
+            age_times: Numbers::new(),
+            age_events: Numbers::new(),
             earliest: None,
             has_lost: false,
+            digest: 0,
+            last_digest: 0,
         }
     }
 
-    /// Adds the next event, which begins at `offset`.
-    pub(crate) fn note(&mut self, event: &Event<'_>, offset: u64) {
+    /// Adds the next event, which begins at `offset`. `frame` begins with its bytes.
+    pub(crate) fn note(&mut self, event: &Event<'_>, frame: &[u8], offset: u64) {
+        self.last_digest = digest_of(frame, offset);
+        self.digest = self.digest.wrapping_add(self.last_digest);
         self.push(Place { seq: event.seq, offset }, event.source, event.event_type, event.domain);
         self.note_age(event.timestamp, event.seq);
         self.earliest = Some(self.earliest.map_or(event.timestamp, |earliest| earliest.min(event.timestamp)));
@@ -76,7 +98,7 @@ impl EventIndex {
     }
 
     fn push(&mut self, place: Place, source: &str, event_type: &str, domain: u8) {
-        if self.offsets.is_empty() {
+        if self.len() == 0 {
             self.first = place.seq;
         }
         self.offsets.push(place.offset);
@@ -84,7 +106,7 @@ impl EventIndex {
         self.event_types.push(event_type.as_bytes());
         self.has_lost |= event_type == LOST_TYPE;
         if self.last_domain == Some(domain) {
-            self.domains.repeat();
+            self.domains.repeat(&[domain]);
         } else {
             self.domains.push(&[domain]);
             self.last_domain = Some(domain);
@@ -92,23 +114,33 @@ impl EventIndex {
     }
 
     fn note_age(&mut self, timestamp: Timestamp, seq: Seq) {
-        let newest = self.ages.last().map(|(newest, _)| newest.as_millis().saturating_add(AGE_STRIDE_MS));
+        let newest = self.age_times.last().map(|newest| newest.cast_signed().saturating_add(AGE_STRIDE_MS));
         if newest.is_none_or(|newest| timestamp.as_millis() >= newest) {
-            self.ages.push((timestamp, seq));
+            self.push_age(timestamp, seq);
         }
+    }
+
+    fn push_age(&mut self, timestamp: Timestamp, seq: Seq) {
+        self.age_times.push(timestamp.as_millis().cast_unsigned());
+        self.age_events.push(seq.get());
     }
 
     /// Adds the events of `later`, which follow directly.
     pub(super) fn append(&mut self, later: &Self) {
-        self.offsets.extend(&later.offsets);
+        later.offsets.iter().for_each(|offset| self.offsets.push(offset));
+        self.digest = self.digest.wrapping_add(later.digest);
+        self.last_digest = if later.len() > 0 { later.last_digest } else { self.last_digest };
         self.sources.append(&later.sources);
         self.event_types.append(&later.event_types);
         self.domains.append(&later.domains);
         self.last_domain = later.last_domain.or(self.last_domain);
         self.has_lost |= later.has_lost;
         // An entry also stands for slightly newer events. So keep it, even if it is close to the last one.
-        let newest = self.ages.last().map(|(newest, _)| *newest);
-        self.ages.extend(later.ages.iter().filter(|(at, _)| Some(*at) > newest));
+        let newest = self.age_times.last().map(u64::cast_signed);
+        later
+            .ages()
+            .filter(|(at, _)| Some(at.as_millis()) > newest)
+            .for_each(|(at, seq)| self.push_age(at, seq));
         self.earliest = self.earliest.into_iter().chain(later.earliest).min();
     }
 
@@ -159,32 +191,32 @@ impl EventIndex {
         if seq < self.first {
             return None;
         }
-        self.offsets.get(usize::try_from(self.first.until(seq)).ok()?).copied()
+        self.offsets.get(usize::try_from(self.first.until(seq)).ok()?)
     }
 
     /// Returns ascending timestamps, each with the first event that has this timestamp or a later one.
-    pub(crate) fn ages(&self) -> &[(Timestamp, Seq)] {
-        &self.ages
+    pub(crate) fn ages(&self) -> impl Iterator<Item = (Timestamp, Seq)> {
+        let age = |(at, seq): (u64, u64)| (Timestamp::from_millis(at.cast_signed()), Seq::new(seq));
+        self.age_times.iter().zip(self.age_events.iter()).map(age)
     }
 
     /// Returns the first event that can have a timestamp in `times`.
     fn first_between(&self, times: &Range<Timestamp>) -> Option<Seq> {
         // An event less than `AGE_STRIDE_MS` newer than the last entry has no entry of its own. So skip an
         // entry only if it is at least that much earlier than `times.start`.
-        let is_earlier = |(at, _): &(Timestamp, Seq)| {
-            at.as_millis().saturating_add(AGE_STRIDE_MS) <= times.start.as_millis()
-        };
-        let (_, first) = self.ages.get(self.ages.partition_point(is_earlier))?;
-        (self.earliest? < times.end).then_some(*first)
+        let is_earlier = |at: u64| at.cast_signed().saturating_add(AGE_STRIDE_MS) <= times.start.as_millis();
+        let (mut low, mut high) = (0, self.age_times.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.age_times.get(middle).is_some_and(is_earlier) { low = middle + 1 } else { high = middle }
+        }
+        (self.earliest? < times.end).then_some(Seq::new(self.age_events.get(low)?))
     }
 
     /// Releases memory that was reserved for more events.
     pub(crate) fn compact(&mut self) {
-        self.offsets.shrink_to_fit();
-        self.ages.shrink_to_fit();
-        for column in [&mut self.sources, &mut self.event_types, &mut self.domains] {
-            column.compact();
-        }
+        [&mut self.offsets, &mut self.age_times, &mut self.age_events].into_iter().for_each(Numbers::compact);
+        [&mut self.sources, &mut self.event_types, &mut self.domains].into_iter().for_each(Column::compact);
     }
 
     fn place(&self, at: usize) -> Option<Place> {
@@ -234,12 +266,20 @@ impl Selection<'_> {
         self.by.iter().flatten().min_by_key(|chosen| chosen.events)
     }
 
-    fn count(&self, mut range: Range<usize>) -> u64 {
+    fn count(&self, range: Range<usize>) -> u64 {
+        let count = |block: Range<usize>| {
+            let (mut hits, mut fields) = ([0; BLOCK], 0);
+            for chosen in self.by.iter().flatten() {
+                chosen.add_hits(block.clone(), &mut hits);
+                fields += 1;
+            }
+            hits.iter().map(|hits| u64::from(*hits == fields)).sum::<u64>()
+        };
         let mut restricting = self.by.iter().flatten();
         match (restricting.next(), restricting.next()) {
             (None, _) => range.len() as u64,
-            (Some(chosen), None) => chosen.count(range),
-            _ => range.by_ref().filter(|at| self.matches(*at)).count() as u64,
+            (Some(chosen), None) if chosen.is_within(&range) => chosen.events,
+            _ => blocks(self.narrow(range)).map(count).sum(),
         }
     }
 }
@@ -367,9 +407,9 @@ impl View<EventFraming> {
         let mut unknown = None;
         for (_, events) in self.indexes(self.first(), self.written_end()) {
             for (at, seq) in events.ages() {
-                match *at {
-                    at if at > now => _ = unknown.get_or_insert(*seq),
-                    at if at >= oldest => return unknown.unwrap_or(*seq).max(self.first()),
+                match at {
+                    at if at > now => _ = unknown.get_or_insert(seq),
+                    at if at >= oldest => return unknown.unwrap_or(seq).max(self.first()),
                     _ => unknown = None,
                 }
             }
@@ -414,6 +454,8 @@ impl View<EventFraming> {
 
 #[cfg(test)]
 mod tests {
+    use alloc::vec::Vec;
+
     use super::*;
 
     fn event(seq: u64, source: &'static str, event_type: &'static str, domain: u8) -> Event<'static> {
@@ -427,6 +469,7 @@ mod tests {
             let source = if seq % 3 == 0 { "c" } else { "a" };
             index.note(
                 &event(seq, source, if seq < 15 { "t" } else { "u" }, 1 + u8::from(seq == 17)),
+                &[],
                 seq * 100,
             );
         }
@@ -461,7 +504,7 @@ mod tests {
         let mut index = EventIndex::new(7);
         for seq in 0..40 {
             let (source, event_type, domain) = kinds[usize::try_from(seq).unwrap() % kinds.len()];
-            index.note(&event(seq, source, event_type, domain), seq * 100);
+            index.note(&event(seq, source, event_type, domain), &[], seq * 100);
         }
         for (first, (source, event_type, domain)) in (0..).zip(kinds) {
             let filter = Filter::all().source(source).event_type(event_type).domain(domain);
@@ -476,9 +519,9 @@ mod tests {
     #[test]
     fn an_event_adds_an_age_only_if_it_is_at_least_100_ms_newer() {
         let mut index = index();
-        let ages: Vec<_> = index.ages().iter().map(|(at, seq)| (at.as_millis(), seq.get())).collect();
+        let ages: Vec<_> = index.ages().map(|(at, seq)| (at.as_millis(), seq.get())).collect();
         assert_eq!(ages, [(600, 10), (720, 12), (840, 14), (960, 16), (1_080, 18)]);
-        index.note(&Event { timestamp: Timestamp::from_millis(5), ..event(20, "a", "t", 1) }, 0);
-        assert_eq!(index.ages().len(), 5, "an event with an earlier timestamp adds no entry");
+        index.note(&Event { timestamp: Timestamp::from_millis(5), ..event(20, "a", "t", 1) }, &[], 0);
+        assert_eq!(index.ages().count(), 5, "an event with an earlier timestamp adds no entry");
     }
 }

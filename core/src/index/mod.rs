@@ -4,7 +4,11 @@ mod batches;
 mod build;
 mod column;
 mod events;
+pub(crate) mod identities;
+mod numbers;
+mod packed_column;
 mod places;
+mod stored;
 
 use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
@@ -21,6 +25,8 @@ pub use build::IndexBuilder;
 pub(crate) use events::EventIndex;
 pub use events::EventPlace;
 pub(crate) use places::{Extent, ReadSpan};
+use stored::SideBytes;
+pub use stored::{Fingerprint, SideFile, StoredIndex};
 
 /// The segments of a journal, and the ends of its written and durable records. The writer updates its view,
 /// and a scan creates one. A view is cheap to clone, so each reader can have its own.
@@ -38,6 +44,8 @@ pub struct View<F: Framing> {
     trimmed: Seq,
     /// The number with which the journal has begun, as far as that is certain.
     origin: Seq,
+    /// The size of the side files of all segments, in bytes.
+    side_bytes: u64,
     /// Alive while an [`IndexBuilder`] works for this view.
     builder: Weak<()>,
     framing: PhantomData<fn() -> F>,
@@ -54,6 +62,7 @@ impl<F: Framing> View<F> {
             tail: Tail::default(),
             trimmed: first,
             origin: F::FIRST_SEQ,
+            side_bytes: 0,
             builder: Weak::new(),
             framing: PhantomData,
         }
@@ -136,6 +145,7 @@ impl<F: Framing> View<F> {
 
     pub(crate) fn pop_oldest(&mut self) {
         self.segments.pop_front();
+        self.count_side_bytes();
     }
 
     pub(crate) fn pop_newest(&mut self) {
@@ -230,6 +240,8 @@ pub struct SegmentView {
     batches: Batches,
     /// Clones of a view share the index, so that cloning stays cheap.
     events: Option<Arc<EventIndex>>,
+    has_stored_index: bool,
+    side: SideBytes,
     /// The salt of the marks. `None` if there are none.
     pub(crate) salt: Option<u64>,
     /// The time that the first mark of a scanned segment states for all earlier events.
@@ -250,6 +262,8 @@ impl SegmentView {
             index: SparseIndex::default(),
             batches: Batches::default(),
             events: None,
+            has_stored_index: false,
+            side: SideBytes::default(),
             salt: None,
             latest_before: None,
         }
@@ -336,9 +350,9 @@ impl SegmentView {
     /// marks, which begin at `offset` in the file.
     pub(crate) fn note_events<F: Framing>(&mut self, frames: &[u8], offset: u64) {
         let Some(events) = self.events.as_mut().map(Arc::make_mut) else { return };
-        for (at, _, record) in records_in::<F>(frames) {
+        for (at, frame, record) in records_in::<F>(frames) {
             if let Some(event) = F::as_event(&record) {
-                events.note(event, offset + at as u64);
+                events.note(event, frame, offset + at as u64);
             }
         }
     }

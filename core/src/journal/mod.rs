@@ -9,6 +9,7 @@ mod queue;
 mod rollback;
 mod rotate;
 mod segments;
+mod side_files;
 
 use alloc::collections::VecDeque;
 

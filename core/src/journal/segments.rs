@@ -197,9 +197,9 @@ pub(super) enum Room {
 }
 
 impl<F: Framing> Journal<F> {
-    /// The maximum length of a file if the other segments have `others` bytes.
+    /// The maximum length of a file if the other segments have `others` bytes without their side files.
     pub(super) const fn room(&self, others: u64) -> u64 {
-        self.config.segments_bytes_max.saturating_sub(others)
+        self.config.segments_bytes_max.saturating_sub(others).saturating_sub(self.view.side_bytes())
     }
 
     /// Bytes of all segments except the last.

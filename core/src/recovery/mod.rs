@@ -33,7 +33,7 @@ pub use salvage::{
     cause_of_missing, first_despite_name, first_of_version_1, proven_first, wrong_header,
 };
 pub use scan::{
-    Proof, Refusal, Repair, Report, Scan, ScanOptions, ScanStep, SegmentReport, StartPoint, TornTail,
+    Ahead, Proof, Refusal, Repair, Report, Scan, ScanOptions, ScanStep, SegmentReport, StartPoint, TornTail,
     Verdict, verdict,
 };
 

@@ -30,6 +30,7 @@ mod scanning;
 mod searching;
 mod selecting;
 mod session;
+mod side_files;
 mod state;
 mod unmarked;
 mod waiting;

@@ -58,7 +58,7 @@ impl TrimReason {
 /// The disk usage of a bus, and the limits of its event journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// Bytes of all files except event segments and the copies of truncated bytes.
+    /// Bytes of all files except event segments, their side files, and the copies of truncated bytes.
     pub others: u64,
     /// The maximum size of the newest segment and of each later one, in bytes.
     pub segment: u64,
@@ -115,10 +115,13 @@ impl Retention {
 }
 
 impl DiskUsage {
-    /// Bytes of all event segments when the newest one is full.
+    /// Bytes of all event segments and their side files when the newest one is full.
     fn with_segments<F: Framing>(&self, view: &View<F>) -> u64 {
         let newest = view.segments().next_back().map_or(0, SegmentView::bytes);
-        view.bytes().saturating_sub(newest).saturating_add(self.segment.max(newest))
+        view.bytes()
+            .saturating_add(view.side_bytes())
+            .saturating_sub(newest)
+            .saturating_add(self.segment.max(newest))
     }
 }
 
@@ -138,7 +141,7 @@ fn trim_to_limit<F: Framing>(view: &View<F>, mut bytes: u64, limit: u64, before:
         if bytes <= limit || segment.end() > before {
             break;
         }
-        bytes = bytes.saturating_sub(segment.bytes());
+        bytes = bytes.saturating_sub(segment.bytes_with_side_files());
         first = segment.end();
     }
     first

@@ -1,6 +1,7 @@
 //! Reads a journal from its files. Recovery, `verify` and all offline readers use this scan, so that they
 //! always agree.
 
+mod ahead;
 mod batch;
 mod evidence;
 mod invalid;
@@ -12,9 +13,11 @@ mod unmarked;
 pub mod verdict;
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+pub use ahead::Ahead;
 use bytes::Bytes;
 use evidence::Search;
 pub(crate) use report::LastSegment;
@@ -26,9 +29,10 @@ use verdict::{Diagnosis, Evidence};
 
 use crate::config::BLOCK_BYTES;
 use crate::files::Naming;
+use crate::index::StoredIndex;
 use crate::{
-    Batch, Config, Framing, IoFailure, Listing, ReadRequest, RecoveryPolicy, SegmentFile, SegmentView, Seq,
-    Timestamp, Verify, View,
+    Batch, Config, Framing, IoFailure, Listing, ReadRequest, RecoveryPolicy, SegmentFile, SegmentId,
+    SegmentView, Seq, Timestamp, Verify, View,
 };
 
 /// The settings of a scan.
@@ -66,13 +70,11 @@ impl ScanOptions {
     #[doc(hidden)]
     #[must_use]
     pub fn for_recovery(config: &Config) -> Self {
-        let index_events = config.index_seed();
-        let verify = if index_events.is_some() { Verify::All } else { config.verify };
         Self {
             policy: config.recovery,
-            verify,
+            verify: config.verify,
             block_bytes: config.block_bytes,
-            index_events,
+            index_events: config.index_seed(),
             has_writer: false,
         }
     }
@@ -150,6 +152,9 @@ pub struct Scan<F: Framing> {
     undone: Seq,
     /// Where to continue after the header and first mark of the first file. `None` to read all records.
     start: Option<StartPoint>,
+    stored: BTreeMap<SegmentId, StoredIndex>,
+    /// The valid frames that were found [ahead](Ahead).
+    checked: BTreeMap<SegmentId, Box<SegmentWalk>>,
 }
 
 /// The purpose of the outstanding read.
@@ -192,6 +197,8 @@ impl<F: Framing> Scan<F> {
             has_long_tail: false,
             undone: Seq::ZERO,
             start: None,
+            stored: BTreeMap::new(),
+            checked: BTreeMap::new(),
         });
         scan.begin_file()
     }
@@ -309,7 +316,8 @@ impl<F: Framing> Scan<F> {
             Some(file) if file.len == 0 => self.read_head(&[], &mut VerifiedFrames::default()),
             Some(file) => {
                 self.stage = Stage::Head;
-                let len = if self.is_skipped(file) { END_LEN } else { ReadRequest::LEN_MAX };
+                let is_known = self.is_skipped(self.at) || self.checked.contains_key(&file.id);
+                let len = if is_known { END_LEN } else { ReadRequest::LEN_MAX };
                 self.request_read(0, len)
             }
         }
@@ -336,6 +344,11 @@ impl<F: Framing> Scan<F> {
                     self.proven_end = first;
                     self.view = View::empty(first);
                 }
+                if let Some(mut walk) = self.checked.remove(&file.id) {
+                    walk.times = self.times.and(walk.times);
+                    let position = walk.position();
+                    return self.walk(*walk, &[], position, &mut VerifiedFrames::default());
+                }
                 let index_seed = self.options.index_events;
                 let mut walk = SegmentWalk::new(file, head, index_seed, self.times);
                 if let Some(start) = self.start.take().filter(|start| start.offset > 0) {
@@ -344,7 +357,7 @@ impl<F: Framing> Scan<F> {
                     self.stage = Stage::Frames(walk);
                     return self.request_read(start.offset, ReadRequest::LEN_MAX);
                 }
-                if self.is_skipped(file) && head.layout.has_marks() {
+                if self.is_skipped(self.at) && head.layout.has_marks() {
                     return self.read_end(walk, END_LEN);
                 }
                 self.walk(walk, bytes, 0, verified)

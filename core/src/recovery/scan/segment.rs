@@ -8,7 +8,7 @@ use super::report::{LastSegment, Proof, Refusal, SegmentReport};
 use super::verdict::Diagnosis;
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, records_in};
-use crate::index::{EventIndex, SegmentView};
+use crate::index::{EventIndex, SegmentView, StoredIndex};
 use crate::{Framing, Layout, Links, Mark, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The result of verifying one piece of a segment.
@@ -57,6 +57,8 @@ pub(super) struct MarkTimes {
     events: Option<Timestamp>,
     /// The latest time of an event that a later mark understates.
     pub(super) understated: Option<Timestamp>,
+    /// The earliest time that a mark states.
+    lowest_stated: Option<Timestamp>,
 }
 
 impl MarkTimes {
@@ -64,6 +66,14 @@ impl MarkTimes {
         if stated.is_some() && stated < self.events {
             self.understated = self.events;
         }
+        self.lowest_stated = self.lowest_stated.into_iter().chain(stated).min();
+    }
+
+    /// Adds the times of a segment that was checked without those before it.
+    pub(super) fn and(mut self, later: Self) -> Self {
+        self.note_mark(later.lowest_stated);
+        let (events, understated) = (self.events.max(later.events), self.understated.max(later.understated));
+        Self { events, understated, ..self }
     }
 }
 
@@ -111,7 +121,7 @@ impl SegmentWalk {
                     }
                 }
                 Front::Whole { len, frame } => {
-                    if let Some(stop) = self.accept_frame::<F>(len, &frame) {
+                    if let Some(stop) = self.accept_frame::<F>(rest.get(..len).unwrap_or(rest), &frame) {
                         return stop;
                     }
                     if matches!(frame, Frame::Mark(_)) {
@@ -123,9 +133,13 @@ impl SegmentWalk {
     }
 
     /// Accepts all records before `next` without reading them, up to the end of the file.
-    pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout) {
+    pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout, stored: Option<StoredIndex>) {
         self.view.set_layout(layout);
         self.view.note_unread(next);
+        if let Some(stored) = stored {
+            self.events = None;
+            self.view.take_stored(stored);
+        }
         self.view.note_record(self.expected, self.position);
         (self.expected, self.position, self.records_end) = (next, self.file.len, self.file.len);
     }
@@ -202,8 +216,16 @@ impl SegmentWalk {
         }
     }
 
-    pub(super) fn into_view(self, has_successor: bool) -> SegmentView {
-        let mut view = self.view.with_events(self.events);
+    /// Packs the index, because no more events are expected.
+    pub(super) fn pack(&mut self) {
+        self.events = self.events.as_ref().map(EventIndex::packed);
+    }
+
+    pub(super) fn into_view(mut self, has_successor: bool) -> SegmentView {
+        if has_successor {
+            self.pack();
+        }
+        let mut view = if self.events.is_some() { self.view.with_events(self.events) } else { self.view };
         view.extend(self.expected, self.position);
         if has_successor {
             view.mark_durable();
@@ -225,13 +247,14 @@ impl SegmentWalk {
             if self.expected > first {
                 self.view.note_linked(self.expected);
             }
-            let stop = self.accept_frame::<F>(frame.len(), &Frame::Record(record, layout));
+            let stop = self.accept_frame::<F>(frame, &Frame::Record(record, layout));
             assert!(stop.is_none(), "the records of a whole batch are valid");
         }
         None
     }
 
-    fn accept_frame<F: Framing>(&mut self, len: usize, frame: &Frame<'_, F>) -> Option<Walked> {
+    fn accept_frame<F: Framing>(&mut self, bytes: &[u8], frame: &Frame<'_, F>) -> Option<Walked> {
+        let len = bytes.len();
         match frame {
             Frame::Record(record, layout) => {
                 if F::seq(*record) != self.expected || self.expected > Seq::LAST {
@@ -242,7 +265,7 @@ impl SegmentWalk {
                 if let Some(event) = F::as_event(record) {
                     self.times.events = self.times.events.max(Some(event.timestamp));
                     if let Some(events) = &mut self.events {
-                        events.note(event, self.position);
+                        events.note(event, bytes, self.position);
                     }
                 }
                 self.position += len as u64;

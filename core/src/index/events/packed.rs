@@ -1,0 +1,80 @@
+//! The packed form of an index, and its bytes in a file.
+
+use alloc::sync::Arc;
+
+use super::{EventIndex, digest_of};
+use crate::index::Fingerprint;
+use crate::index::column::Column;
+use crate::index::numbers::{Fields, Numbers, Packed, Parts, blocks};
+use crate::index::packed_column::PackedColumn;
+use crate::{EventFraming, Framing as _, LOST_TYPE, Seq, Timestamp};
+
+impl EventIndex {
+    pub(crate) fn packed(&self) -> Self {
+        let [offsets, age_times, age_events] = self.numbers().map(Numbers::Packed);
+        let [sources, event_types, domains] = self.columns().map(Column::Packed);
+        Self { offsets, sources, event_types, domains, age_times, age_events, ..*self }
+    }
+
+    fn numbers(&self) -> [Packed; 3] {
+        [&self.offsets, &self.age_times, &self.age_events].map(Numbers::packed)
+    }
+
+    fn columns(&self) -> [Arc<PackedColumn>; 3] {
+        [&self.sources, &self.event_types, &self.domains].map(Column::packed)
+    }
+
+    /// Identifies the events of the segment that begins with `first`.
+    pub(in crate::index) const fn fingerprint(&self, first: Seq) -> Fingerprint {
+        Fingerprint { first, end: Seq::new(first.get().saturating_add(self.len())), digest: self.digest }
+    }
+
+    /// Whether this is the frame of the last event.
+    pub(in crate::index) fn ends_with(&self, frame: &[u8]) -> bool {
+        self.offsets.last().is_some_and(|offset| digest_of(frame, offset) == self.last_digest)
+    }
+
+    pub(in crate::index) fn encode(&self, out: &mut Parts) {
+        let earliest = self.earliest.map_or(0, |earliest| earliest.as_millis().cast_unsigned());
+        [self.digest, self.last_digest, earliest].into_iter().for_each(|number| out.number(number));
+        self.numbers().iter().for_each(|numbers| numbers.encode(out));
+        self.columns().iter().for_each(|column| column.encode(out));
+    }
+
+    /// Reads the index of a segment that begins with `first` and has `bytes`.
+    pub(in crate::index) fn decode(fields: &mut Fields, first: Seq, bytes: u64) -> Option<Self> {
+        let (digest, last_digest) = (fields.number()?, fields.number()?);
+        let earliest = Some(Timestamp::from_millis(fields.number()?.cast_signed()));
+        let offsets = Packed::decode(fields).filter(|offsets| are_possible(offsets, bytes))?;
+        let mut numbers = || Packed::decode(fields).map(Numbers::Packed);
+        let (age_times, age_events) = (numbers()?, numbers()?);
+        let mut column = || PackedColumn::decode(fields, offsets.len()).map(Arc::new);
+        let columns = [column()?, column()?, column()?];
+        let has_lost = columns[1].find(LOST_TYPE.as_bytes()).is_some();
+        let ([sources, event_types, domains], offsets) =
+            (columns.map(Column::Packed), Numbers::Packed(offsets));
+        Some(Self {
+            first,
+            offsets,
+            sources,
+            event_types,
+            domains,
+            last_domain: None,
+            age_times,
+            age_events,
+            earliest,
+            has_lost,
+            digest,
+            last_digest,
+        })
+    }
+}
+
+/// Whether events can have these offsets in a segment of this length.
+fn are_possible(offsets: &Packed, bytes: u64) -> bool {
+    let after = |end: u64, offset: u64| {
+        if offset < end { u64::MAX } else { offset.saturating_add(EventFraming::FRAME_LEN_MIN as u64) }
+    };
+    let end = blocks(0..offsets.len()).fold(0, |end, block| offsets.part(block).fold(end, after));
+    0 < end && end <= bytes && bytes < super::UNREADABLE
+}

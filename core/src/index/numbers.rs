@@ -1,0 +1,273 @@
+//! Lists of numbers that take a few bits each, and can be read at any position without unpacking them.
+//!
+//! A block of numbers stores a straight line, and the distance of each number from that line. So numbers that
+//! are equal or rise evenly take no bits at all.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+
+/// The numbers of one block.
+pub(super) const BLOCK: usize = 256;
+/// The bytes that describe a block.
+const LINE_LEN: usize = 21;
+/// A distance is read as eight bytes from the byte in which it begins. A wider one takes all 64 bits.
+const WIDTH_MAX: u8 = 56;
+
+/// Numbers that can grow until they are packed.
+#[derive(Clone, Debug)]
+pub(super) enum Numbers {
+    Growing(Vec<u64>),
+    Packed(Packed),
+}
+
+impl Numbers {
+    pub(super) const fn new() -> Self {
+        Self::Growing(Vec::new())
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        match self {
+            Self::Growing(numbers) => numbers.len(),
+            Self::Packed(numbers) => numbers.len,
+        }
+    }
+
+    pub(super) fn get(&self, at: usize) -> Option<u64> {
+        match self {
+            Self::Growing(numbers) => numbers.get(at).copied(),
+            Self::Packed(numbers) => numbers.get(at),
+        }
+    }
+
+    pub(super) fn last(&self) -> Option<u64> {
+        self.get(self.len().checked_sub(1)?)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
+        (0..self.len()).filter_map(|at| self.get(at))
+    }
+
+    pub(super) fn push(&mut self, number: u64) {
+        match self {
+            Self::Growing(numbers) => numbers.push(number),
+            Self::Packed(_) => *self = Self::Growing(self.iter().chain([number]).collect()),
+        }
+    }
+
+    pub(super) fn packed(&self) -> Packed {
+        match self {
+            Self::Growing(numbers) => Packed::new(numbers.iter().copied()),
+            Self::Packed(numbers) => numbers.clone(),
+        }
+    }
+
+    /// Releases memory that was reserved for more numbers.
+    pub(super) fn compact(&mut self) {
+        if let Self::Growing(numbers) = self {
+            numbers.shrink_to_fit();
+        }
+    }
+}
+
+/// Numbers that no longer change. Clones share their bytes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Packed {
+    len: usize,
+    lines: Bytes,
+    /// The distances of all blocks. Seven more bytes follow the last one.
+    bits: Bytes,
+}
+
+/// The description of a block.
+#[derive(Clone, Copy)]
+struct Line {
+    base: u64,
+    /// The rise over a whole block.
+    rise: u64,
+    /// The offset of the distances in `bits`.
+    start: u32,
+    /// The bits of each distance.
+    width: u8,
+}
+
+impl Line {
+    /// Returns the line with this rise that no number is below.
+    fn below(numbers: &[u64], rise: u64) -> Self {
+        let mut line = Self { base: 0, rise, start: 0, width: 0 };
+        let first = numbers.first().copied().unwrap_or(0);
+        let distances = numbers
+            .iter()
+            .enumerate()
+            .map(|(at, number)| number.wrapping_sub(first).wrapping_sub(line.height(at)).cast_signed());
+        let (low, high) = distances.fold((0, 0), |(low, high), next| (next.min(low), next.max(high)));
+        let width = u8::try_from(u64::BITS - high.abs_diff(low).leading_zeros()).unwrap_or(u8::MAX);
+        (line.base, line.width) =
+            (first.wrapping_add_signed(low), if width > WIDTH_MAX { 64 } else { width });
+        line
+    }
+
+    fn fit(numbers: &[u64]) -> Self {
+        let flat = Self::below(numbers, 0);
+        let (Some(first), Some(last), 1..) = (numbers.first(), numbers.last(), flat.width) else {
+            return flat;
+        };
+        let rise =
+            last.saturating_sub(*first).saturating_mul(BLOCK as u64) / (numbers.len() as u64 - 1).max(1);
+        Some(Self::below(numbers, rise)).filter(|rising| rising.width < flat.width).unwrap_or(flat)
+    }
+
+    const fn height(self, at: usize) -> u64 {
+        self.base.wrapping_add(self.rise.wrapping_mul(at as u64) / BLOCK as u64)
+    }
+
+    /// Returns the number at a position of the block.
+    fn number(self, bits: &[u8], at: usize) -> u64 {
+        let bit = at * usize::from(self.width);
+        let word = bits.get((self.start as usize).saturating_add(bit / 8)..).and_then(<[u8]>::first_chunk);
+        let mask = u64::MAX.checked_shr(64u32.saturating_sub(self.width.into())).unwrap_or(0);
+        self.height(at).wrapping_add(word.map_or(0, |word| u64::from_le_bytes(*word) >> (bit % 8) & mask))
+    }
+
+    fn write(self, numbers: &[u64], lines: &mut Vec<u8>, bits: &mut Vec<u8>) {
+        lines.put_u64_le(self.base);
+        lines.put_u64_le(self.rise);
+        // The offset cannot overflow: the numbers of a segment with 4 GiB of distances would not fit in memory.
+        lines.put_u32_le(u32::try_from(bits.len()).unwrap_or(u32::MAX));
+        lines.put_u8(self.width);
+        let (mut waiting, mut count) = (0u128, 0u8);
+        for (at, number) in numbers.iter().enumerate().filter(|_| self.width > 0) {
+            waiting |= u128::from(number.wrapping_sub(self.height(at))) << count;
+            count += self.width;
+            if count >= 64 {
+                bits.extend(waiting.to_le_bytes().into_iter().take(8));
+                (waiting, count) = (waiting >> 64, count - 64);
+            }
+        }
+        bits.extend(waiting.to_le_bytes().into_iter().take(count.div_ceil(8).into()));
+    }
+}
+
+impl Packed {
+    pub(super) fn new(mut numbers: impl Iterator<Item = u64>) -> Self {
+        let (mut len, mut lines, mut bits, mut block) =
+            (0, Vec::new(), Vec::new(), Vec::with_capacity(BLOCK));
+        loop {
+            block.clear();
+            block.extend(numbers.by_ref().take(BLOCK));
+            if block.is_empty() {
+                break;
+            }
+            Line::fit(&block).write(&block, &mut lines, &mut bits);
+            len += block.len();
+        }
+        bits.resize(if bits.is_empty() { 0 } else { bits.len() + 7 }, 0);
+        Self { len, lines: lines.into_boxed_slice().into(), bits: bits.into_boxed_slice().into() }
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn get(&self, at: usize) -> Option<u64> {
+        self.line(at).map(|line| line.number(&self.bits, at % BLOCK))
+    }
+
+    /// Iterates over the numbers of a range that lies in one block.
+    pub(super) fn part(&self, range: Range<usize>) -> impl Iterator<Item = u64> {
+        let line = self.line(range.start);
+        let (line, end) =
+            (line.unwrap_or(Line { base: 0, rise: 0, start: 0, width: 0 }), range.end.min(self.len));
+        let bits = &self.bits[..];
+        (range.start..end).map(move |at| line.number(bits, at % BLOCK))
+    }
+
+    fn line(&self, at: usize) -> Option<Line> {
+        let bytes: &[u8; LINE_LEN] = self.lines.get(at / BLOCK * LINE_LEN..)?.first_chunk()?;
+        let mut fields = &bytes[..];
+        let (base, rise) = (fields.get_u64_le(), fields.get_u64_le());
+        (at < self.len).then(|| Line { base, rise, start: fields.get_u32_le(), width: fields.get_u8() })
+    }
+
+    pub(super) fn encode(&self, out: &mut Parts) {
+        out.number(self.len as u64);
+        out.0.push(self.lines.clone());
+        out.bytes(&self.bits);
+    }
+
+    pub(super) fn decode(fields: &mut Fields) -> Option<Self> {
+        let len = usize::try_from(fields.number()?).ok()?;
+        let lines = fields.take(len.div_ceil(BLOCK).checked_mul(LINE_LEN)?)?;
+        Some(Self { len, lines, bits: fields.bytes()? })
+    }
+}
+
+/// Divides a range at the boundaries of blocks.
+pub(super) fn blocks(range: Range<usize>) -> impl DoubleEndedIterator<Item = Range<usize>> {
+    let all = if range.is_empty() { 0..0 } else { range.start / BLOCK..range.end.div_ceil(BLOCK) };
+    all.map(move |block| range.start.max(block * BLOCK)..range.end.min((block + 1) * BLOCK))
+}
+
+/// The bytes of a file, without copies of the long ones.
+#[derive(Default)]
+pub(super) struct Parts(pub(super) Vec<Bytes>);
+
+impl Parts {
+    pub(super) fn number(&mut self, number: u64) {
+        self.0.push(Bytes::copy_from_slice(&number.to_le_bytes()));
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &Bytes) {
+        self.number(bytes.len() as u64);
+        self.0.push(bytes.clone());
+    }
+}
+
+/// The rest of a file that [`Parts`] has written.
+pub(super) struct Fields(pub(super) Bytes);
+
+impl Fields {
+    pub(super) fn number(&mut self) -> Option<u64> {
+        self.0.try_get_u64_le().ok()
+    }
+
+    pub(super) fn bytes(&mut self) -> Option<Bytes> {
+        let len = usize::try_from(self.number()?).ok()?;
+        self.take(len)
+    }
+
+    fn take(&mut self, len: usize) -> Option<Bytes> {
+        (len <= self.0.len()).then(|| self.0.split_to(len))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_of_each_width_and_slope_are_read_back() {
+        for (width, step) in
+            (0..=64).flat_map(|width| [0, 1, 333, u64::MAX, u64::MAX / 3].map(|step| (width, step)))
+        {
+            let noise = |at: u64| at.wrapping_mul(0x9e37_79b9_7f4a_7c15).checked_shr(64 - width).unwrap_or(0);
+            for len in [0, 1, 2, 255, 256, 600] {
+                let numbers: Vec<_> =
+                    (0..len).map(|at| noise(at).wrapping_add(step.wrapping_mul(at))).collect();
+                let packed = Packed::new(numbers.iter().copied());
+                let parts: Vec<_> =
+                    blocks(0..numbers.len() + 9).flat_map(|range| packed.part(range)).collect();
+                assert_eq!(parts, numbers, "{len} numbers of {width} bits, step {step}");
+                assert!(Numbers::Packed(packed).iter().eq(numbers));
+            }
+        }
+    }
+
+    #[test]
+    fn equal_and_evenly_rising_numbers_take_no_bits() {
+        for step in [0, 121] {
+            assert_eq!(Packed::new((0..1_000).map(|at| 58 + step * at)).bits.len(), 0);
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Verifies segments before the scan reaches them, so that several threads can share the work.
+//!
+//! Such a check only finds the valid frames with which a file begins. The scan continues after them, and judges
+//! everything else as always.
+
+use alloc::boxed::Box;
+use core::marker::PhantomData;
+
+use super::segment::{Head, MarkTimes, SegmentWalk, Walked, head_len, read_head};
+use super::{Scan, ScanOptions};
+use crate::files::Naming;
+use crate::{Framing, ReadRequest, SegmentFile};
+
+/// The check of one segment. It needs no access to its scan.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Ahead<F: Framing> {
+    file: SegmentFile,
+    options: ScanOptions,
+    has_successor: bool,
+    /// The offset and the length of the next read. `None` at the end of the valid frames.
+    needs: Option<(u64, usize)>,
+    walk: Option<Box<SegmentWalk>>,
+    framing: PhantomData<fn() -> F>,
+}
+
+impl<F: Framing> Ahead<F> {
+    /// The length of the file in bytes.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.file.len
+    }
+
+    /// Returns the bytes to pass to [`handle_read`](Self::handle_read). `None` if the check is finished.
+    #[must_use]
+    pub fn next_read(&self) -> Option<ReadRequest> {
+        let (offset, len) = self.needs?;
+        let left = usize::try_from(self.file.len.saturating_sub(offset)).unwrap_or(usize::MAX);
+        Some(ReadRequest { segment: self.file.id, offset, len: len.max(ReadRequest::LEN_MAX).min(left) })
+    }
+
+    /// Takes the result of [`next_read`](Self::next_read). Fewer bytes than requested end the check.
+    pub fn handle_read(&mut self, bytes: &[u8]) {
+        let request = self.next_read();
+        self.needs = None;
+        let Some((bytes, offset)) = request.and_then(|it| Some((bytes.get(..it.len)?, it.offset))) else {
+            return;
+        };
+        if self.walk.is_none()
+            && let Some(held) = bytes.get(..head_len::<F>())
+            && let Ok(Head::Valid(head)) = read_head::<F>(held, self.file.id, Naming::Numbered, None)
+        {
+            let walk = SegmentWalk::new(self.file, head, self.options.index_events, MarkTimes::default());
+            self.walk = Some(Box::new(walk));
+        }
+        let Some(walk) = &mut self.walk else { return };
+        match walk.walk::<F>(bytes, offset) {
+            Walked::Needs { offset, need } => self.needs = Some((offset, need)),
+            _ if self.has_successor => walk.pack(),
+            _ => {}
+        }
+    }
+}
+
+#[doc(hidden)]
+impl<F: Framing> Scan<F> {
+    /// Returns checks for the segments that the scan would read completely. Call this before the first read.
+    pub fn ahead(&self) -> impl Iterator<Item = Ahead<F>> {
+        let is_plain = self.naming == Naming::Numbered && self.start.is_none();
+        let files = self.files.iter().enumerate().filter(move |(at, _)| is_plain && !self.is_skipped(*at));
+        files.map(|(at, file)| Ahead {
+            file: *file,
+            options: self.options,
+            has_successor: at + 1 < self.files.len(),
+            needs: Some((0, 0)),
+            walk: None,
+            framing: PhantomData,
+        })
+    }
+
+    /// Takes a check. The scan then skips its frames, so it does not return their records.
+    pub fn add_ahead(&mut self, ahead: Ahead<F>) {
+        self.checked.extend(ahead.walk.map(|walk| (ahead.file.id, walk)));
+    }
+}
