@@ -3,6 +3,8 @@
 
 pub use strandline_core::directory::LimitsFrom;
 
+pub use crate::bus::identities::{Identities, SharedJournal};
+pub use crate::bus::indexes::{RunningJournal, Unshared, store_index};
 pub use crate::bus::opening::{OpenedBus, open_bus};
 pub use crate::bus::retention_thread::other_bytes;
 pub use crate::copy::backup::{CopyKind, CopyOutcome, CopyRequest};
@@ -11,6 +13,7 @@ pub use crate::copy::salvage::{SalvageNote, SalvageSource};
 pub use crate::copy::split::free_trimmed;
 pub use crate::disk::manifest::manifest_of;
 pub use crate::disk::membership::{read_membership, write_membership};
+pub use crate::disk::side_files::side_files;
 pub use crate::disk::sparse::SparseBytes;
 pub use crate::journal::opening::{Opened, accept_faults, open_journal};
 pub use crate::read::as_opened::as_opened;

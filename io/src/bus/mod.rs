@@ -46,6 +46,8 @@
 mod async_calls;
 mod error;
 mod history;
+pub(crate) mod identities;
+pub(crate) mod indexes;
 mod node;
 mod open;
 pub(crate) mod opening;

@@ -9,6 +9,7 @@ use strandline_core::directory::{
 };
 use strandline_core::{EventFraming, JournalName, RecordFraming, SegmentId};
 
+use super::indexes::adopt_side_files;
 use super::settings::budget;
 use super::{BusOpenError, BusSettings};
 use crate::copy::split::split_segments;
@@ -54,7 +55,11 @@ pub fn open_bus(
         manifests.extend(manifest.and_then(Result::ok));
     }
     let (limits, intent) = from.resolve(&settings.bus, settings.may_drop_at_open, &manifests);
-    let budget = budget(limits.apply(settings.bus), rules)?;
+    let mut budget = budget(limits.apply(settings.bus), rules)?;
+    if matches!(from, LimitsFrom::Maintenance) {
+        // The stored size limit is not in effect, so new files could exceed it.
+        budget.side_files_above = u64::MAX;
+    }
     let config = budget.events_config(&settings.events);
 
     let records =
@@ -101,6 +106,7 @@ pub fn open_bus(
             ..open_journal(disk, &name, config, intent)?
         };
     }
+    adopt_side_files(&mut events, budget.side_files_above);
     if let Some(manifest) = events.performer.stored_manifest() {
         restore.set_history(manifest.history, manifest.reused_from);
     }

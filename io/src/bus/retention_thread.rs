@@ -23,6 +23,9 @@ impl Inner {
         while let Some((deadline, saw)) = self.next_deadline() {
             self.events.wait_for_retention_work(deadline, saw);
             self.make_room();
+            while super::indexes::store_index(&**self.events.shared(), self.budget.side_files_above) {
+                self.make_room();
+            }
         }
         let _ = self.end();
     }

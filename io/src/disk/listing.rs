@@ -6,6 +6,7 @@
 use std::fmt;
 
 use strandline_core::copy::names;
+use strandline_core::side::SideFile;
 use strandline_core::{
     EventFraming, FileKind, Framing, IoFailure, IoOperation, JournalName, Listing, SegmentFile,
 };
@@ -211,6 +212,7 @@ fn classify(entries: Vec<Entry>, journal: &JournalName) -> Result<JournalFiles, 
             // Kept segments do not count, because the user moves or deletes them.
             (_, true)
                 if is_old(&name) || name.ends_with(names::STAGED) || name.ends_with(names::UNPROVEN) => {}
+            (_, true) if SideFile::parse(&name, journal).is_some() => {}
             (_, true) if is_temporary_of(&name, journal) => other_bytes += len,
             (_, true) if begins_like_a_segment(&name, journal) => {
                 warnings.push(ListingWarning::Unknown { name });

@@ -98,8 +98,9 @@ impl Performer {
         self.open_manifest().as_ref()?.keeper.stored().cloned()
     }
 
-    /// Ends all changes of the manifest, because another writer may open the journal next.
+    /// Ends all changes of the manifest and the side files, because another writer may open the journal next.
     pub(crate) fn release_manifest(&self) {
+        self.close_side_files();
         *self.open_manifest() = None;
     }
 

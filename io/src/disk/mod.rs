@@ -16,6 +16,7 @@ pub(crate) mod memory;
 pub(crate) mod perform;
 #[cfg(test)]
 mod perform_tests;
+pub(crate) mod side_files;
 #[cfg(test)]
 mod small_disk_tests;
 pub(crate) mod spare;

@@ -12,6 +12,7 @@ use strandline_core::{Effect, IoCause, IoFailure, IoOperation, JournalName, Read
 use crate::disk::extra_files::{Temporaries, is_temporary_of};
 use crate::disk::failure::failed;
 use crate::disk::manifest::{OpenManifest, unless_short};
+use crate::disk::side_files::SideFiles;
 use crate::disk::spare::Spare;
 use crate::disk::{Access, Disk, DiskFile, Named};
 use crate::sync::atomic::AtomicU32;
@@ -30,6 +31,7 @@ pub struct Performer {
     /// A file of zeros that was prepared in advance and can become the next segment.
     pub(crate) spare: Mutex<Option<Spare>>,
     files: Mutex<OpenFiles>,
+    pub(crate) side_files: Mutex<SideFiles>,
     /// `None` if the journal was recovered without its manifest, or is closed.
     pub(crate) manifest: Mutex<Option<OpenManifest>>,
     /// The number of old copies of torn tails that were removed.
@@ -47,6 +49,7 @@ impl Performer {
             spare: Mutex::new(None),
             manifest: Mutex::new(None),
             files: Mutex::new(OpenFiles::new()),
+            side_files: Mutex::new(SideFiles::default()),
             copies_removed: AtomicU32::new(0),
         }
     }
@@ -258,6 +261,7 @@ impl Performer {
 
     fn remove(&self, segment: SegmentId, keep: bool) -> Result<(), IoFailure> {
         self.files().forget(segment);
+        self.remove_side_files(segment);
         let name = self.journal.segment_file(segment);
         let removed = if keep { self.keep_old(&name) } else { self.disk.remove(&name) };
         match removed.map_err(failed(IoOperation::Remove)) {
@@ -288,7 +292,9 @@ impl Performer {
     /// Removes temporary files if possible. A remaining file only costs space, and the next open tries again.
     fn remove_temporaries(&self) {
         self.discard_spare();
-        for entry in self.disk.list().unwrap_or_default() {
+        let entries = self.disk.list().unwrap_or_default();
+        self.find_side_files(&entries);
+        for entry in entries {
             if entry.is_file && is_temporary_of(&entry.name, &self.journal) {
                 self.remove_leftover(&entry.name);
             }

@@ -1,4 +1,6 @@
-//! The steps that open a journal for writing, without threads. The simulator runs them too.
+//! The steps that open a journal for writing. The simulator runs them too. They leave no thread running.
+
+mod verify_ahead;
 
 use std::sync::Arc;
 
@@ -6,9 +8,10 @@ use strandline_core::directory::{Accepts, Fault, Intent, Keeper, ManifestFile, O
 use strandline_core::{
     Completion, Config, EventFraming, Framing, FramingKind, IoFailure, IoOperation, Journal as Core,
     JournalName, Output, Poison, ReadRequest, RecordFraming, RecoveryError, Report, Scan, ScanOptions,
-    ScanStep, SegmentId, Verdict, View,
+    ScanStep, SegmentId, SegmentView, Verdict, Verify, View,
 };
 
+use self::verify_ahead::verify_ahead;
 use crate::disk::Disk;
 use crate::disk::failure::failed;
 use crate::disk::listing::ListingError;
@@ -113,6 +116,13 @@ impl<F: Framing> Examined<F> {
 
         let (options, mut buffer) = (ScanOptions::for_recovery(&config), Vec::new());
         let mut step = Scan::<F>::start(listing, options);
+        if let ScanStep::Read(_, scan) = &mut step {
+            if options.verify == Verify::Tail && options.index_events.is_some() {
+                let stored = survey.files.iter().filter_map(|file| performer.read_index(file.id, file.len));
+                stored.for_each(|index| scan.add_stored(index));
+            }
+            verify_ahead(&performer, scan);
+        }
         let (mut view, mut report) = loop {
             step = match step {
                 ScanStep::Read(request, scan) => scan.resume(read(&performer, request, &mut buffer)),
@@ -128,7 +138,9 @@ impl<F: Framing> Examined<F> {
         let file =
             read_manifest_file(&**disk, name).map_err(step_failed(name, "read the manifest for", first))?;
         survey.manifest = file.clone().map(|file| file.map(|file| file.manifest));
-        survey.add_scan(&mut view, &mut report, options.verify);
+        let has_read_all =
+            options.index_events.is_some() && !view.segments().any(SegmentView::has_stored_index);
+        survey.add_scan(&mut view, &mut report, if has_read_all { Verify::All } else { options.verify });
         Ok(Self { performer, config, file: file.and_then(Result::ok), survey, view, report: *report })
     }
 

@@ -1,0 +1,238 @@
+//! Finds the events of a large bus by their identities, without keeping these in memory. The simulator runs
+//! these steps too.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock, PoisonError};
+
+use strandline_core::side::{
+    Fingerprint, Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile,
+};
+use strandline_core::{ReadError, Seq};
+
+use super::EventBus;
+use super::indexes::{RunningJournal, ask, store};
+use crate::disk::perform::read_full;
+use crate::disk::{Access, Disk, DiskFile};
+use crate::read::segment_reader::{SegmentReader, Target};
+use crate::sync::{Mutex, MutexGuard};
+
+/// The identities of all retained events before [`end`](Self::end). They are read when they are first needed.
+#[derive(Clone)]
+pub struct Identities {
+    identify: Identify,
+    /// Only larger segments get a file.
+    above: u64,
+    /// Oldest first.
+    segments: Vec<Arc<Segment>>,
+}
+
+/// The identities of the first events of one segment, or of all.
+struct Segment {
+    events: Fingerprint,
+    filter: OnceLock<IdentityFilter>,
+    /// The identities, while they are in no file.
+    table: Mutex<Option<IdentityTable>>,
+}
+
+impl Segment {
+    fn new(events: Fingerprint) -> Arc<Self> {
+        Arc::new(Self { events, filter: OnceLock::new(), table: Mutex::new(None) })
+    }
+
+    fn may_have(&self, identity: &Identity) -> bool {
+        self.filter.get().is_none_or(|filter| filter.may_have(identity))
+    }
+
+    fn table(&self) -> MutexGuard<'_, Option<IdentityTable>> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Looks up identities in the file. Returns `None` if that is missing or corrupt.
+    fn read(
+        &self,
+        journal: &dyn RunningJournal,
+        wanted: &[&Identity],
+        from: Seq,
+    ) -> Option<Vec<Option<Seq>>> {
+        let (disk, name) = (&**journal.performer().disk(), journal.performer().journal());
+        let file = disk.open(&SideFile::Identities.name(name, self.events.segment()), Access::Read).ok()?;
+        if self.filter.get().is_none() {
+            let head = read(disk, &file, (0, IdentityHead::LEN))?;
+            let head = IdentityHead::decode(&head, disk.len(&file).ok()?, self.events)?;
+            self.filter
+                .set(IdentityFilter::decode(head, read(disk, &file, (0, head.filter_end()))?)?)
+                .ok()?;
+        }
+        let filter = self.filter.get()?;
+        let find = |identity: &&Identity| match filter.may_have(identity) {
+            true => filter.find(identity, &read(disk, &file, filter.bucket(identity))?, from),
+            false => Some(None),
+        };
+        wanted.iter().map(find).collect()
+    }
+}
+
+fn read(disk: &dyn Disk, file: &DiskFile, (offset, len): (u64, usize)) -> Option<Vec<u8>> {
+    let mut bytes = vec![0; len];
+    (read_full(disk, file, offset, &mut bytes).ok()? == len).then_some(bytes)
+}
+
+impl Identities {
+    /// Covers the events that are durable now. Reads nothing.
+    #[must_use]
+    pub fn new(journal: &dyn RunningJournal, identify: Identify, above: u64) -> Self {
+        let segments = ask(journal, |core| {
+            let all = core.view().segments().filter_map(|segment| segment.fingerprint());
+            all.filter_map(|events| events.before(core.view().durable_end())).map(Segment::new).collect()
+        });
+        Self { identify, above, segments }
+    }
+
+    /// The exclusive end of the events that are covered.
+    #[must_use]
+    pub fn end(&self) -> Seq {
+        self.segments.last().map_or(Seq::ZERO, |segment| segment.events.end())
+    }
+
+    /// Returns identities that also cover the segments that were sealed meanwhile, and not those that were
+    /// removed. Reads nothing.
+    #[must_use]
+    pub fn renewed(&self, journal: &dyn RunningJournal) -> Self {
+        let known = |events: Fingerprint| {
+            let at = self.segments.binary_search_by_key(&events.segment(), |known| known.events.segment());
+            self.segments.get(at.ok()?).cloned()
+        };
+        let segments = ask(journal, |core| {
+            let mut all = core.view().segments().filter_map(|segment| segment.fingerprint());
+            let last = all.next_back().and_then(known);
+            let whole = |events| {
+                known(events).filter(|it| it.events == events).unwrap_or_else(|| Segment::new(events))
+            };
+            Some(all.map(whole).chain(last).collect())
+        });
+        Self { segments: segments.unwrap_or_else(|| self.segments.clone()), ..*self }
+    }
+
+    /// Does one step of the work that spares later lookups time or memory: reads the identities of a segment that
+    /// has no file, or stores them. Returns `false` if no step is possible.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if a segment cannot be read now.
+    pub fn prepare(&self, journal: &dyn RunningJournal) -> Result<bool, ReadError> {
+        let unstored: Vec<_> = ask(journal, |core| {
+            let segments = core.without_side_file(SideFile::Identities, 0).map(|segment| segment.id());
+            segments.chain(core.view().segments().next_back().map(|last| last.id())).collect()
+        });
+        for segment in self.segments.iter().rev().filter(|it| unstored.contains(&it.events.segment())) {
+            let mut table = segment.table();
+            let is_unread = segment.filter.get().is_none();
+            if is_unread {
+                *table = Some(self.build(journal, segment)?);
+            }
+            if self.store(journal, segment, &mut table) || is_unread {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether the first lookup in some segment is still to come, and may have to read all its events.
+    #[must_use]
+    pub fn has_unread(&self) -> bool {
+        self.segments.iter().any(|segment| segment.filter.get().is_none())
+    }
+
+    /// Returns `false` if no covered event has this identity. Never blocks.
+    #[must_use]
+    pub fn may_have(&self, identity: &Identity) -> bool {
+        self.segments.iter().any(|segment| segment.may_have(identity))
+    }
+
+    /// Returns the first retained event with each identity. Builds a file again if it is missing or corrupt.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if a segment cannot be read now.
+    pub fn find(
+        &self,
+        journal: &dyn RunningJournal,
+        wanted: &[Identity],
+    ) -> Result<Vec<Option<Seq>>, ReadError> {
+        let (from, mut found) = (ask(journal, |core| core.view().first()), vec![None; wanted.len()]);
+        for segment in self.segments.iter().filter(|segment| segment.events.end() > from) {
+            let open = found.iter_mut().zip(wanted).filter(|(seq, it)| seq.is_none() && segment.may_have(it));
+            let (places, wanted): (Vec<_>, Vec<_>) = open.unzip();
+            if wanted.is_empty() {
+                continue;
+            }
+            let mut table = segment.table();
+            let read = if table.is_none() { segment.read(journal, &wanted, from) } else { None };
+            let numbers = match (read, &*table) {
+                (Some(numbers), _) => numbers,
+                (None, Some(table)) => wanted.iter().map(|identity| table.find(identity, from)).collect(),
+                (None, None) => {
+                    let built = table.insert(self.build(journal, segment)?);
+                    let numbers = wanted.iter().map(|identity| built.find(identity, from)).collect();
+                    self.store(journal, segment, &mut table);
+                    numbers
+                }
+            };
+            places.into_iter().zip(numbers).for_each(|(place, seq)| *place = seq);
+        }
+        Ok(found)
+    }
+
+    /// Reads the identities from the events.
+    fn build(&self, journal: &dyn RunningJournal, segment: &Segment) -> Result<IdentityTable, ReadError> {
+        let (performer, id) = (journal.performer(), segment.events.segment());
+        let view = ask(journal, |core| core.view().segments().find(|view| view.id() == id).cloned());
+        let mut builder = IdentityBuilder::new(view, segment.events, self.identify);
+        let mut files =
+            SegmentReader::new(Arc::clone(performer.disk()), Target::Journal(performer.journal().clone()));
+        let mut buffer = Vec::new();
+        while let Some(request) = builder.next_read() {
+            buffer.resize(request.len, 0);
+            let len = files.read(request, &mut buffer);
+            builder.handle_read(len.map(|len| buffer.get(..len).unwrap_or_default()))?;
+        }
+        let table = builder.finish();
+        segment.filter.get_or_init(|| table.filter().clone());
+        Ok(table)
+    }
+
+    /// Moves the identities of a large, sealed segment to their file. Returns whether it has done so.
+    fn store(
+        &self,
+        journal: &dyn RunningJournal,
+        segment: &Segment,
+        table: &mut Option<IdentityTable>,
+    ) -> bool {
+        let is_wanted = ask(journal, |core| core.may_write_identities(segment.events, self.above));
+        // The filter in memory must describe the file.
+        let same = table.as_ref().filter(|table| is_wanted && segment.filter.get() == Some(table.filter()));
+        let file = (segment.events.segment(), SideFile::Identities);
+        let is_stored =
+            same.and_then(IdentityTable::encode).is_some_and(|(len, parts)| store(journal, file, len, parts));
+        table.take_if(|_| is_stored).is_some()
+    }
+}
+
+impl fmt::Debug for Identities {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Identities").field("end", &self.end()).finish_non_exhaustive()
+    }
+}
+
+/// The journal of a bus, without keeping it open.
+pub type SharedJournal = Arc<dyn RunningJournal + Send + Sync>;
+
+impl EventBus {
+    /// Returns the identities of the durable events, and their journal. Returns `None` if the size limit is so low
+    /// that no side files are needed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identities(&self, identify: Identify) -> Option<(Identities, SharedJournal)> {
+        let (budget, journal) = (self.inner.budget, Arc::clone(self.events().shared()));
+        let above = Some(budget.side_files_above).filter(|above| budget.event_segment > *above)?;
+        Some((Identities::new(&*journal, identify, above), journal))
+    }
+}

@@ -1,0 +1,119 @@
+//! Keeps the indexes of sealed segments in side files. The simulator runs these steps too.
+
+use std::cell::RefCell;
+
+use strandline_core::side::{IdentityHead, SideFile, StoredIndex};
+use strandline_core::{EventFraming, Journal as Core, SegmentId, SegmentView};
+
+use crate::disk::perform::Performer;
+use crate::disk::side_files::side_files;
+use crate::disk::whole_file::read_whole;
+use crate::journal::opening::Opened;
+use crate::journal::shared::Shared;
+
+/// A journal of events that other threads may use between two calls.
+pub trait RunningJournal {
+    /// Returns the performer of its effects.
+    fn performer(&self) -> &Performer;
+
+    /// Calls `change` with the state machine, unless that must not be used any more.
+    fn with_core(&self, change: &mut dyn FnMut(&mut Core<EventFraming>));
+}
+
+impl RunningJournal for Shared<EventFraming> {
+    fn performer(&self) -> &Performer {
+        &self.performer
+    }
+
+    fn with_core(&self, change: &mut dyn FnMut(&mut Core<EventFraming>)) {
+        if let Ok(mut state) = self.try_lock() {
+            state.core().into_iter().for_each(change);
+        }
+    }
+}
+
+/// A journal that only one thread uses.
+pub struct Unshared<'a>(&'a Performer, RefCell<&'a mut Core<EventFraming>>);
+
+impl<'a> Unshared<'a> {
+    /// Borrows both parts of the journal.
+    pub const fn new(performer: &'a Performer, core: &'a mut Core<EventFraming>) -> Self {
+        Self(performer, RefCell::new(core))
+    }
+}
+
+impl RunningJournal for Unshared<'_> {
+    fn performer(&self) -> &Performer {
+        self.0
+    }
+
+    fn with_core(&self, change: &mut dyn FnMut(&mut Core<EventFraming>)) {
+        change(&mut self.1.borrow_mut());
+    }
+}
+
+/// Returns the answer of the state machine, or the default if it must not be used any more.
+pub(super) fn ask<R: Default>(
+    journal: &dyn RunningJournal,
+    mut ask: impl FnMut(&mut Core<EventFraming>) -> R,
+) -> R {
+    let mut answer = R::default();
+    journal.with_core(&mut |core| answer = ask(core));
+    answer
+}
+
+/// Writes a side file of `len` bytes if there is room for it. Returns whether it was written.
+pub(super) fn store(
+    journal: &dyn RunningJournal,
+    (segment, kind): (SegmentId, SideFile),
+    len: u64,
+    mut parts: impl Iterator<Item = Vec<u8>>,
+) -> bool {
+    if !ask(journal, |core| core.reserve_side_file(segment, kind, len)) {
+        return false;
+    }
+    let is_written = journal.performer().write_side_file((segment, kind), &mut parts);
+    if !is_written {
+        ask(journal, |core| core.reserve_side_file(segment, kind, 0));
+    }
+    is_written
+}
+
+/// Packs and stores the index of the newest segment of more than `above` bytes that has no such file. Returns
+/// whether a file was written.
+pub fn store_index(journal: &dyn RunningJournal, above: u64) -> bool {
+    let segment = ask(journal, |core| core.without_side_file(SideFile::Index, above).next().cloned());
+    let Some(index) = segment.as_ref().and_then(StoredIndex::of) else { return false };
+    ask(journal, |core| core.take_packed(index.clone()));
+    let parts = index.encode();
+    let len = parts.iter().map(|part| part.len() as u64).sum();
+    store(journal, (index.fingerprint().segment(), SideFile::Index), len, parts.into_iter().map(Vec::from))
+}
+
+/// Counts the side files of a journal that was just opened. Removes those that are wrong or have no room, and
+/// stores the missing indexes of segments of more than `above` bytes.
+pub(super) fn adopt_side_files(Opened { core, performer, .. }: &mut Opened<EventFraming>, above: u64) {
+    performer.begin_side_files();
+    let mut files = side_files(&**performer.disk(), performer.journal());
+    // An index saves the most time for its size.
+    files.sort_by_key(|(_, kind, _)| *kind);
+    for (id, kind, len) in files {
+        let segment = core.view().segments().find(|segment| segment.id() == id);
+        let is_right = segment.is_some_and(|segment| is_right(performer, segment, kind, len));
+        if !(is_right && core.reserve_side_file(id, kind, len)) {
+            performer.remove_side_file(id, kind);
+        }
+    }
+    while store_index(&Unshared::new(performer, core), above) {}
+}
+
+fn is_right(performer: &Performer, segment: &SegmentView, kind: SideFile, len: u64) -> bool {
+    if kind == SideFile::Index {
+        let read = || performer.read_index(segment.id(), segment.bytes());
+        return segment.has_stored_index() || read().is_some_and(|index| index.equals(segment));
+    }
+    let name = kind.name(performer.journal(), segment.id());
+    let head = read_whole(&**performer.disk(), &name, IdentityHead::LEN as u64).ok().flatten();
+    head.zip(segment.fingerprint())
+        .is_some_and(|(head, events)| IdentityHead::decode(&head, len, events).is_some())
+}
