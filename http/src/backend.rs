@@ -14,7 +14,7 @@ use strandline_core::{Condition, Event, HistoryId, ReadError, Seq};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use crate::publish::BatchError;
+use crate::publish::{BatchError, OlderIds, event_identity};
 use crate::transport::BoxFuture;
 
 /// An open bus. Its methods do not block the calling thread.
@@ -146,6 +146,13 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Returns how many events were dropped for this reason since the bus was opened.
     fn dropped_events(&self, _: TrimReason) -> u64 {
         0
+    }
+
+    /// Returns the identities of the retained events, if the bus keeps them in files. Otherwise, the server calls
+    /// [`read_back`](Self::read_back), and keeps them in memory.
+    #[doc(hidden)]
+    fn older_ids(&self) -> Option<OlderIds> {
+        None
     }
 
     /// Calls `each` for every retained event, in order. Returns the final `state`.
@@ -328,6 +335,10 @@ impl Backend for EventBus {
 
     fn dropped_events(&self, reason: TrimReason) -> u64 {
         Self::dropped_events(self, reason)
+    }
+
+    fn older_ids(&self) -> Option<OlderIds> {
+        self.identities(event_identity).map(OlderIds::new)
     }
 
     async fn read_back<R: Send + 'static>(

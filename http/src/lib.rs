@@ -83,6 +83,8 @@ pub use guard::Guard;
 pub use observe::{DiskMeasures, MeasuredDisk};
 pub use origin::{Origin, OriginError};
 pub use problem::Problem;
+#[doc(hidden)]
+pub use publish::OlderIds;
 pub use publish::{BatchError, event_identity};
 pub use server::{Server, ServerSettings};
 

@@ -103,7 +103,8 @@ fn describe_any(source: &Source) -> Result<Description, Failure> {
 
 fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
     let files = source.files()?;
-    let other_bytes = files.other_bytes + files.torn_bytes;
+    let side_bytes: u64 = source.side_files().iter().map(|(_, _, len)| len).sum();
+    let other_bytes = files.other_bytes + files.torn_bytes + side_bytes;
     let inspection = source.inspect::<F>(RecoveryPolicy::Standard)?;
     let Report { segments, first, end, .. } = &inspection.report;
     let count = first.until(*end);

@@ -125,7 +125,7 @@ impl OfflineBus {
     }
 
     fn new(
-        Events { view, torn_tail }: Events,
+        Events { mut view, torn_tail }: Events,
         mut subscriptions: Records,
         events: &Source,
         records: Option<&Source>,
@@ -145,6 +145,10 @@ impl OfflineBus {
             if records.is_some_and(|records| std::ptr::eq(records, source)) {
                 other_bytes += segments;
             }
+        }
+        for (segment, kind, len) in events.side_files() {
+            view.note_side_file(segment, kind, len);
+            bytes += len;
         }
         if let Some(manifest) = events.manifest() {
             subscriptions.restore.set_history(manifest.history, manifest.reused_from);

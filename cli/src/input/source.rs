@@ -11,6 +11,7 @@ use strandline::{
     detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
 };
 use strandline_core::directory::{Fault, Manifest};
+use strandline_core::side::SideFile;
 use strandline_core::{
     FileKind, Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, ReadUpTo,
     RecoveryPolicy, ScanOptions, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
@@ -232,6 +233,14 @@ impl Source {
             segments.sort_by_key(|segment| segment.id);
         }
         Ok(files)
+    }
+
+    /// Returns the side files of a bus's events, with their lengths.
+    pub(crate) fn side_files(&self) -> Vec<(SegmentId, SideFile, u64)> {
+        match &self.target {
+            Target::Journal(name) => strandline::tools::side_files(&*self.disk, name),
+            Target::File(_) => Vec::new(),
+        }
     }
 
     /// Reads and verifies the whole journal.

@@ -165,7 +165,7 @@ async fn is_outdated(backend: &impl Backend, saved: Option<(HistoryId, Seq)>) ->
     backend.query(lost, false, stop).await
 }
 
-fn unreadable(error: ReadError) -> Problem {
+pub(crate) fn unreadable(error: ReadError) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("the events cannot be read now: {error}"))
 }
 

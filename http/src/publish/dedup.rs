@@ -3,23 +3,22 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use futures_util::future::{FutureExt as _, Shared};
 use sha2::{Digest as _, Sha256};
 use strandline::AppendError;
-use strandline_core::{Condition, Event, Seq};
+use strandline_core::side::Identity;
+use strandline_core::{Condition, Event, ReadError, Seq};
 use tokio::sync::oneshot;
 
 use super::atomic::{self, BatchError};
+use super::older::{OlderIds, Sought};
 use super::parse::Incoming;
 use crate::backend::{Backend, PublishTicket};
 use crate::cloud_event;
 use crate::transport::BoxFuture;
-
-/// A digest of the source and the id of an event. It has a fixed length, so that long ids need no more
-/// memory.
-type Identity = [u8; 16];
 
 /// Waits for the outcomes of events that one request has published, and records them. Any request that waits for one
 /// of the events drives it, so it needs no task.
@@ -53,6 +52,9 @@ pub(super) type Decided = Shared<oneshot::Receiver<atomic::Outcome>>;
 /// The maximum number of events that one request publishes before other requests get the lock.
 const CHUNK_EVENTS_MAX: usize = 64;
 
+/// How often the server checks for sealed segments, whose identities can leave its memory.
+const RENEWAL: Duration = Duration::from_secs(1);
+
 /// The retained events, by source and id.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
@@ -61,7 +63,11 @@ pub(crate) struct Published {
 
 #[derive(Debug, Default)]
 struct Known {
-    by_identity: HashMap<Identity, State>,
+    /// The events that are not in the other fields.
+    older: Option<OlderIds>,
+    /// The events that are not durable yet.
+    pending: HashMap<Identity, State>,
+    by_identity: HashMap<Identity, Seq>,
     /// The durable events in the order of their numbers, so that the oldest are removed first.
     durable: VecDeque<(Seq, Identity)>,
 }
@@ -112,14 +118,14 @@ pub(crate) enum Receipt {
 fn identity(source: &str, id: &str) -> Identity {
     let mut digest = Sha256::new();
     // The length separates the source from the id, so that no two pairs give the same bytes.
-    digest.update(source.len().to_le_bytes());
+    digest.update((source.len() as u64).to_le_bytes());
     digest.update(source);
     digest.update(id);
     let digest: [u8; 32] = digest.finalize().into();
     digest.first_chunk().copied().unwrap_or_default()
 }
 
-fn identity_of(event: &Incoming) -> Option<Identity> {
+pub(super) fn identity_of(event: &Incoming) -> Option<Identity> {
     event.id.as_ref().map(|id| identity(event.source(), id))
 }
 
@@ -139,10 +145,55 @@ pub fn event_identity(payload: &[u8]) -> Option<[u8; 16]> {
 }
 
 impl Published {
-    /// Reads the retained events of a bus.
-    pub(crate) async fn read_back<S: Backend>(backend: &S) -> Result<Arc<Self>, strandline_core::ReadError> {
-        let known = backend.read_back(Known::default(), Known::add).await?;
-        Ok(Arc::new(Self { known: Mutex::new(known) }))
+    /// Reads the retained events of a bus, unless it keeps their identities in files.
+    pub(crate) async fn read_back<S: Backend>(backend: &S) -> Result<Arc<Self>, ReadError> {
+        let Some(older) = backend.older_ids() else {
+            let known = backend.read_back(Known::default(), Known::add).await?;
+            return Ok(Arc::new(Self { known: Mutex::new(known) }));
+        };
+        let published =
+            Arc::new(Self { known: Mutex::new(Known { older: Some(older), ..Known::default() }) });
+        tokio::spawn(Self::keep_renewing(Arc::downgrade(&published)));
+        Ok(published)
+    }
+
+    async fn keep_renewing(published: Weak<Self>) {
+        let mut has_failed = false;
+        loop {
+            tokio::time::sleep(RENEWAL).await;
+            let Some(published) = published.upgrade() else { return };
+            let renewed = published.renew().await;
+            if let (Err(error), false) = (renewed, has_failed) {
+                tracing::warn!("the ids of older events stay in memory for now: {error}");
+            }
+            has_failed = renewed.is_err();
+        }
+    }
+
+    /// Moves the identities of sealed segments out of memory.
+    async fn renew(&self) -> Result<(), ReadError> {
+        let Some(older) = self.lock().older.clone() else { return Ok(()) };
+        let older = older.renewed().await?;
+        let mut known = self.lock();
+        known.forget_before(older.end());
+        known.older = Some(older);
+        Ok(())
+    }
+
+    /// Looks up the events of a request among the older ones. Call this before each attempt to publish.
+    pub(super) async fn look_up(&self, sought: &mut Sought) -> Result<(), ReadError> {
+        let older = self.lock().older.as_ref().filter(|older| older.end() != sought.end).cloned();
+        let Some(older) = older else { return Ok(()) };
+        sought.look_up(older).await
+    }
+
+    /// Takes the lock, and returns the oldest retained event. Returns `None` if identities have left the memory
+    /// since the request was [looked up](Self::look_up).
+    fn lock_for(&self, backend: &impl Backend, sought: &Sought) -> Option<(MutexGuard<'_, Known>, Seq)> {
+        let mut known = self.lock();
+        let first = backend.first();
+        known.forget_before(first);
+        (known.older.as_ref().map_or(Seq::ZERO, OlderIds::end) == sought.end).then_some((known, first))
     }
 
     /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is
@@ -152,11 +203,11 @@ impl Published {
     pub(super) fn publish<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
-        events: &[Incoming],
+        (events, sought): (&[Incoming], &Sought),
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
         for chunk in events.get(progress.receipts.len()..)?.chunks(CHUNK_EVENTS_MAX) {
-            let blocked = self.publish_chunk(backend, chunk, events.len() > 1, progress);
+            let blocked = self.publish_chunk(backend, (chunk, sought), progress);
             if blocked.is_some() || progress.refused.is_some() {
                 return blocked;
             }
@@ -167,48 +218,47 @@ impl Published {
     fn publish_chunk<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
-        events: &[Incoming],
-        is_ordered: bool,
+        (events, sought): (&[Incoming], &Sought),
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
-        let identities: Vec<_> = events.iter().map(identity_of).collect();
-        let mut known = self.lock();
-        known.forget_before(backend.first());
+        let is_ordered = sought.identities.len() > 1;
+        let identities = sought.identities.iter().skip(progress.receipts.len()).copied();
+        let Some((mut known, first)) = self.lock_for(backend, sought) else {
+            return Some(Box::pin(async {}));
+        };
         // Each event has a receipt already, or the position of its ticket.
         let (mut found, mut tickets, mut blocked) = (Vec::new(), Vec::<(S::Accepted, _)>::new(), None);
         for (event, identity) in events.iter().zip(identities) {
             let repeated = tickets.iter().position(|(_, earlier)| identity.is_some() && *earlier == identity);
-            found.push(
-                match (identity.and_then(|identity| known.by_identity.get(&identity)).cloned(), repeated) {
-                    (Some(State::Durable(seq)), _) => Ok(Receipt::Known(seq)),
-                    // If the other request loses the event, later ones must not be stored without it.
-                    (Some(State::InFlight(outcome)), _) if is_ordered => {
-                        blocked = Some(Box::pin(outcome.recording.map(drop)) as BoxFuture<'static, ()>);
+            found.push(match (identity.and_then(|identity| known.get(&identity, sought, first)), repeated) {
+                (Some(State::Durable(seq)), _) => Ok(Receipt::Known(seq)),
+                // If the other request loses the event, later ones must not be stored without it.
+                (Some(State::InFlight(outcome)), _) if is_ordered => {
+                    blocked = Some(Box::pin(outcome.recording.map(drop)) as BoxFuture<'static, ()>);
+                    break;
+                }
+                (Some(State::InFlight(outcome)), _) => Ok(Receipt::InFlight { outcome, is_new: false }),
+                (Some(State::Undecided(decided)), _) => {
+                    blocked = Some(Box::pin(decided.map(drop)) as BoxFuture<'static, ()>);
+                    break;
+                }
+                (None, Some(index)) => Err((index, false)),
+                (None, None) => {
+                    let accepted = backend.publish(event.draft(), progress.previous.as_ref());
+                    let Ok(accepted) = accepted.map_err(|error| progress.refused = Some(error)) else {
                         break;
-                    }
-                    (Some(State::InFlight(outcome)), _) => Ok(Receipt::InFlight { outcome, is_new: false }),
-                    (Some(State::Undecided(decided)), _) => {
-                        blocked = Some(Box::pin(decided.map(drop)) as BoxFuture<'static, ()>);
-                        break;
-                    }
-                    (None, Some(index)) => Err((index, false)),
-                    (None, None) => {
-                        let accepted = backend.publish(event.draft(), progress.previous.as_ref());
-                        let Ok(accepted) = accepted.map_err(|error| progress.refused = Some(error)) else {
-                            break;
-                        };
-                        progress.previous = Some(accepted.clone());
-                        tickets.push((accepted, identity));
-                        Err((tickets.len() - 1, true))
-                    }
-                },
-            );
+                    };
+                    progress.previous = Some(accepted.clone());
+                    tickets.push((accepted, identity));
+                    Err((tickets.len() - 1, true))
+                }
+            });
         }
         let (tickets, identities): (Vec<_>, Vec<_>) = tickets.into_iter().unzip();
         let recording = self.record_outcomes(tickets, identities.clone());
         let outcome = |index| Outcome { recording: recording.clone(), index };
         for (index, identity) in identities.iter().enumerate() {
-            known.by_identity.extend(identity.map(|identity| (identity, State::InFlight(outcome(index)))));
+            known.pending.extend(identity.map(|identity| (identity, State::InFlight(outcome(index)))));
         }
         drop(known);
         let in_flight = |(index, is_new)| Receipt::InFlight { outcome: outcome(index), is_new };
@@ -222,23 +272,24 @@ impl Published {
     pub(super) fn publish_atomic<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
-        events: &[Incoming],
+        (events, sought): (&[Incoming], &Sought),
         condition: Option<&Condition>,
     ) -> Attempt {
-        let (identities, mut seen): (Vec<_>, _) = (events.iter().map(identity_of).collect(), HashSet::new());
+        let (identities, mut seen) = (&sought.identities, HashSet::new());
         if let Some(index) = identities.iter().position(|it| it.is_some_and(|it| !seen.insert(it))) {
             return Attempt::Done(Err(BatchError::Duplicate { index }));
         }
-        let mut known = self.lock();
-        known.forget_before(backend.first());
+        let Some((mut known, first)) = self.lock_for(backend, sought) else {
+            return Attempt::Blocked(Box::pin(async {}));
+        };
         let mut numbers = Vec::with_capacity(events.len());
-        for identity in &identities {
-            numbers.push(match identity.and_then(|identity| known.by_identity.get(&identity)) {
+        for identity in identities {
+            numbers.push(match identity.and_then(|identity| known.get(&identity, sought, first)) {
                 Some(State::InFlight(outcome)) => {
-                    return Attempt::Blocked(Box::pin(outcome.recording.clone().map(drop)));
+                    return Attempt::Blocked(Box::pin(outcome.recording.map(drop)));
                 }
                 Some(State::Undecided(decided)) => {
-                    return Attempt::Blocked(Box::pin(decided.clone().map(drop)));
+                    return Attempt::Blocked(Box::pin(decided.map(drop)));
                 }
                 Some(State::Durable(seq)) => Some(seq.get()),
                 None => None,
@@ -259,15 +310,20 @@ impl Published {
     }
 
     /// Returns the numbers of the events if all are durable, adjacent and in this order.
-    pub(super) fn stored(&self, backend: &impl Backend, events: &[Incoming]) -> Option<Range<Seq>> {
-        let identities: Vec<_> = events.iter().map(identity_of).collect();
-        let mut known = self.lock();
-        known.forget_before(backend.first());
-        let number = |identity: &Option<Identity>| match known.by_identity.get(identity.as_ref()?) {
-            Some(State::Durable(seq)) => Some(seq.get()),
-            _ => None,
-        };
-        adjacent(&identities.iter().map(number).collect::<Vec<_>>())
+    pub(super) async fn stored(
+        &self,
+        backend: &impl Backend,
+        sought: &mut Sought,
+    ) -> Result<Option<Range<Seq>>, ReadError> {
+        loop {
+            self.look_up(sought).await?;
+            let Some((known, first)) = self.lock_for(backend, sought) else { continue };
+            let number = |identity: &Option<Identity>| match known.get(identity.as_ref()?, sought, first) {
+                Some(State::Durable(seq)) => Some(seq.get()),
+                _ => None,
+            };
+            return Ok(adjacent(&sought.identities.iter().map(number).collect::<Vec<_>>()));
+        }
     }
 
     /// Waits for the outcome of a batch in a new task, so that it is recorded even if the request is
@@ -280,9 +336,7 @@ impl Published {
     ) -> Decided {
         let (sender, decided) = oneshot::channel();
         let (decided, published) = (decided.shared(), Arc::clone(self));
-        known
-            .by_identity
-            .extend(identities.iter().flatten().map(|it| (*it, State::Undecided(decided.clone()))));
+        known.pending.extend(identities.iter().flatten().map(|it| (*it, State::Undecided(decided.clone()))));
         tokio::spawn(async move {
             let result = stored.await;
             // One lock for all events, so that no request finds a part of the batch.
@@ -326,35 +380,44 @@ impl Published {
 }
 
 impl Known {
+    /// Returns the state of an event of a request. `first` is the oldest retained event.
+    fn get(&self, identity: &Identity, sought: &Sought, first: Seq) -> Option<State> {
+        let older = sought.found(identity).filter(|seq| *seq >= first);
+        let durable = older.or_else(|| self.by_identity.get(identity).copied());
+        durable.map(State::Durable).or_else(|| self.pending.get(identity).cloned())
+    }
+
     /// Adds an event that is already durable.
     fn add(&mut self, event: &Event<'_>) {
         let Some(identity) = event_identity(event.payload) else { return };
         // If an old journal contains an event twice, the first one counts.
         if let std::collections::hash_map::Entry::Vacant(entry) = self.by_identity.entry(identity) {
-            entry.insert(State::Durable(event.seq));
+            entry.insert(event.seq);
             self.durable.push_back((event.seq, identity));
         }
     }
 
     fn settle(&mut self, identity: Identity, stored: Option<Seq>) {
-        match stored {
-            Some(seq) => {
-                self.by_identity.insert(identity, State::Durable(seq));
-                // Events with higher numbers may be in the list already, because the requests of one commit
-                // finish in any order.
-                let at = self.durable.partition_point(|(before, _)| *before < seq);
-                self.durable.insert(at, (seq, identity));
-            }
-            // The event was not stored, so it can be published again.
-            None => _ = self.by_identity.remove(&identity),
-        }
+        // If the event was not stored, it can be published again.
+        self.pending.remove(&identity);
+        let Some(seq) = stored else { return };
+        self.by_identity.insert(identity, seq);
+        // Events with higher numbers may be in the list already, because the requests of one commit finish in
+        // any order.
+        let is_last = self.durable.back().is_none_or(|(last, _)| *last < seq);
+        let at = if is_last {
+            self.durable.len()
+        } else {
+            self.durable.partition_point(|(before, _)| *before < seq)
+        };
+        self.durable.insert(at, (seq, identity));
     }
 
-    /// Removes the events before `first`, which the journal no longer retains.
+    /// Removes the events before `first`, which are no longer retained or are among the older ones.
     fn forget_before(&mut self, first: Seq) {
         while let Some((seq, identity)) = self.durable.front().copied().filter(|(seq, _)| *seq < first) {
             self.durable.pop_front();
-            if matches!(self.by_identity.get(&identity), Some(State::Durable(known)) if *known == seq) {
+            if self.by_identity.get(&identity) == Some(&seq) {
                 self.by_identity.remove(&identity);
             }
         }

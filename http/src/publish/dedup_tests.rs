@@ -1,5 +1,8 @@
 //! Requests that overlap. The runtime has one thread, so an outcome is recorded only when the test waits.
 
+#[path = "older_tests.rs"]
+mod older;
+
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue};
 use strandline::bus::EventBus;
@@ -11,7 +14,11 @@ use crate::publish::parse::parse;
 
 fn events(ids: &[u8]) -> Vec<Incoming> {
     let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
-    let body = format!("[{}]", ids.iter().map(event).collect::<Vec<_>>().join(","));
+    parsed(ids.iter().map(event))
+}
+
+fn parsed(events: impl Iterator<Item = String>) -> Vec<Incoming> {
+    let body = format!("[{}]", events.collect::<Vec<_>>().join(","));
     let batch = HeaderValue::from_static("application/cloudevents-batch+json");
     parse(&HeaderMap::from_iter([(CONTENT_TYPE, batch)]), None, body.as_bytes()).unwrap().events
 }
@@ -27,9 +34,18 @@ impl Bus {
         Self(Arc::default(), bus, root)
     }
 
+    fn publish(
+        &self,
+        events: &[Incoming],
+        progress: &mut Progress<EventBus>,
+    ) -> Option<BoxFuture<'static, ()>> {
+        self.0.publish(&self.1, (events, &Sought::new(events)), progress)
+    }
+
     fn attempt(&self, ids: &[u8], after: u64) -> Attempt {
         let condition = Condition::unchanged(Filter::all().source("/a"), Seq::new(after));
-        self.0.publish_atomic(&self.1, &events(ids), Some(&condition))
+        let events = events(ids);
+        self.0.publish_atomic(&self.1, (&events, &Sought::new(&events)), Some(&condition))
     }
 
     fn submit(&self, ids: &[u8], after: u64) -> Decided {
@@ -67,9 +83,9 @@ async fn a_batch_does_not_inherit_the_conflict_of_another_with_the_same_ids() {
 async fn a_plain_batch_keeps_its_order_and_does_not_inherit_a_conflict() {
     let (bus, plain, mut progress) = (Bus::new(), events(&[1, 2, 3]), Progress::new());
     let stale = bus.submit(&[2], 0);
-    bus.0.publish(&bus.1, &plain, &mut progress).unwrap().await;
+    bus.publish(&plain, &mut progress).unwrap().await;
     assert_eq!((progress.receipts.len(), stale.await), (1, Ok(Err(CONFLICT))));
-    assert!(bus.0.publish(&bus.1, &plain, &mut progress).is_none());
+    assert!(bus.publish(&plain, &mut progress).is_none());
     let outcomes = futures_util::future::join_all(progress.receipts.into_iter().map(Receipt::wait)).await;
     assert_eq!(outcomes, [2, 3, 4].map(|seq| Ok((Seq::new(seq), true))));
 }
@@ -77,7 +93,7 @@ async fn a_plain_batch_keeps_its_order_and_does_not_inherit_a_conflict() {
 #[tokio::test]
 async fn a_batch_is_refused_once_a_plain_request_has_stored_a_part_of_it() {
     let bus = Bus::new();
-    assert!(bus.0.publish(&bus.1, &events(&[2]), &mut Progress::new()).is_none());
+    assert!(bus.publish(&events(&[2]), &mut Progress::new()).is_none());
     bus.wait_for_other(&[1, 2], 2).await;
     assert!(matches!(bus.attempt(&[1, 2], 2), Attempt::Done(Err(BatchError::Duplicate { index: 1 }))));
 }
@@ -85,10 +101,10 @@ async fn a_batch_is_refused_once_a_plain_request_has_stored_a_part_of_it() {
 #[tokio::test]
 async fn the_events_of_a_cancelled_request_are_recorded() {
     let (bus, plain) = (Bus::new(), events(&[1, 2, 1]));
-    assert!(bus.0.publish(&bus.1, &plain, &mut Progress::new()).is_none());
+    assert!(bus.publish(&plain, &mut Progress::new()).is_none());
     bus.1.publish(EventDraft::new("t", "/b", b"0")).unwrap();
     tokio::task::yield_now().await;
-    assert_eq!(bus.0.stored(&bus.1, &plain[..2]), Some(Seq::new(2)..Seq::new(4)));
+    assert_eq!(bus.0.stored(&bus.1, &mut Sought::new(&plain[..2])).await, Ok(Some(Seq::new(2)..Seq::new(4))));
     assert_eq!(Backend::last(&bus.1), Seq::new(4), "the repeated event is stored once");
 }
 
@@ -96,11 +112,11 @@ async fn the_events_of_a_cancelled_request_are_recorded() {
 async fn a_batch_continues_only_after_the_outcome_of_its_event_in_another_request() {
     let (bus, plain, mut progress, mut other) =
         (Bus::new(), events(&[1, 2]), Progress::new(), Progress::new());
-    assert!(bus.0.publish(&bus.1, &plain[..1], &mut other).is_none());
-    let blocked = bus.0.publish(&bus.1, &plain, &mut progress).unwrap();
+    assert!(bus.publish(&plain[..1], &mut other).is_none());
+    let blocked = bus.publish(&plain, &mut progress).unwrap();
     assert!(progress.receipts.is_empty());
     blocked.await;
-    assert!(bus.0.publish(&bus.1, &plain, &mut progress).is_none());
+    assert!(bus.publish(&plain, &mut progress).is_none());
     let outcomes = futures_util::future::join_all(progress.receipts.into_iter().map(Receipt::wait)).await;
     assert_eq!(outcomes, [Ok((Seq::new(2), false)), Ok((Seq::new(3), true))]);
 }

@@ -2,6 +2,7 @@
 
 mod atomic;
 mod dedup;
+mod older;
 pub(crate) mod parse;
 pub(crate) mod validate;
 
@@ -17,6 +18,7 @@ use strandline::AppendError;
 
 use crate::backend::{Backend, blocking};
 use crate::body::ReceivedBody;
+use crate::fetch::unreadable;
 use crate::history;
 use crate::problem::Problem;
 use crate::server::{ServerState, SharedState};
@@ -25,6 +27,8 @@ pub use atomic::BatchError;
 pub(crate) use dedup::Published;
 pub use dedup::event_identity;
 use dedup::{Attempt, Progress};
+pub use older::OlderIds;
+use older::Sought;
 use parse::Publication;
 
 /// The maximum length of a body that is parsed on the thread that received it, in bytes. Longer bodies are
@@ -35,6 +39,7 @@ const PARSED_INLINE_BYTES_MAX: usize = 64 << 10;
 struct Request<S: Backend> {
     server: Arc<ServerState<S>>,
     publication: Publication,
+    sought: Sought,
     progress: Progress<S>,
     /// Counts towards the limit of all bodies while the request waits for another request.
     body: ReceivedBody,
@@ -60,23 +65,24 @@ pub(crate) async fn publish<S: Backend>(
     let (is_long, server) = (body.bytes.len() > PARSED_INLINE_BYTES_MAX, Arc::clone(&shared));
     let parse = move || {
         let publication = parse::parse(&headers, uri.query(), &body.bytes)?;
-        let mut repeated = None;
+        let mut foreign = None;
         if let Some(atomic) = publication.atomic.as_ref().filter(|atomic| atomic.after().is_some()) {
-            let followed = history::followed(&headers, None, parse::KNOWN)?;
-            // A stored batch is answered as such, or its client would decide again and store it twice.
-            if let Some(foreign) = atomic.foreign(&server.backend, followed) {
-                repeated =
-                    Some(server.published.stored(&server.backend, &publication.events).ok_or(foreign)?);
-            }
+            foreign = atomic.foreign(&server.backend, history::followed(&headers, None, parse::KNOWN)?);
         }
-        Ok::<_, Problem>((Request { server, publication, progress: Progress::new(), body }, repeated))
+        let sought = Sought::new(&publication.events);
+        Ok::<_, Problem>((Request { server, publication, sought, progress: Progress::new(), body }, foreign))
     };
-    let (request, repeated) = if is_long { blocking(parse).await } else { parse() }?;
+    let (mut request, foreign) = if is_long { blocking(parse).await } else { parse() }?;
     let Publication { is_batch, .. } = request.publication;
-    let (sequences, is_new) = match (&request.publication.atomic, repeated) {
-        (_, Some(stored)) => ((stored.start.get()..stored.end.get()).collect(), false),
+    let (sequences, is_new) = match (&request.publication.atomic, foreign) {
+        // A stored batch is answered as such, or its client would decide again and store it twice.
+        (_, Some(foreign)) => {
+            let stored = shared.published.stored(&shared.backend, &mut request.sought).await;
+            let stored = stored.map_err(unreadable)?.ok_or(foreign)?;
+            ((stored.start.get()..stored.end.get()).collect(), false)
+        }
         (None, None) => request.publish_each().await?,
-        (Some(_), None) => match request.publish_atomic().await {
+        (Some(_), None) => match request.publish_atomic().await? {
             Ok(published) => published,
             Err(error) => return Ok(atomic::refusal(error, |error| shared.with_cause(error, error.into()))),
         },
@@ -100,17 +106,23 @@ impl<S: Backend> Request<S> {
     /// Publishes one event after the other. Returns their numbers, and whether one of them is new.
     async fn publish_each(mut self) -> Result<(Vec<u64>, bool), Problem> {
         loop {
+            self.server.published.look_up(&mut self.sought).await.map_err(unreadable)?;
             let blocked;
             (blocked, self) = self
-                .run(|Self { server, publication, progress, .. }| {
-                    server.published.publish(&server.backend, &publication.events, progress)
+                .run(|Self { server, publication, sought, progress, .. }| {
+                    server.published.publish(&server.backend, (&publication.events, sought), progress)
                 })
                 .await;
             let Some(other) = blocked else { break };
             other.await;
         }
-        let Self { server, publication, progress: Progress { receipts, refused, owned: _owned, .. }, body } =
-            self;
+        let Self {
+            server,
+            publication,
+            progress: Progress { receipts, refused, owned: _owned, .. },
+            body,
+            ..
+        } = self;
         let (accepted, total) = (receipts.len(), publication.events.len());
         drop((publication, body));
         let mut sequences = Vec::with_capacity(accepted);
@@ -135,15 +147,16 @@ impl<S: Backend> Request<S> {
     }
 
     /// Publishes all events or none. Returns their numbers, and whether they are new.
-    async fn publish_atomic(mut self) -> Result<(Vec<u64>, bool), BatchError> {
+    async fn publish_atomic(mut self) -> Result<Result<(Vec<u64>, bool), BatchError>, Problem> {
         let server = Arc::clone(&self.server);
         let after = self.publication.atomic.as_ref().and_then(Atomic::after);
         let outcome = loop {
+            server.published.look_up(&mut self.sought).await.map_err(unreadable)?;
             let attempt;
             (attempt, self) = self
-                .run(|Self { server, publication, .. }| {
+                .run(|Self { server, publication, sought, .. }| {
                     let condition = publication.atomic.as_ref().and_then(|atomic| atomic.condition.as_ref());
-                    server.published.publish_atomic(&server.backend, &publication.events, condition)
+                    server.published.publish_atomic(&server.backend, (&publication.events, sought), condition)
                 })
                 .await;
             match attempt {
@@ -159,10 +172,11 @@ impl<S: Backend> Request<S> {
         if let Err(BatchError::Append(error)) = outcome {
             server.count(Some(error), 0, 0);
         }
-        let (numbers, is_new) = outcome.map_err(|error| error.proven(after, server.backend.first()))?;
-        let count = numbers.start.until(numbers.end);
-        server.count(None, if is_new { count } else { 0 }, count);
-        Ok(((numbers.start.get()..numbers.end.get()).collect(), is_new))
+        Ok(outcome.map_err(|error| error.proven(after, server.backend.first())).map(|(numbers, is_new)| {
+            let count = numbers.start.until(numbers.end);
+            server.count(None, if is_new { count } else { 0 }, count);
+            ((numbers.start.get()..numbers.end.get()).collect(), is_new)
+        }))
     }
 }
 

@@ -9,10 +9,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
 use strandline::tools::LimitsFrom;
-use strandline::{Directory, Disk, StdDisk};
+use strandline::{Directory, Disk, StdDisk, Verify};
 use strandline_core::directory::BusLimits;
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Origin, OwnSocket, ServerSettings};
 use tokio::net::TcpListener;
@@ -66,8 +66,19 @@ pub(crate) struct Flags {
     /// Largest number of missed events that a subscriber gets instead of a gap, or `none` [default: 1000]
     #[arg(long, value_name = "N", value_parser = parse_replay_limit)]
     replay_limit: Option<u64>,
+    /// Which events to verify at the start. Readers always verify what they read
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    verify: Verified,
     #[command(flatten)]
     nodes: nodes::NodeFlags,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Verified {
+    /// All events
+    All,
+    /// The newest segment, and only both ends of each older one whose index an earlier start has stored
+    Tail,
 }
 
 /// The age at which events are dropped, in milliseconds; `None` means never.
@@ -123,8 +134,12 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     let listening = if listens_later { None } else { Some(runtime.block_on(listen(flags))?) };
     let measures = DiskMeasures::default();
     let directory = Directory::open_through(&flags.directory, |disk| measures.of(layer(disk)))?;
-    let (bus, report) =
-        EventBus::open_limited(&directory, BusSettings::default(), limits).map_err(not_opened)?;
+    let mut bus_settings = BusSettings::default();
+    bus_settings.events.verify = match flags.verify {
+        Verified::All => Verify::All,
+        Verified::Tail => Verify::Tail,
+    };
+    let (bus, report) = EventBus::open_limited(&directory, bus_settings, limits).map_err(not_opened)?;
     for (journal, report) in [(EVENT_JOURNAL, &report.events), (SUBSCRIPTIONS, &report.subscriptions)] {
         if let strandline_core::Verdict::TornTail(cut) = &report.verdict {
             warn(format_args!("{}: {journal}: {cut}", flags.directory.display()));

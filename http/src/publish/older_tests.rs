@@ -1,0 +1,143 @@
+//! A bus that is large enough to keep the identities of its older events in files.
+
+use std::fs;
+use std::path::PathBuf;
+
+use strandline::bus::{BusSettings, Retention};
+use strandline::{Directory, Verify};
+
+use super::*;
+
+/// A segment has 1.2 MiB, or about 12 of these events.
+const EVENTS: u8 = 40;
+
+fn open(root: &TempDir, verify: Verify) -> EventBus {
+    let retention = Retention { age_ms_max: None, compact_above: 60 << 20, bytes_max: 60 << 20 };
+    let mut settings = BusSettings::with_retention(retention);
+    settings.events.verify = verify;
+    EventBus::open_with(&Directory::open(root.path()).unwrap(), settings).unwrap().0
+}
+
+fn long_events(ids: Range<u8>) -> Vec<Incoming> {
+    let data = "x".repeat(100_000);
+    parsed(
+        ids.map(|id| {
+            format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t","data":"{data}"}}"#)
+        }),
+    )
+}
+
+/// Returns the number of each event, and whether it is new.
+async fn publish(published: &Arc<Published>, bus: &EventBus, events: &[Incoming]) -> Vec<(u64, bool)> {
+    let mut outcomes = Vec::new();
+    for event in events.chunks(1) {
+        let (mut sought, mut progress) = (Sought::new(event), Progress::new());
+        loop {
+            published.look_up(&mut sought).await.unwrap();
+            let Some(blocked) = published.publish(bus, (event, &sought), &mut progress) else { break };
+            blocked.await;
+        }
+        let (seq, is_new) = progress.receipts.pop().unwrap().wait().await.unwrap();
+        outcomes.push((seq.get(), is_new));
+    }
+    outcomes
+}
+
+async fn filled(root: &TempDir) -> (Arc<Published>, EventBus) {
+    let bus = open(root, Verify::All);
+    let published = Published::read_back(&bus).await.unwrap();
+    assert!(publish(&published, &bus, &long_events(0..EVENTS)).await.iter().all(|(_, is_new)| *is_new));
+    (published, bus)
+}
+
+async fn assert_all_known(published: &Arc<Published>, bus: &EventBus) {
+    let found = publish(published, bus, &events(&Vec::from_iter(0..EVENTS))).await;
+    assert_eq!(found, Vec::from_iter((1..=u64::from(EVENTS)).map(|seq| (seq, false))));
+}
+
+fn files(root: &TempDir, suffix: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(root.path()).unwrap().map(|entry| entry.unwrap().path());
+    let mut paths: Vec<_> = paths.filter(|path| path.extension().is_some_and(|it| it == suffix)).collect();
+    paths.sort();
+    paths
+}
+
+#[tokio::test]
+async fn the_identities_of_sealed_segments_leave_the_memory_and_are_still_recognised() {
+    let root = TempDir::new().unwrap();
+    let (published, bus) = filled(&root).await;
+    published.renew().await.unwrap();
+    assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (3, 4));
+    assert_all_known(&published, &bus).await;
+    let (batch, stored) = (events(&[10, 11, 12, 13]), Seq::new(11)..Seq::new(15));
+    let mut sought = Sought::new(&batch);
+    assert_eq!(published.stored(&bus, &mut sought).await, Ok(Some(stored.clone())));
+    let repeated = published.publish_atomic(&bus, (&batch, &sought), None);
+    assert!(matches!(repeated, Attempt::Done(Ok((found, false))) if found == stored));
+}
+
+#[tokio::test]
+async fn a_request_looks_again_if_its_event_has_left_the_memory_meanwhile() {
+    let (root, repeated) = (TempDir::new().unwrap(), events(&[1]));
+    let bus = open(&root, Verify::All);
+    let published = Published::read_back(&bus).await.unwrap();
+    let (mut sought, mut progress) = (Sought::new(&repeated), Progress::new());
+    published.look_up(&mut sought).await.unwrap();
+    publish(&published, &bus, &long_events(0..EVENTS)).await;
+    published.renew().await.unwrap();
+    assert!(published.publish(&bus, (&repeated, &sought), &mut progress).is_some());
+    assert!(matches!(published.publish_atomic(&bus, (&repeated, &sought), None), Attempt::Blocked(_)));
+    assert_eq!(Backend::last(&bus).get(), u64::from(EVENTS));
+}
+
+#[tokio::test]
+async fn an_event_is_recognised_exactly_as_long_as_it_is_retained() {
+    let (root, looked_up) = (TempDir::new().unwrap(), events(&[14]));
+    let (published, bus) = filled(&root).await;
+    published.renew().await.unwrap();
+    let (mut sought, mut progress) = (Sought::new(&looked_up), Progress::new());
+    published.look_up(&mut sought).await.unwrap();
+    bus.trim_to(Seq::new(16)).unwrap();
+    published.publish(&bus, (&looked_up, &sought), &mut progress);
+    assert_eq!(progress.receipts.pop().unwrap().wait().await, Ok((Seq::new(41), true)));
+    assert_eq!(
+        publish(&published, &bus, &events(&[0, 13, 14, 15])).await,
+        [(42, true), (43, true), (41, false), (16, false)]
+    );
+    bus.close().unwrap();
+    assert_eq!(files(&root, "ids").len(), 2, "a file leaves with its segment");
+}
+
+#[tokio::test]
+async fn missing_corrupt_and_swapped_files_are_built_again() {
+    let root = TempDir::new().unwrap();
+    let (published, bus) = filled(&root).await;
+    published.renew().await.unwrap();
+    drop((published, bus));
+    drop(open(&root, Verify::All));
+    for (suffix, verify) in
+        [("ids", Verify::All), ("ids", Verify::Tail), ("index", Verify::All), ("index", Verify::Tail)]
+    {
+        let paths = files(&root, suffix);
+        let mut corrupt = fs::read(&paths[2]).unwrap();
+        *corrupt.iter_mut().nth_back(9).unwrap() ^= 1;
+        let swapped = fs::read(&paths[0]).unwrap();
+        fs::rename(&paths[0], &paths[1]).and_then(|()| fs::write(&paths[2], &corrupt)).unwrap();
+        let bus = open(&root, verify);
+        assert_all_known(&Published::read_back(&bus).await.unwrap(), &bus).await;
+        assert_eq!(files(&root, suffix), paths);
+        assert!(fs::read(&paths[1]).unwrap() != swapped && fs::read(&paths[2]).unwrap() != corrupt);
+    }
+}
+
+#[tokio::test]
+async fn no_file_is_written_after_the_bus_is_closed() {
+    let root = TempDir::new().unwrap();
+    let (published, bus) = filled(&root).await;
+    drop(published);
+    let published = Published::read_back(&bus).await.unwrap();
+    bus.close().unwrap();
+    files(&root, "ids").iter().for_each(|path| fs::remove_file(path).unwrap());
+    published.renew().await.unwrap();
+    assert_eq!(files(&root, "ids"), Vec::<PathBuf>::new());
+}
