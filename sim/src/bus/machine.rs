@@ -9,7 +9,7 @@ use rand::SeedableRng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use strandline::Disk;
-use strandline::tools::{LimitsFrom, OpenedBus, open_bus, other_bytes};
+use strandline::tools::{Identities, LimitsFrom, OpenedBus, open_bus, other_bytes};
 use strandline_core::bus::{
     AckRequest, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, RecordId, RetentionPlan,
     SubscribeRequest, SubscriptionGap, TrimLimits, Urgency,
@@ -24,7 +24,9 @@ use crate::journal::driven::{Driven, Stopped, stopped};
 /// The process that runs the bus, and its clocks.
 pub(crate) struct Machine {
     disk: SimDisk,
-    budget: Budget,
+    pub(super) budget: Budget,
+    /// The identities that a server would know. `None` until they are first used.
+    pub(super) identities: Option<Identities>,
     pub(crate) events: Driven<EventFraming>,
     records: Driven<RecordFraming>,
     pub(crate) bus: EventBus,
@@ -102,6 +104,7 @@ impl Machine {
         let mut machine = Self {
             disk,
             budget,
+            identities: None,
             events,
             records,
             bus,
@@ -310,9 +313,9 @@ impl Machine {
         Some((status.acknowledged.get(), status.gap.is_some()))
     }
 
-    /// Returns the size of the segments of events, in bytes.
+    /// Returns the size of the segments of events and the room of their side files, in bytes.
     pub(super) fn event_bytes(&self) -> u64 {
-        self.events.journal.view().bytes()
+        self.events.journal.view().bytes() + self.events.journal.view().side_bytes()
     }
 
     /// Returns the number and payload of every retained event.
@@ -357,9 +360,11 @@ pub(crate) fn bytes(disk: &SimDisk) -> u64 {
     disk.list().map_or(0, |entries| entries.iter().map(|entry| entry.len).sum())
 }
 
-/// Returns the size of the segments of events, including preallocated zeros, in bytes.
+/// Returns the size of the segments of events, including preallocated zeros and side files, in bytes.
 pub(super) fn segment_bytes(disk: &SimDisk) -> u64 {
-    let events = |name: &str| name.starts_with("event-journal-") && name.ends_with(".seg");
+    let events = |name: &str| {
+        name.starts_with("event-journal-") && [".seg", ".index", ".ids"].iter().any(|it| name.ends_with(it))
+    };
     let entries = disk.list().unwrap_or_default();
     entries.iter().filter(|entry| events(&entry.name)).map(|entry| entry.len).sum()
 }

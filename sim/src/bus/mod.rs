@@ -14,11 +14,13 @@
 //! | B7 | a subscription that was reported as durable exists after every crash |
 //! | B8 | retention trims no event that a durable subscription needs while there is space |
 //! | B9 | opening trims no event, whatever the clocks show |
+//! | B10 | the index and the identities agree with the events, whatever happened to their side files |
 
 mod check;
 pub(crate) mod machine;
 mod run;
 pub(crate) mod scenario;
+pub(crate) mod side_files;
 
 pub use scenario::BusScenario;
 

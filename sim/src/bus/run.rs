@@ -63,6 +63,10 @@ impl Application for BusScenario {
                 run.restart(0).expect("the disk works again");
             }
             run.check_pins(*step, before);
+            if self.limits.has_side_files && !run.may_fail {
+                let used = run.machine.check_side_files().and_then(|()| run.machine.store_side_files());
+                used.expect("the disk works");
+            }
             if let Err(violation) = self.check_limits(&run.disk) {
                 panic!("{violation} after {step:?}");
             }
@@ -80,6 +84,9 @@ impl Application for BusScenario {
         machine.now += 2_000;
         machine.wall_offset -= 2_000;
         machine.run().map_err(|Stopped(why)| why)?;
+        if self.limits.has_side_files {
+            machine.check_side_files().map_err(|Stopped(why)| why)?;
+        }
         // The crash may have been inside an earlier check, whose acknowledgements are not among the promises.
         let has_acknowledged = disk.open(CHECKED, Access::Read).is_ok();
         let mut check = Check { machine, promised, has_acknowledged };
@@ -205,6 +212,8 @@ impl ScenarioRun<'_> {
                 self.machine.holds_records = hold;
                 self.machine.run()?;
             }
+            Step::DamageSideFile(_) if self.may_fail => {}
+            Step::DamageSideFile(choice) => super::side_files::damage(&self.disk, choice),
             Step::DiskFull(full) => {
                 let capacity = full.then(|| bytes(&self.disk));
                 self.disk.set_capacity(capacity);

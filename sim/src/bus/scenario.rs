@@ -7,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 use strandline::bus::BusSettings;
 use strandline_core::bus::BusConfig;
 use strandline_core::directory::{Budget, SizeRules};
-use strandline_core::{Config, Filter, Retention, Seq, Timestamp};
+use strandline_core::{Config, Filter, Retention, Seq, Timestamp, Verify};
 
 use super::machine::small_bus;
 
@@ -41,6 +41,8 @@ pub(crate) struct Limits {
     pub(crate) event_segment: u64,
     pub(crate) record_segment: u64,
     pub(crate) preallocates: bool,
+    /// Whether segments get side files, from which the bus then opens.
+    pub(crate) has_side_files: bool,
     /// The maximum size of a commit, in bytes. The newest commits stay in memory for readers, up to half of
     /// this size.
     pub(crate) commit_bytes: usize,
@@ -63,7 +65,7 @@ impl Limits {
 
     pub(crate) const fn rules(&self) -> SizeRules {
         SizeRules {
-            bytes_min: 0,
+            bytes_min: if self.has_side_files { 0 } else { 4 * self.event_segment },
             event_segment: (self.event_segment, self.event_segment),
             record_segment: (self.record_segment, self.record_segment),
             subscriptions_min: u64::MAX,
@@ -77,6 +79,11 @@ impl Limits {
             tail_bytes_max: self.commit_bytes / 2,
             commit_bytes_max: self.commit_bytes,
             block_bytes: self.sector_bytes,
+            verify: if self.has_side_files && self.turns.is_multiple_of(2) {
+                Verify::Tail
+            } else {
+                Verify::All
+            },
             ..Config::new(self.salt, Timestamp::from_millis(0))
         };
         BusSettings { bus: self.bus, events, may_drop_at_open: false }
@@ -120,6 +127,8 @@ pub(super) enum Step {
     /// them.
     HoldRecords(bool),
     DiskFull(bool),
+    /// A side file is damaged. The number decides which one, and how.
+    DamageSideFile(u64),
 }
 
 /// A scenario of the event bus.
@@ -137,7 +146,8 @@ impl BusScenario {
         let mut choice = ChaCha8Rng::seed_from_u64(seed);
         let event_segment = choice.random_range(250..450);
         let record_segment = choice.random_range(700..1_100);
-        let least = 5 * record_segment + 9 * event_segment;
+        let has_side_files = seed % 8 == 3;
+        let least = 5 * record_segment + (if has_side_files { 14 } else { 9 }) * event_segment;
         let retention = Retention {
             age_ms_max: choice.random_bool(0.5).then_some(50_000),
             compact_above: least - choice.random_range(0..event_segment),
@@ -150,13 +160,17 @@ impl BusScenario {
             event_segment,
             record_segment,
             preallocates: choice.random_bool(0.5),
+            has_side_files,
             commit_bytes: 400,
             turns: choice.random(),
             salt: choice.random(),
             bus: small_bus(bus),
         };
         let len = if smoke { choice.random_range(8..20) } else { choice.random_range(20..60) };
-        let steps = (0..len).map(|_| step(&mut choice)).collect();
+        let mut steps: Vec<_> = (0..len).map(|_| step(&mut choice)).collect();
+        for _ in (0..len / 4).filter(|_| has_side_files) {
+            steps.insert(choice.random_range(len / 3..=steps.len()), Step::DamageSideFile(choice.random()));
+        }
         Self { seed, limits, steps }
     }
 
@@ -191,6 +205,7 @@ impl fmt::Display for BusScenario {
         writeln!(f, "sector bytes      {sector_bytes}")?;
         writeln!(f, "segments          events {event_segment}, records {record_segment}")?;
         writeln!(f, "preallocation     {preallocates}")?;
+        writeln!(f, "side files        {}", self.limits.has_side_files)?;
         writeln!(f, "turns             {turns:#018x}")?;
         writeln!(f, "retention         {:?}", bus.retention)?;
         writeln!(f, "replay            at most {} events", bus.replay_events_max)?;

@@ -170,6 +170,7 @@ fn limits(choice: &mut ChaCha8Rng) -> Limits {
         event_segment,
         record_segment,
         preallocates: choice.random_bool(0.5),
+        has_side_files: false,
         commit_bytes: choice.random_range(1_000..4_000),
         turns: choice.random(),
         salt: choice.random(),

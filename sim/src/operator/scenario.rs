@@ -102,6 +102,10 @@ impl OperatorScenario {
         }
         Self { seed, session, keeps_old, steps }
     }
+
+    pub(super) const fn has_side_files(&self) -> bool {
+        self.seed % 12 == 4
+    }
 }
 
 fn write(choice: &mut ChaCha8Rng) -> Work {

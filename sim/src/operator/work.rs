@@ -26,6 +26,9 @@ const DEFAULT_LIMIT: u64 = 9_000;
 /// The bytes of a size limit that may be unused, or used for other files than retained events.
 const SLACK: u64 = 6_000;
 
+/// The most that the side files of one segment take.
+const SIDE_FILES_BYTES: u64 = 1_200;
+
 /// The durable subscriber of the bus.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Subscriber {
@@ -258,6 +261,7 @@ impl Run {
             event_segment: SEGMENT_BYTES,
             record_segment: 700,
             preallocates: self.choice.random(),
+            has_side_files: self.scenario.has_side_files(),
             commit_bytes: 400,
             turns: self.choice.random(),
             salt: self.choice.random(),
@@ -275,6 +279,9 @@ impl Run {
         let mut limits = BusLimits::default();
         limits.size = given.map(|bytes| (bytes, bytes));
         let mut bus = self.open_bus(LimitsFrom::Given(limits))?;
+        if self.scenario.has_side_files() {
+            bus.check_side_files().map_err(why)?;
+        }
         let first = bus.first();
         for index in 0..count {
             let (payload, time) = self.next_event();
@@ -293,7 +300,10 @@ impl Run {
     }
 
     fn allow_excess(&mut self, bus: &Bus, least: u64) {
-        let bytes = bus.events.journal.view().bytes_since(Seq::new(bus.first()));
+        let view = bus.events.journal.view();
+        let bytes = view.bytes_since(Seq::new(bus.first())) + view.side_bytes();
+        // The segment that was dropped last has also freed the room of its side files.
+        let least = least.saturating_sub(if self.scenario.has_side_files() { SIDE_FILES_BYTES } else { 0 });
         assert!(
             bytes >= least,
             "D1: the bus has dropped all but {bytes} bytes, although its limit allows at least {least}"

@@ -48,6 +48,8 @@ fn main() -> Outcome {
     parsers::import(&root.join("import"))?;
     parsers::records(&root.join("records"))?;
     parsers::salvage(&root.join("salvage"))?;
+    write(&root.join("side_files"), "unchanged", &[])?;
+    write(&root.join("side_files"), "two-bits", &[&[0x50, 0, 0x40], &[0, 2, 1]])?;
     words(&root.join("words"))
 }
 

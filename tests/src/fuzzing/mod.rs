@@ -21,6 +21,7 @@ mod plain_time;
 mod plain_unmarked;
 mod records;
 mod salvage;
+mod side_files;
 mod subscription_records;
 mod watched_disk;
 mod words;
@@ -42,7 +43,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 13] = [
     Target { name: "exchange_messages", run: exchange_messages::run },
     Target { name: "forms", run: forms::run },
     Target { name: "frames", run: frames::run },
@@ -54,6 +55,7 @@ pub const TARGETS: [Target; 12] = [
     Target { name: "operations", run: operations::run },
     Target { name: "records", run: records::run },
     Target { name: "salvage", run: salvage::run },
+    Target { name: "side_files", run: side_files::run },
     Target { name: "words", run: words::run },
 ];
 

@@ -1,0 +1,79 @@
+//! Damages the side files of a bus, and compares what the bus finds in them with its events.
+
+use std::collections::BTreeMap;
+
+use sha2::{Digest as _, Sha256};
+use strandline::tools::{Identities, Unshared, store_index};
+use strandline::{Access, Disk};
+use strandline_core::side::Identity;
+use strandline_core::{Filter, Seq};
+
+use super::machine::Machine;
+use crate::disk::SimDisk;
+use crate::journal::driven::{Stopped, stopped};
+
+/// Events with an empty payload have no identity, and those with equal ones have the same.
+fn identify(payload: &[u8]) -> Option<Identity> {
+    Sha256::digest(payload).first_chunk().copied().filter(|_| !payload.is_empty())
+}
+
+/// Flips a bit of a side file, shortens it, removes it, or gives it the bytes of another one. Failures are
+/// ignored, because the disk may be full.
+pub(crate) fn damage(disk: &SimDisk, choice: u64) {
+    let state = disk.state();
+    let files: Vec<_> =
+        state.files().filter(|(name, _)| name.ends_with(".index") || name.ends_with(".ids")).collect();
+    let below = |shift: u32, count: usize| usize::try_from(choice >> shift & 0xffff).ok()?.checked_rem(count);
+    let Some((name, bytes)) = below(0, files.len()).map(|at| files[at]) else { return };
+    let (Some(at), Ok(file)) = (below(16, bytes.len()), disk.open(name, Access::ReadWrite)) else { return };
+    let other = below(32, files.len()).map_or(bytes, |other| files[other].1);
+    let _ = match choice >> 61 {
+        0 => disk.remove(name),
+        1 => disk.set_len(&file, at as u64),
+        2 | 3 => disk.write_at(&file, 0, &other[..other.len().min(bytes.len())]).map(drop),
+        _ => disk.write_at(&file, at as u64, &[bytes[at] ^ 1 << (choice >> 48 & 7)]).map(drop),
+    };
+    let _ = disk.sync(&file).and_then(|()| disk.sync_directory());
+}
+
+impl Machine {
+    /// Writes the missing side files, as the threads of a bus and its server do.
+    pub(crate) fn store_side_files(&mut self) -> Result<(), Stopped> {
+        let (above, journal) =
+            (self.budget.side_files_above, Unshared::new(&self.events.performer, &mut self.events.journal));
+        while store_index(&journal, above) {}
+        let identities = self.identities.get_or_insert_with(|| Identities::new(&journal, identify, above));
+        *identities = identities.renewed(&journal);
+        while identities.prepare(&journal).map_err(stopped)? {}
+        self.run()
+    }
+
+    /// Looks up each retained event by its identity and by its source. A wrong answer is a panic.
+    pub(crate) fn check_side_files(&mut self) -> Result<(), Stopped> {
+        let (mut by_identity, mut by_source) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        let view = self.events.journal.view();
+        self.events.each(view.first(), |event| {
+            identify(event.payload).into_iter().for_each(|it| _ = by_identity.entry(it).or_insert(event.seq));
+            by_source.entry(event.source.to_string()).or_default().push(event.seq);
+            Ok(())
+        })?;
+        for (source, expected) in by_source {
+            let filter = Filter::all().source(&source);
+            let next = |from: Seq| view.first_match(&filter, from, view.durable_end()).map(|place| place.seq);
+            let found: Vec<_> = std::iter::successors(next(Seq::ZERO), |seq| next(seq.next())).collect();
+            assert!(
+                found == expected,
+                "B10: the index has {found:?} for the source {source}, not {expected:?}"
+            );
+        }
+        let (above, journal) =
+            (self.budget.side_files_above, Unshared::new(&self.events.performer, &mut self.events.journal));
+        let identities = self.identities.get_or_insert_with(|| Identities::new(&journal, identify, above));
+        let wanted: Vec<_> = by_identity.keys().copied().chain(identify(b"never published")).collect();
+        for (identity, found) in wanted.iter().zip(identities.find(&journal, &wanted).map_err(stopped)?) {
+            let expected = by_identity.get(identity).copied().filter(|seq| *seq < identities.end());
+            assert!(found == expected, "B10: the identity of event {expected:?} is found at {found:?}");
+        }
+        Ok(())
+    }
+}
