@@ -2,9 +2,11 @@
 //!
 //! Run it in `bench/` with `cargo run --release -- [--chart FILE] [WORD]`. It runs the rows
 //! whose names contain the word, in the current directory. It needs a C compiler and `redis-server`.
+//! `--growth` measures instead how costs grow with use.
 
 mod accounts;
 mod appends;
+mod growth;
 mod network;
 mod report;
 mod rounds;
@@ -16,11 +18,12 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (chart, word) = match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         &[appends::CRASH_FLAG, store, path] => return appends::load_and_exit(store, path.as_ref()),
+        &["--growth"] => return growth::print(),
         &["--chart", file] => (Some(file), ""),
         &["--chart", file, word] => (Some(file), word),
         &[word] if !word.starts_with('-') => (None, word),
         [] => (None, ""),
-        _ => bail!("the arguments are [--chart FILE] [WORD]"),
+        _ => bail!("the arguments are [--chart FILE] [WORD], or --growth"),
     };
     let mut rows =
         [appends::rows(), accounts::rows(), network::rows()].into_iter().flatten().collect::<Vec<_>>();

@@ -34,7 +34,7 @@ pub fn rows() -> Vec<Row> {
 }
 
 /// Returns the program in `STRANDLINE`, or else builds that of this repository.
-fn strandline() -> Result<&'static Path> {
+pub fn strandline() -> Result<&'static Path> {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     if let Some(program) = PROGRAM.get().cloned().or(std::env::var_os("STRANDLINE").map(PathBuf::from)) {
         return Ok(PROGRAM.get_or_init(|| program));
@@ -95,7 +95,7 @@ impl Drop for Server {
 }
 
 /// Returns a CloudEvent of [`RECORD_BYTES`].
-fn event(connection: u32, number: u32) -> String {
+pub fn event(connection: u32, number: u32) -> String {
     let head = format!(
         r#"{{"specversion":"1.0","id":"{connection}-{number}","source":"/shop","type":"order.placed","data":""#
     );
