@@ -128,7 +128,7 @@ impl Settings {
     /// Returns the size of the remaining events if it exceeds the limit. This is possible because the newest
     /// segment always remains.
     fn excess(&self, events: &View<EventFraming>, first: Seq) -> Option<u64> {
-        let bytes = events.bytes_since(first);
+        let bytes = events.bytes_with_side_files_since(first);
         self.limits.bytes_max.filter(|bytes_max| bytes > *bytes_max).map(|_| bytes)
     }
 }

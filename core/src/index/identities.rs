@@ -1,6 +1,6 @@
 //! The identities of the events in one segment, with which a server recognises an event that is published again.
 //!
-//! Only a filter stays in memory. It rules out almost all new events, and the others cost the read of one bucket.
+//! Only a filter stays in memory. It rules out almost all events that the segment lacks. The others cost the read of one bucket.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -10,7 +10,7 @@ use bytes::{Buf as _, BufMut as _};
 use super::events::digest_of;
 use super::{Fingerprint, SegmentView};
 use crate::framing::{Frame, Front, front};
-use crate::{EventFraming, Framing as _, IoCause, IoFailure, ReadError, ReadRequest, Seq};
+use crate::{EventFraming, Framing as _, IoFailure, ReadError, ReadRequest, Seq};
 
 /// A digest of what makes an event the same as another one. Its bits must be evenly distributed.
 pub type Identity = [u8; 16];
@@ -191,7 +191,9 @@ impl IdentityFilter {
 pub struct IdentityTable {
     filter: IdentityFilter,
     entries: Vec<Entry>,
+    /// Whether these are the identities of the very events that the head names.
     is_whole: bool,
+    has_skipped: bool,
 }
 
 impl IdentityTable {
@@ -199,6 +201,12 @@ impl IdentityTable {
     #[must_use]
     pub const fn filter(&self) -> &IdentityFilter {
         &self.filter
+    }
+
+    /// Whether some events could not be read.
+    #[must_use]
+    pub const fn has_skipped(&self) -> bool {
+        self.has_skipped
     }
 
     /// Returns the first event from `from` on that has this identity.
@@ -229,17 +237,26 @@ pub struct IdentityBuilder {
     next: Seq,
     /// The digest of the events that were read.
     digest: u64,
+    has_skipped: bool,
     entries: Vec<Entry>,
 }
 
 impl IdentityBuilder {
-    /// Starts to read `events`, which are the first ones of an indexed segment. `None` if it was removed.
+    /// Starts to read `events`, which are the first ones of an indexed `segment`. A removed one has none.
     #[must_use]
     pub fn new(segment: Option<SegmentView>, events: Fingerprint, identify: Identify) -> Self {
         let next = if segment.is_some() { events.first } else { events.end };
         let removed = || SegmentView::new(events.segment(), EventFraming::layout(2), events.first, 0);
         let entries = Vec::with_capacity(usize::try_from(next.until(events.end)).unwrap_or(0));
-        Self { segment: segment.unwrap_or_else(removed), events, identify, next, digest: 0, entries }
+        Self {
+            segment: segment.unwrap_or_else(removed),
+            events,
+            identify,
+            next,
+            digest: 0,
+            has_skipped: false,
+            entries,
+        }
     }
 
     /// Returns the bytes to pass to [`handle_read`](Self::handle_read). `None` if all events are read.
@@ -252,15 +269,16 @@ impl IdentityBuilder {
         (self.next < self.events.end).then_some(ReadRequest { segment: self.segment.id, offset, len })
     }
 
-    /// Takes the result of [`next_read`](Self::next_read). Skips the events that are corrupt or missing.
+    /// Takes the result of [`next_read`](Self::next_read). Skips the events that are corrupt, missing or on a
+    /// bad sector, because they must not stop all later publishes.
     ///
     /// # Errors
-    /// Returns a [`ReadError`] if the read failed, but may succeed later.
+    /// Returns a [`ReadError`] if only a shortage has prevented the read.
     pub fn handle_read(&mut self, answer: Result<&[u8], IoFailure>) -> Result<(), ReadError> {
         let Some(ReadRequest { segment, offset, len }) = self.next_read() else { return Ok(()) };
         let bytes = match answer {
             Ok(bytes) => bytes,
-            Err(failure) if matches!(failure.cause, IoCause::NotFound | IoCause::EndOfFile) => &[],
+            Err(failure) if failure.shortage().is_none() => &[],
             Err(failure) => return Err(ReadError::Failed { segment, offset, expected: self.next, failure }),
         };
         let mut start = offset;
@@ -290,12 +308,15 @@ impl IdentityBuilder {
             fields.put_slice(&identity);
             fields.put_u32(position);
             self.entries.push(entry);
+        } else {
+            self.has_skipped = true;
         }
     }
 
     /// Returns the identities of the events that were read.
     #[must_use]
     pub fn finish(mut self) -> IdentityTable {
+        // The first comparison is one of two numbers, which is faster than one of bytes.
         self.entries.sort_unstable_by(|one, other| {
             part(one, usize::MAX).cmp(&part(other, usize::MAX)).then_with(|| one.cmp(other))
         });
@@ -304,6 +325,11 @@ impl IdentityBuilder {
             IdentityHead { events: self.events, entries: self.entries.len() },
             &self.entries,
         );
-        IdentityTable { filter, entries: self.entries, is_whole: self.digest == self.events.digest }
+        IdentityTable {
+            filter,
+            entries: self.entries,
+            has_skipped: self.has_skipped,
+            is_whole: self.digest == self.events.digest,
+        }
     }
 }

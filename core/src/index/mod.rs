@@ -205,10 +205,15 @@ impl<F: Framing> View<F> {
     #[doc(hidden)]
     #[must_use]
     pub fn first_within(&self, bytes: u64) -> Seq {
+        self.first_that(|seq| self.bytes_since(seq) <= bytes)
+    }
+
+    /// Returns the oldest retained record that `fits`. All later ones must fit too.
+    pub(crate) fn first_that(&self, fits: impl Fn(Seq) -> bool) -> Seq {
         let (mut low, mut high) = (self.first.get(), self.written_end.get());
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.bytes_since(Seq::new(middle)) <= bytes { high = middle } else { low = middle + 1 }
+            if fits(Seq::new(middle)) { high = middle } else { low = middle + 1 }
         }
         Seq::new(low)
     }

@@ -53,7 +53,8 @@ impl SideFile {
     }
 }
 
-/// The lengths of the side files of a segment in bytes. `None` if a file was never written.
+/// The lengths of the side files of a segment in bytes. `None` if a file is still to be written, and 0 if its
+/// write has failed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SideBytes {
     index: Option<u64>,
@@ -177,7 +178,7 @@ impl SegmentView {
         (self.events, self.batches) = (Some(Arc::new(stored.events)), stored.batches);
     }
 
-    /// Returns the length of a side file. `None` if it was never written.
+    /// Returns the length of a side file, as [`SideBytes`] has it.
     pub(crate) const fn side_file(&self, kind: SideFile) -> Option<u64> {
         match kind {
             SideFile::Index => self.side.index,
@@ -201,6 +202,14 @@ impl<F: Framing> View<F> {
     #[must_use]
     pub const fn side_bytes(&self) -> u64 {
         self.side_bytes
+    }
+
+    /// Like [`bytes_since`](Self::bytes_since), with the side files of the segments that stay whole.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes_with_side_files_since(&self, seq: Seq) -> u64 {
+        let whole = self.segments.iter().filter(|segment| segment.first >= seq);
+        whole.map(SegmentView::side_bytes).fold(self.bytes_since(seq), u64::saturating_add)
     }
 
     /// Returns a segment, unless it is the last one.

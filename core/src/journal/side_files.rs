@@ -8,7 +8,7 @@ use crate::{EventFraming, SegmentId, SegmentView};
 
 #[doc(hidden)]
 impl Journal<EventFraming> {
-    /// Returns the retained, sealed segments of more than `above` bytes for which this file was never written,
+    /// Returns the retained, sealed segments of more than `above` bytes for which this file is still to be written,
     /// newest first.
     pub fn without_side_file(&self, kind: SideFile, above: u64) -> impl Iterator<Item = &SegmentView> {
         let sealed =
@@ -35,7 +35,7 @@ impl Journal<EventFraming> {
     }
 
     /// Reserves the room for a side file of a sealed segment, in place of any earlier one. Returns whether the
-    /// file may exist. After a failed write, a length of 0 releases the room.
+    /// file may exist. After a failed write, a length of 0 releases the room and prevents another attempt.
     pub fn reserve_side_file(&mut self, segment: SegmentId, kind: SideFile, len: u64) -> bool {
         let last = match &self.phase {
             // The next segment was promised its room.

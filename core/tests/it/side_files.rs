@@ -5,12 +5,13 @@ use std::ops::Range;
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use strandline_core::bus::{BusConfig, Restore, TrimLimits};
 use strandline_core::side::{
     Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile, StoredIndex,
 };
 use strandline_core::{
-    Config, EventDraft, EventFraming, Filter, Journal, LOST_TYPE, Report, Scan, ScanOptions, ScanStep,
-    SegmentId, SegmentView, Seq, Verify, View,
+    Config, DiskUsage, EventDraft, EventFraming, Filter, Journal, LOST_TYPE, Monotonic, Report, Scan,
+    ScanOptions, ScanStep, SegmentId, SegmentView, Seq, Verify, View,
 };
 
 use crate::disk::{Disk, at, drain, open, scan, small, take};
@@ -359,4 +360,19 @@ fn side_files_get_only_the_room_that_the_last_segment_cannot_need() {
     journal.append(at(0), EventDraft::new("t", "s", &[0; 3_000])).unwrap();
     assert_eq!(take(&mut journal).0.len(), 1);
     assert!(!journal.reserve_side_file(first, SideFile::Index, 1), "a rotation has begun");
+}
+
+#[test]
+fn a_requested_size_includes_the_side_files_of_large_segments() {
+    let (disk, _) = written(40_000, &[12; 6_000]);
+    let mut view = scan::<EventFraming>(&disk, disk.listing(), INDEXED).0.as_recovered();
+    for segment in disk.files.keys() {
+        view.note_side_file(*segment, SideFile::Identities, 10_000);
+    }
+    let bus = Restore::new().start(BusConfig::default(), Monotonic::from_millis(0), at(0), &view);
+    let usage = DiskUsage { others: 0, segment: 2_000, segments_max: u64::MAX, wanted: 0 };
+    let first =
+        bus.plan_trim(TrimLimits { bytes_max: Some(150_000), age_ms_max: None }, at(0), &view, usage).to;
+    let whole = sealed(&view).filter(|segment| segment.first() >= first).count() as u64;
+    assert!(whole > 1 && (135_000..=146_000).contains(&(view.bytes_since(first) + 10_000 * whole)));
 }

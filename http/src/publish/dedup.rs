@@ -174,8 +174,14 @@ impl Published {
     async fn renew(&self) -> Result<(), ReadError> {
         let Some(older) = self.lock().older.clone() else { return Ok(()) };
         let older = older.renewed().await?;
-        let mut known = self.lock();
-        known.forget_before(older.end());
+        let (doubtful, mut known) = (older.doubtful(), self.lock());
+        // The identities of a segment stay while some of its events cannot be read.
+        let mut from = Seq::ZERO;
+        for kept in doubtful {
+            known.forget(from..kept.start);
+            from = kept.end;
+        }
+        known.forget(from..older.end());
         known.older = Some(older);
         Ok(())
     }
@@ -192,7 +198,7 @@ impl Published {
     fn lock_for(&self, backend: &impl Backend, sought: &Sought) -> Option<(MutexGuard<'_, Known>, Seq)> {
         let mut known = self.lock();
         let first = backend.first();
-        known.forget_before(first);
+        known.forget(Seq::ZERO..first);
         (known.older.as_ref().map_or(Seq::ZERO, OlderIds::end) == sought.end).then_some((known, first))
     }
 
@@ -413,10 +419,14 @@ impl Known {
         self.durable.insert(at, (seq, identity));
     }
 
-    /// Removes the events before `first`, which are no longer retained or are among the older ones.
-    fn forget_before(&mut self, first: Seq) {
-        while let Some((seq, identity)) = self.durable.front().copied().filter(|(seq, _)| *seq < first) {
-            self.durable.pop_front();
+    /// Removes events that are no longer retained, or are among the older ones.
+    fn forget(&mut self, events: Range<Seq>) {
+        if self.durable.front().is_none_or(|(oldest, _)| *oldest >= events.end) {
+            return;
+        }
+        let [start, end] =
+            [events.start, events.end].map(|end| self.durable.partition_point(|(seq, _)| *seq < end));
+        for (seq, identity) in self.durable.drain(start..end) {
             if self.by_identity.get(&identity) == Some(&seq) {
                 self.by_identity.remove(&identity);
             }

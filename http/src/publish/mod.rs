@@ -105,17 +105,19 @@ impl<S: Backend> Request<S> {
 
     /// Publishes one event after the other. Returns their numbers, and whether one of them is new.
     async fn publish_each(mut self) -> Result<(Vec<u64>, bool), Problem> {
-        loop {
-            self.server.published.look_up(&mut self.sought).await.map_err(unreadable)?;
+        let looked_up = loop {
+            if let Err(error) = self.server.published.look_up(&mut self.sought).await {
+                break Err(unreadable(error));
+            }
             let blocked;
             (blocked, self) = self
                 .run(|Self { server, publication, sought, progress, .. }| {
                     server.published.publish(&server.backend, (&publication.events, sought), progress)
                 })
                 .await;
-            let Some(other) = blocked else { break };
+            let Some(other) = blocked else { break Ok(()) };
             other.await;
-        }
+        };
         let Self {
             server,
             publication,
@@ -142,7 +144,7 @@ impl<S: Backend> Request<S> {
         server.count(failed, are_new, sequences.len() as u64);
         match failed {
             Some(error) => Err(server.with_cause(error, partial_failure(error, &sequences, accepted, total))),
-            None => Ok((sequences, are_new > 0)),
+            None => looked_up.map(|()| (sequences, are_new > 0)),
         }
     }
 

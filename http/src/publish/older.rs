@@ -1,6 +1,7 @@
 //! Looks up the identities of a request among the older events of a large bus, which are not in memory.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use strandline::tools::{Identities, SharedJournal};
@@ -32,6 +33,11 @@ impl OlderIds {
     /// The exclusive end of the events.
     pub(super) fn end(&self) -> Seq {
         self.identities.end()
+    }
+
+    /// The events whose identities may be missing, because some could not be read.
+    pub(super) fn doubtful(&self) -> Vec<Range<Seq>> {
+        self.identities.doubtful()
     }
 
     /// Returns identities that reach up to the last segment, once their files are written.

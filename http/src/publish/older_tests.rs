@@ -141,3 +141,21 @@ async fn no_file_is_written_after_the_bus_is_closed() {
     published.renew().await.unwrap();
     assert_eq!(files(&root, "ids"), Vec::<PathBuf>::new());
 }
+
+#[tokio::test]
+async fn a_segment_that_is_absent_for_a_while_loses_no_identity_and_stops_no_publish() {
+    let root = TempDir::new().unwrap();
+    let (published, bus) = filled(&root).await;
+    let (segment, away) = (files(&root, "seg").remove(1), root.path().join("away"));
+    fs::rename(&segment, &away).unwrap();
+    published.renew().await.unwrap();
+    assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (2, 12 + 4));
+    assert_all_known(&published, &bus).await;
+    assert_eq!(publish(&published, &bus, &events(&[99])).await, [(41, true)]);
+    fs::rename(&away, &segment).unwrap();
+    for _ in 0..60 {
+        published.renew().await.unwrap();
+    }
+    assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (3, 5));
+    assert_all_known(&published, &bus).await;
+}

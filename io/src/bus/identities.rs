@@ -1,7 +1,10 @@
 //! Finds the events of a large bus by their identities, without keeping these in memory. The simulator runs
 //! these steps too.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use strandline_core::side::{
@@ -16,6 +19,9 @@ use crate::disk::{Access, Disk, DiskFile};
 use crate::read::segment_reader::{SegmentReader, Target};
 use crate::sync::{Mutex, MutexGuard};
 
+/// Events that could not be read are tried again after this many renewals.
+const RETRY_RENEWALS: u32 = 60;
+
 /// The identities of all retained events before [`end`](Self::end). They are read when they are first needed.
 #[derive(Clone)]
 pub struct Identities {
@@ -24,6 +30,7 @@ pub struct Identities {
     above: u64,
     /// Oldest first.
     segments: Vec<Arc<Segment>>,
+    renewals: u32,
 }
 
 /// The identities of the first events of one segment, or of all.
@@ -32,11 +39,18 @@ struct Segment {
     filter: OnceLock<IdentityFilter>,
     /// The identities, while they are in no file.
     table: Mutex<Option<IdentityTable>>,
+    /// Whether some events could not be read.
+    has_skipped: AtomicBool,
 }
 
 impl Segment {
     fn new(events: Fingerprint) -> Arc<Self> {
-        Arc::new(Self { events, filter: OnceLock::new(), table: Mutex::new(None) })
+        Arc::new(Self {
+            events,
+            filter: OnceLock::new(),
+            table: Mutex::new(None),
+            has_skipped: AtomicBool::new(false),
+        })
     }
 
     fn may_have(&self, identity: &Identity) -> bool {
@@ -48,7 +62,7 @@ impl Segment {
     }
 
     /// Looks up identities in the file. Returns `None` if that is missing or corrupt.
-    fn read(
+    fn find_in_file(
         &self,
         journal: &dyn RunningJournal,
         wanted: &[&Identity],
@@ -85,7 +99,7 @@ impl Identities {
             let all = core.view().segments().filter_map(|segment| segment.fingerprint());
             all.filter_map(|events| events.before(core.view().durable_end())).map(Segment::new).collect()
         });
-        Self { identify, above, segments }
+        Self { identify, above, segments, renewals: 0 }
     }
 
     /// The exclusive end of the events that are covered.
@@ -94,13 +108,23 @@ impl Identities {
         self.segments.last().map_or(Seq::ZERO, |segment| segment.events.end())
     }
 
+    /// The events of the segments in which some could not be read. Their identities may be missing.
+    #[must_use]
+    pub fn doubtful(&self) -> Vec<Range<Seq>> {
+        let doubtful = self.segments.iter().filter(|segment| segment.has_skipped.load(Ordering::Relaxed));
+        doubtful.map(|segment| segment.events.segment().0..segment.events.end()).collect()
+    }
+
     /// Returns identities that also cover the segments that were sealed meanwhile, and not those that were
     /// removed. Reads nothing.
     #[must_use]
     pub fn renewed(&self, journal: &dyn RunningJournal) -> Self {
+        let renewals = (self.renewals + 1) % RETRY_RENEWALS;
         let known = |events: Fingerprint| {
             let at = self.segments.binary_search_by_key(&events.segment(), |known| known.events.segment());
-            self.segments.get(at.ok()?).cloned()
+            let known = self.segments.get(at.ok()?)?;
+            let is_retried = renewals == 0 && known.has_skipped.load(Ordering::Relaxed);
+            Some(if is_retried { Segment::new(known.events) } else { Arc::clone(known) })
         };
         let segments = ask(journal, |core| {
             let mut all = core.view().segments().filter_map(|segment| segment.fingerprint());
@@ -110,7 +134,7 @@ impl Identities {
             };
             Some(all.map(whole).chain(last).collect())
         });
-        Self { segments: segments.unwrap_or_else(|| self.segments.clone()), ..*self }
+        Self { segments: segments.unwrap_or_else(|| self.segments.clone()), renewals, ..*self }
     }
 
     /// Does one step of the work that spares later lookups time or memory: reads the identities of a segment that
@@ -119,7 +143,10 @@ impl Identities {
     /// # Errors
     /// Returns a [`ReadError`] if a segment cannot be read now.
     pub fn prepare(&self, journal: &dyn RunningJournal) -> Result<bool, ReadError> {
-        let unstored: Vec<_> = ask(journal, |core| {
+        if journal.performer().has_closed_side_files() {
+            return Ok(false);
+        }
+        let unstored: BTreeSet<_> = ask(journal, |core| {
             let segments = core.without_side_file(SideFile::Identities, 0).map(|segment| segment.id());
             segments.chain(core.view().segments().next_back().map(|last| last.id())).collect()
         });
@@ -129,7 +156,7 @@ impl Identities {
             if is_unread {
                 *table = Some(self.build(journal, segment)?);
             }
-            if self.store(journal, segment, &mut table) || is_unread {
+            if self.move_to_file(journal, segment, &mut table) || is_unread {
                 return Ok(true);
             }
         }
@@ -165,14 +192,14 @@ impl Identities {
                 continue;
             }
             let mut table = segment.table();
-            let read = if table.is_none() { segment.read(journal, &wanted, from) } else { None };
+            let read = if table.is_none() { segment.find_in_file(journal, &wanted, from) } else { None };
             let numbers = match (read, &*table) {
                 (Some(numbers), _) => numbers,
                 (None, Some(table)) => wanted.iter().map(|identity| table.find(identity, from)).collect(),
                 (None, None) => {
                     let built = table.insert(self.build(journal, segment)?);
                     let numbers = wanted.iter().map(|identity| built.find(identity, from)).collect();
-                    self.store(journal, segment, &mut table);
+                    self.move_to_file(journal, segment, &mut table);
                     numbers
                 }
             };
@@ -195,12 +222,19 @@ impl Identities {
             builder.handle_read(len.map(|len| buffer.get(..len).unwrap_or_default()))?;
         }
         let table = builder.finish();
+        if table.has_skipped() && segment.events.end() > ask(journal, |core| core.view().first()) {
+            segment.has_skipped.store(true, Ordering::Relaxed);
+            tracing::error!(
+                "{}: some events cannot be read, so their repetitions may be stored again; run `strandline doctor`",
+                performer.journal().segment_file(id)
+            );
+        }
         segment.filter.get_or_init(|| table.filter().clone());
         Ok(table)
     }
 
     /// Moves the identities of a large, sealed segment to their file. Returns whether it has done so.
-    fn store(
+    fn move_to_file(
         &self,
         journal: &dyn RunningJournal,
         segment: &Segment,

@@ -82,7 +82,9 @@ pub(super) fn store(
 /// Packs and stores the index of the newest segment of more than `above` bytes that has no such file. Returns
 /// whether a file was written.
 pub fn store_index(journal: &dyn RunningJournal, above: u64) -> bool {
-    let segment = ask(journal, |core| core.without_side_file(SideFile::Index, above).next().cloned());
+    let segment = ask(journal, |core| {
+        core.without_side_file(SideFile::Index, above).find(|it| it.layout().has_marks()).cloned()
+    });
     let Some(index) = segment.as_ref().and_then(StoredIndex::of) else { return false };
     ask(journal, |core| core.take_packed(index.clone()));
     let parts = index.encode();

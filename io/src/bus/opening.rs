@@ -7,7 +7,7 @@ use strandline_core::copy::Split;
 use strandline_core::directory::{
     Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus,
 };
-use strandline_core::{EventFraming, JournalName, RecordFraming, SegmentId};
+use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Verify};
 
 use super::indexes::adopt_side_files;
 use super::settings::budget;
@@ -98,6 +98,10 @@ pub fn open_bus(
     ))?;
 
     let splits = Split::for_bus(events.core.view(), &budget);
+    if !splits.is_empty() && config.verify == Verify::Tail {
+        // A split reads all events, and could not report corruption as precisely.
+        Examined::<EventFraming>::new(disk, &name, Config { verify: Verify::All, ..config.clone() })?;
+    }
     split_segments(&events, &splits, config.salt_seed).map_err(BusOpenError::Split)?;
     if !splits.is_empty() {
         events = Opened {

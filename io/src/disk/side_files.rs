@@ -122,6 +122,10 @@ impl Performer {
         self.side_files().is_closed = true;
     }
 
+    pub(crate) fn has_closed_side_files(&self) -> bool {
+        self.side_files().is_closed
+    }
+
     fn side_files(&self) -> MutexGuard<'_, SideFiles> {
         self.side_files.lock().unwrap_or_else(PoisonError::into_inner)
     }

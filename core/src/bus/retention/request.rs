@@ -44,7 +44,7 @@ impl EventBus {
         let room =
             bytes_max.saturating_sub(occupied.others).saturating_sub(occupied.segment.saturating_mul(2));
         let exact = events
-            .first_within(room)
+            .first_that(|seq| events.bytes_with_side_files_since(seq) <= room)
             .min(newest_with_events(events).map_or(Seq::ZERO, SegmentView::first))
             .max(events.first());
         let is_large =
