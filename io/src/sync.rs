@@ -3,7 +3,7 @@
 //! Normally they come from the standard library. With `--cfg strandline_shuttle`, they come from a model
 //! checker, which runs the same code through many interleavings. See `thread_tests` and `io/threads.sh`.
 
-/// In tests, the system refuses to start a thread for a journal with this in its name.
+/// In tests, the system refuses to start a thread for a journal with this name, or a bus in such a directory.
 #[cfg(any(test, strandline_shuttle))]
 pub(crate) const THREADLESS: &str = "threadless";
 

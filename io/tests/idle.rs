@@ -1,4 +1,4 @@
-//! Idle journals share one thread.
+//! Idle journals share one thread, and idle buses another one.
 //!
 //! This file has one test, because it counts the threads of the process.
 
@@ -7,7 +7,8 @@
 
 use std::time::{Duration, Instant};
 
-use strandline::{Config, Directory, RecordJournal, Seq};
+use strandline::bus::{BusSettings, EventBus};
+use strandline::{Config, Directory, EventDraft, RecordJournal, Seq};
 
 /// Few enough for a limit of 1,024 open files. `STRANDLINE_IDLE_JOURNALS` sets another number.
 const JOURNALS: usize = 100;
@@ -26,13 +27,37 @@ fn settle_at(count: usize, after: &str) {
 }
 
 #[test]
-fn idle_journals_share_one_thread() {
+fn idle_journals_and_buses_share_their_threads() {
     let count = std::env::var("STRANDLINE_IDLE_JOURNALS").map_or(JOURNALS, |count| count.parse().unwrap());
+    check_journals(count);
+    check_buses(count / 2);
+}
+
+fn config() -> Config {
+    Config { preallocate_bytes: 4_096, ..Config::default() }
+}
+
+fn check_buses(count: usize) {
     let (root, before) = (tempfile::tempdir().unwrap(), threads());
     let open = |n: usize| {
         let directory = Directory::open(root.path().join(n.to_string())).unwrap();
-        let config = Config { preallocate_bytes: 4_096, ..Config::default() };
-        RecordJournal::open_with(&directory, "a", config).unwrap().0
+        EventBus::open_with(&directory, BusSettings { events: config(), ..BusSettings::default() }).unwrap().0
+    };
+    let buses: Vec<_> = (0..count).map(open).collect();
+    settle_at(before + 2, "opening buses");
+    for bus in &buses {
+        bus.publish(EventDraft::new("type", "source", b"payload")).unwrap();
+    }
+    settle_at(before + 2, "publish");
+    drop(buses);
+    settle_at(before, "closing buses");
+}
+
+fn check_journals(count: usize) {
+    let (root, before) = (tempfile::tempdir().unwrap(), threads());
+    let open = |n: usize| {
+        let directory = Directory::open(root.path().join(n.to_string())).unwrap();
+        RecordJournal::open_with(&directory, "a", config()).unwrap().0
     };
     let journals: Vec<_> = (0..count).map(open).collect();
     settle_at(before + 1, "opening");

@@ -15,6 +15,8 @@ use crate::disk::directory::Directory;
 use crate::disk::listing::ListingError;
 use crate::journal::error::Poisoned;
 use crate::journal::open::OpenError;
+use crate::journal::shifts::{Duty, Shifts};
+use crate::journal::standby::{FOR_BUSES, Standby};
 use crate::journal::{EVENT_JOURNAL, Journal};
 use crate::sync::{Mutex, thread};
 
@@ -107,10 +109,11 @@ impl EventBus {
             .map_err(ListingError::Io)
             .map_err(OpenError::from)?;
         inner.apply_retention()?;
+        let standby = Standby::get(&FOR_BUSES).map_err(BusOpenError::Thread)?;
+        inner.events.shared().lock().retention.shifts = Some(Shifts::new(standby));
         let for_thread = Arc::clone(&inner);
-        let thread = thread::spawn("strandline-bus".into(), move || for_thread.run_retention_thread());
+        let thread = thread::spawn("strandline-bus".into(), move || for_thread.run());
         let thread = thread.map_err(BusOpenError::Thread)?;
-        inner.lock().retention_thread = Some(thread.thread().id());
         *inner.retention_thread.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(thread);
         let closer = Arc::new(Closer { inner: Arc::clone(&inner) });
         let report = BusReport { events: report, subscriptions };

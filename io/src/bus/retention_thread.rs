@@ -1,5 +1,6 @@
 //! The retention thread of a bus, and closing the bus. The thread applies the retention policy, records
-//! changes that no caller waits for, and makes room for new events.
+//! changes that no caller waits for, and makes room for new events. Without work and without a deadline it
+//! retires, and the next work starts a new one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, PoisonError};
@@ -13,21 +14,62 @@ use crate::clock::timestamp;
 use crate::disk::Disk;
 use crate::disk::listing::files_of;
 use crate::journal::EVENT_JOURNAL;
+use crate::journal::shifts::{Duty, Shifts};
+use crate::journal::standby::Turn;
+#[cfg(test)]
+use crate::sync::THREADLESS;
 use crate::sync::thread;
 
+impl Duty for Inner {
+    type Progress = ();
+
+    fn thread_name(&self) -> String {
+        #[cfg(test)]
+        if self.events.shared().performer.disk().location().is_some_and(|path| path.ends_with(THREADLESS)) {
+            return THREADLESS.into();
+        }
+        "strandline-bus".into()
+    }
+
+    /// Runs the retention thread until the bus is idle or closed. It outlives the journal of events, because
+    /// accepted events may wait for room until that journal is closed. If that journal stops after a failure,
+    /// the thread still records acknowledgements.
+    fn run(self: &Arc<Self>) {
+        self.lock().retention_thread = Some(thread::current().id());
+        while self.step(true) != Turn::Done {}
+    }
+
+    fn take_turn(self: &Arc<Self>, (): &mut ()) -> Turn {
+        self.step(false)
+    }
+}
+
 impl Inner {
-    /// Runs the retention thread until the bus is closed. It outlives the journal of events, because accepted
-    /// events may wait for room until that journal is closed. If that journal stops after a failure, the
-    /// thread still records acknowledgements.
-    pub(super) fn run_retention_thread(&self) {
-        while let Some((deadline, saw)) = self.next_deadline() {
-            self.events.wait_for_retention_work(deadline, saw);
+    /// Waits for the next work of the retention thread, and does it.
+    fn step(self: &Arc<Self>, may_block: bool) -> Turn {
+        let Some(next) = self.next_deadline() else {
+            let _ = self.end();
+            self.with_shifts(Shifts::end);
+            return Turn::Done;
+        };
+        let inner = Arc::clone(self);
+        let resume = Box::new(|shifts: &Shifts| {
+            if inner.check_process().is_ok() {
+                shifts.start(inner);
+            }
+        });
+        let turn = self.events.wait_for_retention_work(next, may_block, resume);
+        if turn == Turn::Worked {
             self.make_room();
             while super::indexes::store_index(&**self.events.shared(), self.budget.side_files_above) {
                 self.make_room();
             }
         }
-        let _ = self.end();
+        turn
+    }
+
+    fn with_shifts<R>(&self, call: impl FnOnce(&mut Shifts) -> R) -> Option<R> {
+        self.events.shared().lock().retention.shifts.as_mut().map(call)
     }
 
     /// Returns when to apply the retention policy next. If a new durable event can change that time, it also
@@ -116,7 +158,7 @@ impl Inner {
             state.retention_thread == Some(thread::current().id())
         };
         self.events.notify_readers();
-        if is_retention_thread {
+        if is_retention_thread || self.with_shifts(|shifts| shifts.is_on_standby_thread()) == Some(true) {
             // This thread woke a task whose waker closes the bus. The thread cannot wait for itself.
             let inner = Arc::clone(self);
             let closer = thread::spawn("strandline-close".into(), move || drop(inner.close()));
@@ -128,6 +170,7 @@ impl Inner {
             // This thread leads a commit or does the housekeeping of a journal, so it cannot wait for that
             // journal. The journal closes after this work, and the retention thread completes the close of
             // the bus.
+            self.events.wake_retention();
             return Ok(self.events.close()?);
         }
         // Flush first, because a closing journal makes no room for waiting events. Ignore the result, because
@@ -142,6 +185,9 @@ impl Inner {
             let _ = thread.join();
         }
         drop(thread);
+        if let Some(running) = self.with_shifts(|shifts| shifts.running()) {
+            running.await_none();
+        }
         let ended = self.end();
         events?;
         ended

@@ -1,14 +1,15 @@
 //! Waiting for changes of a journal, such as new durable records or notifications by other threads.
 
 use std::sync::PoisonError;
-use std::time::Duration;
 
 use strandline_core::{Framing, Monotonic, Seq, View};
 
 use crate::journal::Journal;
 use crate::journal::error::Poisoned;
-use crate::journal::shared::{Shared, State};
-use crate::sync::{Instant, MutexGuard};
+use crate::journal::shared::{Resume, Shared, State};
+use crate::journal::shifts::IDLE;
+use crate::journal::standby::Turn;
+use crate::sync::Instant;
 
 /// The state of a journal that a thread has seen. The thread passes it to [`Journal::wait_for_change`], which
 /// returns at once if the journal has changed since then.
@@ -71,25 +72,40 @@ impl<F: Framing> Journal<F> {
     /// The thread has work when a segment was created, an append needs a trim, or the journal was closed or
     /// poisoned. It also has work after a call of [`wake_retention`](Self::wake_retention). If `saw` is
     /// given, the thread also has work when record `saw` becomes durable.
-    pub(crate) fn wait_for_retention_work(&self, deadline: Option<Monotonic>, saw: Option<Seq>) {
+    ///
+    /// Without a deadline, the thread retires after [`IDLE`], and the next work calls `resume`. The standby
+    /// thread passes `may_block: false`, and waits for nothing.
+    pub(crate) fn wait_for_retention_work(
+        &self,
+        (deadline, saw): (Option<Monotonic>, Option<Seq>),
+        may_block: bool,
+        resume: Resume,
+    ) -> Turn {
         let shared = self.shared();
         let mut state = shared.lock();
-        let end = state.view().durable_end();
         state.retention.saw = saw;
-        while !state.retention.requested && saw.is_none_or(|saw| saw == end) {
-            let left = deadline.map(|deadline| shared.clock.until(deadline));
-            if left.is_some_and(|left| left.is_zero()) {
-                break;
-            }
-            state = shared.park_retention_thread(state, left);
+        let has_news = saw.is_some_and(|saw| saw != state.view().durable_end());
+        let left = deadline.map(|deadline| shared.clock.until(deadline));
+        if may_block && !has_news {
+            let has_no_work = |state: &mut State<F>| !state.retention.requested;
+            let waited = shared.retention_wakeup.wait_timeout_while(state, left.unwrap_or(IDLE), has_no_work);
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
-        (state.retention.requested, state.retention.saw) = (false, None);
+        if state.retention.requested || has_news || left.is_some_and(|left| may_block || left.is_zero()) {
+            (state.retention.requested, state.retention.saw) = (false, None);
+            Turn::Worked
+        } else if deadline.is_some() {
+            Turn::Waits
+        } else {
+            state.retention.resume = Some(resume);
+            Turn::Done
+        }
     }
 
     /// Wakes the thread that sleeps in [`wait_for_retention_work`](Self::wait_for_retention_work).
     pub(crate) fn wake_retention(&self) {
         let shared = self.shared();
-        shared.lock().retention.requested = true;
+        shared.lock().retention.request();
         shared.retention_wakeup.notify_all();
     }
 
@@ -179,18 +195,5 @@ impl<F: Framing> Shared<F> {
         state.wake_readers(&mut wakes);
         drop(state);
         self.wake(&mut wakes);
-    }
-
-    fn park_retention_thread<'a>(
-        &'a self,
-        state: MutexGuard<'a, State<F>>,
-        left: Option<Duration>,
-    ) -> MutexGuard<'a, State<F>> {
-        match left {
-            Some(left) => {
-                self.retention_wakeup.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
-            }
-            None => self.retention_wakeup.wait(state).unwrap_or_else(PoisonError::into_inner),
-        }
     }
 }

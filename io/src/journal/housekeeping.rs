@@ -10,7 +10,6 @@
 //! without a deadline it retires, and the next wake-up starts a new one. So an idle journal has no thread. If
 //! the system refuses a thread, the [`Standby`] thread does the work.
 
-use std::io;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
@@ -18,15 +17,14 @@ use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId};
 
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{Parked, Shared, State};
+use crate::journal::shifts::{Duty, IDLE, Shifts};
 use crate::journal::standby::{Standby, Turn};
+use crate::sync::MutexGuard;
 use crate::sync::thread::{self, ThreadId};
-use crate::sync::{Condvar, Mutex, MutexGuard};
 
 /// How long the thread lingers before it starts a commit for which no other thread waits. More records can
 /// join the commit during this time.
 const LINGER: Duration = Duration::from_millis(1);
-/// How long the thread waits for more work before it retires.
-const IDLE: Duration = Duration::from_millis(200);
 
 /// Who does the housekeeping of a journal.
 pub(crate) struct Housekeeping<F: Framing> {
@@ -35,94 +33,48 @@ pub(crate) struct Housekeeping<F: Framing> {
     pub(crate) is_retired: bool,
     /// The journal's own thread, once it runs.
     thread: Option<ThreadId>,
-    /// `None` once the housekeeping has ended for good.
-    standby: Option<Arc<Standby>>,
-    standby_thread: ThreadId,
-    shifts: Arc<Shifts>,
+    shifts: Shifts,
 }
 
 impl<F: Framing> Housekeeping<F> {
     pub(crate) fn new(shared: Weak<Shared<F>>, standby: Arc<Standby>) -> Self {
-        let (standby_thread, standby) = (standby.thread, Some(standby));
-        Self { shared, is_retired: true, thread: None, standby, standby_thread, shifts: Arc::default() }
+        Self { shared, is_retired: true, thread: None, shifts: Shifts::new(standby) }
     }
 
     /// Whether the housekeeping may need the calling thread.
     pub(crate) fn needs_this_thread(&self) -> bool {
-        let current = thread::current().id();
-        self.thread == Some(current) || self.standby_thread == current
-    }
-}
-
-/// The housekeeping from a wake-up until it retires or ends.
-struct Shift<F: Framing> {
-    shared: Arc<Shared<F>>,
-    /// Dropped after `shared`, which keeps the directory locked.
-    _counted: Counted,
-}
-
-/// Counts the shifts of a journal that are not dropped yet. A shift can start before the retired one is gone.
-#[derive(Default)]
-struct Shifts {
-    count: Mutex<usize>,
-    changed: Condvar,
-}
-
-impl Shifts {
-    fn lock(&self) -> MutexGuard<'_, usize> {
-        self.count.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-struct Counted(Arc<Shifts>);
-
-impl Counted {
-    fn new(shifts: &Arc<Shifts>) -> Self {
-        *shifts.lock() += 1;
-        Self(Arc::clone(shifts))
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        *self.0.lock() -= 1;
-        self.0.changed.notify_all();
+        self.thread == Some(thread::current().id()) || self.shifts.is_on_standby_thread()
     }
 }
 
 /// What a shift remembers between its steps.
 #[derive(Default)]
-struct Progress {
+pub(crate) struct Progress {
     lingered_for: Option<CommitId>,
     led_at: Option<Monotonic>,
 }
 
-impl<F: Framing> Shift<F> {
-    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
-        let shift = Arc::clone(self);
-        thread::spawn(format!("strandline-{}", self.shared.performer.journal()), move || shift.run())
-            .map(drop)
+impl<F: Framing> Duty for Shared<F> {
+    type Progress = Progress;
+
+    fn thread_name(&self) -> String {
+        format!("strandline-{}", self.performer.journal())
     }
 
     /// Runs until the journal is idle, closed or poisoned.
-    fn run(&self) {
-        let (shared, mut progress) = (&*self.shared, Progress::default());
-        let mut state = shared.lock();
+    fn run(self: &Arc<Self>) {
+        let (mut state, mut progress) = (self.lock(), Progress::default());
         state.housekeeping.thread = Some(thread::current().id());
-        while let Some((next, parked)) = shared.step(state, &mut progress) {
-            state = shared.park(next, parked);
+        while let Some((next, parked)) = self.step(state, &mut progress) {
+            state = self.park(next, parked);
             if state.parked == Parked::Forever {
                 return state.retire();
             }
         }
     }
 
-    /// Does one step on the standby thread, unless the journal can have its own thread by now.
     fn take_turn(self: &Arc<Self>, progress: &mut Progress) -> Turn {
-        if self.start_thread().is_ok() {
-            return Turn::Done;
-        }
-        match self.shared.step(self.shared.lock(), progress) {
+        match self.step(self.lock(), progress) {
             None => Turn::Done,
             Some((_, Parked::No)) => Turn::Worked,
             Some((mut state, Parked::Forever)) if state.may_retire() => {
@@ -148,18 +100,9 @@ impl<F: Framing> Shared<F> {
     #[cold]
     pub(crate) fn start_housekeeping(&self, state: &mut State<F>) {
         // A thread of a forked process would write the files of the original process.
-        if self.is_forked() {
-            return;
-        }
-        let housekeeping = &mut state.housekeeping;
-        let (Some(shared), Some(standby)) = (housekeeping.shared.upgrade(), &housekeeping.standby) else {
-            return;
-        };
-        housekeeping.is_retired = false;
-        let shift = Arc::new(Shift { shared, _counted: Counted::new(&housekeeping.shifts) });
-        if shift.start_thread().is_err() {
-            let mut progress = Progress::default();
-            standby.take_over(move || shift.take_turn(&mut progress));
+        if let Some(shared) = state.housekeeping.shared.upgrade().filter(|_| !self.is_forked()) {
+            state.housekeeping.is_retired = false;
+            state.housekeeping.shifts.start(shared);
         }
     }
 
@@ -167,9 +110,9 @@ impl<F: Framing> Shared<F> {
     pub(crate) fn await_housekeeping(&self) {
         let mut state = self.lock();
         self.wake_housekeeping(&mut state);
-        let shifts = Arc::clone(&state.housekeeping.shifts);
+        let running = state.housekeeping.shifts.running();
         drop(state);
-        drop(shifts.changed.wait_while(shifts.lock(), |count| *count > 0));
+        running.await_none();
     }
 
     /// Does the next piece of work, and returns how long to sleep. `None` if the housekeeping has ended.
@@ -235,7 +178,7 @@ impl<F: Framing> Shared<F> {
             // releases the journal's name.
             self.end_lease();
         }
-        self.lock().housekeeping.standby = None;
+        self.lock().housekeeping.shifts.end();
     }
 
     /// Returns the sleep until the core's next deadline. If the deadline has passed, marks the core as dirty,

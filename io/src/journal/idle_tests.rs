@@ -1,4 +1,4 @@
-//! Tests of journals whose thread has retired, or that get no thread.
+//! Tests of journals and buses whose thread has retired, or that get no thread.
 
 use std::future::Future;
 use std::pin::pin;
@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::thread;
 
-use strandline_core::{Config, RecordFraming, ScanOptions, Seq, SyncPolicy};
+use strandline_core::{Config, EventDraft, RecordFraming, ScanOptions, Seq, SyncPolicy};
 
+use crate::bus::{BusSettings, EventBus, Retention, SubscribeRequest};
 use crate::disk::test_disk::{EIO, Fault, TestDisk};
 use crate::sync::THREADLESS;
 use crate::{Directory, Poisoned, RecordJournal, inspect};
@@ -140,4 +141,24 @@ fn a_waker_on_the_standby_thread_can_close_another_journal() {
     disks[0].release_syncs();
     is_woken.recv().unwrap();
     wait_until(|| shared.lock().closed);
+}
+
+#[test]
+fn a_retired_bus_makes_room_and_closes() {
+    for name in NAMES {
+        let root = tempfile::tempdir().unwrap();
+        let mut settings = BusSettings { events: small(), ..BusSettings::default() };
+        settings.bus.retention = Retention { age_ms_max: None, compact_above: 600 << 10, bytes_max: 1 << 20 };
+        let (bus, _) =
+            EventBus::open_with(&Directory::open(root.path().join(name)).unwrap(), settings).unwrap();
+        let _subscriber = bus.subscribe(SubscribeRequest::durable("a")).unwrap();
+        let is_retired = || bus.events().shared().lock().retention.resume.is_some();
+        wait_until(is_retired);
+        for _ in 0..40 {
+            bus.publish(EventDraft::new("type", "source", &vec![7; 60_000])).unwrap();
+        }
+        assert!(bus.events().first() > Seq::new(1));
+        wait_until(is_retired);
+        bus.close().unwrap();
+    }
 }

@@ -13,7 +13,8 @@ mod index;
 pub(crate) mod open;
 pub(crate) mod opening;
 mod replicate;
-mod standby;
+pub(crate) mod shifts;
+pub(crate) mod standby;
 
 #[cfg(test)]
 mod idle_tests;

@@ -16,7 +16,7 @@ use crate::disk::perform::Performer;
 use crate::journal::housekeeping::Housekeeping;
 use crate::journal::opening::{Opened, open_journal, read};
 use crate::journal::shared::Shared;
-use crate::journal::standby::Standby;
+use crate::journal::standby::{FOR_JOURNALS, Standby};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::read::inspect::InspectError;
 
@@ -144,7 +144,7 @@ impl<F: Framing> Journal<F> {
         if report.repair.copies_removed > 0 {
             tracing::info!("{name}: removed {} old copies of torn tails", report.repair.copies_removed);
         }
-        let standby = Standby::get().map_err(OpenError::Thread)?;
+        let standby = Standby::get(&FOR_JOURNALS).map_err(OpenError::Thread)?;
         let shared = Arc::new_cyclic(|shared| {
             Shared::new(core, performer, lease, config, Housekeeping::new(shared.clone(), standby))
         });

@@ -16,6 +16,7 @@ use crate::fork::{LastEnds, Process};
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::error::{AppendError, Poisoned};
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
+use crate::journal::shifts::Shifts;
 use crate::journal::ticket::Pending;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
@@ -94,7 +95,7 @@ pub(crate) struct State<F: Framing> {
 
 /// The reasons to wake the retention thread of a bus, which drops old events. Journals outside of a bus have
 /// no such thread.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct RetentionWork {
     /// Whether a segment was created since the thread was last woken.
     pub(crate) segment_created: bool,
@@ -103,9 +104,24 @@ pub(crate) struct RetentionWork {
     pub(crate) requested: bool,
     /// The end of the durable records that the thread has seen. `None` if the thread does not wait for more.
     pub(crate) saw: Option<Seq>,
+    /// Starts the thread again. `None` unless it has retired.
+    pub(crate) resume: Option<Resume>,
+    /// `None` until the bus is open.
+    pub(crate) shifts: Option<Shifts>,
 }
 
+/// Starts a shift of the retention thread.
+pub(crate) type Resume = Box<dyn FnOnce(&Shifts) + Send>;
+
 impl RetentionWork {
+    /// Notes that the thread has work, and starts it if it has retired.
+    pub(crate) fn request(&mut self) {
+        self.requested = true;
+        if let (Some(resume), Some(shifts)) = (self.resume.take(), &self.shifts) {
+            resume(shifts);
+        }
+    }
+
     /// Returns whether to wake the thread because of a new segment or new records before `end`. Each of them
     /// wakes it only once.
     fn take_due(&mut self, end: Seq) -> bool {
@@ -475,7 +491,7 @@ impl<F: Framing> State<F> {
 
     /// Wakes the retention thread.
     pub(crate) fn request_retention(&mut self, wakes: &mut Wakes) {
-        self.retention.requested = true;
+        self.retention.request();
         wakes.retention = true;
     }
 

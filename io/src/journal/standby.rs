@@ -1,5 +1,6 @@
-//! The standby thread does the housekeeping of journals for which the system refuses to start a thread. All
-//! open journals of a process share it, and it ends with the last one. Normally it only sleeps.
+//! A standby thread does the work for which the system refuses to start a thread. All open journals of a
+//! process share one, which ends with the last of them. Normally it only sleeps. The buses share another one,
+//! because their work waits for that of journals.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,21 +10,24 @@ use std::time::Duration;
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
-/// How long the thread sleeps when all its journals wait.
+/// How long the thread sleeps when all its tasks wait.
 const PAUSE: Duration = Duration::from_millis(1);
-/// How often an opening journal tries to lock [`CURRENT`] before it starts another standby thread.
+/// How often an opener tries to lock [`Current`] before it starts another standby thread.
 const LOCK_TRIES: usize = 100;
 
-/// The standby thread, and the id of its process. No thread waits for this lock, because it stays locked for
+/// A standby thread, and the id of its process. No thread waits for this lock, because it stays locked for
 /// ever in a process that was forked while it was held.
-static CURRENT: StdMutex<(u32, Weak<Standby>)> = StdMutex::new((0, Weak::new()));
+type Current = StdMutex<(u32, Weak<Standby>)>;
 
-/// The result of one step of a journal's housekeeping.
+pub(crate) static FOR_JOURNALS: Current = StdMutex::new((0, Weak::new()));
+pub(crate) static FOR_BUSES: Current = StdMutex::new((0, Weak::new()));
+
+/// The result of one step of a task.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turn {
     Worked,
     Waits,
-    /// The journal needs no more turns.
+    /// The task needs no more turns.
     Done,
 }
 
@@ -49,10 +53,10 @@ struct Mail {
 
 impl Standby {
     /// Returns the standby thread of this process, and starts it if there is none.
-    pub(crate) fn get() -> io::Result<Arc<Self>> {
+    pub(crate) fn get(current: &Current) -> io::Result<Arc<Self>> {
         // The runs of the model checker must not share a thread.
         let tries = if cfg!(strandline_shuttle) { 0 } else { LOCK_TRIES };
-        let lock = |_| CURRENT.try_lock().inspect_err(|_| std::thread::sleep(PAUSE / 10)).ok();
+        let lock = |_| current.try_lock().inspect_err(|_| std::thread::sleep(PAUSE / 10)).ok();
         let Some(mut current) = (0..tries).find_map(lock) else { return Self::start() };
         let process = std::process::id();
         if current.0 == process
@@ -94,7 +98,7 @@ impl Inbox {
         loop {
             let mut has_worked = false;
             tasks.retain_mut(|task| {
-                // The panic hook reports a panic, which must not affect the other journals.
+                // The panic hook reports a panic, which must not affect the other tasks.
                 let turn = catch_unwind(AssertUnwindSafe(task)).unwrap_or(Turn::Done);
                 has_worked |= turn == Turn::Worked;
                 turn != Turn::Done

@@ -4,6 +4,7 @@ mod cancelling;
 mod closing;
 mod failing;
 mod retention;
+mod retiring;
 mod takeover;
 mod waiting;
 
