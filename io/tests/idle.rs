@@ -1,4 +1,4 @@
-//! Idle journals share one thread, and idle buses another one.
+//! Idle journals share one thread, and idle buses a second.
 //!
 //! This file has one test, because it counts the threads of the process.
 
@@ -41,7 +41,10 @@ fn check_buses(count: usize) {
     let (root, before) = (tempfile::tempdir().unwrap(), threads());
     let open = |n: usize| {
         let directory = Directory::open(root.path().join(n.to_string())).unwrap();
-        EventBus::open_with(&directory, BusSettings { events: config(), ..BusSettings::default() }).unwrap().0
+        let mut settings = BusSettings { events: config(), ..BusSettings::default() };
+        // The bus notes the age of new events after a fraction of this time, and retires only then.
+        settings.bus.retention.age_ms_max = Some(60_000);
+        EventBus::open_with(&directory, settings).unwrap().0
     };
     let buses: Vec<_> = (0..count).map(open).collect();
     settle_at(before + 2, "opening buses");

@@ -29,7 +29,7 @@ impl CopyPlan {
         let ComparedFile { file, equal, salt, tail } = compared;
         let segments = &self.parts.segments;
         let index = segments.binary_search_by_key(&file.id, |(id, _)| *id).ok()?;
-        let ((_, len), next) = (segments[index], segments.get(index + 1));
+        let ((_, len), next) = (*segments.get(index)?, segments.get(index + 1));
         let end = next.map_or(self.parts.end, |(id, _)| id.0);
         let mark = self.parts.mark.as_ref().filter(|_| next.is_none()).map_or(&[][..], |(_, mark)| mark);
         let is_current = equal >= len && file.len == len + mark.len() as u64 && tail.ends_with(mark);
@@ -57,8 +57,8 @@ impl CopyPlan {
         listed.files.iter().copied().take(if is_as_planned && !needs_all { current } else { 0 }).collect()
     }
 
-    /// Adds the [`proven`](Self::proven_files) files to the survey of the copy's other files. What they contain
-    /// is taken from the survey of the original.
+    /// Adds the [`proven`](Self::proven_files) files to the survey of the copy's other files. Their contents
+    /// are taken from the survey of the original.
     pub fn add_proven(&self, copy: &mut Survey, proven: &[SegmentFile], source: Survey) {
         let (Some(last), Some(mut known)) = (proven.last(), source.extent) else { return };
         if copy.files.is_empty() {

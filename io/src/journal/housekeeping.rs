@@ -26,7 +26,7 @@ use crate::sync::thread::{self, ThreadId};
 /// join the commit during this time.
 const LINGER: Duration = Duration::from_millis(1);
 
-/// Who does the housekeeping of a journal.
+/// The threads that do the housekeeping of a journal.
 pub(crate) struct Housekeeping<F: Framing> {
     shared: Weak<Shared<F>>,
     /// Whether no thread does it. [`State::parked`] is then [`Parked::Forever`].
@@ -47,7 +47,7 @@ impl<F: Framing> Housekeeping<F> {
     }
 }
 
-/// What a shift remembers between its steps.
+/// The state that a shift keeps between its steps.
 #[derive(Default)]
 pub(crate) struct Progress {
     lingered_for: Option<CommitId>,

@@ -13,7 +13,7 @@ pub(crate) const IDLE: Duration = Duration::from_millis(200);
 
 /// Work that is done in shifts.
 pub(crate) trait Duty: Send + Sync + 'static {
-    /// What a shift remembers between its turns.
+    /// The state that a shift keeps between its turns.
     type Progress: Default + Send;
 
     fn thread_name(&self) -> String;

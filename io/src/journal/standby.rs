@@ -1,5 +1,5 @@
 //! A standby thread does the work for which the system refuses to start a thread. All open journals of a
-//! process share one, which ends with the last of them. Normally it only sleeps. The buses share another one,
+//! process share one, which ends with the last of them. Normally it only sleeps. The buses share a second,
 //! because their work waits for that of journals.
 
 use std::io;
