@@ -61,21 +61,25 @@ pub(crate) async fn check_host(State(guard): State<Arc<Guard>>, request: Request
 
 /// Accepts a request if its `Host`, its origin, its directory and its token are all valid.
 pub(crate) async fn check_client(State(guard): State<Arc<Guard>>, request: Request, next: Next) -> Response {
-    let is_origin_named = request.extensions().get::<NamedOrigin>().is_some();
-    match guard.check_client(request.headers(), is_origin_named) {
-        Ok(()) => next.run(request).await,
-        Err(problem) => {
-            let is_unauthorized = problem.status == StatusCode::UNAUTHORIZED;
-            let mut response = problem.into_response();
-            if is_unauthorized {
-                response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-            }
-            response
-        }
+    match guard.refusal(&request) {
+        Some(refusal) => refusal,
+        None => next.run(request).await,
     }
 }
 
 impl Guard {
+    /// Returns the answer to a request that [`check_client`] does not accept.
+    pub(crate) fn refusal(&self, request: &Request) -> Option<Response> {
+        let is_origin_named = request.extensions().get::<NamedOrigin>().is_some();
+        let problem = self.check_client(request.headers(), is_origin_named).err()?;
+        let is_unauthorized = problem.status == StatusCode::UNAUTHORIZED;
+        let mut response = problem.into_response();
+        if is_unauthorized {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        Some(response)
+    }
+
     pub(crate) fn check_client(&self, headers: &HeaderMap, is_origin_named: bool) -> Result<(), Problem> {
         let host = self.check_host(headers)?;
         if !is_origin_named {

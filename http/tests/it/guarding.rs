@@ -88,6 +88,9 @@ fn requests_without_the_token_are_refused() {
             let answer = running.send("GET", "/v1/journal", &[shown], b"").await;
             answer.refuses(401, "token");
             assert!(answer.head.contains("www-authenticate: bearer"), "{answer:?}");
+            let answer = running.send("POST", "/v1/events", &[shown], b"").await;
+            answer.refuses(401, "token");
+            assert!(answer.head.contains("www-authenticate: bearer"), "{answer:?}");
         }
         let good = format!("Authorization: Bearer {token}");
         running.send("GET", "/v1/journal", &[&good, &good], b"").await.refuses(400, "twice");
@@ -282,11 +285,18 @@ fn unknown_paths_and_methods_are_refused_and_counted() {
         let put = running.send("PUT", "/v1/events", &[], b"").await;
         put.refuses(405, "PUT");
         assert!(put.head.contains("allow: get,head,post"), "{put:?}");
+        running.send("POST", "/v1/events", &[], b"").await.refuses(415, "content type");
+        let foreign = ["Origin: http://other.example"];
+        running.send("POST", "/v1/events", &foreign, b"").await.refuses(403, "another origin");
         assert_eq!(running.get("/readyz").await.status, 200);
         let journal = running.get("/v1/journal").await.json();
         assert_eq!((&journal["first"], &journal["next"]), (&serde_json::json!(1), &serde_json::json!(1)));
         let metrics = running.get("/metrics").await;
         assert!(metrics.body.contains("strandline_requests_refused_total{status=\"404\"} 1"), "{metrics:?}");
+        for status in [403, 405, 415] {
+            let counted = format!("strandline_requests_refused_total{{status=\"{status}\"}} 1\n");
+            assert!(metrics.body.contains(&counted), "{metrics:?}");
+        }
         assert!(metrics.body.ends_with("# EOF\n"), "{metrics:?}");
     });
 }
