@@ -96,11 +96,13 @@ pub(crate) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
     let mut seen = BTreeSet::new();
     for (name, value) in event.members() {
         let name = name.ok_or(BadAttribute::NoText)?;
-        if !seen.insert(name.to_string()) {
+        if !seen.insert(name.clone()) {
             return Err(BadAttribute::Twice { name: name.into() });
         }
         match &*name {
             "data" | "data_base64" => {}
+            // Each `CloudEvent` has these as non-empty strings.
+            "specversion" | "id" | "source" | "type" => {}
             _ => check_member(&name, value.get())?,
         }
     }
