@@ -4,6 +4,7 @@
 //! [`StdDisk`](crate::StdDisk) is the real file system. The simulator has its own disk. The same conformance
 //! test runs on both, so that results from the simulated disk are valid for the real one.
 
+mod backlog;
 pub(crate) mod directory;
 pub(crate) mod extra_files;
 pub(crate) mod failure;
@@ -139,13 +140,18 @@ pub struct DiskFile {
     file: Box<dyn Any + Send + Sync>,
     /// The identity of a real file when it was first looked up. Only its device and inode stay true.
     identity: std::sync::OnceLock<std_disk::Identity>,
+    backlog: backlog::Backlog,
 }
 
 impl DiskFile {
     /// Wraps an open file of any type.
     #[must_use]
     pub fn new(file: impl Any + Send + Sync) -> Self {
-        Self { file: Box::new(file), identity: std::sync::OnceLock::new() }
+        Self {
+            file: Box::new(file),
+            identity: std::sync::OnceLock::new(),
+            backlog: backlog::Backlog::default(),
+        }
     }
 
     /// Returns the open file.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, renameat, statat, unlinkat};
 use rustix::io::{Errno, retry_on_intr};
 
+use crate::disk::backlog::start_storing;
 use crate::disk::failure::DirectoryRemoved;
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
 
@@ -192,11 +193,16 @@ impl Disk for StdDisk {
     }
 
     fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
-        file.get::<File>().write_at(data, offset)
+        let written = file.get::<File>().write_at(data, offset)?;
+        if let Some(range) = file.backlog.add(offset, &data[..written]) {
+            start_storing(file.get::<File>(), range);
+        }
+        Ok(written)
     }
 
     /// Uses `fdatasync`, which also covers the length. It only omits the timestamps.
     fn sync(&self, file: &DiskFile) -> io::Result<()> {
+        file.backlog.clear();
         file.get::<File>().sync_data()
     }
 
