@@ -25,6 +25,8 @@ use crate::sync::thread::{self, ThreadId};
 /// How long the thread lingers before it starts a commit for which no other thread waits. More records can
 /// join the commit during this time.
 const LINGER: Duration = Duration::from_millis(1);
+/// How long the thread sleeps while other threads commit. It is less than the default of `idle_mark_ms`.
+const BUSY_MS: u64 = 20;
 
 /// The threads that do the housekeeping of a journal.
 pub(crate) struct Housekeeping<F: Framing> {
@@ -52,6 +54,8 @@ impl<F: Framing> Housekeeping<F> {
 pub(crate) struct Progress {
     lingered_for: Option<CommitId>,
     led_at: Option<Monotonic>,
+    /// The number of commits when another thread was last seen to lead.
+    commits: u64,
 }
 
 impl<F: Framing> Duty for Shared<F> {
@@ -131,8 +135,12 @@ impl<F: Framing> Shared<F> {
             // the next commit.
             progress.lingered_for = state.commits.newest_id();
         } else if state.leading {
-            // The leader wakes this thread if it leaves any work behind.
-            parked = Parked::Forever;
+            // The leader wakes this thread if it leaves any work behind, or if this thread would miss a
+            // deadline. Each commit sets one, so an endless sleep would cost each commit a wake-up.
+            let commits = state.counted.counts.commits;
+            let is_busy = std::mem::replace(&mut progress.commits, commits) != commits;
+            parked =
+                if is_busy { Parked::Until(self.clock.monotonic().after(BUSY_MS)) } else { Parked::Forever };
         } else if state.has_work() {
             // Linger once for each pending commit, and then lead. If another thread has led meanwhile, a
             // newer commit is pending now, so linger again.
