@@ -90,7 +90,8 @@ pub(crate) struct ServerState<S> {
 const MESSAGES_BYTES_MIN: usize = 32 << 20;
 
 impl Server {
-    /// Creates a server for a bus. Reads all retained events, to recognise events that are published again.
+    /// Creates a server for a bus. To recognise events that are published again, it reads all retained
+    /// events. With a size limit above 50 MiB, it instead keeps their ids in files, and reads these later.
     ///
     /// # Errors
     /// Returns a [`ReadError`] if the events cannot be read.

@@ -53,18 +53,17 @@ impl Shifts {
         Self { standby_thread: standby.thread, standby: Some(standby), running: Arc::default() }
     }
 
-    /// Starts a shift. While the system refuses a thread for it, the standby thread does the work.
+    /// Starts a shift. The standby thread starts its thread, which would otherwise inherit the priority and the
+    /// processors of the caller. While the system refuses a thread, the standby thread does the work.
     pub(crate) fn start<D: Duty>(&self, duty: Arc<D>) {
         let Some(standby) = &self.standby else { return };
         *self.running.lock() += 1;
         let shift = Arc::new(Shift { duty, _counted: Counted(self.running()) });
-        if shift.start_thread().is_err() {
-            let mut progress = D::Progress::default();
-            standby.take_over(move || match shift.start_thread() {
-                Ok(()) => Turn::Done,
-                Err(_) => shift.duty.take_turn(&mut progress),
-            });
-        }
+        let mut progress = D::Progress::default();
+        standby.take_over(move || match shift.start_thread() {
+            Ok(()) => Turn::Done,
+            Err(_) => shift.duty.take_turn(&mut progress),
+        });
     }
 
     /// Releases the standby thread. No shift starts after this.

@@ -1,6 +1,6 @@
-//! A standby thread does the work for which the system refuses to start a thread. All open journals of a
-//! process share one, which ends with the last of them. Normally it only sleeps. The buses share a second,
-//! because their work waits for that of journals.
+//! A standby thread starts the threads of journals, and does their work if the system refuses one. All open
+//! journals of a process share it, and it ends with the last of them. Normally it only sleeps. The buses share
+//! a second, because their work waits for that of journals.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
