@@ -179,6 +179,7 @@ fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
             Problem::new(StatusCode::NOT_FOUND, format!("there is nothing at {}; {remedy}", uri.path()))
         })
         .layer(count)
+        // No layer applies to this route, so `guarded_publish` must repeat the work of each.
         .route("/v1/events", post(guarded_publish::<S>))
         .with_state(shared)
 }

@@ -173,22 +173,23 @@ impl Published {
     /// Moves the identities of sealed segments out of memory.
     async fn renew(&self) -> Result<(), ReadError> {
         let Some(older) = self.lock().older.clone() else { return Ok(()) };
-        let older = older.renewed().await?;
+        let mut older = older.renewed().await?;
         let (doubtful, mut known) = (older.doubtful(), self.lock());
         // The identities of a segment stay while some of its events cannot be read.
-        let mut from = Seq::ZERO;
+        let (mut from, before) = (Seq::ZERO, known.durable.len());
         for kept in doubtful {
             known.forget(from..kept.start);
             from = kept.end;
         }
         known.forget(from..older.end());
+        older.generation += u64::from(known.durable.len() < before);
         known.older = Some(older);
         Ok(())
     }
 
     /// Looks up the events of a request among the older ones. Call this before each attempt to publish.
     pub(super) async fn look_up(&self, sought: &mut Sought) -> Result<(), ReadError> {
-        let older = self.lock().older.as_ref().filter(|older| older.end() != sought.end).cloned();
+        let older = self.lock().older.as_ref().filter(|older| older.generation != sought.generation).cloned();
         let Some(older) = older else { return Ok(()) };
         sought.look_up(older).await
     }
@@ -199,7 +200,8 @@ impl Published {
         let mut known = self.lock();
         let first = backend.first();
         known.forget(Seq::ZERO..first);
-        (known.older.as_ref().map_or(Seq::ZERO, OlderIds::end) == sought.end).then_some((known, first))
+        (known.older.as_ref().map_or(0, |older| older.generation) == sought.generation)
+            .then_some((known, first))
     }
 
     /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is

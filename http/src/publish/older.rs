@@ -23,11 +23,18 @@ pub struct OlderIds {
     journal: SharedJournal,
     /// Limits the threads that wait while the events of a segment are read.
     readers: Arc<Semaphore>,
+    /// Rises whenever identities move here from the memory, so that earlier lookups no longer count.
+    pub(super) generation: u64,
 }
 
 impl OlderIds {
     pub(crate) fn new((identities, journal): (Identities, SharedJournal)) -> Self {
-        Self { identities: Arc::new(identities), journal, readers: Arc::new(Semaphore::new(4)) }
+        Self {
+            identities: Arc::new(identities),
+            journal,
+            readers: Arc::new(Semaphore::new(4)),
+            generation: 1,
+        }
     }
 
     /// The exclusive end of the events.
@@ -81,15 +88,15 @@ impl fmt::Debug for OlderIds {
 #[derive(Debug)]
 pub(super) struct Sought {
     pub(super) identities: Vec<Option<Identity>>,
-    /// The end of the older events among which they were looked up.
-    pub(super) end: Seq,
+    /// The generation of the older events among which they were looked up, or 0.
+    pub(super) generation: u64,
     /// The older events with these identities, sorted.
     found: Vec<(Identity, Seq)>,
 }
 
 impl Sought {
     pub(super) fn new(events: &[Incoming]) -> Self {
-        Self { identities: events.iter().map(identity_of).collect(), end: Seq::ZERO, found: Vec::new() }
+        Self { identities: events.iter().map(identity_of).collect(), generation: 0, found: Vec::new() }
     }
 
     pub(super) async fn look_up(&mut self, older: OlderIds) -> Result<(), ReadError> {
@@ -100,7 +107,7 @@ impl Sought {
         let wanted: Vec<_> = self.identities.iter().flatten().copied().filter(may_be_older).collect();
         self.found = if wanted.is_empty() { Vec::new() } else { older.find(wanted).await? };
         self.found.sort_unstable();
-        self.end = older.end();
+        self.generation = older.generation;
         Ok(())
     }
 

@@ -152,10 +152,17 @@ async fn a_segment_that_is_absent_for_a_while_loses_no_identity_and_stops_no_pub
     assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (2, 12 + 4));
     assert_all_known(&published, &bus).await;
     assert_eq!(publish(&published, &bus, &events(&[99])).await, [(41, true)]);
+    let repeated = events(&[14]);
+    let mut sought = Sought::new(&repeated);
+    published.look_up(&mut sought).await.unwrap();
     fs::rename(&away, &segment).unwrap();
     for _ in 0..60 {
         published.renew().await.unwrap();
     }
     assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (3, 5));
+    assert!(
+        published.publish(&bus, (&repeated, &sought), &mut Progress::new()).is_some(),
+        "it must look again"
+    );
     assert_all_known(&published, &bus).await;
 }

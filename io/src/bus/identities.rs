@@ -218,7 +218,8 @@ impl Identities {
         let mut buffer = Vec::new();
         while let Some(request) = builder.next_read() {
             buffer.resize(request.len, 0);
-            let len = files.read(request, &mut buffer);
+            // A read that fails only once must not cost the identities of its events.
+            let len = files.read(request, &mut buffer).or_else(|_| files.read(request, &mut buffer));
             builder.handle_read(len.map(|len| buffer.get(..len).unwrap_or_default()))?;
         }
         let table = builder.finish();
