@@ -162,9 +162,12 @@ impl Inner {
             // This thread woke a task whose waker closes the bus. The thread cannot wait for itself.
             let inner = Arc::clone(self);
             let closer = thread::spawn("strandline-close".into(), move || drop(inner.close()));
-            // If no thread can be started, close the journal here. Events that wait for room would block
-            // this, but that is rare.
-            return closer.map(drop).or_else(|_| Ok(self.events.close()?));
+            if closer.is_err() {
+                // The retention completes the close, and refuses the events that wait for room.
+                self.events.close_later();
+                self.events.wake_retention();
+            }
+            return Ok(());
         }
         if !self.events.can_be_waited_for() || !self.records.can_be_waited_for() {
             // This thread leads a commit or does the housekeeping of a journal, so it cannot wait for that

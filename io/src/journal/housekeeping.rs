@@ -134,9 +134,16 @@ impl<F: Framing> Shared<F> {
             // A thread may wait for this effect, for example to close the journal. So do not linger before
             // the next commit.
             progress.lingered_for = state.commits.newest_id();
+        } else if (state.leading || !state.has_work())
+            && let Some(len) = state.wanted_spare()
+        {
+            drop(state);
+            // A failure is harmless, because the next segment then gets a new file.
+            let _ = self.performer.prepare_spare(len);
+            state = self.lock();
         } else if state.leading {
             // The leader wakes this thread if it leaves any work behind, or if this thread would miss a
-            // deadline. Each commit sets one, so an endless sleep would cost each commit a wake-up.
+            // deadline. Each commit sets a deadline, so an endless sleep would cost each commit a wake-up.
             let commits = state.counted.counts.commits;
             let is_busy = std::mem::replace(&mut progress.commits, commits) != commits;
             parked =
@@ -158,11 +165,6 @@ impl<F: Framing> Shared<F> {
             // branch above then wakes the threads that wait for the journal.
             self.end_housekeeping(state);
             return None;
-        } else if let Some(len) = state.wanted_spare() {
-            drop(state);
-            // A failure is harmless, because the next segment then gets a new file.
-            let _ = self.performer.prepare_spare(len);
-            state = self.lock();
         } else {
             parked = self.until_deadline(&mut state, &mut progress.led_at);
         }

@@ -414,6 +414,11 @@ impl<F: Framing> Journal<F> {
         !self.handle.is_housekeeping() && !self.handle.is_led_by_us()
     }
 
+    /// Begins to close the journal, and waits for nothing.
+    pub(crate) fn close_later(&self) {
+        self.handle.close_later();
+    }
+
     pub(crate) fn shared(&self) -> &Arc<Shared<F>> {
         &self.handle.shared
     }
