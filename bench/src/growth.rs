@@ -141,7 +141,7 @@ fn history(root: &Path, times: u32) -> Result<Figures> {
 
 fn idle(root: &Path, times: u32) -> Result<Figures> {
     let (root, mut journals, mut blocks) = (root.join("idle"), Vec::new(), 0);
-    for number in 0..500 * times {
+    for number in 0..300 * times {
         let journal = EventJournal::open(root.join(number.to_string()))?;
         journal.append(EventDraft::new("t", "s", b"1"))?;
         journals.push(journal);
@@ -152,7 +152,7 @@ fn idle(root: &Path, times: u32) -> Result<Figures> {
     }
     let threads = status(std::process::id(), "Threads:")? - 1;
     Ok(vec![(
-        "500 idle journals with one event",
+        "300 idle journals with one event",
         format!("{threads} threads, {} KiB of disk each", blocks / 2),
     )])
 }
