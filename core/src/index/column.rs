@@ -205,7 +205,7 @@ impl Chosen<'_> {
         })
     }
 
-    /// Adds 1 to the element of `hits` for each selected event of a range that lies in one block.
+    /// Adds 1 to the element of `hits` for each selected event of a range that is in one block.
     pub(super) fn add_hits(&self, block: Range<usize>, hits: &mut [u8; BLOCK]) {
         self.look_at(block, |ids| {
             for wanted in self.ids.as_slice() {
@@ -221,7 +221,7 @@ impl Chosen<'_> {
         range.start <= self.span.start && self.span.end <= range.end
     }
 
-    /// Calls `look` with the texts of a range that lies in one block.
+    /// Calls `look` with the texts of a range that is in one block.
     fn look_at<R>(&self, block: Range<usize>, look: impl FnOnce(&[u32]) -> R) -> R {
         match self.column {
             EventIds::Plain(ids) => look(ids.get(block).unwrap_or_default()),

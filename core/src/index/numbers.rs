@@ -174,7 +174,7 @@ impl Packed {
         self.line(at).map(|line| line.number(&self.bits, at % BLOCK))
     }
 
-    /// Iterates over the numbers of a range that lies in one block.
+    /// Iterates over the numbers of a range that is in one block.
     pub(super) fn part(&self, range: Range<usize>) -> impl Iterator<Item = u64> {
         let line = self.line(range.start);
         let (line, end) =

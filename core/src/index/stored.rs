@@ -36,7 +36,7 @@ impl SideFile {
         format!("{}{}", journal.segment_file(segment), self.suffix())
     }
 
-    /// Parses the name of a file. Returns `None` if it is no side file of this journal.
+    /// Parses the name of a file. Returns `None` if it is not a side file of this journal.
     #[must_use]
     pub fn parse(file: &str, journal: &JournalName) -> Option<(SegmentId, Self)> {
         Self::ALL.into_iter().find_map(|kind| match FileKind::of(file.strip_suffix(kind.suffix())?) {

@@ -16,7 +16,7 @@ pub trait RunningJournal {
     /// Returns the performer of its effects.
     fn performer(&self) -> &Performer;
 
-    /// Calls `change` with the state machine, unless that must not be used any more.
+    /// Calls `change` with the state machine, unless that must no longer be used.
     fn with_core(&self, change: &mut dyn FnMut(&mut Core<EventFraming>));
 }
 
@@ -52,7 +52,7 @@ impl RunningJournal for Unshared<'_> {
     }
 }
 
-/// Returns the answer of the state machine, or the default if it must not be used any more.
+/// Returns the answer of the state machine, or the default if it must no longer be used.
 pub(super) fn ask<R: Default>(
     journal: &dyn RunningJournal,
     mut ask: impl FnMut(&mut Core<EventFraming>) -> R,
