@@ -40,7 +40,7 @@ pub struct Budget {
     pub event_segment: u64,
     /// All segments of events, with their side files.
     pub events: u64,
-    /// Only larger segments get side files. A bus of smaller ones is read quickly, and fits in memory.
+    /// Only larger segments get side files. None does in a small bus, which is read quickly and fits in memory.
     pub side_files_above: u64,
     record_segment: u64,
     payload: u64,
@@ -67,14 +67,9 @@ impl Budget {
         let payload = (events.checked_sub(event_segment)? / 2).checked_sub(rules.event_overhead)?;
         let subscriptions_bytes_max = usize::try_from(subscriptions).unwrap_or(usize::MAX);
         let config = BusConfig { subscriptions_bytes_max, ..config };
-        Some(Self {
-            config,
-            event_segment,
-            events,
-            side_files_above: rules.bytes_min,
-            record_segment,
-            payload,
-        })
+        // A full segment can be far shorter than its limit, because a commit is never divided.
+        let side_files_above = if event_segment > rules.bytes_min { rules.bytes_min / 16 } else { u64::MAX };
+        Some(Self { config, event_segment, events, side_files_above, record_segment, payload })
     }
 
     /// Returns the settings of the journal of events, from those that the caller has given.

@@ -12,7 +12,11 @@ use super::*;
 const EVENTS: u8 = 40;
 
 fn open(root: &TempDir, verify: Verify) -> EventBus {
-    let retention = Retention { age_ms_max: None, compact_above: 60 << 20, bytes_max: 60 << 20 };
+    open_limited(root, verify, 60 << 20)
+}
+
+fn open_limited(root: &TempDir, verify: Verify, bytes_max: u64) -> EventBus {
+    let retention = Retention { age_ms_max: None, compact_above: bytes_max, bytes_max };
     let mut settings = BusSettings::with_retention(retention);
     settings.events.verify = verify;
     EventBus::open_with(&Directory::open(root.path()).unwrap(), settings).unwrap().0
@@ -165,4 +169,18 @@ async fn a_segment_that_is_absent_for_a_while_loses_no_identity_and_stops_no_pub
         "it must look again"
     );
     assert_all_known(&published, &bus).await;
+}
+
+#[tokio::test]
+async fn each_limit_above_the_default_brings_side_files() {
+    for (bytes_max, expected) in [(50 << 20, 0), (51 << 20, 3)] {
+        let root = TempDir::new().unwrap();
+        let bus = open_limited(&root, Verify::All, bytes_max);
+        let published = Published::read_back(&bus).await.unwrap();
+        publish(&published, &bus, &long_events(0..EVENTS)).await;
+        published.renew().await.unwrap();
+        drop((published, bus));
+        drop(open_limited(&root, Verify::All, bytes_max));
+        assert_eq!([files(&root, "ids").len(), files(&root, "index").len()], [expected; 2]);
+    }
 }
