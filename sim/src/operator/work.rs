@@ -253,7 +253,7 @@ impl Run {
         Ok(())
     }
 
-    fn open_bus(&mut self, from: LimitsFrom) -> Checked<Bus> {
+    fn open_bus(&mut self, from: LimitsFrom, has_limit: bool) -> Checked<Bus> {
         let bytes_max = if matches!(from, LimitsFrom::Maintenance) { u64::MAX } else { DEFAULT_LIMIT };
         let retention = Retention { age_ms_max: None, compact_above: bytes_max, bytes_max };
         let sizes = BusSizes {
@@ -261,7 +261,8 @@ impl Run {
             event_segment: SEGMENT_BYTES,
             record_segment: 700,
             preallocates: self.choice.random(),
-            has_side_files: self.scenario.has_side_files(),
+            // As in production, the default limit is too small for side files.
+            has_side_files: has_limit && self.scenario.has_side_files(),
             commit_bytes: 400,
             turns: self.choice.random(),
             salt: self.choice.random(),
@@ -278,7 +279,7 @@ impl Run {
         let is_plain = !self.disk.state().files().any(|(name, _)| name.starts_with(SUBSCRIPTIONS));
         let mut limits = BusLimits::default();
         limits.size = given.map(|bytes| (bytes, bytes));
-        let mut bus = self.open_bus(LimitsFrom::Given(limits))?;
+        let mut bus = self.open_bus(LimitsFrom::Given(limits), limit.is_some())?;
         if self.scenario.has_side_files() {
             bus.check_side_files().map_err(why)?;
         }
@@ -312,7 +313,7 @@ impl Run {
     }
 
     fn compact(&mut self, bytes: u64) -> Checked {
-        let mut bus = self.open_bus(LimitsFrom::Maintenance)?;
+        let mut bus = self.open_bus(LimitsFrom::Maintenance, true)?;
         let (plan, wall) =
             (bus.plan_trim(TrimLimits { bytes_max: Some(bytes), age_ms_max: None }), bus.wall());
         bus.bus.trim_to(plan.to, wall, bus.events.journal.view());
@@ -325,7 +326,7 @@ impl Run {
     }
 
     fn subscribe(&mut self, subscriber: &mut Subscriber, trimmed: &BTreeSet<(u64, Vec<u8>)>) -> Checked {
-        let mut bus = self.open_bus(LimitsFrom::Maintenance)?;
+        let mut bus = self.open_bus(LimitsFrom::Maintenance, true)?;
         let (events, wall) = (files::records(&self.disk.state(), false)?, bus.wall());
         let request = SubscribeRequest::durable("a").after(subscriber.last);
         let connection = bus
