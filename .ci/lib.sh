@@ -1,10 +1,12 @@
 # shellcheck shell=bash disable=SC2034
-# The parts that .ci/run and .ci/release share.
+# The parts that the scripts of this folder share.
 
 # A test that cannot run is a failure: see tests/kit.
 export CI=true
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+tools=$(realpath -m "${TOOLS:-$target/tools}")
+oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -18,4 +20,29 @@ step() {
   local start=$SECONDS
   "$@"
   printf -- '-- %s s\n' $((SECONDS - start))
+}
+
+# from_debian PROGRAM[:PACKAGE]...: installs the packages of the programs that are missing.
+from_debian() {
+  local tool missing=()
+  for tool in "$@"; do
+    command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
+  done
+  [ ${#missing[@]} -gt 0 ] || return 0
+  { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"; } ||
+    fail "these packages cannot be installed: ${missing[*]}; install them, and run this again"
+}
+
+# from_conda FOLDER PROGRAM PACKAGE...: installs packages, unless the folder has the program.
+from_conda() {
+  [ ! -x "$tools/$1/bin/$2" ] || return 0
+  command -v micromamba >/dev/null || fail "micromamba is missing; it installs ${*:3}"
+  micromamba create -q -y -p "$tools/$1" --override-channels -c conda-forge "${@:3}"
+}
+
+# Puts the oldest supported Rust on the PATH. It has the standard library for macOS and Windows, and its source.
+use_oldest_rust() {
+  from_conda "rust-$oldest" cargo {rust,rust-src,rust-std-x86_64-{apple-darwin,pc-windows-msvc}}"=$oldest"
+  PATH=$tools/rust-$oldest/bin:$PATH
+  rustc --version | grep -qF "rustc $oldest."
 }
