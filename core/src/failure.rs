@@ -67,6 +67,10 @@ pub enum IoCause {
     Other,
     /// This process was forked from the one that opened the journal.
     Forked,
+    /// Another program keeps the file open in a way that blocks the operation. This happens on Windows.
+    InUse,
+    /// A directory has the name of the file.
+    IsADirectory,
 }
 
 impl fmt::Display for IoCause {
@@ -80,6 +84,8 @@ impl fmt::Display for IoCause {
             Self::Denied => "permission denied",
             Self::TooManyFiles => "too many open files, raise the limit (ulimit -n)",
             Self::EndOfFile => "unexpected end of file",
+            Self::InUse => "another program has the file open",
+            Self::IsADirectory => "a directory has the name of the file",
             Self::Other => "input/output error",
             Self::Forked => {
                 "this process was forked after the journal was opened; open the journal after the fork"
@@ -140,6 +146,8 @@ impl IoFailure {
             IoCause::DirectoryRemoved | IoCause::FileRemoved => "restore it, for example from a backup",
             IoCause::AlreadyExists => "move the existing file away",
             IoCause::TooManyFiles => "close some files and try again",
+            IoCause::InUse => "close that program, or keep the virus scanner away from the directory",
+            IoCause::IsADirectory => "move that directory away",
             IoCause::Forked => "open the journal after the fork",
             IoCause::EndOfFile | IoCause::Other => "check the disk and try again",
         }

@@ -67,8 +67,9 @@
 //! | `Never` | written | no acknowledged record | records since the last flush or the last new segment |
 //!
 //! Under every policy, readers receive only durable records unless they ask for [`ReadUpTo::Written`]. The
-//! exceptions are [`VerifyingReader`] and [`JournalSalvage`], which return all valid records of the files. The
-//! crate is tested on Linux, but not on macOS or Windows.
+//! exceptions are [`VerifyingReader`] and [`JournalSalvage`], which return all valid records of the files.
+//!
+//! The crate is tested on Linux, tested under Wine for Windows, and compiled only for macOS.
 
 pub mod bus;
 mod clock;
@@ -77,6 +78,7 @@ mod deprecated;
 pub mod disk;
 mod fork;
 mod journal;
+mod platform;
 mod read;
 pub mod session;
 mod shell;
@@ -96,9 +98,8 @@ pub use disk::directory::{AlreadyOpen, Directory, DirectoryError};
 pub use disk::failure::io_failure;
 pub use disk::layer::DiskLayer;
 pub use disk::listing::{JournalFiles, ListingError, ListingWarning, files_of, files_to_write, journals};
-pub use disk::lock::DirectoryLock;
 pub use disk::perform::Performer;
-pub use disk::std_disk::StdDisk;
+pub use disk::std_disk::{DirectoryLock, StdDisk};
 pub use disk::{Access, Disk, DiskFile, Entry, Named};
 pub use journal::append_all::AppendAllError;
 pub use journal::commit::CommitCounts;

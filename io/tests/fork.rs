@@ -2,6 +2,8 @@
 //!
 //! This file has one test, so that no other test holds a lock of the standard library during a fork.
 
+// Windows has no forks.
+#![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 use std::fmt::Debug;

@@ -2,6 +2,7 @@
 //!
 //! This file has one test, because it counts the threads of the process.
 
+// Only Linux lists the threads of a process in files.
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 

@@ -11,6 +11,9 @@ use crate::FileKind;
 
 /// The names of the files of a copy.
 pub mod names {
+    use alloc::format;
+    use alloc::string::String;
+
     use crate::FileKind;
     use crate::directory::Manifest;
 
@@ -28,6 +31,21 @@ pub mod names {
     pub const OLD: &str = ".old";
     /// The suffix of a segment of an earlier backup whose trim nothing proves.
     pub const UNPROVEN: &str = ".unproven";
+
+    const REMOVED: &str = ".strandline-removed-";
+
+    /// Returns a name that a file gets when it is removed while it may be open. No journal has such a file.
+    #[must_use]
+    pub fn removed_name(number: u64) -> String {
+        format!("{REMOVED}{number:016x}")
+    }
+
+    /// Whether this is exactly a [`removed_name`]. The name is the proof that the file may be deleted.
+    #[must_use]
+    pub fn is_removed_name(name: &str) -> bool {
+        let number = name.strip_prefix(REMOVED).and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        number.is_some_and(|number| removed_name(number) == name)
+    }
 
     /// Whether a copy can write a file with this name. No copy changes any other file.
     #[must_use]

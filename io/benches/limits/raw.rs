@@ -2,9 +2,10 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
+
+use strandline::{Access, Disk as _, StdDisk};
 
 const READ_BUFFER: usize = 256 * 1024;
 
@@ -28,12 +29,15 @@ pub(crate) fn read_files(directory: &Path) -> io::Result<(u64, Duration)> {
 
 /// Reads `count` blocks of `len` bytes, at offsets that are spread over the whole file.
 pub(crate) fn small_reads(path: &Path, count: usize, len: usize) -> io::Result<Duration> {
-    let file = File::open(path)?;
-    let places = (file.metadata()?.len() / len as u64).max(1);
+    // The standard library has no portable read at an offset.
+    let (directory, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    let disk = StdDisk::open(directory)?;
+    let file = disk.open(&name.to_string_lossy(), Access::Read)?;
+    let places = (disk.len(&file)? / len as u64).max(1);
     let mut piece = vec![0; len];
     let start = Instant::now();
     for n in 0..count as u64 {
-        file.read_exact_at(&mut piece, (n * 7_919 % places) * len as u64)?;
+        disk.read_at(&file, (n * 7_919 % places) * len as u64, &mut piece)?;
     }
     Ok(start.elapsed())
 }

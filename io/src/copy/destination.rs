@@ -14,8 +14,7 @@ use crate::disk::Disk;
 use crate::disk::extra_files::is_temporary_of;
 use crate::disk::failure::failed;
 use crate::disk::listing::{entries, journals_in, unnumbered_file};
-use crate::disk::lock::DirectoryLock;
-use crate::disk::std_disk::StdDisk;
+use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::disk::switch::{Staging, finish_switch, finish_unused, pending_switch};
 use crate::disk::whole_file::sync_directory;
 
@@ -104,6 +103,7 @@ impl Destination {
     }
 
     fn prepare(&self, has_switched: bool) -> Result<Found, BackupError> {
+        self.disk.sweep();
         let entries = entries(&*self.disk).map_err(self.failed())?;
         let has = |name: &str| entries.iter().any(|entry| entry.name == name);
         let journal = JournalName::parse(EVENT_JOURNAL).expect("the name is valid");
@@ -162,5 +162,7 @@ fn create_marked(path: &Path) -> io::Result<()> {
         _ => return Err(io::ErrorKind::AlreadyExists.into()),
     }
     disk.sync_directory()?;
+    // Windows does not rename an open directory.
+    drop(disk);
     std::fs::rename(&temporary, path)
 }

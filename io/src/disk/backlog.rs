@@ -1,7 +1,6 @@
 //! Lets the disk work during a bulk load. Otherwise, it would be idle until a segment is full, and the
 //! writer would then wait for all of it.
 
-use std::fs::File;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -15,7 +14,7 @@ const STEP_BYTES: u64 = 4 << 20;
 pub(super) struct Backlog(Mutex<Range<u64>>);
 
 impl Backlog {
-    /// Adds a write. Returns a range if it is time to [store](start_storing) it. The range has no synced bytes
+    /// Adds a write. Returns a range if it is time to store it. The range has no synced bytes
     /// and no preallocated zeros, because these have to stay in the page cache.
     pub(super) fn add(&self, offset: u64, data: &[u8]) -> Option<Range<u64>> {
         if data.len() < WRITE_BYTES_MIN || data.starts_with(&[0; 64]) {
@@ -36,18 +35,6 @@ impl Backlog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
-
-/// Starts to write a range to the disk, without waiting for the result. This promises nothing, and the next
-/// sync reports a failure. Pages that are stored before the call returns leave the page cache.
-#[cfg(target_os = "linux")]
-pub(super) fn start_storing(file: &File, range: Range<u64>) {
-    let len = std::num::NonZeroU64::new(range.end - range.start);
-    let _ = rustix::fs::fadvise(file, range.start, len, rustix::fs::Advice::DontNeed);
-}
-
-/// Only Linux is known to start writing after such advice.
-#[cfg(not(target_os = "linux"))]
-pub(super) fn start_storing(_: &File, _: Range<u64>) {}
 
 #[cfg(test)]
 mod tests {

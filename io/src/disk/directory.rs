@@ -11,9 +11,8 @@ use strandline_core::JournalName;
 
 use crate::disk::Disk;
 use crate::disk::listing::{ListingError, journals};
-use crate::disk::lock::DirectoryLock;
 use crate::disk::memory::InMemory;
-use crate::disk::std_disk::StdDisk;
+use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::disk::switch::finish_switch;
 use crate::sync::{Mutex, MutexGuard};
 
@@ -25,7 +24,7 @@ const WAIT_PAUSE: Duration = Duration::from_millis(25);
 ///
 /// The directory may be moved while it is open. Its journals then continue in the moved directory, and ignore
 /// a new directory at the old path. If the directory is deleted, its journals stop at their next write and
-/// report the cause.
+/// report the cause. Windows refuses to move or delete an open directory.
 ///
 /// Clones are handles of the same directory.
 #[derive(Clone)]
@@ -93,8 +92,8 @@ pub struct AlreadyOpen(pub JournalName);
 impl Directory {
     /// Opens a directory for writing. A missing directory is created with mode 0700.
     ///
-    /// The operating system holds the lock on the directory and on its empty file `.lock`. So the lock
-    /// ends with the process, even after a crash, unless a forked child has inherited it.
+    /// The operating system holds the lock, on the file `.lock` and, except on Windows, on the directory. So
+    /// the lock ends with the process, even after a crash, unless a forked child has inherited it.
     ///
     /// # Errors
     /// Returns a [`DirectoryError`] if the directory cannot be opened or created. If another writer holds the

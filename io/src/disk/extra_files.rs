@@ -145,7 +145,8 @@ impl Performer {
             }
             next.k = copy.k + 1;
         }
-        self.copy_range(&range, &next.file(&self.journal))?;
+        let name = next.file(&self.journal);
+        self.place_copy(&self.copy_range(&range, &name)?, &name)?;
         self.remove_older_copies(&copies, len);
         Ok(())
     }
@@ -178,25 +179,30 @@ impl Performer {
         }
     }
 
-    /// Replaces the file of this name with a copy of `file`.
-    pub(crate) fn copy_whole(&self, file: &DiskFile, name: &str) -> Result<(), IoFailure> {
-        let len = self.disk.len(file).map_err(failed(IoOperation::Read))?;
-        self.copy_range(&FileRange { file, offset: 0, len }, name)
+    /// Replaces `file`, which has this name, with a copy.
+    pub(crate) fn replace_by_copy(&self, file: DiskFile, name: &str) -> Result<(), IoFailure> {
+        let len = self.disk.len(&file).map_err(failed(IoOperation::Read))?;
+        let temporary = self.copy_range(&FileRange { file: &file, offset: 0, len }, name)?;
+        // Windows does not replace an open file.
+        drop(file);
+        self.place_copy(&temporary, name)
     }
 
-    fn copy_range(&self, range: &FileRange<'_>, name: &str) -> Result<(), IoFailure> {
+    /// Makes a durable copy under a temporary name for `name`, and returns that name.
+    fn copy_range(&self, range: &FileRange<'_>, name: &str) -> Result<String, IoFailure> {
         let (temporary, copy) = self.temporaries.create(&*self.disk, name)?;
-        let placed = self
-            .for_each_chunk(range, |offset, bytes| {
-                write_all(&*self.disk, &copy, offset, bytes).map_err(failed(IoOperation::Write))?;
-                Ok(true)
-            })
-            .and_then(|_| self.disk.sync(&copy).map_err(failed(IoOperation::Sync)))
-            .and_then(|()| self.disk.rename(&temporary, name).map_err(failed(IoOperation::Rename)));
-        if let Err(failure) = placed {
-            self.remove_leftover(&temporary);
-            return Err(failure);
-        }
+        self.for_each_chunk(range, |offset, bytes| {
+            write_all(&*self.disk, &copy, offset, bytes).map_err(failed(IoOperation::Write))?;
+            Ok(true)
+        })
+        .and_then(|_| self.disk.sync(&copy).map_err(failed(IoOperation::Sync)))
+        .inspect_err(|_| self.remove_leftover(&temporary))?;
+        Ok(temporary)
+    }
+
+    fn place_copy(&self, temporary: &str, name: &str) -> Result<(), IoFailure> {
+        let renamed = self.disk.rename(temporary, name).map_err(failed(IoOperation::Rename));
+        renamed.inspect_err(|_| self.remove_leftover(temporary))?;
         self.sync_directory()
     }
 

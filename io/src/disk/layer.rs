@@ -93,6 +93,10 @@ pub trait DiskLayer: Send + Sync + 'static {
     fn sync_directory(&self) -> io::Result<()> {
         self.below().sync_directory()
     }
+
+    fn sweep(&self) {
+        self.below().sweep();
+    }
 }
 
 impl DiskLayer for Box<dyn Disk> {
@@ -156,5 +160,9 @@ impl<L: DiskLayer> Disk for L {
 
     fn sync_directory(&self) -> io::Result<()> {
         DiskLayer::sync_directory(self)
+    }
+
+    fn sweep(&self) {
+        DiskLayer::sweep(self);
     }
 }

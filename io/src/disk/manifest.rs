@@ -6,7 +6,7 @@ use strandline_core::directory::{Keeper, Manifest, ManifestError, ManifestFile};
 use strandline_core::{Framing, IoCause, IoFailure, JournalName, View};
 
 use crate::disk::perform::Performer;
-use crate::disk::whole_file::{read_whole, replace_whole, write_synced};
+use crate::disk::whole_file::{read_whole, replace_open, write_synced};
 use crate::disk::{Access, Disk, DiskFile};
 use crate::sync::MutexGuard;
 
@@ -72,7 +72,7 @@ impl Performer {
             let write = keeper.next_write(own.is_some());
             match own.zip(write.offset) {
                 Some((file, offset)) => write_synced(disk, file, offset, &write.bytes)?,
-                None => *file = Some(replace_whole(disk, &name, &write.bytes)?),
+                None => replace_open(disk, &name, &write.bytes, file)?,
             }
             keeper.handle_written(write);
         }

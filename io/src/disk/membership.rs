@@ -28,7 +28,7 @@ pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
 /// # Errors
 /// Returns a message if the file cannot be written.
 pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
-    let write = || replace_whole(disk, FILE, &membership.encode()).map(drop);
+    let write = || replace_whole(disk, FILE, &membership.encode());
     let written = match read_membership(disk)? {
         Some(stored) if stored == *membership => Ok(()),
         Some(stored) if stored.address == membership.address => unless_short(write()),

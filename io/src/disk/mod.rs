@@ -10,13 +10,13 @@ pub(crate) mod extra_files;
 pub(crate) mod failure;
 pub(crate) mod layer;
 pub(crate) mod listing;
-pub(crate) mod lock;
 pub(crate) mod manifest;
 pub(crate) mod membership;
 pub(crate) mod memory;
 pub(crate) mod perform;
 #[cfg(test)]
 mod perform_tests;
+pub(crate) mod sharing;
 pub(crate) mod side_files;
 #[cfg(test)]
 mod small_disk_tests;
@@ -126,6 +126,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the file system's error. Never retry, because a second sync can succeed although changes are
     /// lost.
     fn sync_directory(&self) -> io::Result<()>;
+
+    /// Frees the space of removed files, if possible. Only a disk on which an interrupted removal can leave
+    /// an unlisted file has to implement this. A writer calls it when it starts.
+    fn sweep(&self) {}
 }
 
 impl fmt::Debug for dyn Disk {

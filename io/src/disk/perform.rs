@@ -140,7 +140,8 @@ impl Performer {
         let mut file = self.disk.open(&name, access).map_err(&opening)?;
         let is_linked = |found: Option<Named>| found.is_some_and(|found| found.is_linked);
         if access == Access::ReadWrite && is_linked(self.disk.look_up(&name, &file).map_err(&opening)?) {
-            self.copy_whole(&file, &name)?;
+            files.forget(segment);
+            self.replace_by_copy(file, &name)?;
             file = self.disk.open(&name, access).map_err(&opening)?;
         }
         Ok(files.insert(OpenFile { segment, access, name, file }))
@@ -188,7 +189,7 @@ impl Performer {
         };
         let placed = self
             .fill_head(&file, head, zeros_to, file_len)
-            .and_then(|()| self.disk.rename(&temporary, &target).map_err(failed(IoOperation::Rename)));
+            .and_then(|()| self.place(segment, &temporary, &target));
         if let Err(failure) = placed {
             self.remove_leftover(&temporary);
             return Err(failure);
@@ -196,6 +197,17 @@ impl Performer {
         // The file now has its final name, so it must not be removed after a later failure.
         self.files().insert(OpenFile { segment, access: Access::ReadWrite, name: target, file });
         self.sync_directory()
+    }
+
+    /// Gives a new segment its name. Windows does not replace an open file, so an old one is closed first.
+    fn place(&self, segment: SegmentId, temporary: &str, target: &str) -> Result<(), IoFailure> {
+        let was_open = self.files().forget(segment);
+        let renamed = self.disk.rename(temporary, target).map_err(failed(IoOperation::Rename));
+        if was_open && renamed.is_err() {
+            // The next attempt may replace only a file that is open: see `check_free`.
+            let _ = self.open(segment, Access::Read);
+        }
+        renamed
     }
 
     /// Fails if another program has created a file with this name, because it may contain missing records. An
@@ -292,6 +304,7 @@ impl Performer {
     /// Removes temporary files if possible. A remaining file only costs space, and the next open tries again.
     fn remove_temporaries(&self) {
         self.discard_spare();
+        self.disk.sweep();
         let entries = self.disk.list().unwrap_or_default();
         self.find_side_files(&entries);
         for entry in entries {
@@ -363,8 +376,11 @@ impl OpenFiles {
         file
     }
 
-    pub(crate) fn forget(&mut self, segment: SegmentId) {
+    /// Closes the segment's file. Returns whether it was open.
+    pub(crate) fn forget(&mut self, segment: SegmentId) -> bool {
+        let before = self.files.len();
         self.files.retain(|open| open.segment != segment);
+        self.files.len() < before
     }
 }
 

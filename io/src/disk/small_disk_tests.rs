@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use strandline_core::Config;
 
 use crate::disk::test_disk::ENOSPC;
 use crate::disk::{Access, Disk, DiskFile};
+use crate::platform::identity_of;
 use crate::{AppendError, Directory, DiskLayer, RecordJournal, StdDisk};
 
 /// The size of a block in bytes. The disk has `BLOCKS` blocks.
@@ -42,7 +42,7 @@ impl DiskLayer for SmallDisk {
         if data.iter().any(|byte| *byte != 0) {
             thread::sleep(Duration::from_millis(30));
         }
-        let block = (file.get::<File>().metadata()?.ino(), offset / BLOCK);
+        let block = (identity_of(file.get::<File>())?.inode, offset / BLOCK);
         let mut taken = self.taken.lock().unwrap();
         if taken.len() == BLOCKS && !taken.contains(&block) {
             return Err(io::Error::from_raw_os_error(ENOSPC));
@@ -53,13 +53,13 @@ impl DiskLayer for SmallDisk {
     }
 
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {
-        let ino = file.get::<File>().metadata()?.ino();
+        let ino = identity_of(file.get::<File>())?.inode;
         self.taken.lock().unwrap().retain(|(of, block)| *of != ino || block * BLOCK < len);
         self.disk.set_len(file, len)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let ino = self.disk.open(name, Access::Read)?.get::<File>().metadata()?.ino();
+        let ino = identity_of(self.disk.open(name, Access::Read)?.get::<File>())?.inode;
         self.taken.lock().unwrap().retain(|(of, _)| *of != ino);
         self.disk.remove(name)
     }

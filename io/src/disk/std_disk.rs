@@ -1,36 +1,34 @@
 //! The real disk: a directory of the operating system's file system.
 
-use std::ffi::CStr;
-use std::fs::{self, DirBuilder, File, Permissions};
+use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, renameat, statat, unlinkat};
-use rustix::io::{Errno, retry_on_intr};
-
-use crate::disk::backlog::start_storing;
-use crate::disk::failure::DirectoryRemoved;
+use crate::disk::sharing::is_removed;
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
+use crate::platform::{self, Folder, Lock};
 
-/// Records can be private, so only the owner can read the files, whatever the umask is.
-const FILE_MODE: u32 = 0o600;
-const DIRECTORY_MODE: u32 = 0o700;
-
-/// A directory of the operating system's file system.
+/// A directory of the operating system's file system. Opening and listing files follows symbolic links.
 ///
-/// The path is used only once, to open the directory. All files are accessed through the open directory. So a
-/// directory that is moved while it is open remains the same journal, and a new directory at the old path is
-/// ignored.
+/// On Linux and macOS, the path is used only once, to open the directory. So a directory that is moved while
+/// it is open remains the same journal, and a new directory at the old path is ignored. New files get the
+/// mode 0600 and new directories 0700, whatever the umask is.
 ///
-/// New files get the mode 0600 and new directories 0700, whatever the umask is. Opening and listing files
-/// follows symbolic links.
+/// On Windows, nobody can move or delete the directory while it is open. New files and directories inherit
+/// their permissions.
 #[derive(Debug)]
 pub struct StdDisk {
     /// The path at which the directory was opened, for messages.
     path: PathBuf,
-    directory: File,
+    pub(crate) folder: Folder,
+    swept: Once,
+}
+
+/// The exclusive lock on a directory. Dropping it releases the lock.
+#[derive(Debug)]
+pub struct DirectoryLock {
+    _lock: Lock,
 }
 
 impl StdDisk {
@@ -43,7 +41,7 @@ impl StdDisk {
         let path = std::path::absolute(path)?;
         let created = create_missing(&path)?;
         let disk = Self::open(path)?;
-        disk.sync_parents(created)?;
+        disk.folder.sync_parents(&disk.path, created)?;
         Ok(disk)
     }
 
@@ -53,10 +51,7 @@ impl StdDisk {
     /// Returns `NotFound`, `NotADirectory` or another error of the file system.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
-        // With `DIRECTORY`, opening a FIFO fails instead of blocking.
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let directory = retry_on_intr(|| rustix::fs::open(&path, flags, Mode::empty()))?;
-        Ok(Self { path, directory: directory.into() })
+        Ok(Self { folder: Folder::open(&path)?, path, swept: Once::new() })
     }
 
     /// Returns the absolute path at which the directory was opened. It may have been moved since.
@@ -65,73 +60,26 @@ impl StdDisk {
         &self.path
     }
 
-    /// Syncs the directories above this one, so that the path to this directory is durable.
+    /// Takes the exclusive lock on the directory. The lock ends when it is dropped, or with the process.
     ///
-    /// This includes directories that existed before, because an earlier run may have created them and been
-    /// killed before it synced them. Such a run created directories on one file system only, and made them
-    /// readable. So the function stops at a mount point, and at a directory that the user cannot read.
+    /// # Errors
+    /// Returns `WouldBlock` if another handle holds the lock, in this process or another one.
+    pub fn try_lock(&self) -> io::Result<DirectoryLock> {
+        Lock::try_take(self).map(|_lock| DirectoryLock { _lock })
+    }
+
+    /// Whether a writer on this machine holds the lock. Several processes can check this at the same time. A
+    /// check can briefly delay [`Directory::open`](crate::Directory::open), but never makes it fail.
     ///
-    /// The nearest `created` parents contain directories that this run has created. They must be synced, so
-    /// it is an error if the user cannot read them.
-    fn sync_parents(&self, created: usize) -> io::Result<()> {
-        let device = self.directory.metadata()?.dev();
-        for (index, parent) in self.path.ancestors().skip(1).enumerate() {
-            let parent = match File::open(parent) {
-                Err(error) if index >= created && error.kind() == ErrorKind::PermissionDenied => break,
-                parent => parent?,
-            };
-            if parent.metadata()?.dev() != device {
-                break;
-            }
-            parent.sync_all()?;
-        }
-        Ok(())
+    /// # Errors
+    /// Returns the system's error if the lock cannot be checked.
+    pub fn is_locked(&self) -> io::Result<bool> {
+        Lock::is_taken(self)
     }
 
-    pub(super) fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
-        let mode = Mode::RUSR | Mode::WUSR;
-        let file = retry_on_intr(|| openat(&self.directory, name, flags | OFlags::CLOEXEC, mode));
-        file.map(File::from).map_err(|error| self.explain(error))
-    }
-
-    /// Looks up an entry. Returns `None` if it was removed meanwhile, or if its name is not UTF-8.
-    fn entry(&self, name: &CStr) -> io::Result<Option<Entry>> {
-        let Ok(text) = name.to_str() else { return Ok(None) };
-        let found = match statat(&self.directory, name, AtFlags::empty()) {
-            Ok(found) => found,
-            Err(error) => match statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW) {
-                Err(Errno::NOENT) => return Ok(None),
-                Ok(found) if error == Errno::NOENT || is_symbolic_link(found.st_mode) => found,
-                _ => return Err(error.into()),
-            },
-        };
-        let len = u64::try_from(found.st_size).unwrap_or(0);
-        let (len, is_file) = match FileType::from_raw_mode(found.st_mode) {
-            FileType::RegularFile => (len, true),
-            // A link whose target cannot be read is listed as a file. If the link has the name of a segment,
-            // opening the segment then reports an error. Without this entry, the journal would just look
-            // shorter. The length must not be 0, because an empty segment might be accepted without opening
-            // it.
-            FileType::Symlink => (len.max(1), true),
-            _ => (0, false),
-        };
-        Ok(Some(Entry { name: text.to_owned(), len, is_file }))
-    }
-
-    /// Returns the file that a name leads to, or `None` if there is none.
-    fn identity(&self, name: &str, flags: AtFlags) -> io::Result<Option<Identity>> {
-        match Identity::of(&self.directory, name, flags) {
-            Ok(found) => Ok(Some(found)),
-            Err(Errno::NOENT) if self.directory.metadata()?.nlink() > 0 => Ok(None),
-            Err(error) => Err(self.explain(error)),
-        }
-    }
-
-    /// Distinguishes a missing file from a deleted directory.
-    fn explain(&self, error: Errno) -> io::Error {
-        let removed =
-            error == Errno::NOENT && self.directory.metadata().is_ok_and(|found| found.nlink() == 0);
-        if removed { DirectoryRemoved.into() } else { error.into() }
+    /// Takes the lock, and retries for a short time, because it can seem to be held after its release.
+    pub(crate) fn lock(&self) -> io::Result<DirectoryLock> {
+        Lock::take(self).map(|_lock| DirectoryLock { _lock })
     }
 }
 
@@ -141,31 +89,17 @@ impl Disk for StdDisk {
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        let mut entries = Vec::new();
-        for entry in Dir::read_from(&self.directory)? {
-            let entry = entry?;
-            let name = entry.file_name();
-            if ![c".", c".."].contains(&name) {
-                entries.extend(self.entry(name)?);
-            }
-        }
-        // A deleted directory must not look like an empty journal.
-        if entries.is_empty() && self.directory.metadata()?.nlink() == 0 {
-            return Err(DirectoryRemoved.into());
-        }
+        let mut entries = self.folder.list()?;
+        entries.retain(|entry| !is_removed(entry));
         Ok(entries)
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {
-        let file = self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
-        // The umask may have removed permissions. Without them, the next open would fail.
-        file.set_permissions(Permissions::from_mode(FILE_MODE))?;
-        Ok(DiskFile::new(file))
+        self.folder.create(name).map(DiskFile::new)
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
-        let flags = if access == Access::ReadWrite { OFlags::RDWR } else { OFlags::RDONLY };
-        self.open_file(name, flags).map(DiskFile::new)
+        self.folder.open_existing(name, access).map(DiskFile::new)
     }
 
     fn len(&self, file: &DiskFile) -> io::Result<u64> {
@@ -173,15 +107,15 @@ impl Disk for StdDisk {
     }
 
     fn look_up(&self, name: &str, file: &DiskFile) -> io::Result<Option<Named>> {
-        let Some(mut found) = self.identity(name, AtFlags::SYMLINK_NOFOLLOW)? else { return Ok(None) };
+        let Some(mut found) = self.folder.identity(name, Links::Keep)? else { return Ok(None) };
         let is_symbolic = found.is_symbolic_link;
         if is_symbolic {
-            let Some(target) = self.identity(name, AtFlags::empty())? else { return Ok(None) };
+            let Some(target) = self.folder.identity(name, Links::Follow)? else { return Ok(None) };
             found = target;
         }
         // An open file keeps its inode from being used again, so a match needs no second system call.
         let is_same = file.identity.get().is_some_and(|own| found.is_same_file(own)) || {
-            let own = Identity::of_open(file.get::<File>())?;
+            let own = platform::identity_of(file.get::<File>())?;
             file.identity.get_or_init(|| own);
             found.is_same_file(&own)
         };
@@ -189,18 +123,19 @@ impl Disk for StdDisk {
     }
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        file.get::<File>().read_at(buffer, offset)
+        platform::read_at(file.get::<File>(), buffer, offset)
     }
 
     fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
-        let written = file.get::<File>().write_at(data, offset)?;
+        let written = platform::write_at(file.get::<File>(), data, offset)?;
         if let Some(range) = file.backlog.add(offset, &data[..written]) {
-            start_storing(file.get::<File>(), range);
+            platform::start_storing(file.get::<File>(), range);
         }
         Ok(written)
     }
 
-    /// Uses `fdatasync`, which also covers the length. It only omits the timestamps.
+    /// Uses `fdatasync` on Linux, which also covers the length, `F_FULLFSYNC` on macOS, and `FlushFileBuffers`
+    /// on Windows.
     fn sync(&self, file: &DiskFile) -> io::Result<()> {
         file.backlog.clear();
         file.get::<File>().sync_data()
@@ -211,15 +146,25 @@ impl Disk for StdDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        renameat(&self.directory, from, &self.directory, to).map_err(|error| self.explain(error))
+        self.folder.rename(from, to)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        unlinkat(&self.directory, name, AtFlags::empty()).map_err(|error| self.explain(error))
+        self.folder.remove(name)
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        self.directory.sync_all()
+        self.folder.sync()
+    }
+
+    /// This is needed on every system, because the directory may come from Windows. One sweep is enough for all
+    /// journals of the directory.
+    fn sweep(&self) {
+        self.swept.call_once(|| {
+            for entry in self.folder.list().unwrap_or_default().into_iter().filter(is_removed) {
+                let _ = self.folder.delete(&entry.name);
+            }
+        });
     }
 }
 
@@ -230,8 +175,8 @@ fn create_missing(path: &Path) -> io::Result<usize> {
         return Ok(0);
     }
     let above = path.parent().map_or(Ok(0), create_missing)?;
-    match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
-        Ok(()) => fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))?,
+    match platform::create_directory(path) {
+        Ok(()) => {}
         // Another process has created the directory meanwhile.
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
@@ -248,72 +193,23 @@ fn create_missing(path: &Path) -> io::Result<usize> {
 /// write made synced appends a third slower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity {
-    device: u64,
-    inode: u64,
+    /// `None` if the system does not tell.
+    pub(crate) device: Option<u64>,
+    pub(crate) inode: u64,
     pub(crate) len: u64,
     pub(crate) links: u64,
     pub(crate) is_symbolic_link: bool,
 }
 
 impl Identity {
-    /// Looks up the file that a name refers to.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn of(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Self, Errno> {
-        use rustix::fs::{StatxFlags, makedev, statx};
-        let fields = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::SIZE | StatxFlags::NLINK;
-        match statx(&directory, name, flags, fields) {
-            // The kernel does not have `statx` yet, or a container forbids it.
-            Err(Errno::NOSYS) => Self::with_timestamps(directory, name, flags),
-            result => result.map(|stat| Self {
-                device: makedev(stat.stx_dev_major, stat.stx_dev_minor),
-                inode: stat.stx_ino,
-                len: stat.stx_size,
-                links: stat.stx_nlink.into(),
-                is_symbolic_link: is_symbolic_link(stat.stx_mode.into()),
-            }),
-        }
-    }
-
-    /// Looks up the file that a name refers to.
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn of(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Self, Errno> {
-        Self::with_timestamps(directory, name, flags)
-    }
-
-    /// Returns the identity of an open file.
-    #[cfg(target_os = "linux")]
-    pub(crate) fn of_open(file: impl AsFd) -> Result<Self, Errno> {
-        Self::of(file, "", AtFlags::EMPTY_PATH)
-    }
-
-    /// Returns the identity of an open file.
-    #[cfg(not(target_os = "linux"))]
-    pub(crate) fn of_open(file: impl AsFd) -> Result<Self, Errno> {
-        rustix::fs::fstat(file).map(Self::from)
-    }
-
-    fn with_timestamps(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Self, Errno> {
-        statat(directory, name, flags).map(Self::from)
-    }
-
-    pub(crate) fn is_same_file(&self, other: &Self) -> bool {
-        (self.device, self.inode) == (other.device, other.inode)
+    fn is_same_file(&self, other: &Self) -> bool {
+        self.inode == other.inode && self.device.zip(other.device).is_none_or(|(own, other)| own == other)
     }
 }
 
-impl From<Stat> for Identity {
-    #[allow(clippy::useless_conversion, clippy::unnecessary_cast, reason = "the types depend on the system")]
-    fn from(stat: Stat) -> Self {
-        Self {
-            device: stat.st_dev as u64,
-            inode: stat.st_ino.into(),
-            len: u64::try_from(stat.st_size).unwrap_or(0),
-            links: stat.st_nlink.into(),
-            is_symbolic_link: is_symbolic_link(stat.st_mode.into()),
-        }
-    }
-}
-
-fn is_symbolic_link(mode: rustix::fs::RawMode) -> bool {
-    FileType::from_raw_mode(mode) == FileType::Symlink
+/// What a look at a symbolic link finds: the link itself, or its target.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Links {
+    Keep,
+    Follow,
 }

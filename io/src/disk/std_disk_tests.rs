@@ -2,15 +2,15 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::{MetadataExt, symlink};
-use std::path::Path;
 
-use crate::disk::lock::DirectoryLock;
-use crate::disk::std_disk::StdDisk;
+use crate::disk::std_disk::{DirectoryLock, StdDisk};
+use crate::disk::test_disk::symlink;
 use crate::disk::{Access, Disk, Entry};
 
-fn mode(path: &Path) -> u32 {
-    fs::metadata(path).unwrap().mode() & 0o7777
+/// Windows has no modes.
+#[cfg(unix)]
+fn mode(path: &std::path::Path) -> u32 {
+    std::os::unix::fs::MetadataExt::mode(&fs::metadata(path).unwrap()) & 0o7777
 }
 
 #[test]
@@ -19,9 +19,11 @@ fn missing_directories_are_created_for_the_owner_only() {
     let path = root.path().join("a/b");
     let disk = StdDisk::create(&path).unwrap();
     disk.create("file").unwrap();
-    assert_eq!(mode(&root.path().join("a")), 0o700);
-    assert_eq!(mode(&path), 0o700);
-    assert_eq!(mode(&path.join("file")), 0o600);
+    #[cfg(unix)]
+    assert_eq!(
+        [root.path().join("a"), path.clone(), path.join("file")].map(|path| mode(&path)),
+        [0o700, 0o700, 0o600]
+    );
     assert_eq!(disk.create("file").unwrap_err().kind(), ErrorKind::AlreadyExists);
     assert!(StdDisk::create(&path).is_ok(), "an existing directory can be opened");
 }
@@ -126,12 +128,13 @@ fn a_deleted_directory_is_reported_as_the_cause() {
 }
 
 /// The umask applies to the whole process, and so to other tests. So a shell sets it and starts this test
-/// again.
+/// again. Windows has no umask.
+#[cfg(unix)]
 #[test]
 fn the_owner_has_access_under_any_umask() {
     const CHILD: &str = "STRANDLINE_UMASK_TEST";
     if let Ok(root) = std::env::var(CHILD) {
-        StdDisk::create(Path::new(&root).join("journal")).unwrap().create("file").unwrap();
+        StdDisk::create(std::path::Path::new(&root).join("journal")).unwrap().create("file").unwrap();
         return;
     }
     for umask in ["0777", "0000"] {
@@ -147,5 +150,116 @@ fn the_owner_has_access_under_any_umask() {
         assert!(status.success(), "umask {umask}");
         assert_eq!(mode(&root.path().join("journal")), 0o700, "umask {umask}");
         assert_eq!(mode(&root.path().join("journal/file")), 0o600, "umask {umask}");
+    }
+}
+
+fn names(disk: &StdDisk) -> Vec<String> {
+    let mut names: Vec<_> = disk.list().unwrap().into_iter().map(|entry| entry.name).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn the_name_of_a_removed_open_file_is_free_at_once() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = StdDisk::open(root.path()).unwrap();
+    let old = disk.create("file").unwrap();
+    disk.write_at(&old, 0, b"old").unwrap();
+    disk.remove("file").unwrap();
+    assert_eq!(names(&disk), [""; 0]);
+    assert_eq!(disk.open("file", Access::Read).unwrap_err().kind(), ErrorKind::NotFound);
+    drop(disk.create("file").unwrap());
+    assert_eq!(disk.look_up("file", &old).unwrap(), None);
+    let mut bytes = [0; 3];
+    assert_eq!((disk.read_at(&old, 0, &mut bytes).unwrap(), &bytes), (3, b"old"));
+    drop(old);
+    assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn a_directory_in_place_of_a_file_is_not_removed() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = StdDisk::open(root.path()).unwrap();
+    fs::create_dir(root.path().join("file")).unwrap();
+    assert!(disk.remove("file").is_err());
+    assert_eq!(disk.create("file").unwrap_err().kind(), ErrorKind::AlreadyExists);
+    assert_eq!(disk.open("file", Access::ReadWrite).unwrap_err().kind(), ErrorKind::IsADirectory);
+    assert_eq!(names(&disk), ["file"]);
+}
+
+#[test]
+fn a_writer_deletes_what_an_interrupted_removal_has_left_and_nothing_else() {
+    let root = tempfile::tempdir().unwrap();
+    let left = root.path().join(".strandline-removed-00000000000000af");
+    let others = [
+        ".strandline-removed-",
+        ".strandline-removed-+0000000000000af",
+        ".strandline-removed-00000000000000af.txt",
+        ".strandline-removed-af",
+    ];
+    fs::write(&left, "removed").unwrap();
+    others.iter().for_each(|name| fs::write(root.path().join(name), "theirs").unwrap());
+    assert_eq!(names(&StdDisk::open(root.path()).unwrap()), others);
+    assert!(left.exists(), "a reader changes nothing");
+    drop(crate::EventJournal::open(root.path()).unwrap());
+    assert!(!left.exists());
+    assert!(others.iter().all(|name| root.path().join(name).exists()));
+}
+
+#[test]
+fn the_names_of_devices_of_windows_are_ordinary_names() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = StdDisk::open(root.path()).unwrap();
+    for name in ["aux.manifest", "con.manifest", "nul.manifest"] {
+        disk.write_at(&disk.create(name).unwrap(), 0, b"kept").unwrap();
+        assert_eq!(disk.len(&disk.open(name, Access::Read).unwrap()).unwrap(), 4);
+        assert_eq!(names(&disk), [name]);
+        disk.remove(name).unwrap();
+    }
+}
+
+/// Only Windows lets one handle forbid the calls of others.
+#[cfg(windows)]
+mod windows {
+    use std::os::windows::fs::OpenOptionsExt as _;
+
+    use strandline_core::{IoCause, IoOperation};
+
+    use super::*;
+
+    #[test]
+    fn an_open_directory_cannot_be_moved() {
+        let root = tempfile::tempdir().unwrap();
+        let (path, moved) = (root.path().join("journal"), root.path().join("moved"));
+        let disk = StdDisk::create(&path).unwrap();
+        assert!(fs::rename(&path, &moved).is_err() && fs::remove_dir(&path).is_err());
+        drop(disk);
+        fs::rename(&path, &moved).unwrap();
+    }
+
+    #[test]
+    fn a_file_that_another_program_keeps_is_reported_and_stays() {
+        let root = tempfile::tempdir().unwrap();
+        let disk = StdDisk::open(root.path()).unwrap();
+        drop(disk.create("file").unwrap());
+        let kept = fs::File::options().read(true).share_mode(0).open(root.path().join("file")).unwrap();
+        let failure = crate::io_failure(IoOperation::Remove, &disk.remove("file").unwrap_err());
+        assert_eq!((failure.cause, names(&disk)), (IoCause::InUse, vec!["file".to_string()]));
+        drop(kept);
+        disk.remove("file").unwrap();
+    }
+
+    #[test]
+    fn nobody_can_delete_the_lock_and_a_stopped_check_keeps_no_writer_out() {
+        let root = tempfile::tempdir().unwrap();
+        let (disk, path) = (StdDisk::open(root.path()).unwrap(), root.path().join(".lock"));
+        let lock = disk.try_lock().unwrap();
+        assert!(disk.is_locked().unwrap() && fs::remove_file(&path).is_err());
+        drop(lock);
+        assert!(!disk.is_locked().unwrap());
+        let check = fs::File::open(&path).unwrap();
+        check.try_lock_shared().unwrap();
+        let _lock = disk.try_lock().unwrap();
+        assert_eq!(disk.try_lock().unwrap_err().kind(), ErrorKind::WouldBlock);
     }
 }

@@ -34,7 +34,7 @@ pub(crate) fn finish_switch(disk: &dyn Disk) -> Result<bool, ListingError> {
 pub(crate) fn finish_unused(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {
     sync_directory(disk)?;
     change_names(disk, switch)?;
-    replace_whole(disk, names::SWITCH, &Switch::unused().encode()).map(drop)
+    replace_whole(disk, names::SWITCH, &Switch::unused().encode())
 }
 
 fn change_names(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {

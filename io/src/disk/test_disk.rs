@@ -6,8 +6,14 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use tempfile::TempDir;
 
+#[cfg(unix)]
+pub(crate) use std::os::unix::fs::symlink;
+#[cfg(windows)]
+pub(crate) use std::os::windows::fs::symlink_file as symlink;
+
 use crate::StdDisk;
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
+pub(crate) use crate::platform::codes::{BROKEN_DISK as EIO, NO_SPACE as ENOSPC, TOO_MANY_FILES as EMFILE};
 
 /// A fault for operations whose log line starts with a given text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,11 +24,6 @@ pub(crate) enum Fault {
     Short(usize),
     Panic,
 }
-
-/// The error numbers of a full disk, of too many open files, and of a broken disk.
-pub(crate) const ENOSPC: i32 = 28;
-pub(crate) const EMFILE: i32 = 24;
-pub(crate) const EIO: i32 = 5;
 
 /// A function to call before an operation.
 type Hook = Box<dyn FnOnce() + Send>;
@@ -240,5 +241,9 @@ impl Disk for TestDisk {
     fn sync_directory(&self) -> io::Result<()> {
         self.call("sync_directory".to_string())?;
         self.shared.inner.sync_directory()
+    }
+
+    fn sweep(&self) {
+        self.shared.inner.sweep();
     }
 }

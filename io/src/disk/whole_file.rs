@@ -50,19 +50,31 @@ pub(crate) fn write_synced(
     disk.sync(file).map_err(failed(IoOperation::Sync))
 }
 
-/// Gives a file new contents in one durable step, and returns the open file.
-pub(crate) fn replace_whole(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<DiskFile, IoFailure> {
+/// Gives a file new contents in one durable step.
+pub(crate) fn replace_whole(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), IoFailure> {
+    replace_open(disk, name, bytes, &mut None)
+}
+
+/// Works like [`replace_whole`], and puts the new file into `open`. Windows does not replace an open file, so
+/// the old one is closed, but only when the new one is written.
+pub(crate) fn replace_open(
+    disk: &dyn Disk,
+    name: &str,
+    bytes: &[u8],
+    open: &mut Option<DiskFile>,
+) -> Result<(), IoFailure> {
     let temporary = format!("{name}.new-0");
     let file = create_anew(disk, &temporary)?;
-    let written = write_synced(disk, &file, 0, bytes);
-    if let Err(failure) =
-        written.and_then(|()| disk.rename(&temporary, name).map_err(failed(IoOperation::Rename)))
-    {
+    let placed = write_synced(disk, &file, 0, bytes).and_then(|()| {
+        *open = None;
+        disk.rename(&temporary, name).map_err(failed(IoOperation::Rename))
+    });
+    if let Err(failure) = placed {
         // A remaining file only costs space until the next attempt.
         let _ = disk.remove(&temporary);
         return Err(failure);
     }
-    sync_directory(disk).map(|()| file)
+    sync_directory(disk).map(|()| *open = Some(file))
 }
 
 pub(crate) fn sync_directory(disk: &dyn Disk) -> Result<(), IoFailure> {

@@ -120,7 +120,7 @@ fn writes_to_a_copy_of_symbolic_links_do_not_change_the_journal() {
     let (path, copy) = (root.path().join("journal"), root.path().join("copy"));
     let journal = open(&path).unwrap();
     append(&journal, 20);
-    link_files(&path, &copy, std::os::unix::fs::symlink);
+    link_files(&path, &copy, crate::disk::test_disk::symlink);
     let other = open(&copy).unwrap();
     append(&other, 5);
     append(&journal, 1);

@@ -275,7 +275,7 @@ fn a_dangling_link_in_place_of_a_segment_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("live");
     open(&path).append(b"one").unwrap();
-    std::os::unix::fs::symlink("unmounted", path.join("a-00000000000000000001.seg")).unwrap();
+    crate::disk::test_disk::symlink("unmounted", path.join("a-00000000000000000001.seg")).unwrap();
     for _ in 0..2 {
         let verdict = look::<RecordFraming>(&path).report.verdict;
         assert!(matches!(verdict, Verdict::Refused(Refusal::Unreadable { .. })), "{verdict:?}");

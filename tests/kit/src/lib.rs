@@ -1,6 +1,7 @@
 //! The only way for a test to end without running: [`skip`]. In CI, that is a failure. Elsewhere, it prints
 //! a line that starts with `SKIPPED`. `skip.sh` does the same for scripts.
 
+#[cfg(unix)]
 mod permissions;
 mod tool;
 
@@ -8,6 +9,7 @@ use std::io::{self, Write as _};
 use std::process::Command;
 use std::{env, thread};
 
+#[cfg(unix)]
 pub use permissions::with_file_permissions;
 pub use tool::Tool;
 

@@ -1,5 +1,6 @@
 //! The lock of a writer. It covers the directory, which cannot be deleted without its journals. It also
-//! covers a file, because a network file system shares only the locks of files between machines.
+//! covers a file, because a network file system shares only the locks of files between machines. The
+//! file holds the inode number of its directory.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -10,18 +11,16 @@ use rustix::fs::OFlags;
 
 use crate::disk::Disk as _;
 use crate::disk::std_disk::StdDisk;
+use crate::platform::LOCK_FILE;
 
-/// The name of the locked file. It holds the inode number of its directory.
-const LOCK_FILE: &str = ".lock";
 /// The number of attempts to take the lock while another writer seems to hold it.
 const LOCK_TRIES: u32 = 10;
 /// The number of attempts while other processes only check the lock.
 const ASKED_TRIES: u32 = 500;
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
 
-/// The exclusive lock on a directory. Dropping it releases the lock.
 #[derive(Debug)]
-pub struct DirectoryLock {
+pub(crate) struct Lock {
     directory: File,
     /// `None` if the file cannot be created or locked, for example on a full disk.
     file: Option<File>,
@@ -29,7 +28,7 @@ pub struct DirectoryLock {
     process: u32,
 }
 
-impl Drop for DirectoryLock {
+impl Drop for Lock {
     fn drop(&mut self) {
         // Closing a handle would not release the lock while a child process has a copy. If unlocking fails,
         // the lock ends with the last copy.
@@ -39,22 +38,13 @@ impl Drop for DirectoryLock {
     }
 }
 
-impl StdDisk {
-    /// Takes the exclusive lock on the directory. The lock ends when it is dropped, or with the process.
-    ///
-    /// # Errors
-    /// Returns `WouldBlock` if another handle holds the lock, in this process or another one.
-    pub fn try_lock(&self) -> io::Result<DirectoryLock> {
-        self.lock_with(File::try_lock)
+impl Lock {
+    pub(crate) fn try_take(disk: &StdDisk) -> io::Result<Self> {
+        Self::take_with(disk, File::try_lock)
     }
 
-    /// Whether a writer on this machine holds the lock. Several processes can check this at the same time. A
-    /// check can briefly delay [`Directory::open`](crate::Directory::open), but never makes it fail.
-    ///
-    /// # Errors
-    /// Returns the system's error if the lock cannot be checked.
-    pub fn is_locked(&self) -> io::Result<bool> {
-        let directory = self.new_handle()?;
+    pub(crate) fn is_taken(disk: &StdDisk) -> io::Result<bool> {
+        let directory = new_handle(disk)?;
         match directory.try_lock_shared() {
             Ok(()) => directory.unlock().map(|()| false),
             Err(TryLockError::WouldBlock) => Ok(true),
@@ -64,12 +54,12 @@ impl StdDisk {
 
     /// Takes the lock, and retries for a short time. A new child process has copies of all its parent's
     /// handles until it executes its program. So a lock can still seem to be held after its release.
-    pub(crate) fn lock(&self) -> io::Result<DirectoryLock> {
+    pub(crate) fn take(disk: &StdDisk) -> io::Result<Self> {
         let (mut tries, mut asked) = (LOCK_TRIES, ASKED_TRIES);
         while asked > 0 {
-            match self.try_lock() {
+            match Self::try_take(disk) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    let left = if self.is_locked()? { &mut tries } else { &mut asked };
+                    let left = if Self::is_taken(disk)? { &mut tries } else { &mut asked };
                     *left = left.checked_sub(1).ok_or(error)?;
                     std::thread::sleep(LOCK_PAUSE);
                 }
@@ -78,19 +68,19 @@ impl StdDisk {
         }
         // A reader may have been stopped during its check. A shared lock excludes the writers that lock only
         // the directory, and the file excludes all others.
-        Some(self.lock_with(File::try_lock_shared)?)
+        Some(Self::take_with(disk, File::try_lock_shared)?)
             .filter(|lock| lock.file.is_some())
             .ok_or(ErrorKind::WouldBlock.into())
     }
 
-    fn lock_with(&self, lock_directory: fn(&File) -> Result<(), TryLockError>) -> io::Result<DirectoryLock> {
-        let directory = self.new_handle()?;
+    fn take_with(disk: &StdDisk, lock_directory: fn(&File) -> Result<(), TryLockError>) -> io::Result<Self> {
+        let directory = new_handle(disk)?;
         lock_directory(&directory)?;
-        let mut lock = DirectoryLock { directory, file: None, process: std::process::id() };
+        let mut lock = Self { directory, file: None, process: std::process::id() };
         // It usually exists already. After any other failure, there is no file that another writer has
         // locked.
-        let _ = self.create(LOCK_FILE);
-        let file = match self.open_file(LOCK_FILE, OFlags::RDWR) {
+        let _ = disk.create(LOCK_FILE);
+        let file = match disk.folder.open_file(LOCK_FILE, OFlags::RDWR) {
             Ok(file) => file,
             Err(error)
                 if matches!(
@@ -110,8 +100,8 @@ impl StdDisk {
         let is_own = file.get::<File>().read_exact_at(&mut stored, 0).is_ok() && stored == own;
         // A copy that was made with hard links must not share the lock of its original. The original keeps the
         // file, because a writer on another machine may have locked it.
-        let file = match !is_own && self.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
-            true => self.remove(LOCK_FILE).and_then(|()| self.create(LOCK_FILE))?,
+        let file = match !is_own && disk.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
+            true => disk.remove(LOCK_FILE).and_then(|()| disk.create(LOCK_FILE))?,
             false => file,
         };
         let file = file.get::<File>().try_clone()?;
@@ -130,9 +120,9 @@ impl StdDisk {
         }
         Ok(lock)
     }
+}
 
-    /// Opens the directory again. A lock belongs to a handle and all its copies.
-    fn new_handle(&self) -> io::Result<File> {
-        self.open_file(".", OFlags::RDONLY | OFlags::DIRECTORY)
-    }
+/// Opens the directory again. A lock belongs to a handle and all its copies.
+fn new_handle(disk: &StdDisk) -> io::Result<File> {
+    disk.folder.open_file(".", OFlags::RDONLY | OFlags::DIRECTORY)
 }

@@ -1,0 +1,20 @@
+//! Everything that differs between operating systems. Each system's module has the same items.
+
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+#[cfg(unix)]
+use unix as system;
+#[cfg(windows)]
+use windows as system;
+
+pub use system::codes;
+pub(crate) use system::{
+    Folder, IN_USE, Lock, OUT_OF_FILES, create_directory, identity_of, quoted, read_at, start_storing,
+    write_at,
+};
+
+/// The name of the file that a writer locks.
+const LOCK_FILE: &str = ".lock";

@@ -1,0 +1,203 @@
+//! An open directory. All files are reached through its handle, never through its path.
+
+use std::ffi::CStr;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, renameat, statat, unlinkat};
+use rustix::io::{Errno, retry_on_intr};
+
+use crate::disk::failure::DirectoryRemoved;
+use crate::disk::std_disk::{Identity, Links};
+use crate::disk::{Access, Entry};
+
+/// Records can be private, so only the owner can read the files, whatever the umask is.
+const FILE_MODE: u32 = 0o600;
+const DIRECTORY_MODE: u32 = 0o700;
+
+#[derive(Debug)]
+pub(crate) struct Folder {
+    directory: File,
+}
+
+impl Folder {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        // With `DIRECTORY`, opening a FIFO fails instead of blocking.
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let directory = retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty()))?;
+        Ok(Self { directory: directory.into() })
+    }
+
+    /// Syncs the directories above this one, so that the path to this directory is durable.
+    ///
+    /// This includes directories that existed before, because an earlier run may have created them and been
+    /// killed before it synced them. Such a run created directories on one file system only, and made them
+    /// readable. So the function stops at a mount point, and at a directory that the user cannot read.
+    ///
+    /// The nearest `created` parents contain directories that this run has created. They must be synced, so
+    /// it is an error if the user cannot read them.
+    pub(crate) fn sync_parents(&self, path: &Path, created: usize) -> io::Result<()> {
+        let device = self.directory.metadata()?.dev();
+        for (index, parent) in path.ancestors().skip(1).enumerate() {
+            let parent = match File::open(parent) {
+                Err(error) if index >= created && error.kind() == ErrorKind::PermissionDenied => break,
+                parent => parent?,
+            };
+            if parent.metadata()?.dev() != device {
+                break;
+            }
+            parent.sync_all()?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
+        let mode = Mode::RUSR | Mode::WUSR;
+        let file = retry_on_intr(|| openat(&self.directory, name, flags | OFlags::CLOEXEC, mode));
+        file.map(File::from).map_err(|error| self.explain(error))
+    }
+
+    /// Looks up an entry. Returns `None` if it was removed meanwhile, or if its name is not UTF-8.
+    fn entry(&self, name: &CStr) -> io::Result<Option<Entry>> {
+        let Ok(text) = name.to_str() else { return Ok(None) };
+        let found = match statat(&self.directory, name, AtFlags::empty()) {
+            Ok(found) => found,
+            Err(error) => match statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+                Err(Errno::NOENT) => return Ok(None),
+                Ok(found) if error == Errno::NOENT || is_symbolic_link(found.st_mode) => found,
+                _ => return Err(error.into()),
+            },
+        };
+        let len = u64::try_from(found.st_size).unwrap_or(0);
+        let (len, is_file) = match FileType::from_raw_mode(found.st_mode) {
+            FileType::RegularFile => (len, true),
+            // A link whose target cannot be read is listed as a file. If the link has the name of a segment,
+            // opening the segment then reports an error. Without this entry, the journal would just look
+            // shorter. The length must not be 0, because an empty segment might be accepted without opening
+            // it.
+            FileType::Symlink => (len.max(1), true),
+            _ => (0, false),
+        };
+        Ok(Some(Entry { name: text.to_owned(), len, is_file }))
+    }
+
+    /// Returns the file that a name leads to, or `None` if there is none.
+    pub(crate) fn identity(&self, name: &str, links: Links) -> io::Result<Option<Identity>> {
+        let flags = if links == Links::Keep { AtFlags::SYMLINK_NOFOLLOW } else { AtFlags::empty() };
+        match identity_at(&self.directory, name, flags) {
+            Ok(found) => Ok(Some(found)),
+            Err(Errno::NOENT) if self.directory.metadata()?.nlink() > 0 => Ok(None),
+            Err(error) => Err(self.explain(error)),
+        }
+    }
+
+    /// Distinguishes a missing file from a deleted directory.
+    fn explain(&self, error: Errno) -> io::Error {
+        let removed =
+            error == Errno::NOENT && self.directory.metadata().is_ok_and(|found| found.nlink() == 0);
+        if removed { DirectoryRemoved.into() } else { error.into() }
+    }
+
+    pub(crate) fn list(&self) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for entry in Dir::read_from(&self.directory)? {
+            let entry = entry?;
+            let name = entry.file_name();
+            if ![c".", c".."].contains(&name) {
+                entries.extend(self.entry(name)?);
+            }
+        }
+        // A deleted directory must not look like an empty journal.
+        if entries.is_empty() && self.directory.metadata()?.nlink() == 0 {
+            return Err(DirectoryRemoved.into());
+        }
+        Ok(entries)
+    }
+
+    pub(crate) fn create(&self, name: &str) -> io::Result<File> {
+        let file = self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+        // The umask may have removed permissions. Without them, the next open would fail.
+        file.set_permissions(Permissions::from_mode(FILE_MODE))?;
+        Ok(file)
+    }
+
+    pub(crate) fn open_existing(&self, name: &str, access: Access) -> io::Result<File> {
+        let flags = if access == Access::ReadWrite { OFlags::RDWR } else { OFlags::RDONLY };
+        self.open_file(name, flags)
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        renameat(&self.directory, from, &self.directory, to).map_err(|error| self.explain(error))
+    }
+
+    /// An open file loses its name at once, so nothing has to be renamed first.
+    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+        self.delete(name)
+    }
+
+    pub(crate) fn delete(&self, name: &str) -> io::Result<()> {
+        unlinkat(&self.directory, name, AtFlags::empty()).map_err(|error| self.explain(error))
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.directory.sync_all()
+    }
+}
+
+pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().mode(DIRECTORY_MODE).create(path)?;
+    fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
+}
+
+/// Looks up the file that a name refers to, without its timestamps.
+#[cfg(target_os = "linux")]
+fn identity_at(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Identity, Errno> {
+    use rustix::fs::{StatxFlags, makedev, statx};
+    let fields = StatxFlags::TYPE | StatxFlags::INO | StatxFlags::SIZE | StatxFlags::NLINK;
+    match statx(&directory, name, flags, fields) {
+        // The kernel does not have `statx` yet, or a container forbids it.
+        Err(Errno::NOSYS) => statat(directory, name, flags).map(Identity::from),
+        result => result.map(|stat| Identity {
+            device: Some(makedev(stat.stx_dev_major, stat.stx_dev_minor)),
+            inode: stat.stx_ino,
+            len: stat.stx_size,
+            links: stat.stx_nlink.into(),
+            is_symbolic_link: is_symbolic_link(stat.stx_mode.into()),
+        }),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn identity_at(directory: impl AsFd, name: &str, flags: AtFlags) -> Result<Identity, Errno> {
+    statat(directory, name, flags).map(Identity::from)
+}
+
+#[cfg(target_os = "linux")]
+pub(crate) fn identity_of(file: &File) -> io::Result<Identity> {
+    Ok(identity_at(file, "", AtFlags::EMPTY_PATH)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn identity_of(file: &File) -> io::Result<Identity> {
+    Ok(rustix::fs::fstat(file)?.into())
+}
+
+impl From<Stat> for Identity {
+    #[allow(clippy::useless_conversion, clippy::unnecessary_cast, reason = "the types depend on the system")]
+    fn from(stat: Stat) -> Self {
+        Self {
+            device: Some(stat.st_dev as u64),
+            inode: stat.st_ino.into(),
+            len: u64::try_from(stat.st_size).unwrap_or(0),
+            links: stat.st_nlink.into(),
+            is_symbolic_link: is_symbolic_link(stat.st_mode.into()),
+        }
+    }
+}
+
+fn is_symbolic_link(mode: rustix::fs::RawMode) -> bool {
+    FileType::from_raw_mode(mode) == FileType::Symlink
+}

@@ -1,0 +1,184 @@
+//! An open directory. Files are reached by their paths, so the directory is kept from moving.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::windows::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use winapi_util::file::information;
+use windows_sys::Win32::Storage::FileSystem::{
+    FILE_ATTRIBUTE_REPARSE_POINT, FILE_FLAG_BACKUP_SEMANTICS, FILE_FLAG_OPEN_REPARSE_POINT, FILE_SHARE_READ,
+    FILE_SHARE_WRITE,
+};
+
+use crate::disk::sharing::{SharedNames, patiently, remove_aside};
+use crate::disk::std_disk::{Identity, Links};
+use crate::disk::whole_file::if_found;
+use crate::disk::{Access, Entry};
+
+#[derive(Debug)]
+pub(crate) struct Folder {
+    /// The path without links, which could be changed. Its form also allows long paths, and names such as
+    /// `aux.manifest`.
+    path: PathBuf,
+    /// While this handle is open, nobody can move or delete the directory.
+    _pin: File,
+    /// The new names since the last sync.
+    renamed: Mutex<BTreeSet<String>>,
+}
+
+impl Folder {
+    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+        // Some drivers cannot resolve a path. If the directory is missing, the next call reports it.
+        let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
+        let pin = open_directory(&path, Access::Read)?;
+        if !pin.metadata()?.is_dir() {
+            return Err(ErrorKind::NotADirectory.into());
+        }
+        Ok(Self { path, _pin: pin, renamed: Mutex::default() })
+    }
+
+    /// On NTFS, flushing a directory also makes the path to it durable.
+    pub(crate) fn sync_parents(&self, _path: &Path, _created: usize) -> io::Result<()> {
+        self.sync()
+    }
+
+    pub(super) fn path_of(&self, name: &str) -> PathBuf {
+        self.path.join(name)
+    }
+
+    pub(crate) fn list(&self) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            let Ok(name) = entry.file_name().into_string() else { continue };
+            // The length in the entry can be stale, so this asks the file.
+            let (len, is_file) = match fs::metadata(entry.path()) {
+                Ok(found) if found.is_file() => (found.len(), true),
+                Ok(_) => (0, false),
+                Err(error) if error.kind() == ErrorKind::NotFound && !entry.file_type()?.is_symlink() => {
+                    continue;
+                }
+                // Such as a link without a target. If it has the name of a segment, opening it reports the
+                // error. Without the entry, or with a length of 0, the journal would just look shorter.
+                Err(_) => (entry.metadata()?.len().max(1), !entry.file_type()?.is_dir()),
+            };
+            entries.push(Entry { name, len, is_file });
+        }
+        Ok(entries)
+    }
+
+    pub(crate) fn create(&self, name: &str) -> io::Result<File> {
+        let created = self.open_with(name, File::options().read(true).write(true).create_new(true));
+        created.map_err(|error| match error.kind() {
+            ErrorKind::IsADirectory => ErrorKind::AlreadyExists.into(),
+            _ => error,
+        })
+    }
+
+    pub(crate) fn open_existing(&self, name: &str, access: Access) -> io::Result<File> {
+        self.open_with(name, File::options().read(true).write(access == Access::ReadWrite))
+    }
+
+    fn open_with(&self, name: &str, options: &OpenOptions) -> io::Result<File> {
+        patiently(self, || options.open(self.path_of(name)).map_err(|error| self.explain(name, error)))
+    }
+
+    /// Windows reports a directory in place of a file as a lack of permission.
+    fn explain(&self, name: &str, error: io::Error) -> io::Error {
+        let is_directory = error.kind() == ErrorKind::PermissionDenied && self.path_of(name).is_dir();
+        if is_directory { ErrorKind::IsADirectory.into() } else { error }
+    }
+
+    /// Returns the file that a name leads to, or `None` if there is none.
+    pub(crate) fn identity(&self, name: &str, links: Links) -> io::Result<Option<Identity>> {
+        let path = self.path_of(name);
+        let flags = if links == Links::Keep { FILE_FLAG_OPEN_REPARSE_POINT } else { 0 };
+        // A handle without any access gets in nobody's way.
+        let opened =
+            File::options().access_mode(0).custom_flags(flags | FILE_FLAG_BACKUP_SEMANTICS).open(&path);
+        let Some(file) = if_found(opened)? else { return Ok(None) };
+        let found = identity_of(&file)?;
+        // Deduplication and cloud folders use reparse points too.
+        Ok(Some(Identity { is_symbolic_link: found.is_symbolic_link && path.is_symlink(), ..found }))
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        patiently(self, || self.rename_once(from, to))?;
+        self.renamed().insert(to.into());
+        Ok(())
+    }
+
+    pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
+        // A rename would accept a directory.
+        if fs::symlink_metadata(self.path_of(name)).is_ok_and(|found| found.is_dir()) {
+            return Err(ErrorKind::IsADirectory.into());
+        }
+        remove_aside(self, name)
+    }
+
+    pub(crate) fn delete(&self, name: &str) -> io::Result<()> {
+        self.delete_once(name)
+    }
+
+    /// NTFS also keeps a file's name in the file's own record. So this flushes the renamed files too, as far
+    /// as they can be opened, although the flush of the directory is documented to be enough.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        let renamed = std::mem::take(&mut *self.renamed());
+        for name in renamed {
+            if let Ok(file) = File::options().write(true).open(self.path_of(&name)) {
+                file.sync_all()?;
+            }
+        }
+        patiently(self, || open_directory(&self.path, Access::ReadWrite))?.sync_all()
+    }
+
+    fn renamed(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.renamed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SharedNames for Folder {
+    fn rename_once(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::rename(self.path_of(from), self.path_of(to)).map_err(|error| self.explain(to, error))
+    }
+
+    fn delete_once(&self, name: &str) -> io::Result<()> {
+        fs::remove_file(self.path_of(name))
+    }
+
+    /// An open or deleted file in the way is reported as a lack of permission.
+    fn is_blocked(&self, error: &io::Error) -> bool {
+        super::is_in_use(error) || error.kind() == ErrorKind::PermissionDenied
+    }
+
+    fn pause(&self, duration: Duration) {
+        std::thread::sleep(duration);
+    }
+
+    fn new_number(&self) -> u64 {
+        crate::random_seed()
+    }
+}
+
+/// Only a handle with write access can flush.
+fn open_directory(path: &Path, access: Access) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).write(access == Access::ReadWrite).share_mode(FILE_SHARE_READ | FILE_SHARE_WRITE);
+    options.custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)
+}
+
+pub(crate) fn identity_of(file: &File) -> io::Result<Identity> {
+    let found = information(file)?;
+    Ok(Identity {
+        // Wine reports 0 for a file that was renamed while it was open.
+        device: Some(found.volume_serial_number()).filter(|volume| *volume != 0),
+        inode: found.file_index(),
+        len: found.file_size(),
+        links: found.number_of_links(),
+        is_symbolic_link: found.file_attributes() & u64::from(FILE_ATTRIBUTE_REPARSE_POINT) != 0,
+    })
+}

@@ -1,0 +1,86 @@
+//! The lock of a writer. Windows cannot lock a directory, so the writer opens a file and shares it only for
+//! reading. Nobody else can then write, rename or delete that file.
+//!
+//! A check must not keep a writer out, so it cannot use the same means. It looks at a lock on the file's
+//! bytes instead, which the writer takes in addition.
+
+use std::fs::{File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::windows::fs::OpenOptionsExt as _;
+use std::time::Duration;
+
+use windows_sys::Win32::Storage::FileSystem::FILE_SHARE_READ;
+
+use super::{identity_of, is_in_use};
+use crate::disk::Disk as _;
+use crate::disk::sharing::patiently;
+use crate::disk::std_disk::StdDisk;
+use crate::disk::whole_file::if_found;
+use crate::platform::LOCK_FILE;
+
+/// The number of attempts to take the lock while another writer seems to hold it.
+const LOCK_TRIES: u32 = 10;
+/// The number of attempts while other processes only check the lock.
+const ASKED_TRIES: u32 = 500;
+const LOCK_PAUSE: Duration = Duration::from_millis(2);
+
+#[derive(Debug)]
+pub(crate) struct Lock {
+    _file: File,
+}
+
+impl Lock {
+    pub(crate) fn try_take(disk: &StdDisk) -> io::Result<Self> {
+        let mut file = open_alone(disk)?;
+        // A copy that was made with hard links must not share the lock of its original. If another writer
+        // takes the file meanwhile, it cannot be removed.
+        if identity_of(&file)?.links > 1 {
+            drop(file);
+            if_found(disk.remove(LOCK_FILE)).map_err(as_locked)?;
+            file = open_alone(disk)?;
+        }
+        // If a reader was stopped during its check, later checks miss this writer. Other writers do not.
+        for _ in 0..ASKED_TRIES {
+            match file.try_lock() {
+                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
+                _ => break,
+            }
+        }
+        Ok(Self { _file: file })
+    }
+
+    /// Retries, also because a virus scanner can look like a writer. That has no lock on the bytes.
+    pub(crate) fn take(disk: &StdDisk) -> io::Result<Self> {
+        let (mut tries, mut asked) = (LOCK_TRIES, ASKED_TRIES);
+        loop {
+            match Self::try_take(disk) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    let left = if Self::is_taken(disk)? { &mut tries } else { &mut asked };
+                    *left = left.checked_sub(1).ok_or(error)?;
+                    std::thread::sleep(LOCK_PAUSE);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    pub(crate) fn is_taken(disk: &StdDisk) -> io::Result<bool> {
+        let opened = patiently(&disk.folder, || File::open(disk.folder.path_of(LOCK_FILE)));
+        let Some(file) = if_found(opened)? else { return Ok(false) };
+        match file.try_lock_shared() {
+            Ok(()) => Ok(false),
+            Err(TryLockError::WouldBlock) => Ok(true),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+}
+
+fn open_alone(disk: &StdDisk) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).write(true).create(true).truncate(false).share_mode(FILE_SHARE_READ);
+    options.open(disk.folder.path_of(LOCK_FILE)).map_err(as_locked)
+}
+
+fn as_locked(error: io::Error) -> io::Error {
+    if is_in_use(&error) { ErrorKind::WouldBlock.into() } else { error }
+}
