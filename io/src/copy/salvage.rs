@@ -255,6 +255,8 @@ impl<'a, F: Copied> Writer<'a, F> {
         assert_eq!(journal.core.view().durable_end(), summary.range.end, "each record keeps its number");
         journal.performer.note(|_| {}).map_err(to.failed())?;
         let written = journal.performer.stored_manifest().unwrap_or_default();
+        // Windows does not replace an open file.
+        journal.performer.release_manifest();
         let manifest = self.accounts.manifest::<F>(&written).encode_file();
         replace_whole(&to.staging(), &Manifest::file_name(self.name), &manifest).map_err(to.failed())?;
 

@@ -32,8 +32,13 @@ pub(crate) fn split_segments(
     for split in splits {
         let mut switch = Switch::default();
         let staged = stage(journal, split, seed, &staging).and_then(|()| staging.add_to(&mut switch));
-        // The first new segment has the name of the old one, and so replaces it.
+        // The first new segment has the name of the old one, and so replaces it. Windows does not replace an
+        // open file.
+        journal.performer.close_files();
         staged.and_then(|()| staging.commit(&switch)).inspect_err(|_| _ = staging.clear())?;
+    }
+    if !splits.is_empty() {
+        journal.performer.release_manifest();
     }
     Ok(())
 }

@@ -105,12 +105,11 @@ fn a_failed_directory_sync_leaves_the_renamed_segment() {
 
 #[test]
 fn short_and_interrupted_writes_are_continued_and_a_write_of_zero_bytes_fails() {
-    const EINTR: i32 = 4;
     let (disk, performer) = performer();
     performer.perform(&create(4)).unwrap();
     disk.take_log();
     disk.inject("write", Fault::Short(3), 2);
-    disk.inject("write", Fault::Error(EINTR), 1);
+    disk.inject("write", Fault::Interrupted, 1);
     let data = Bytes::from_static(b"0123456789");
     let write = Effect::Write { segment: SEGMENT, offset: 4, data };
     performer.perform(&write).unwrap();

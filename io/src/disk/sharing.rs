@@ -36,10 +36,14 @@ pub trait SharedNames {
     fn is_blocked(&self, error: &io::Error) -> bool;
 
     /// Waits for other programs.
-    fn pause(&self, duration: Duration);
+    fn pause(&self, duration: Duration) {
+        std::thread::sleep(duration);
+    }
 
     /// Returns a number that no earlier call has returned, as far as possible.
-    fn new_number(&self) -> u64;
+    fn new_number(&self) -> u64 {
+        crate::random_seed()
+    }
 }
 
 /// Repeats a call that has no effect when it fails, while other handles block it. Never use this for a sync.
@@ -77,4 +81,11 @@ pub fn remove_aside(names: &impl SharedNames, name: &str) -> io::Result<()> {
 #[must_use]
 pub fn is_removed(entry: &Entry) -> bool {
     entry.is_file && is_removed_name(&entry.name)
+}
+
+/// Deletes the files that removals have left, given all entries of the directory. A failure only costs space.
+pub fn sweep(names: &impl SharedNames, entries: Vec<Entry>) {
+    for entry in entries.into_iter().filter(is_removed) {
+        let _ = patiently(names, || names.delete_once(&entry.name));
+    }
 }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use crate::disk::sharing::is_removed;
+use crate::disk::sharing::{is_removed, sweep};
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
 use crate::platform::{self, Folder, Lock};
 
@@ -160,11 +160,7 @@ impl Disk for StdDisk {
     /// This is needed on every system, because the directory may come from Windows. One sweep is enough for all
     /// journals of the directory.
     fn sweep(&self) {
-        self.swept.call_once(|| {
-            for entry in self.folder.list().unwrap_or_default().into_iter().filter(is_removed) {
-                let _ = self.folder.delete(&entry.name);
-            }
-        });
+        self.swept.call_once(|| sweep(&self.folder, self.folder.list().unwrap_or_default()));
     }
 }
 

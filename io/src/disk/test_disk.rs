@@ -22,6 +22,7 @@ pub(crate) enum Fault {
     Error(i32),
     /// The operation writes only this many bytes.
     Short(usize),
+    Interrupted,
     Panic,
 }
 
@@ -155,6 +156,7 @@ impl TestDisk {
         self.shared.log.lock().unwrap().push(line);
         match fault {
             Some(Fault::Error(code)) => Err(io::Error::from_raw_os_error(code)),
+            Some(Fault::Interrupted) => Err(crate::platform::codes::interrupted()),
             Some(Fault::Panic) => panic!("injected"),
             Some(Fault::Short(len)) => Ok(Some(len)),
             None => Ok(None),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use strandline_core::{Config, IoCause, JournalName, RecordFraming, ScanOptions, Seq};
 
-use crate::{AppendError, Directory, Journal, OpenError, Poisoned, inspect};
+use crate::{AppendError, Directory, Disk as _, Journal, OpenError, Poisoned, StdDisk, inspect};
 
 fn open(path: &Path) -> Result<Journal<RecordFraming>, OpenError> {
     // The segments are small, so that the journal gets several files. Idle marks are late, so that they
@@ -53,6 +53,7 @@ fn link_files(from: &Path, to: &Path, link: impl Fn(PathBuf, PathBuf) -> std::io
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows does not move or delete an open directory")]
 fn a_writer_continues_in_a_moved_directory() {
     let root = tempfile::tempdir().unwrap();
     let (path, moved) = (root.path().join("journal"), root.path().join("moved"));
@@ -82,6 +83,7 @@ fn delete(path: &Path) {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows does not move or delete an open directory")]
 fn a_deleted_directory_stops_the_writer_and_is_reported() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("journal");
@@ -115,6 +117,7 @@ fn moved_files_belong_to_the_journal_in_their_new_directory() {
 }
 
 #[test]
+#[cfg_attr(strandline_wine, ignore = "Wine creates no symbolic links")]
 fn writes_to_a_copy_of_symbolic_links_do_not_change_the_journal() {
     let root = tempfile::tempdir().unwrap();
     let (path, copy) = (root.path().join("journal"), root.path().join("copy"));
@@ -127,6 +130,17 @@ fn writes_to_a_copy_of_symbolic_links_do_not_change_the_journal() {
     assert_eq!((records(&copy), records(&path)), (25, 21));
 }
 
+/// Windows may keep the name of this file until the journal closes it.
+#[test]
+#[cfg_attr(strandline_wine, ignore = "Wine keeps a deleted open file as if nothing had happened")]
+fn a_segment_that_another_program_deletes_stops_the_writer() {
+    let root = tempfile::tempdir().unwrap();
+    let journal = open(root.path()).unwrap();
+    append(&journal, 3);
+    fs::remove_file(root.path().join("a-00000000000000000000.seg")).unwrap();
+    assert_eq!(stopped(&journal).0, IoCause::FileRemoved);
+}
+
 #[test]
 fn a_deleted_or_replaced_segment_stops_the_writer() {
     for replaces in [false, true] {
@@ -134,7 +148,8 @@ fn a_deleted_or_replaced_segment_stops_the_writer() {
         let journal = open(root.path()).unwrap();
         append(&journal, 3);
         let (name, bytes) = files(root.path()).pop_first().unwrap();
-        fs::remove_file(root.path().join(&name)).unwrap();
+        // Wine would keep the name of a file that is only deleted, and not tell.
+        StdDisk::open(root.path()).unwrap().remove(&name).unwrap();
         if replaces {
             fs::write(root.path().join(&name), &bytes).unwrap();
         }
@@ -144,6 +159,7 @@ fn a_deleted_or_replaced_segment_stops_the_writer() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows does not move or delete an open directory")]
 fn a_removal_in_a_deleted_directory_stops_the_writer() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("journal");
@@ -158,6 +174,7 @@ fn a_removal_in_a_deleted_directory_stops_the_writer() {
 }
 
 #[test]
+#[cfg_attr(strandline_wine, ignore = "Wine does not replace a file that the other journal has open")]
 fn a_journal_and_its_hard_linked_copy_do_not_change_each_other() {
     let root = tempfile::tempdir().unwrap();
     let (path, copy) = (root.path().join("journal"), root.path().join("copy"));
@@ -170,12 +187,19 @@ fn a_journal_and_its_hard_linked_copy_do_not_change_each_other() {
     assert_eq!((records(&copy), records(&path)), (25, 21));
     journal.close().unwrap();
     other.close().unwrap();
+}
 
-    // The journal can also be opened while a copy shares its files through hard links.
-    let snapshot = root.path().join("snapshot");
-    link_files(&path, &snapshot, fs::hard_link);
-    let before = files(&snapshot);
+#[test]
+fn a_journal_can_be_opened_while_a_copy_shares_its_files_and_its_lock_through_hard_links() {
+    let root = tempfile::tempdir().unwrap();
+    let (path, copy) = (root.path().join("journal"), root.path().join("copy"));
+    append(&open(&path).unwrap(), 21);
+    link_files(&path, &copy, fs::hard_link);
+    fs::hard_link(path.join(".lock"), copy.join(".lock")).unwrap();
+    let before = files(&copy);
     append(&open(&path).unwrap(), 5);
-    assert_eq!(records(&path), 26);
-    assert_eq!(files(&snapshot), before);
+    assert_eq!((records(&path), files(&copy)), (26, before));
+    let both = [&copy, &path].map(|path| open(path).unwrap());
+    both.iter().for_each(|journal| append(journal, 1));
+    assert_eq!((records(&copy), records(&path)), (22, 27));
 }

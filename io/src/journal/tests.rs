@@ -382,7 +382,7 @@ fn a_segment_removed_during_a_read_is_reported_as_trimmed() {
     assert!(matches!(step, ReadStep::Trimmed { first } if first == Seq::new(60)), "{step:?}");
     // A missing segment that was not trimmed is an error.
     let newest = journal.view().segments().next_back().unwrap().id();
-    std::fs::remove_file(disk.path().join(journal.name().segment_file(newest))).unwrap();
+    crate::Disk::remove(&disk, &journal.name().segment_file(newest)).unwrap();
     let error = journal.reader(newest.0, ReadUpTo::Durable).next_batch(Some(Duration::ZERO));
     assert!(matches!(error, Err(ReadError::Failed { .. })), "{error:?}");
 }

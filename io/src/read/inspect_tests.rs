@@ -271,6 +271,7 @@ fn an_interrupted_backup_cannot_be_opened_until_it_is_repeated() {
 }
 
 #[test]
+#[cfg_attr(strandline_wine, ignore = "Wine creates no symbolic links")]
 fn a_dangling_link_in_place_of_a_segment_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("live");

@@ -11,6 +11,7 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, renameat, s
 use rustix::io::{Errno, retry_on_intr};
 
 use crate::disk::failure::DirectoryRemoved;
+use crate::disk::sharing::SharedNames;
 use crate::disk::std_disk::{Identity, Links};
 use crate::disk::{Access, Entry};
 
@@ -130,20 +131,30 @@ impl Folder {
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        renameat(&self.directory, from, &self.directory, to).map_err(|error| self.explain(error))
+        self.rename_once(from, to)
     }
 
-    /// An open file loses its name at once, so nothing has to be renamed first.
     pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
-        self.delete(name)
-    }
-
-    pub(crate) fn delete(&self, name: &str) -> io::Result<()> {
-        unlinkat(&self.directory, name, AtFlags::empty()).map_err(|error| self.explain(error))
+        self.delete_once(name)
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {
         self.directory.sync_all()
+    }
+}
+
+/// An open file blocks nothing, so one attempt is enough.
+impl SharedNames for Folder {
+    fn rename_once(&self, from: &str, to: &str) -> io::Result<()> {
+        renameat(&self.directory, from, &self.directory, to).map_err(|error| self.explain(error))
+    }
+
+    fn delete_once(&self, name: &str) -> io::Result<()> {
+        unlinkat(&self.directory, name, AtFlags::empty()).map_err(|error| self.explain(error))
+    }
+
+    fn is_blocked(&self, _: &io::Error) -> bool {
+        false
     }
 }
 

@@ -6,7 +6,6 @@ use std::io::{self, ErrorKind};
 use std::os::windows::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use winapi_util::file::information;
 use windows_sys::Win32::Storage::FileSystem::{
@@ -16,7 +15,6 @@ use windows_sys::Win32::Storage::FileSystem::{
 
 use crate::disk::sharing::{SharedNames, patiently, remove_aside};
 use crate::disk::std_disk::{Identity, Links};
-use crate::disk::whole_file::if_found;
 use crate::disk::{Access, Entry};
 
 #[derive(Debug)]
@@ -100,7 +98,13 @@ impl Folder {
         // A handle without any access gets in nobody's way.
         let opened =
             File::options().access_mode(0).custom_flags(flags | FILE_FLAG_BACKUP_SEMANTICS).open(&path);
-        let Some(file) = if_found(opened)? else { return Ok(None) };
+        let file = match opened {
+            // This is denied only for a file that was deleted, and keeps its name while it is open.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+                return Ok(None);
+            }
+            file => file?,
+        };
         let found = identity_of(&file)?;
         // Deduplication and cloud folders use reparse points too.
         Ok(Some(Identity { is_symbolic_link: found.is_symbolic_link && path.is_symlink(), ..found }))
@@ -118,10 +122,6 @@ impl Folder {
             return Err(ErrorKind::IsADirectory.into());
         }
         remove_aside(self, name)
-    }
-
-    pub(crate) fn delete(&self, name: &str) -> io::Result<()> {
-        self.delete_once(name)
     }
 
     /// NTFS also keeps a file's name in the file's own record. So this flushes the renamed files too, as far
@@ -153,14 +153,6 @@ impl SharedNames for Folder {
     /// An open or deleted file in the way is reported as a lack of permission.
     fn is_blocked(&self, error: &io::Error) -> bool {
         super::is_in_use(error) || error.kind() == ErrorKind::PermissionDenied
-    }
-
-    fn pause(&self, duration: Duration) {
-        std::thread::sleep(duration);
-    }
-
-    fn new_number(&self) -> u64 {
-        crate::random_seed()
     }
 }
 
