@@ -3,7 +3,7 @@
 #
 #   sim/planted/run.sh [NAME...]      all bugs, or the named ones
 #
-# Prints the table of docs/proof.md. Exits with 1 if a bug is not found, or is found by a different check than
+# Prints a table of the results. Exits with 1 if a bug is not found, or is found by a different check than
 # planted.tsv names. SEEDS (300) limits the smoke runs. FULL_SEEDS (40) limits the full runs, which follow if
 # the smoke runs find nothing. The network and the cluster have eight times as many full runs.
 # Standard error gets the seed or the test that found each bug, and the time.

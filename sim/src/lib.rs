@@ -41,8 +41,8 @@ mod trace;
 mod violation;
 
 pub use journal::explorer::{
-    Application, BrokenPromise, Options, Promises, Statistics, exhaust, explore, explore_application, shrink,
-    small_scopes,
+    Application, BrokenPromise, Options, Promises, Statistics, exhaust, explore, explore_application,
+    explore_application_on, shrink, small_scopes,
 };
 pub use journal::oracle::{Oracle, Recovered};
 pub use journal::workload::{

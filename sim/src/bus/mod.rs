@@ -24,7 +24,8 @@ pub(crate) mod side_files;
 
 pub use scenario::BusScenario;
 
-use crate::journal::explorer::{BrokenPromise, Options, Statistics, explore_application, guarded};
+use crate::disk::DiskState;
+use crate::journal::explorer::{BrokenPromise, Options, Statistics, explore_application_on, guarded};
 use crate::violation::Broken;
 
 #[doc(hidden)]
@@ -39,7 +40,8 @@ pub fn explore_bus(scenario: &BusScenario, options: Options) -> Result<Statistic
     // The checks of a bus take many steps. With the usual number of crashes inside the checks, the run would
     // take too long.
     let options = Options { deeper_every: options.deeper_every * 16, ..options };
-    let explored = guarded(|| Ok(explore_application(scenario, scenario.sector_bytes(), options)));
+    let start = DiskState::of_seed(scenario.seed, scenario.sector_bytes());
+    let explored = guarded(|| Ok(explore_application_on(scenario, start, options)));
     explored.unwrap_or_else(|Broken { detail, .. }| {
         Err(BrokenPromise { promised: 0, crashes: Vec::new(), detail })
     })

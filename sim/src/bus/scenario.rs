@@ -134,7 +134,7 @@ pub(super) enum Step {
 /// A scenario of the event bus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BusScenario {
-    seed: u64,
+    pub(crate) seed: u64,
     pub(super) limits: Limits,
     pub(super) steps: Vec<Step>,
 }
@@ -202,6 +202,7 @@ impl fmt::Display for BusScenario {
         let Limits { sector_bytes, event_segment, record_segment, preallocates, turns, bus, .. } =
             &self.limits;
         writeln!(f, "seed              {}", self.seed)?;
+        writeln!(f, "system            {}", crate::disk::system_of(self.seed))?;
         writeln!(f, "sector bytes      {sector_bytes}")?;
         writeln!(f, "segments          events {event_segment}, records {record_segment}")?;
         writeln!(f, "preallocation     {preallocates}")?;

@@ -2,11 +2,12 @@
 
 use std::io;
 
-use strandline::tools::SparseBytes;
+use strandline::tools::{SparseBytes, codes};
 
 use super::directory::Inode;
-use super::faults::{EBADF, EIO, ENOSPC, Faults};
+use super::faults::Faults;
 use super::file::Landing;
+use super::names::Handles;
 use super::{Call, Crashed, Detail, DiskState, Fault, SimFile, Snapshot, Survivors};
 
 /// A longer write is large. Crashes at each of its bytes and sectors would take too much time and memory.
@@ -19,6 +20,7 @@ const LARGE_PIECES: usize = 4;
 pub(super) struct Inner {
     pub(super) state: DiskState,
     pub(super) faults: Faults,
+    pub(super) handles: Handles,
     pub(super) steps: u64,
     pub(super) crash_at: Option<u64>,
     pub(super) crashed: bool,
@@ -71,8 +73,12 @@ impl Inner {
             return Err(io::Error::other(Crashed));
         }
         match self.next_fault(call) {
-            Some(Fault::Error(survivors)) => Ok(Some((io::Error::from_raw_os_error(EIO), survivors))),
-            Some(Fault::NoSpace) => Ok(Some((io::Error::from_raw_os_error(ENOSPC), Survivors::None))),
+            Some(Fault::Error(survivors)) => {
+                Ok(Some((io::Error::from_raw_os_error(codes::BROKEN_DISK), survivors)))
+            }
+            Some(Fault::NoSpace) => {
+                Ok(Some((io::Error::from_raw_os_error(codes::NO_SPACE), Survivors::None)))
+            }
             Some(fault) => fault.refusal().map_or(Ok(None), Err),
             None => Ok(None),
         }
@@ -116,7 +122,7 @@ impl Inner {
             let len =
                 self.state.space_for(file.inode, at, self.state.to_sector_end(at, least).min(limit - done));
             if len == 0 {
-                let full = || io::Error::from_raw_os_error(ENOSPC);
+                let full = || io::Error::from_raw_os_error(codes::NO_SPACE);
                 return if done == 0 { Err(full()) } else { Ok(done) };
             }
             let bytes = data.get(done..done + len).unwrap_or_default();
@@ -210,5 +216,5 @@ impl Detail {
 }
 
 pub(super) fn writable(file: &SimFile) -> io::Result<()> {
-    if file.writable { Ok(()) } else { Err(io::Error::from_raw_os_error(EBADF)) }
+    if file.writable { Ok(()) } else { Err(io::Error::from_raw_os_error(codes::NOT_WRITABLE)) }
 }

@@ -2,6 +2,8 @@
 
 use std::io;
 
+use strandline::tools::codes;
+
 use super::Survivors;
 
 /// The kinds of disk calls that can fail separately.
@@ -55,13 +57,6 @@ pub enum Fault {
     MisdirectedWrite(u64),
 }
 
-/// The error numbers of the simulated operating system, which are those of Linux.
-pub(crate) const EINTR: i32 = 4;
-pub(crate) const EIO: i32 = 5;
-pub(crate) const EBADF: i32 = 9;
-pub(crate) const EMFILE: i32 = 24;
-pub(crate) const ENOSPC: i32 = 28;
-
 /// The planned faults.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
@@ -113,10 +108,10 @@ impl Fault {
     /// Returns the error of a call that fails without any effect, if this fault causes one.
     pub(crate) fn refusal(self) -> Option<io::Error> {
         match self {
-            Self::Error(_) => Some(io::Error::from_raw_os_error(EIO)),
-            Self::NoSpace => Some(io::Error::from_raw_os_error(ENOSPC)),
-            Self::NoFile => Some(io::Error::from_raw_os_error(EMFILE)),
-            Self::Interrupted => Some(io::Error::from_raw_os_error(EINTR)),
+            Self::Error(_) => Some(io::Error::from_raw_os_error(codes::BROKEN_DISK)),
+            Self::NoSpace => Some(io::Error::from_raw_os_error(codes::NO_SPACE)),
+            Self::NoFile => Some(io::Error::from_raw_os_error(codes::TOO_MANY_FILES)),
+            Self::Interrupted => Some(codes::interrupted()),
             Self::Short(_) | Self::LostWrite | Self::MisdirectedWrite(_) => None,
         }
     }

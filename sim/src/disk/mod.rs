@@ -32,6 +32,9 @@
 //! - **Large writes**: a write of more than 16 KiB has about four parts, whose sectors survive together. Only
 //!   its [landmarks](Detail::Landmarks) get snapshots. If it extends the file with zeros, it has one part,
 //!   which also takes in the next such writes. Long runs of zeros take no memory.
+//! - **Windows** ([`SimDisk::like_windows`]): a rename cannot replace an open file. A deleted open file keeps
+//!   its name until its last handle is closed, also through a power loss. A virus scanner blocks some attempts
+//!   to open, rename or delete. The disk handles these rules with the same code as the real disk.
 //!
 //! Nothing here is random: the same calls produce the same states.
 
@@ -39,6 +42,7 @@ mod calls;
 mod directory;
 mod faults;
 mod file;
+mod names;
 mod space;
 mod state;
 mod survivors;
@@ -48,14 +52,17 @@ mod tests;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use strandline::tools::{SharedNames as _, is_removed, patiently, remove_aside};
 use strandline::{Access, Disk, DiskFile, Entry, Named};
 
 use calls::{Inner, Recorder, writable};
 use directory::Inode;
 use faults::Faults;
+use names::{Handle, Handles, Once};
 
 pub use faults::{Call, Fault};
 pub use state::DiskState;
+pub(crate) use state::system_of;
 pub use survivors::{Survivors, UnknownSurvivors};
 
 /// A simulated disk. Its clones share one state.
@@ -65,10 +72,11 @@ pub struct SimDisk {
 }
 
 /// An open file of a [`SimDisk`].
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct SimFile {
     inode: Inode,
     writable: bool,
+    _handle: Option<Handle>,
 }
 
 /// The state of the disk before one step.
@@ -105,12 +113,22 @@ impl SimDisk {
         Self::from_state(DiskState::new(sector_bytes))
     }
 
+    /// Creates an empty disk on which open files block their names, as on Windows. Its states keep these rules.
+    ///
+    /// # Panics
+    /// If `sector_bytes` is zero.
+    #[must_use]
+    pub fn like_windows(sector_bytes: usize) -> Self {
+        Self::from_state(DiskState::new(sector_bytes).like_windows())
+    }
+
     /// Creates the disk of a machine that starts with this state, after a power loss or a process kill.
     #[must_use]
     pub fn from_state(state: DiskState) -> Self {
         let inner = Inner {
             state,
             faults: Faults::default(),
+            handles: Handles::default(),
             steps: 0,
             crash_at: None,
             crashed: false,
@@ -218,24 +236,15 @@ impl Disk for SimDisk {
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut inner = self.inner();
         inner.call(Call::List)?;
-        let entry = |(name, len): (&str, u64)| Entry { name: name.to_owned(), len, is_file: true };
-        Ok(inner.state.list().map(entry).collect())
+        Ok(inner.state.entries().filter(|entry| !is_removed(entry)).collect())
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {
-        let mut inner = self.inner();
-        inner.call(Call::Create)?;
-        if inner.state.inode(name).is_some() {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        Ok(DiskFile::new(SimFile { inode: inner.change().create(name), writable: true }))
+        patiently(&Once(self), || Once(self).create(name))
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
-        let mut inner = self.inner();
-        inner.call(Call::Open)?;
-        let inode = inner.state.inode(name).ok_or(io::ErrorKind::NotFound)?;
-        Ok(DiskFile::new(SimFile { inode, writable: access == Access::ReadWrite }))
+        patiently(&Once(self), || Once(self).open(name, access))
     }
 
     fn len(&self, file: &DiskFile) -> io::Result<u64> {
@@ -293,15 +302,17 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut inner = self.inner();
-        inner.call(Call::Rename)?;
-        if inner.change().rename(from, to) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+        patiently(&Once(self), || Once(self).rename_once(from, to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        let mut inner = self.inner();
-        inner.call(Call::Remove)?;
-        if inner.change().remove(name) { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+        let is_like_windows = self.inner().state.is_like_windows();
+        if is_like_windows { remove_aside(&Once(self), name) } else { Once(self).delete_once(name) }
+    }
+
+    fn sweep(&self) {
+        let entries = self.inner().state.entries().collect();
+        strandline::tools::sweep(&Once(self), entries);
     }
 
     fn sync_directory(&self) -> io::Result<()> {

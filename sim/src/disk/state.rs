@@ -4,6 +4,9 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use strandline::Entry;
+use strandline::core::copy::names::is_removed_name;
+
 use super::Survivors;
 use super::directory::{Directory, Inode};
 use super::file::{FileState, Landing};
@@ -12,11 +15,19 @@ use super::file::{FileState, Landing};
 /// changes. A write can need two: for the new length and for the sector.
 const STAMPS_PER_CHANGE: u64 = 2;
 
+const WINDOWS: &str = "Windows";
+
+/// Returns the system whose rules the disks of a run have. It is Windows for every fourth seed.
+pub(crate) const fn system_of(seed: u64) -> &'static str {
+    if seed % 4 == 3 { WINDOWS } else { "Unix" }
+}
+
 /// The state of a disk at one moment: every file and entry, as reads show them and as a power loss would
 /// leave them. Cloning is cheap, because clones share each file until one of them changes it.
 #[derive(Clone, Debug)]
 pub struct DiskState {
     sector_bytes: usize,
+    is_like_windows: bool,
     /// Every file in the order of its inode. Removed files stay, because a handle may still be open.
     files: Vec<(Inode, Arc<FileState>)>,
     directory: Arc<Directory>,
@@ -43,6 +54,7 @@ impl DiskState {
         assert!(sector_bytes > 0, "a sector has at least one byte");
         Self {
             sector_bytes,
+            is_like_windows: false,
             files: Vec::new(),
             directory: Arc::default(),
             next_inode: 1,
@@ -52,6 +64,19 @@ impl DiskState {
             lies: 0,
             exposed_lies: 0,
         }
+    }
+
+    /// Creates the empty disk of a run. It has the rules of the seed's [system](system_of).
+    pub(crate) fn of_seed(seed: u64, sector_bytes: usize) -> Self {
+        Self { is_like_windows: system_of(seed) == WINDOWS, ..Self::new(sector_bytes) }
+    }
+
+    pub(super) fn like_windows(self) -> Self {
+        Self { is_like_windows: true, ..self }
+    }
+
+    pub(super) const fn is_like_windows(&self) -> bool {
+        self.is_like_windows
     }
 
     /// Returns the disk after a power loss. It has no unsynced changes.
@@ -120,7 +145,8 @@ impl DiskState {
 
     /// Returns the names and contents of all files, ordered by name, as reads show them.
     pub fn files(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.directory.entries().filter_map(|(name, inode)| Some((name, self.find(inode)?.bytes())))
+        let listed = self.directory.entries().filter(|(name, _)| !is_removed_name(name));
+        listed.filter_map(|(name, inode)| Some((name, self.find(inode)?.bytes())))
     }
 
     /// Returns the contents of one file, as reads show them.
@@ -184,8 +210,15 @@ impl DiskState {
         self.directory.inode(name)
     }
 
-    pub(super) fn list(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.directory.entries().filter_map(|(name, inode)| Some((name, self.find(inode)?.len())))
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
+        let entry = |(name, inode): (&str, Inode)| {
+            Some(Entry { name: name.into(), len: self.find(inode)?.len(), is_file: true })
+        };
+        self.directory.entries().filter_map(entry)
+    }
+
+    pub(super) const fn next_stamp(&self) -> u64 {
+        self.next_stamp
     }
 
     pub(super) fn create(&mut self, name: &str) -> Inode {
@@ -205,6 +238,13 @@ impl DiskState {
     pub(super) fn remove(&mut self, name: &str) -> bool {
         let stamp = self.stamp();
         self.directory_mut().remove(name, stamp)
+    }
+
+    pub(super) fn remove_file(&mut self, inode: Inode) {
+        let name = self.directory.entries().find(|(_, of)| *of == inode).map(|(name, _)| name.to_owned());
+        if let Some(name) = name {
+            self.remove(&name);
+        }
     }
 
     pub(super) fn sync_directory(&mut self) {

@@ -2,9 +2,9 @@
 
 use std::io::{self, ErrorKind};
 
+use strandline::tools::codes;
 use strandline::{Access, Disk, DiskFile};
 
-use super::faults::{EBADF, EIO, ENOSPC};
 use super::*;
 
 const SECTOR: usize = 4;
@@ -182,7 +182,7 @@ fn a_failed_sync_marks_unwritten_pages_as_clean() {
     let (disk, file) = with_file("f", b"aaaabbbb");
     disk.write_at(&file, 0, b"XXXXYYYY").unwrap();
     disk.plan_fault(Call::Sync, 0, false, Fault::Error(Survivors::Prefix(1)));
-    assert_eq!(code(disk.sync(&file)), Some(EIO));
+    assert_eq!(code(disk.sync(&file)), Some(codes::BROKEN_DISK));
     disk.sync(&file).unwrap();
     assert_eq!((disk.state().unsynced(), disk.state().is_durable()), (0, false));
     assert_eq!(disk.state().file("f"), Some(&b"XXXXYYYY"[..]), "reads still show both sectors");
@@ -198,7 +198,7 @@ fn lengths_of_a_failed_sync_are_covered_by_the_next_one() {
     disk.set_len(&file, 4).unwrap();
     disk.write_at(&file, 4, b"XX").unwrap();
     disk.plan_fault(Call::Sync, 0, false, Fault::Error(Survivors::All));
-    assert_eq!(code(disk.sync(&file)), Some(EIO));
+    assert_eq!(code(disk.sync(&file)), Some(codes::BROKEN_DISK));
     assert_eq!(
         bytes_after(&disk, Survivors::None),
         b"aaaabbbb",
@@ -214,7 +214,7 @@ fn a_failed_directory_sync_makes_a_prefix_durable() {
     disk.create("a").unwrap();
     disk.create("b").unwrap();
     disk.plan_fault(Call::SyncDirectory, 0, false, Fault::Error(Survivors::Prefix(1)));
-    assert_eq!(code(disk.sync_directory()), Some(EIO));
+    assert_eq!(code(disk.sync_directory()), Some(codes::BROKEN_DISK));
     assert_eq!(names(&after(&disk, Survivors::None)), ["a"]);
     assert_eq!(names(&disk.state()), ["a", "b"]);
     disk.sync_directory().unwrap();
@@ -227,7 +227,7 @@ fn a_write_on_a_full_disk_is_short_and_the_next_one_fails() {
     disk.set_capacity(Some(8));
     let file = disk.create("f").unwrap();
     assert_eq!(disk.write_at(&file, 0, b"aaaabbbbcccc").unwrap(), 8);
-    assert_eq!(code(disk.write_at(&file, 8, b"cccc")), Some(ENOSPC));
+    assert_eq!(code(disk.write_at(&file, 8, b"cccc")), Some(codes::NO_SPACE));
     assert_eq!(disk.write_at(&file, 0, b"XXXXYYYY").unwrap(), 8, "overwriting needs no space");
     assert_eq!(disk.state().file("f"), Some(&b"XXXXYYYY"[..]));
 }
@@ -240,7 +240,7 @@ fn a_hole_needs_no_space_until_it_is_written() {
     disk.set_len(&file, 12).unwrap();
     assert_eq!(disk.state().allocated_bytes(), 0);
     assert_eq!(disk.write_at(&file, 8, b"cccc").unwrap(), 4);
-    assert_eq!(code(disk.write_at(&file, 0, b"a")), Some(ENOSPC));
+    assert_eq!(code(disk.write_at(&file, 0, b"a")), Some(codes::NO_SPACE));
     assert_eq!(disk.state().file("f"), Some(&b"\0\0\0\0\0\0\0\0cccc"[..]));
 }
 
@@ -254,7 +254,7 @@ fn truncating_and_removing_files_frees_space() {
     assert_eq!(disk.state().allocated_bytes(), 4);
     let other = disk.create("g").unwrap();
     disk.write_at(&other, 0, b"cccc").unwrap();
-    assert_eq!(code(disk.write_at(&file, 4, b"b")), Some(ENOSPC));
+    assert_eq!(code(disk.write_at(&file, 4, b"b")), Some(codes::NO_SPACE));
     disk.remove("g").unwrap();
     assert_eq!(disk.write_at(&file, 4, b"b").unwrap(), 1);
 }
@@ -266,10 +266,10 @@ fn a_call_with_a_planned_error_has_no_effect() {
     disk.plan_fault(Call::Write, 1, false, eio);
     disk.plan_fault(Call::Read, 0, true, eio);
     assert_eq!(disk.write_at(&file, 0, b"X").unwrap(), 1);
-    assert_eq!(code(disk.write_at(&file, 1, b"Y")), Some(EIO));
+    assert_eq!(code(disk.write_at(&file, 1, b"Y")), Some(codes::BROKEN_DISK));
     assert_eq!(disk.state().file("f"), Some(&b"Xaaa"[..]));
     for _ in 0..2 {
-        assert_eq!(code(disk.read_at(&file, 0, &mut [0; 4])), Some(EIO), "the fault repeats");
+        assert_eq!(code(disk.read_at(&file, 0, &mut [0; 4])), Some(codes::BROKEN_DISK), "the fault repeats");
     }
     disk.clear_faults();
     disk.plan_fault(Call::Write, 0, false, Fault::Interrupted);
@@ -280,7 +280,7 @@ fn a_call_with_a_planned_error_has_no_effect() {
     let mut buffer = [0; 4];
     assert_eq!((disk.read_at(&file, 0, &mut buffer).unwrap(), &buffer), (3, b"12a\0"));
     disk.plan_fault(Call::Rename, 0, false, Fault::NoSpace);
-    assert_eq!(code(disk.rename("f", "g")), Some(ENOSPC));
+    assert_eq!(code(disk.rename("f", "g")), Some(codes::NO_SPACE));
     assert_eq!(names(&disk.state()), ["f"]);
 }
 
@@ -387,6 +387,6 @@ fn the_same_calls_produce_the_same_states() {
 fn a_file_opened_for_reading_cannot_be_written() {
     let (disk, _) = with_file("f", b"aaaa");
     let file = disk.open("f", Access::Read).unwrap();
-    assert_eq!(code(disk.write_at(&file, 0, b"X")), Some(EBADF));
-    assert_eq!(code(disk.set_len(&file, 0)), Some(EBADF));
+    assert_eq!(code(disk.write_at(&file, 0, b"X")), Some(codes::NOT_WRITABLE));
+    assert_eq!(code(disk.set_len(&file, 0)), Some(codes::NOT_WRITABLE));
 }

@@ -138,7 +138,7 @@ impl World<'_> {
 
     /// Lets the program start in an empty directory, and run until it may have passed the old numbers.
     fn begin_again(&mut self) -> Checked {
-        let disk = SimDisk::new(SECTOR_BYTES);
+        let disk = SimDisk::from_state(self.empty());
         let (count, trims) = (self.choice.random_range(1..80), self.choice.random());
         self.new_run(&disk).write(count, false, trims)?;
         self.replace_live(disk.state());

@@ -75,7 +75,7 @@ impl DiskLayer for Busy {
 impl World<'_> {
     /// Restores a backup, starts the program on the result, and returns its records.
     fn try_backup(&self, backup: &DiskState) -> Checked<Records> {
-        let to = SimDisk::new(SECTOR_BYTES);
+        let to = SimDisk::from_state(self.empty());
         copy(CopyKind::Restore(None), &shared(&SimDisk::from_state(backup.clone())), shared(&to))?;
         self.start(&to.state())
     }
@@ -102,7 +102,7 @@ impl World<'_> {
         })?;
         if copied.is_err() && !may_fail && self.choice.random_bool(0.3) {
             // The operator keeps this backup elsewhere, and begins a new one.
-            (self.backup, self.saved, self.is_backup_sound) = (DiskState::new(SECTOR_BYTES), None, true);
+            (self.backup, self.saved, self.is_backup_sound) = (self.empty(), None, true);
             return Ok(());
         }
         // After a process kill, a power loss can still undo a switch.
@@ -238,7 +238,7 @@ impl World<'_> {
             return Ok(Err(why));
         }
         let whole = self.records(&reference.state())?;
-        let (disk, _) = self.recording(DiskState::new(SECTOR_BYTES));
+        let (disk, _) = self.recording(self.empty());
         let has_succeeded = copy(&disk).is_ok();
         let (state, _) = self.crash(&disk, |world, state, step| {
             let is_untouched = state.files().next().is_none();

@@ -76,8 +76,8 @@ pub fn explore_operator(
         scenario,
         options,
         choice: ChaCha8Rng::seed_from_u64(!scenario.seed),
-        live: DiskState::new(SECTOR_BYTES),
-        backup: DiskState::new(SECTOR_BYTES),
+        live: DiskState::of_seed(scenario.seed, SECTOR_BYTES),
+        backup: DiskState::of_seed(scenario.seed, SECTOR_BYTES),
         saved: None,
         is_backup_sound: true,
         backup_fits: true,
@@ -122,6 +122,10 @@ impl World<'_> {
             Step::DiskFills(free) => self.free = Some(free),
         }
         if self.scenario.session.is_none() { files::check_searches(&self.live) } else { Ok(()) }
+    }
+
+    fn empty(&self) -> DiskState {
+        DiskState::of_seed(self.scenario.seed, SECTOR_BYTES)
     }
 
     /// Returns a disk that records its states for the crashes, and whether it is nearly full.

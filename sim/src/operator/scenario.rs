@@ -150,6 +150,7 @@ fn step(choice: &mut ChaCha8Rng, is_bus: bool, has_events: bool) -> Step {
 impl fmt::Display for OperatorScenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let contents = if self.session.is_some() { "a session" } else { "events" };
-        write!(f, "seed {}: {contents}, keeps trimmed segments: {}", self.seed, self.keeps_old)
+        let system = crate::disk::system_of(self.seed);
+        write!(f, "seed {}: {contents} on {system}, keeps trimmed segments: {}", self.seed, self.keeps_old)
     }
 }

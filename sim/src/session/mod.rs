@@ -29,7 +29,7 @@ use strandline_core::{Engine as _, Seq};
 use crate::disk::SimDisk;
 use crate::journal::driven::Stopped;
 use crate::journal::explorer::{
-    Application, BrokenPromise, Options, Promises, Statistics, explore_application, guarded,
+    Application, BrokenPromise, Options, Promises, Statistics, explore_application_on, guarded,
 };
 use crate::violation::Broken;
 use machine::{End, Machine, read_records, request, saved_state};
@@ -253,7 +253,8 @@ pub fn explore_session(scenario: &SessionScenario, options: Options) -> Result<S
     // The checks of a session take many steps. With the usual number of crashes inside the checks, the run
     // would take too long.
     let options = Options { deeper_every: options.deeper_every * 64, ..options };
-    let explored = guarded(|| Ok(explore_application(scenario, Limits::SECTOR_BYTES, options)));
+    let start = crate::disk::DiskState::of_seed(scenario.seed, Limits::SECTOR_BYTES);
+    let explored = guarded(|| Ok(explore_application_on(scenario, start, options)));
     explored.unwrap_or_else(|Broken { detail, .. }| {
         Err(BrokenPromise { promised: 0, crashes: Vec::new(), detail })
     })

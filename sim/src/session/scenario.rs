@@ -171,7 +171,7 @@ pub(crate) enum Step {
 /// A scenario of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionScenario {
-    seed: u64,
+    pub(crate) seed: u64,
     pub(crate) limits: Limits,
     pub(crate) steps: Vec<Step>,
     /// Whether a build that omits the fee runs the steps. The checks always use the correct build.
@@ -240,6 +240,7 @@ impl fmt::Display for SessionScenario {
         let Limits { input_segment, log_segment, preallocates, snapshot_every, .. } = &self.limits;
         let Limits { keeps_old, forgets, turns, .. } = &self.limits;
         writeln!(f, "seed              {}", self.seed)?;
+        writeln!(f, "system            {}", crate::disk::system_of(self.seed))?;
         writeln!(f, "sector bytes      {}", Limits::SECTOR_BYTES)?;
         writeln!(f, "segments          input {input_segment}, events {log_segment}")?;
         writeln!(f, "preallocation     {preallocates}")?;

@@ -100,7 +100,23 @@ pub fn explore_application<A: Application>(
     sector_bytes: usize,
     options: Options,
 ) -> Result<Statistics, BrokenPromise> {
-    let disk = SimDisk::new(sector_bytes);
+    explore_application_on(application, DiskState::new(sector_bytes), options)
+}
+
+/// Works like [`explore_application`], but starts with the given disk, such as the state of
+/// [`SimDisk::like_windows`].
+///
+/// # Errors
+/// Returns the first promise that a crash breaks.
+///
+/// # Panics
+/// Panics if [`run`](Application::run) panics.
+pub fn explore_application_on<A: Application>(
+    application: &A,
+    start: DiskState,
+    options: Options,
+) -> Result<Statistics, BrokenPromise> {
+    let disk = SimDisk::from_state(start);
     disk.record(options.detail);
     let mut promises = Promises::new(&disk);
     application.run(disk.clone(), &mut promises);

@@ -73,7 +73,7 @@ impl<'a, F: SimFraming> Machine<'a, F> {
             openings: 0,
             submitted: 0,
         };
-        Self::start(settings, DiskState::new(settings.sector_bytes), world, buffer)
+        Self::start(settings, DiskState::of_seed(settings.seed, settings.sector_bytes), world, buffer)
     }
 
     /// Creates a machine with the given content of the disk and the given state outside the machine.

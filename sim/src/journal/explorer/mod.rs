@@ -23,7 +23,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use strandline_core::{EventFraming, FramingKind, RecordFraming};
 
-pub use application::{Application, BrokenPromise, Promises, explore_application};
+pub use application::{Application, BrokenPromise, Promises, explore_application, explore_application_on};
 use crash::Crashes;
 pub use exhaustive::{exhaust, small_scopes};
 use machine::{Machine, shared_buffer};
