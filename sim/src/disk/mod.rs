@@ -33,8 +33,9 @@
 //!   its [landmarks](Detail::Landmarks) get snapshots. If it extends the file with zeros, it has one part,
 //!   which also takes in the next such writes. Long runs of zeros take no memory.
 //! - **Windows** ([`SimDisk::like_windows`]): a rename cannot replace an open file. A deleted open file keeps
-//!   its name until its last handle is closed, also through a power loss. A virus scanner blocks some attempts
-//!   to open, rename or delete. The disk handles these rules with the same code as the real disk.
+//!   its name until its last handle is closed, also through a power loss. Another process has every second
+//!   removed file open, and a virus scanner blocks some attempts to open, rename or delete. The disk handles
+//!   these rules with the same code as the real disk.
 //!
 //! Nothing here is random: the same calls produce the same states.
 
@@ -140,7 +141,9 @@ impl SimDisk {
 
     /// Limits the space to `capacity` bytes. `None` removes the limit.
     pub fn set_capacity(&self, capacity: Option<u64>) {
-        self.inner().state.set_capacity(capacity);
+        let mut inner = self.inner();
+        inner.end_reader();
+        inner.state.set_capacity(capacity);
     }
 
     /// Creates the disk of a machine that restarts with this state. The faults that are still planned for

@@ -22,6 +22,8 @@ pub(super) struct Handles {
     counts: BTreeMap<Inode, u32>,
     /// The files that were deleted, and keep their names until their last handle is closed.
     deleted: BTreeSet<Inode>,
+    /// The files that a reader in another process has open.
+    foreign: BTreeSet<Inode>,
     calls: u64,
 }
 
@@ -40,9 +42,7 @@ impl Drop for Handle {
         *count -= 1;
         if *count == 0 {
             inner.handles.counts.remove(&self.inode);
-            if inner.handles.deleted.remove(&self.inode) && !inner.crashed {
-                inner.change().remove_file(self.inode);
-            }
+            inner.delete_if_closed(self.inode);
         }
     }
 }
@@ -81,6 +81,9 @@ impl SharedNames for Once<'_> {
     fn rename_once(&self, from: &str, to: &str) -> io::Result<()> {
         let mut inner = self.0.inner();
         inner.call_with_name(if is_removed_name(to) { Call::Remove } else { Call::Rename }, from)?;
+        if is_removed_name(to) {
+            inner.meet_reader(from);
+        }
         if from != to && inner.state.inode(from).is_some() && inner.open_inode(to).is_some() {
             return Err(blocked("an open file cannot be replaced"));
         }
@@ -90,6 +93,9 @@ impl SharedNames for Once<'_> {
     fn delete_once(&self, name: &str) -> io::Result<()> {
         let mut inner = self.0.inner();
         inner.call_with_name(Call::Remove, name)?;
+        if !is_removed_name(name) {
+            inner.meet_reader(name);
+        }
         if let Some(inode) = inner.open_inode(name) {
             inner.handles.deleted.insert(inode);
             return Ok(());
@@ -123,8 +129,32 @@ impl Inner {
         self.call(call).map(drop)
     }
 
+    /// Another process reads every second file that is removed. It would keep a full disk full, so it does not
+    /// read such a disk.
+    fn meet_reader(&mut self, name: &str) {
+        if self.state.is_like_windows() && !self.state.is_limited() {
+            self.handles.foreign.extend(self.state.inode(name).filter(|inode| inode % 2 == 0));
+        }
+    }
+
+    pub(super) fn end_reader(&mut self) {
+        std::mem::take(&mut self.handles.foreign).into_iter().for_each(|inode| self.delete_if_closed(inode));
+    }
+
+    fn delete_if_closed(&mut self, inode: Inode) {
+        if !self.handles.is_open(inode) && self.handles.deleted.remove(&inode) && !self.crashed {
+            self.change().remove_file(inode);
+        }
+    }
+
     fn open_inode(&self, name: &str) -> Option<Inode> {
-        self.state.inode(name).filter(|inode| self.handles.counts.contains_key(inode))
+        self.state.inode(name).filter(|inode| self.handles.is_open(*inode))
+    }
+}
+
+impl Handles {
+    fn is_open(&self, inode: Inode) -> bool {
+        self.counts.contains_key(&inode) || self.foreign.contains(&inode)
     }
 }
 
