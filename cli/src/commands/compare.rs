@@ -51,7 +51,7 @@ pub(crate) struct Flags {
     /// New program
     #[arg(long, value_name = "PROGRAM")]
     new: String,
-    /// Compare the states after every N commands; by default 1, or more if all states together exceed 16 GiB
+    /// Compare the states at least after every N commands; by default 1, or more if all states together exceed 16 GiB
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     every: Option<u64>,
     /// Compare the descriptions of the states instead of their bytes, if the versions save different formats

@@ -4,13 +4,14 @@ use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
-use std::task::{Context, Wake, Waker};
+use std::task::{Context, Waker};
 use std::thread;
 
 use strandline_core::{Config, EventDraft, RecordFraming, ScanOptions, Seq, SyncPolicy};
 
 use crate::bus::{BusSettings, EventBus, Retention, SubscribeRequest};
 use crate::disk::test_disk::{EIO, Fault, TestDisk};
+use crate::journal::tests::DropsTheHandle;
 use crate::sync::THREADLESS;
 use crate::{Directory, Poisoned, RecordJournal, inspect};
 
@@ -119,22 +120,12 @@ fn the_standby_thread_survives_the_panic_of_a_disk() {
     wait_until(|| other.durable_end() == Seq::new(1));
 }
 
-/// A waker that drops the last handle of a journal.
-struct Drops(Mutex<Option<RecordJournal>>, mpsc::Sender<()>);
-
-impl Wake for Drops {
-    fn wake(self: Arc<Self>) {
-        drop(self.0.lock().unwrap().take());
-        self.1.send(()).unwrap();
-    }
-}
-
 #[test]
 fn a_waker_on_the_standby_thread_can_close_another_journal() {
     let disks = [(); 2].map(|()| TestDisk::new());
     let [waking, closed] = disks.each_ref().map(|disk| open_retired(disk, THREADLESS, small()));
     let (shared, (woken, is_woken)) = (Arc::clone(closed.shared()), mpsc::channel());
-    let waker = Waker::from(Arc::new(Drops(Mutex::new(Some(closed)), woken)));
+    let waker = Waker::from(Arc::new(DropsTheHandle(woken, Mutex::new(Some(closed)))));
     disks[0].hold_syncs();
     let ticket = pin!(waking.append_nowait(b"from a task").unwrap());
     assert!(ticket.poll(&mut Context::from_waker(&waker)).is_pending());

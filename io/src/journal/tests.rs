@@ -474,8 +474,11 @@ fn an_idle_journal_sleeps_until_the_next_append() {
     assert_eq!(journal.durable_end(), Seq::new(4));
 }
 
-/// A waker that drops the last handle of a journal. The journal's housekeeping thread calls it.
-struct DropsTheHandle(mpsc::Sender<()>, std::sync::Mutex<Option<TestJournal>>);
+/// A waker that drops the last handle of a journal.
+pub(super) struct DropsTheHandle(
+    pub(super) mpsc::Sender<()>,
+    pub(super) std::sync::Mutex<Option<TestJournal>>,
+);
 
 impl Wake for DropsTheHandle {
     fn wake(self: Arc<Self>) {
