@@ -17,9 +17,10 @@ const STAMPS_PER_CHANGE: u64 = 2;
 
 const WINDOWS: &str = "Windows";
 
-/// Returns the system whose rules the disks of a run have. It is Windows for every fourth seed.
+/// Returns the system whose rules the disks of a run have. It is Windows for every fifth seed, because other
+/// choices depend on the seed's remainders by powers of 2 and 3.
 pub(crate) const fn system_of(seed: u64) -> &'static str {
-    if seed % 4 == 3 { WINDOWS } else { "Unix" }
+    if seed % 5 == 3 { WINDOWS } else { "Unix" }
 }
 
 /// The state of a disk at one moment: every file and entry, as reads show them and as a power loss would
