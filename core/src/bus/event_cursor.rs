@@ -128,7 +128,7 @@ impl EventCursor {
             ReadError::Corrupt { .. } => expected.next(),
             ReadError::Shrank { .. } => segment_end,
             ReadError::Failed { failure, .. } => match failure.cause {
-                IoCause::NotFound | IoCause::EndOfFile => segment_end,
+                IoCause::NotFound | IoCause::IsADirectory | IoCause::EndOfFile => segment_end,
                 IoCause::Other if self.cursor.reads_one() => expected.next(),
                 // The read covered several events. Read them one by one, because only one may be unreadable.
                 IoCause::Other => {

@@ -164,5 +164,5 @@ fn create_marked(path: &Path) -> io::Result<()> {
     disk.sync_directory()?;
     // Windows does not rename an open directory.
     drop(disk);
-    std::fs::rename(&temporary, path)
+    crate::platform::rename_directory(temporary.as_ref(), path)
 }

@@ -88,6 +88,7 @@ mod tests {
             (win::ERROR_TOO_MANY_OPEN_FILES, IoCause::TooManyFiles),
             (win::ERROR_SHARING_VIOLATION, IoCause::InUse),
             (win::ERROR_LOCK_VIOLATION, IoCause::InUse),
+            (win::ERROR_USER_MAPPED_FILE, IoCause::InUse),
             (win::ERROR_IO_DEVICE, IoCause::Other),
             // On Unix, these two numbers stand for too many open files.
             (win::ERROR_CRC, IoCause::Other),

@@ -66,11 +66,9 @@ impl Performer {
         change(keeper);
         let (disk, name) = (&*self.disk, Manifest::file_name(&self.journal));
         while !keeper.is_stored() {
-            let is_own =
-                |file: &&DiskFile| matches!(disk.look_up(&name, file), Ok(Some(named)) if !named.is_linked);
-            let own = file.as_ref().filter(is_own);
-            let write = keeper.next_write(own.is_some());
-            match own.zip(write.offset) {
+            file.take_if(|file| !matches!(disk.look_up(&name, file), Ok(Some(named)) if !named.is_linked));
+            let write = keeper.next_write(file.is_some());
+            match file.as_ref().zip(write.offset) {
                 Some((file, offset)) => write_synced(disk, file, offset, &write.bytes)?,
                 None => replace_open(disk, &name, &write.bytes, file)?,
             }

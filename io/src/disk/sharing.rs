@@ -86,6 +86,7 @@ pub fn is_removed(entry: &Entry) -> bool {
 /// Deletes the files that removals have left, given all entries of the directory. A failure only costs space.
 pub fn sweep(names: &impl SharedNames, entries: Vec<Entry>) {
     for entry in entries.into_iter().filter(is_removed) {
-        let _ = patiently(names, || names.delete_once(&entry.name));
+        // Waiting would not help if a reader still has the file open.
+        let _ = names.delete_once(&entry.name);
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use crate::disk::sharing::{is_removed, sweep};
+use crate::disk::sharing::{is_removed, patiently, sweep};
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
 use crate::platform::{self, Folder, Lock};
 
@@ -123,11 +123,11 @@ impl Disk for StdDisk {
     }
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        platform::read_at(file.get::<File>(), buffer, offset)
+        patiently(&self.folder, || platform::read_at(file.get::<File>(), buffer, offset))
     }
 
     fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
-        let written = platform::write_at(file.get::<File>(), data, offset)?;
+        let written = patiently(&self.folder, || platform::write_at(file.get::<File>(), data, offset))?;
         if let Some(range) = file.backlog.add(offset, &data[..written]) {
             platform::start_storing(file.get::<File>(), range);
         }
@@ -142,7 +142,7 @@ impl Disk for StdDisk {
     }
 
     fn set_len(&self, file: &DiskFile, len: u64) -> io::Result<()> {
-        file.get::<File>().set_len(len)
+        patiently(&self.folder, || file.get::<File>().set_len(len))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -111,6 +111,7 @@ fn a_moved_directory_stays_open_and_a_new_one_at_its_path_is_ignored() {
 
 #[test]
 #[cfg_attr(windows, ignore = "Windows does not move or delete an open directory")]
+#[cfg_attr(target_os = "macos", ignore = "APFS does not show that an open directory was deleted")]
 fn a_deleted_directory_is_reported_as_the_cause() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("journal");
@@ -250,6 +251,19 @@ mod windows {
         assert_eq!((failure.cause, names(&disk)), (IoCause::InUse, vec!["file".to_string()]));
         drop(kept);
         disk.remove("file").unwrap();
+    }
+
+    #[test]
+    #[cfg_attr(not(strandline_wine), ignore = "NTFS replaces an open file since Windows 10")]
+    fn an_open_file_in_the_way_of_a_rename_is_reported_as_in_use() {
+        let root = tempfile::tempdir().unwrap();
+        let disk = StdDisk::open(root.path()).unwrap();
+        let _files = ["old", "new"].map(|name| disk.create(name).unwrap());
+        let failure = crate::io_failure(IoOperation::Rename, &disk.rename("new", "old").unwrap_err());
+        assert_eq!(
+            (failure.cause, names(&disk)),
+            (IoCause::InUse, vec!["new".to_string(), "old".to_string()])
+        );
     }
 
     #[test]

@@ -55,8 +55,8 @@ pub(crate) fn replace_whole(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result
     replace_open(disk, name, bytes, &mut None)
 }
 
-/// Works like [`replace_whole`], and puts the new file into `open`. Windows does not replace an open file, so
-/// the old one is closed, but only when the new one is written.
+/// Works like [`replace_whole`], and puts the new file into `open`, which may have the old one. Windows does
+/// not replace an open file, so that one is closed for the rename.
 pub(crate) fn replace_open(
     disk: &dyn Disk,
     name: &str,
@@ -66,8 +66,12 @@ pub(crate) fn replace_open(
     let temporary = format!("{name}.new-0");
     let file = create_anew(disk, &temporary)?;
     let placed = write_synced(disk, &file, 0, bytes).and_then(|()| {
-        *open = None;
-        disk.rename(&temporary, name).map_err(failed(IoOperation::Rename))
+        let was_open = open.take().is_some();
+        let renamed = disk.rename(&temporary, name).map_err(failed(IoOperation::Rename));
+        if was_open && renamed.is_err() {
+            *open = disk.open(name, Access::ReadWrite).ok();
+        }
+        renamed
     });
     if let Err(failure) = placed {
         // A remaining file only costs space until the next attempt.

@@ -84,6 +84,7 @@ fn delete(path: &Path) {
 
 #[test]
 #[cfg_attr(windows, ignore = "Windows does not move or delete an open directory")]
+#[cfg_attr(target_os = "macos", ignore = "APFS does not show that an open directory was deleted")]
 fn a_deleted_directory_stops_the_writer_and_is_reported() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("journal");
@@ -160,6 +161,7 @@ fn a_deleted_or_replaced_segment_stops_the_writer() {
 
 #[test]
 #[cfg_attr(windows, ignore = "Windows does not move or delete an open directory")]
+#[cfg_attr(target_os = "macos", ignore = "APFS does not show that an open directory was deleted")]
 fn a_removal_in_a_deleted_directory_stops_the_writer() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("journal");

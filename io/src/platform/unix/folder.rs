@@ -7,7 +7,10 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, renameat, statat, unlinkat};
+use rustix::fs::{
+    AtFlags, Dir, FileType, Mode, OFlags, Stat, StatVfsMountFlags, fstatvfs, openat, renameat, statat,
+    unlinkat,
+};
 use rustix::io::{Errno, retry_on_intr};
 
 use crate::disk::failure::DirectoryRemoved;
@@ -50,7 +53,13 @@ impl Folder {
             if parent.metadata()?.dev() != device {
                 break;
             }
-            parent.sync_all()?;
+            // On macOS, the read-only system volume has the same device as the data below it.
+            let is_read_only =
+                || fstatvfs(&parent).is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY));
+            match parent.sync_all() {
+                Err(_) if index >= created && is_read_only() => break,
+                synced => synced?,
+            }
         }
         Ok(())
     }
@@ -156,6 +165,10 @@ impl SharedNames for Folder {
     fn is_blocked(&self, _: &io::Error) -> bool {
         false
     }
+}
+
+pub(crate) fn rename_directory(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)
 }
 
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {

@@ -15,6 +15,7 @@ use windows_sys::Win32::Storage::FileSystem::{
 
 use crate::disk::sharing::{SharedNames, patiently, remove_aside};
 use crate::disk::std_disk::{Identity, Links};
+use crate::disk::whole_file::if_found;
 use crate::disk::{Access, Entry};
 
 #[derive(Debug)]
@@ -99,7 +100,8 @@ impl Folder {
         let opened =
             File::options().access_mode(0).custom_flags(flags | FILE_FLAG_BACKUP_SEMANTICS).open(&path);
         let file = match opened {
-            // This is denied only for a file that was deleted, and keeps its name while it is open.
+            // A deleted file can keep its name while it is open, and then denies this. Other causes are rare, and
+            // it is safer to stop a writer than to let it write into such a file.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
                 return Ok(None);
             }
@@ -111,7 +113,13 @@ impl Folder {
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        patiently(self, || self.rename_once(from, to))?;
+        // Windows reports an open file in the way as a lack of permission.
+        patiently(self, || self.rename_once(from, to)).map_err(|error| match error.kind() {
+            ErrorKind::PermissionDenied if self.path_of(to).is_file() => {
+                io::Error::new(ErrorKind::ResourceBusy, error)
+            }
+            _ => error,
+        })?;
         self.renamed().insert(to.into());
         Ok(())
     }
@@ -124,15 +132,19 @@ impl Folder {
         remove_aside(self, name)
     }
 
-    /// NTFS also keeps a file's name in the file's own record. So this flushes the renamed files too, as far
-    /// as they can be opened, although the flush of the directory is documented to be enough.
+    /// Flushing the directory is documented to be enough. But NTFS also keeps a name in the file's own record, so
+    /// this flushes the renamed files too. It holds their lock, so that no other sync returns before that.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        let renamed = std::mem::take(&mut *self.renamed());
-        for name in renamed {
-            if let Ok(file) = File::options().write(true).open(self.path_of(&name)) {
+        let mut renamed = self.renamed();
+        for name in &*renamed {
+            // A file that is gone needs no flush, and a read-only one allows none.
+            let is_writable =
+                fs::metadata(self.path_of(name)).is_ok_and(|found| !found.permissions().readonly());
+            if is_writable && let Some(file) = if_found(self.open_with(name, File::options().write(true)))? {
                 file.sync_all()?;
             }
         }
+        renamed.clear();
         patiently(self, || open_directory(&self.path, Access::ReadWrite))?.sync_all()
     }
 
@@ -154,6 +166,12 @@ impl SharedNames for Folder {
     fn is_blocked(&self, error: &io::Error) -> bool {
         super::is_in_use(error) || error.kind() == ErrorKind::PermissionDenied
     }
+}
+
+/// A virus scanner that reads a file in the directory blocks this.
+pub(crate) fn rename_directory(from: &Path, to: &Path) -> io::Result<()> {
+    let parent = Folder::open(from.parent().unwrap_or(from))?;
+    patiently(&parent, || fs::rename(from, to))
 }
 
 /// Only a handle with write access can flush.

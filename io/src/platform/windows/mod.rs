@@ -11,9 +11,9 @@ use std::ops::Range;
 use std::os::windows::fs::FileExt as _;
 use std::path::Path;
 
-use windows_sys::Win32::Foundation::{ERROR_LOCK_VIOLATION, ERROR_SHARING_VIOLATION};
+use windows_sys::Win32::Foundation::{ERROR_LOCK_VIOLATION, ERROR_SHARING_VIOLATION, ERROR_USER_MAPPED_FILE};
 
-pub(crate) use folder::{Folder, identity_of};
+pub(crate) use folder::{Folder, identity_of, rename_directory};
 pub(crate) use lock::Lock;
 
 use crate::shell::controls_terminal;
@@ -42,9 +42,12 @@ pub mod codes {
 
 /// The process has too many open files. There is no `ErrorKind` for this.
 pub(crate) const OUT_OF_FILES: &[i32] = &[codes::TOO_MANY_FILES];
-/// Another handle of the file forbids the call.
-pub(crate) const IN_USE: &[i32] =
-    &[ERROR_SHARING_VIOLATION.cast_signed(), ERROR_LOCK_VIOLATION.cast_signed()];
+/// Another handle or a mapping of the file forbids the call.
+pub(crate) const IN_USE: &[i32] = &[
+    ERROR_SHARING_VIOLATION.cast_signed(),
+    ERROR_LOCK_VIOLATION.cast_signed(),
+    ERROR_USER_MAPPED_FILE.cast_signed(),
+];
 
 fn is_in_use(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| IN_USE.contains(&code))
