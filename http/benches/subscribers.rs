@@ -68,7 +68,7 @@ impl Served {
         Self { process, address: line.trim().parse().unwrap() }
     }
 
-    /// Returns the resident memory of the server in bytes.
+    /// Returns the resident memory of the server in bytes. Needs /proc of Linux.
     fn memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();

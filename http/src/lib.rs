@@ -67,6 +67,7 @@ mod observe;
 mod origin;
 mod page;
 mod parameters;
+mod platform;
 mod problem;
 mod publish;
 mod server;

@@ -5,8 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
 
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
+use crate::platform;
 use crate::transport::Stream;
 
 /// A connection that is being opened.
@@ -36,7 +37,7 @@ impl Connect for Address {
                     stream.set_nodelay(true)?;
                     Box::new(stream) as Box<dyn Stream>
                 }
-                Self::Unix(path) => Box::new(UnixStream::connect(path).await?),
+                Self::Unix(path) => Box::new(platform::connect(path).await?),
             })
         })
     }

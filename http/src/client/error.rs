@@ -123,6 +123,10 @@ impl ClientError {
 
     /// Whether the same request can succeed later.
     pub(super) fn is_temporary(&self) -> bool {
-        matches!(self, Self::Connection(_) | Self::Http(_)) || self.is_temporary_answer()
+        match self {
+            Self::Connection(error) => error.kind() != io::ErrorKind::Unsupported,
+            Self::Http(_) => true,
+            _ => self.is_temporary_answer(),
+        }
     }
 }

@@ -135,7 +135,7 @@ impl Client {
         Nodes::parse(address).map(Self::of)
     }
 
-    /// Creates a client of the server that listens on a Unix socket.
+    /// Creates a client of the server that listens on a Unix socket. On Windows, each of its requests fails.
     #[must_use]
     pub fn unix(path: impl Into<std::path::PathBuf>) -> Self {
         let path = path.into();

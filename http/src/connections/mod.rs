@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::follow::Streams;
 use crate::observe::Metrics;
+use crate::platform::TOO_MANY_FILES_REMEDY;
 use crate::problem::Problem;
 use crate::server::Server;
 use crate::transport::Stream;
@@ -291,7 +292,7 @@ impl AcceptBackoff {
         let now = Instant::now();
         let last = self.failed.replace(now);
         if last.is_none_or(|last| now.duration_since(last) > CALM) {
-            tracing::warn!(%error, "cannot accept connections for now; close some, or raise the limit of open files (ulimit -n)");
+            tracing::warn!(%error, "cannot accept connections for now; {TOO_MANY_FILES_REMEDY}");
         }
         self.pause = (self.pause * 2).clamp(PAUSE_FIRST, PAUSE_MAX);
         self.pause

@@ -9,8 +9,8 @@ use axum::Router;
 use axum::routing::get;
 use strandline::Directory;
 use strandline::bus::{BusSettings, EventBus};
-use strandline_http::client::{Client, ClientError};
-use strandline_http::{ConnectionLimits, Guard, Listener, OwnSocket, Server, ServerSettings};
+use strandline_http::client::ClientError;
+use strandline_http::{ConnectionLimits, Guard, Listener, Server, ServerSettings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -247,9 +247,13 @@ fn a_request_head_that_is_slow_or_too_long_ends_the_connection() {
 }
 
 #[test]
+#[cfg(unix)] // Windows has no Unix sockets.
 fn a_unix_socket_is_private_and_is_deleted_at_the_end() {
     with_server(|running| async move {
         use std::os::unix::fs::PermissionsExt as _;
+
+        use strandline_http::OwnSocket;
+        use strandline_http::client::Client;
         let path = running.root.path().join("bus.sock");
         let guard = Guard { any_host: true, ..Guard::default() };
         let server = Server::new(running.bus.clone(), ServerSettings { guard, ..ServerSettings::default() });
