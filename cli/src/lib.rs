@@ -17,6 +17,7 @@ mod help;
 pub mod input;
 mod outcome;
 mod output;
+mod platform;
 pub mod replay_check;
 mod signals;
 
@@ -82,6 +83,8 @@ enum Command {
     Man(documentation::ManFlags),
     #[command(hide = true)]
     DemoServer(demo::server::Flags),
+    #[command(hide = true)]
+    DemoSub(subscribe::Flags),
 }
 
 /// Runs the command that the program's arguments select, and returns its exit code.
@@ -125,6 +128,7 @@ pub fn run() -> ExitCode {
         Command::Decode(_) => companion::EXCHANGE.run(Some("decode")),
         Command::Demo(flags) => demo::run(&flags),
         Command::DemoServer(flags) => demo::server::run(&flags),
+        Command::DemoSub(flags) => demo::subscribe(&flags),
     };
     let code = outcome::exit_code(outcome);
     output::log_queue::flush();

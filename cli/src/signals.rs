@@ -1,16 +1,14 @@
-//! Decides what SIGTERM and SIGINT do. By default, they end the process at once, which a journal survives like
-//! any crash. Commands that read a pipe first store what they have read, because a pipe cannot be read again.
+//! Decides what signals such as Ctrl-C do. By default, they end the process at once, which a journal survives
+//! like any crash. Commands that read a pipe first store what they have read, because it cannot be read again.
 
 use std::ffi::c_int;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::thread;
 use std::time::Duration;
-use std::{process, thread};
 
-use signal_hook::consts::{SIGINT, SIGTERM, SIGXFSZ};
-use signal_hook::flag;
-
-const ENDING: [c_int; 2] = [SIGTERM, SIGINT];
+use crate::platform::signals as system;
 
 /// The interval at which a waiting thread looks for a signal.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,42 +20,47 @@ static ENDS_AT_ONCE: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(Atomi
 /// The deferred signal, or 0.
 static RECEIVED: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
 
-/// Whether this is the first process of a container. The kernel sends it only the signals that it handles.
-pub(crate) fn is_first_process() -> bool {
-    process::id() == 1
-}
-
 /// Installs the handlers of all commands. If one cannot be installed, its signal keeps its default effect.
 pub(crate) fn install() {
-    // A write past the file size limit (`ulimit -f`) then fails like one to a full disk.
-    let _ = flag::register(SIGXFSZ, Arc::default());
-    if is_first_process() {
-        ENDING.into_iter().for_each(|signal| end_if(signal, &ENDS_AT_ONCE));
-    }
+    system::install(&ENDS_AT_ONCE);
 }
 
-fn end_if(signal: c_int, condition: &Arc<AtomicBool>) {
-    let _ = match is_first_process() {
-        true => flag::register_conditional_shutdown(signal, 128 + signal, Arc::clone(condition)),
-        false => flag::register_conditional_default(signal, Arc::clone(condition)),
-    };
+/// Makes a signal only set the returned flag.
+pub(crate) fn as_flag() -> Arc<AtomicBool> {
+    let is_set = Arc::default();
+    system::set_on_signal(&is_set);
+    leave_to_command();
+    is_set
+}
+
+/// Makes a signal only complete the returned future. Needs a runtime.
+pub(crate) fn as_future() -> io::Result<impl Future<Output = ()>> {
+    system::next().inspect(|_| leave_to_command())
+}
+
+/// Makes a signal end the process with this exit code.
+pub(crate) fn as_exit_code(code: c_int) {
+    system::exit_on_signal(code);
+    leave_to_command();
+}
+
+/// Sends this process a signal when its standard input ends, which it does if the parent is killed.
+pub(crate) fn raise_at_end_of_input() {
+    thread::spawn(|| {
+        let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
+        system::raise();
+    });
 }
 
 /// Leaves the signals to the handlers that the command has installed.
-pub(crate) fn leave_to_command() {
+fn leave_to_command() {
     ENDS_AT_ONCE.store(false, Ordering::SeqCst);
 }
 
 /// Lets the command continue after a signal, which it finds with [`received`]. A second Ctrl-C ends it at once. A
 /// second SIGTERM does not, because programs such as `timeout` send two.
 pub(crate) fn defer() {
-    for signal in ENDING {
-        end_if(signal, &ENDS_AT_ONCE);
-        let _ = flag::register_usize(signal, Arc::clone(&RECEIVED), signal.unsigned_abs() as usize);
-    }
-    let was_interrupted = Arc::default();
-    end_if(SIGINT, &was_interrupted);
-    let _ = flag::register(SIGINT, was_interrupted);
+    system::defer(&ENDS_AT_ONCE, &RECEIVED);
     leave_to_command();
 }
 
@@ -88,9 +91,7 @@ pub(crate) fn received() -> Option<c_int> {
 
 /// Ends the process by the deferred signal, so that its parent does not take it for complete.
 pub(crate) fn end_if_received() {
-    let Some(signal) = received() else { return };
-    if !is_first_process() {
-        let _ = signal_hook::low_level::emulate_default_handler(signal);
+    if let Some(signal) = received() {
+        system::end_by(signal);
     }
-    signal_hook::low_level::exit(128 + signal);
 }

@@ -68,6 +68,7 @@ fn the_sum_survives_kills() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "a test cannot send Ctrl-C to one process")]
 fn an_interrupt_closes_the_journal_and_the_read_model_has_every_event() {
     let directory = tempfile::tempdir().unwrap();
     let (mut child, mut lines) = start(directory.path(), &["--transfers", "4000000000"]);

@@ -3,15 +3,14 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::anyhow;
 use clap::Args;
 
 use crate::outcome::{Failure, Outcome};
+use crate::platform::{is_executable, run_instead};
 
 #[derive(Args)]
 #[command(disable_help_flag = true)]
@@ -32,8 +31,7 @@ pub(crate) const SIM: Companion = Companion { name: "strandline-sim", folder: "s
 pub(crate) const EXCHANGE: Companion = Companion { name: "strandline-exchange", folder: "examples/exchange" };
 
 impl Companion {
-    /// Replaces this process with the program, so that signals and the exit code are its own. Returns only
-    /// if the program does not start.
+    /// Runs the program in the place of this one. Returns only if it does not start.
     pub(crate) fn run(&self, command: Option<&str>) -> Result<Outcome, Failure> {
         let Self { name, folder } = self;
         let remedy =
@@ -44,28 +42,16 @@ impl Companion {
             )));
         };
         // The parsed arguments would lack a leading `--`.
-        let mut replacement = Command::new(&program);
-        replacement.args(command).args(env::args_os().skip(2));
-        let error = match crate::signals::is_first_process() {
-            // The program would ignore SIGTERM in this place. As a child, it ends with this process.
-            true => match replacement.status() {
-                Ok(status) => std::process::exit(status.code().unwrap_or(128 + status.signal().unwrap_or(0))),
-                Err(error) => error,
-            },
-            false => replacement.exec(),
-        };
+        let error = run_instead(Command::new(&program).args(command).args(env::args_os().skip(2)));
         Err(Failure::cannot_run(anyhow!("{} does not start: {error}; {remedy}", program.display())))
     }
 
     /// Prefers the program beside this one, because it is likely to have the same version.
     fn find(&self) -> Option<PathBuf> {
-        let beside = env::current_exe().ok().map(|own| own.with_file_name(self.name));
+        let file = format!("{}{}", self.name, env::consts::EXE_SUFFIX);
+        let beside = env::current_exe().ok().map(|own| own.with_file_name(&file));
         let path = env::var_os("PATH");
-        let on_path = path.iter().flat_map(env::split_paths).map(|folder| folder.join(self.name));
+        let on_path = path.iter().flat_map(env::split_paths).map(|folder| folder.join(&file));
         beside.into_iter().chain(on_path).find(|program| is_executable(program))
     }
-}
-
-fn is_executable(path: &Path) -> bool {
-    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }

@@ -1,21 +1,19 @@
 //! `sub`: prints the events of a server.
 
 use std::io::Write;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use clap::Args;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use strandline_http::Gap;
 use strandline_http::client::{Received, SubscribeRequest, Subscriber};
 
 use crate::input::filter_flags::FilterFlags;
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::reader_watch::ReaderWatch;
 use crate::output::terminal::stdout;
+use crate::platform::ReaderWatch;
+use crate::signals;
 
 /// Follow the events of a server until Ctrl-C.
 ///
@@ -94,7 +92,8 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
             }
             Received::Gap(gap) => {
                 outcome = Outcome::Problem;
-                exit_with_problem_on_signal();
+                // Usually only a signal ends `sub`, and the exit code must still report the gap.
+                signals::as_exit_code(1);
                 print_line(&Line::Gap { gap: &gap })?;
                 gap.resume_after
             }
@@ -106,16 +105,6 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
         warn(format_args!("the last acknowledgement: {error}; expect the next run to repeat events"));
     }
     Ok(outcome)
-}
-
-/// Makes a signal end the process with exit code 1. Called after a gap, because usually only a signal ends
-/// `sub`.
-fn exit_with_problem_on_signal() {
-    for signal in [SIGHUP, SIGINT, SIGTERM] {
-        // If the handler cannot be registered, the signal ends the process, as it does by default.
-        let _ = signal_hook::flag::register_conditional_shutdown(signal, 1, Arc::new(AtomicBool::new(true)));
-    }
-    crate::signals::leave_to_command();
 }
 
 fn print_line(line: &Line<'_>) -> Result<(), Failure> {

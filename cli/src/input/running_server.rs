@@ -5,11 +5,9 @@
 //! send the identity of the directory with each request, and a server that has another directory open refuses
 //! the request.
 
-use std::fs::File;
 use std::future::Future;
-use std::io::{self, Read as _};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,6 +17,7 @@ use strandline_http::client::{Client, ClientError};
 
 use crate::input::server_flags::{read_token, runtime};
 use crate::outcome::Failure;
+use crate::platform::{OwnerProof, identity, read_own};
 
 /// The name of the file with the server's address. No file of a journal can have this name.
 const FILE: &str = "server.json";
@@ -39,6 +38,7 @@ struct Contents {
 /// The file with the address of this server. Dropping this value removes the file.
 pub(crate) struct ServerFile {
     disk: Arc<dyn Disk>,
+    _proof: OwnerProof,
 }
 
 impl ServerFile {
@@ -46,6 +46,7 @@ impl ServerFile {
     /// the directory may have been moved since it was opened.
     pub(crate) fn write(
         disk: &Arc<dyn Disk>,
+        directory: &Path,
         address: String,
         token_file: Option<&Path>,
     ) -> io::Result<Self> {
@@ -55,8 +56,9 @@ impl ServerFile {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+        let proof = OwnerProof::new(directory, &text)?;
         let file = disk.create(FILE)?;
-        let written = Self { disk: Arc::clone(disk) };
+        let written = Self { disk: Arc::clone(disk), _proof: proof };
         let mut rest = &*text;
         while !rest.is_empty() {
             let n = written.disk.write_at(&file, (text.len() - rest.len()) as u64, rest)?;
@@ -88,12 +90,6 @@ pub(crate) fn tcp_address(listening: SocketAddr) -> String {
 pub(crate) fn unix_address(socket: &Path, directory: &Path) -> io::Result<String> {
     let (socket, directory) = (std::path::absolute(socket)?, std::path::absolute(directory)?);
     Ok(format!("unix:{}", socket.strip_prefix(&directory).unwrap_or(&socket).display()))
-}
-
-/// Returns the identity of a directory, which does not change if the directory is moved.
-pub(crate) fn identity(directory: &Path) -> io::Result<String> {
-    let found = std::fs::metadata(directory)?;
-    Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
 /// The way to change a bus.
@@ -129,13 +125,7 @@ impl BusAccess {
 /// Reads the file with the server's address. Returns `None` if there is no valid file. Ignores a file of
 /// another user, because it could make this command send a token to any address.
 fn read(directory: &Path) -> Option<Contents> {
-    let path = directory.join(FILE);
-    // Checks the type of the file first, because opening a FIFO would block.
-    let own = std::fs::metadata("/proc/self").ok()?.uid();
-    std::fs::metadata(&path).ok().filter(|file| file.is_file() && file.uid() == own)?;
-    let mut text = String::new();
-    File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_string(&mut text).ok()?;
-    serde_json::from_str(&text).ok()
+    serde_json::from_slice(&read_own(directory, FILE, FILE_BYTES_MAX)?).ok()
 }
 
 /// If the error shows that no server of this directory has answered, returns the reason. Returns `None` if

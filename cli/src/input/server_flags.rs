@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{self, Read as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -13,6 +12,7 @@ use tokio::runtime::Runtime;
 use crate::outcome::{Failure, warn};
 use crate::output::log::escaped_fields;
 use crate::output::terminal::shell_word;
+use crate::platform::{HAS_UNIX_SOCKETS, is_public};
 
 /// The server that `pub` and `sub` connect to.
 #[derive(Args)]
@@ -39,7 +39,10 @@ impl ServerFlags {
             Some("") => {
                 return Err(Failure::cannot_run(anyhow::anyhow!("`unix:` has no path; use unix:PATH")));
             }
-            Some(path) => Client::unix(path),
+            Some(path) => {
+                check_unix_sockets("use the address that `serve` prints, such as http://127.0.0.1:7878")?;
+                Client::unix(path)
+            }
             None => Client::new(&self.url).map_err(Failure::cannot_run)?,
         };
         Ok(match &self.token_file {
@@ -59,25 +62,32 @@ impl ServerFlags {
     }
 }
 
+/// Fails with this remedy on a system without Unix sockets.
+pub(crate) fn check_unix_sockets(remedy: &str) -> Result<(), Failure> {
+    let refusal =
+        || Failure::cannot_run(anyhow::anyhow!("Unix sockets are not supported on this system; {remedy}"));
+    HAS_UNIX_SOCKETS.then_some(()).ok_or_else(refusal)
+}
+
 /// The minimum length of a token, in bytes.
 const TOKEN_BYTES_MIN: usize = 16;
 
 /// The maximum number of bytes to read from a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns the text and the permission bits of a file.
-fn read_token_file(path: &Path) -> io::Result<(String, u32)> {
+/// Returns the text of a file, and whether every user can read it.
+fn read_token_file(path: &Path) -> io::Result<(String, bool)> {
     let file = fs::File::open(path)?;
-    let mode = file.metadata()?.mode();
+    let is_public = is_public(&file)?;
     let mut bytes = Vec::new();
     file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     let text = utf8_text(&bytes).map_err(|form| io::Error::other(format!("the file is {form}")))?;
-    Ok((text.into(), mode))
+    Ok((text.into(), is_public))
 }
 
 /// Reads the token from the first line of a file.
 pub(crate) fn read_token(path: &Path) -> Result<Box<str>, Failure> {
-    let (text, mode) = read_token_file(path).map_err(|error| {
+    let (text, is_public) = read_token_file(path).map_err(|error| {
         Failure::cannot_run(
             anyhow::Error::new(error).context(format!("{}: cannot read the token", path.display())),
         )
@@ -85,7 +95,7 @@ pub(crate) fn read_token(path: &Path) -> Result<Box<str>, Failure> {
     let token = text.lines().next().unwrap_or_default().trim();
     let is_valid = token.len() >= TOKEN_BYTES_MIN && token.bytes().all(|byte| byte.is_ascii_graphic());
     if is_valid {
-        if mode & 0o004 != 0 {
+        if is_public {
             let (shown, word) = (path.display(), shell_word(path));
             warn(format_args!(
                 "{shown}: every user of this machine can read the token; run `chmod o-r {word}`"

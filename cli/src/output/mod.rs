@@ -3,7 +3,6 @@
 pub(crate) mod log;
 pub(crate) mod log_queue;
 pub(crate) mod progress;
-pub(crate) mod reader_watch;
 pub(crate) mod records;
 pub(crate) mod terminal;
 pub(crate) mod verdict;

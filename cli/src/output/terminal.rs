@@ -147,6 +147,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(unix)] // Needs bash, and paths of any bytes.
     fn a_shell_reads_any_path_back_and_no_program_takes_it_for_a_flag() {
         use std::os::unix::ffi::OsStrExt as _;
         let paths: [&[u8]; 6] =

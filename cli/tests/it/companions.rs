@@ -1,7 +1,6 @@
 //! The commands that start `strandline-sim` and `strandline-exchange`.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -15,6 +14,10 @@ impl Installed {
     fn new() -> Self {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("path")).unwrap();
+        if cfg!(windows) {
+            fs::copy(env!("CARGO_BIN_EXE_strandline"), root.path().join("strandline.exe")).unwrap();
+            return Self(root);
+        }
         // If this process wrote the copy, the child of another test could inherit it open and keep it busy.
         let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_strandline")).arg(root.path()).status();
         assert!(copied.unwrap().success());
@@ -36,6 +39,7 @@ impl Installed {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "its companions are scripts for `sh`")]
 fn a_companion_gets_all_arguments_and_decides_the_exit_code() {
     let installed = Installed::new();
     for place in ["path/strandline-sim", "path/strandline-exchange", "strandline-exchange"] {
@@ -54,10 +58,21 @@ fn a_companion_gets_all_arguments_and_decides_the_exit_code() {
 }
 
 #[test]
+fn a_companion_is_found_with_the_suffix_of_programs() {
+    let installed = Installed::new();
+    let file = |name: &str| installed.0.path().join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
+    fs::hard_link(file("strandline"), file("path/strandline-sim")).unwrap();
+    assert!(installed.run(&["sim", "--version"]).succeeds().text().starts_with("strandline "));
+    let ran = installed.run(&["sim", "cat", "no such journal"]);
+    assert!(ran.code == 2 && ran.err.starts_with("strandline-sim: no such journal"), "{ran:?}");
+}
+
+#[test]
 fn without_its_companion_a_command_explains_how_to_install_it() {
     let installed = Installed::new();
     fs::write(installed.0.path().join("strandline-sim"), "not executable").unwrap();
-    symlink("nowhere", installed.0.path().join("strandline-exchange")).unwrap();
+    #[cfg(unix)]
+    std::os::unix::fs::symlink("nowhere", installed.0.path().join("strandline-exchange")).unwrap();
     installed
         .run(&["sim"])
         .fails(2, &["needs the program strandline-sim", "cargo install --locked --path sim"]);

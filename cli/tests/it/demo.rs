@@ -3,12 +3,14 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::program::{Place, Ran, feed, program};
+use crate::http::serve;
+use crate::program::{Place, Ran, Running, feed, program};
 
 /// Runs the demo. Its temporary files are in an otherwise empty directory.
 fn demo(place: &Place, flags: &[&str]) -> Ran {
     std::fs::create_dir_all(&place.journal).unwrap();
-    feed(program("demo").args(flags).env("TMPDIR", &place.journal), b"")
+    let variable = if cfg!(windows) { "TMP" } else { "TMPDIR" };
+    feed(program("demo").args(flags).env(variable, &place.journal), b"")
 }
 
 #[test]
@@ -17,7 +19,7 @@ fn the_demo_passes_all_steps_and_removes_its_files() {
     let ran = demo(&place, &[]);
     let text = ran.succeeds().text();
     for statement in [
-        "context: killed with SIGKILL",
+        if cfg!(windows) { "context: killed with TerminateProcess" } else { "context: killed with SIGKILL" },
         "server: stopped in the middle of a write",
         "bytes of an incomplete one",
         "sends it again, and it is published once",
@@ -28,12 +30,23 @@ fn the_demo_passes_all_steps_and_removes_its_files() {
         assert_eq!(text.matches(statement).count(), 1, "{statement:?} in {text}");
     }
     assert_eq!(std::fs::read_dir(&place.journal).unwrap().count(), 0);
-    for process in text.split("(process ").skip(1) {
+    // Only Linux lists its processes in /proc.
+    for process in text.split("(process ").skip(1).filter(|_| cfg!(target_os = "linux")) {
         let id = process.split(')').next().unwrap();
         let command_line = std::fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default();
         let command_line = String::from_utf8_lossy(&command_line);
         assert!(!command_line.contains("demo-"), "process {id} still runs: {command_line}");
     }
+}
+
+#[test]
+fn a_subscriber_of_the_demo_ends_with_its_input() {
+    let place = Place::new();
+    let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
+    let subscriber = Running::start(program("demo-sub").arg(&address).args(["--after", "0"]));
+    feed(program("pub").arg(&address), b"1\n").succeeds();
+    assert!(subscriber.line().starts_with("{\"sequence\":1,"));
+    assert_eq!(subscriber.wait().2, "");
 }
 
 #[test]
@@ -63,6 +76,7 @@ fn a_demo_that_fails_prints_one_error() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs `sh`, and a test cannot send Ctrl-C to one process")]
 fn a_demo_that_is_interrupted_or_loses_its_reader_removes_its_files() {
     let place = Place::new();
     std::fs::create_dir_all(&place.journal).unwrap();

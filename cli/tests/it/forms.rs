@@ -30,7 +30,7 @@ fn store(command: &str, flags: &[&str], input: &[u8]) -> (Ran, String) {
         "pub" => {
             let (server, address) = serve(&place, "127.0.0.1:0", &[]);
             let ran = feed(program("pub").arg(address).args(flags), input);
-            server.terminate();
+            server.stop();
             ran
         }
         _ => place.feed(command, flags, input),
@@ -212,6 +212,7 @@ fn the_salvage_file_gets_a_record_that_is_too_long() {
 
 /// The input has no end, so the test would not end if a command waited for that.
 #[test]
+#[cfg_attr(windows, ignore = "needs `ulimit`")]
 fn an_endless_compressed_line_is_refused_in_little_memory() {
     for (command, start, filler) in
         [("record", "\"", b'x'), ("import", "[\n\"", b'x'), ("import", "[\n1,", b' ')]

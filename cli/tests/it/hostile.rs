@@ -63,6 +63,7 @@ fn serve(place: &Place) -> (Attacked, Running) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads the memory of the server in /proc of Linux")]
 fn a_server_under_attack_limits_its_memory_and_serves_others() {
     let place = Place::new();
     let (attacked, follower) = serve(&place);

@@ -3,14 +3,13 @@
 use std::fs;
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt as _;
 use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::program::{Place, Running, feed, program};
+use crate::program::{Place, Running, feed, program, set_mode};
 
 /// Starts a server, and returns it with its address.
 pub(crate) fn serve(place: &Place, listen: &str, flags: &[&str]) -> (Running, String) {
@@ -114,6 +113,7 @@ fn pub_and_sub_move_to_the_next_node_and_print_no_password() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs a Unix socket")]
 fn the_path_of_a_socket_can_contain_a_comma() {
     let place = Place::new();
     let socket = place.journal.with_file_name("a,unix:b");
@@ -187,6 +187,7 @@ fn a_subscriber_can_fetch_more_missed_events_than_the_replay_limit() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "a test cannot send Ctrl-C to one process")]
 fn a_terminated_server_closes_its_journals() {
     let place = Place::new();
     let (server, address) = serve(&place, "127.0.0.1:0", &[]);
@@ -204,6 +205,7 @@ fn a_terminated_server_closes_its_journals() {
 
 /// The exit code tells a supervisor to restart the server.
 #[test]
+#[cfg_attr(windows, ignore = "an open directory cannot be deleted")]
 fn a_server_whose_journal_stopped_reports_why_and_exits_with_an_error() {
     let place = Place::new();
     let (server, address) = serve(&place, "127.0.0.1:0", &[]);
@@ -221,6 +223,7 @@ fn a_server_whose_journal_stopped_reports_why_and_exits_with_an_error() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full of Linux")]
 fn a_server_runs_while_its_output_is_on_a_full_disk() {
     let place = Place::new();
     let socket = place.sibling("bus.sock");
@@ -259,7 +262,10 @@ fn a_server_publishes_while_its_log_is_a_full_pipe() {
         let read = publisher.read_to_string(&mut answer);
         assert!(read.is_ok() && answer.starts_with("HTTP/1.1 201 "), "event {n}: {answer} {read:?}");
     }
-    assert_eq!(server.terminate().0, 0, "unread log lines do not delay the exit");
+    // On Windows, a test cannot send Ctrl-C to one process.
+    if cfg!(unix) {
+        assert_eq!(server.terminate().0, 0, "unread log lines do not delay the exit");
+    }
 }
 
 #[test]
@@ -285,7 +291,7 @@ fn a_server_with_invalid_settings_exits_with_an_error() {
     let socket = second.sibling("taken");
     fs::write(&socket, "").unwrap();
     feed(program("serve").arg(&second.journal).arg("--unix").arg(&socket), b"")
-        .fails(2, &["cannot listen on"]);
+        .fails(2, &[if cfg!(unix) { "cannot listen on" } else { "use --listen" }]);
     assert!(!second.journal.exists(), "the directory was created");
     feed(program("serve").arg(&place.journal).args(["--listen", "127.0.0.1:0"]), b"")
         .fails(2, &["already open for writing"]);
@@ -295,6 +301,7 @@ fn a_server_with_invalid_settings_exits_with_an_error() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs a Unix socket")]
 fn a_socket_inside_a_new_bus_directory_is_created() {
     let place = Place::new();
     let mut server = program("serve");
@@ -326,6 +333,7 @@ fn a_publisher_that_stops_early_reports_what_was_published() {
 
 /// Closes the pipe after the first line, as `sub ... | head -1` does.
 #[test]
+#[cfg_attr(windows, ignore = "only a write shows that a pipe is closed")]
 fn a_subscriber_exits_when_its_output_pipe_is_closed() {
     use std::io::{BufRead as _, BufReader};
 
@@ -344,6 +352,25 @@ fn a_subscriber_exits_when_its_output_pipe_is_closed() {
 }
 
 #[test]
+fn a_subscriber_that_prints_to_a_closed_pipe_exits_without_an_error() {
+    let place = Place::new();
+    let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
+    feed(program("pub").arg(&address), event(1).as_bytes()).succeeds();
+    let closed = io::pipe().unwrap().1;
+    let ended = program("sub").arg(&address).args(["--after", "0"]).stdout(closed).output().unwrap();
+    assert_eq!((ended.status.code(), &*ended.stderr), (Some(0), &[][..]), "{ended:?}");
+}
+
+#[test]
+#[cfg(windows)]
+fn a_unix_address_is_refused_with_the_next_step() {
+    for command in ["pub", "sub"] {
+        feed(program(command).arg("unix:socket"), b"").fails(2, &["not supported", "http://127.0.0.1"]);
+    }
+}
+
+#[test]
+#[cfg_attr(windows, ignore = "a test cannot send Ctrl-C to one process")]
 fn a_subscriber_that_is_terminated_after_a_gap_exits_with_1() {
     let place = Place::new();
     let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
@@ -353,11 +380,12 @@ fn a_subscriber_that_is_terminated_after_a_gap_exits_with_1() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs a Unix socket")]
 fn a_server_on_a_unix_socket_requires_its_token() {
     let place = Place::new();
     let token = place.sibling("token");
     fs::write(&token, "0123456789abcdef\n").unwrap();
-    let may_read = |mode| fs::set_permissions(&token, fs::Permissions::from_mode(mode)).unwrap();
+    let may_read = |mode| set_mode(&token, mode);
     may_read(0o600);
     let token = token.to_str().unwrap();
     let socket = place.sibling("bus.sock");

@@ -1,11 +1,10 @@
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use serde_json::json;
 
 use strandline::{Config, RecordJournal};
 
-use crate::program::{Place, feed, program};
+use crate::program::{Place, feed, program, set_mode};
 
 const MIB: usize = 1024 * 1024;
 
@@ -108,16 +107,17 @@ fn a_file_at_the_path_of_the_directory_is_not_changed() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs the permission bits of Unix")]
 fn a_directory_without_permission_is_refused() {
     let place = Place::new();
     place.record("1\n");
-    std::fs::set_permissions(&place.journal, PermissionsExt::from_mode(0o000)).unwrap();
+    set_mode(&place.journal, 0o000);
     strandline_testkit::with_file_permissions(|| {
         place.feed("record", &[], b"2\n").fails(2, &["check the permissions"]);
         for command in ["cat", "verify", "stat", "tail"] {
             place.run(command, &[]).fails(2, &["permission denied"]);
         }
-        std::fs::set_permissions(&place.journal, PermissionsExt::from_mode(0o500)).unwrap();
+        set_mode(&place.journal, 0o500);
         assert_eq!(
             place.run("cat", &["-o", "payload"]).succeeds().text(),
             "1\n",
@@ -125,11 +125,12 @@ fn a_directory_without_permission_is_refused() {
         );
         place.run("verify", &[]).succeeds();
     });
-    std::fs::set_permissions(&place.journal, PermissionsExt::from_mode(0o700)).unwrap();
+    set_mode(&place.journal, 0o700);
 }
 
 /// The limit on file sizes (5 MiB, in blocks of 512 bytes) simulates a full disk.
 #[test]
+#[cfg_attr(windows, ignore = "needs `ulimit`")]
 fn a_full_disk_is_reported_and_acknowledged_events_remain() {
     let place = Place::new();
     let script = "trap '' XFSZ; ulimit -f 10240; exec \"$0\" record \"$1\" --ack";

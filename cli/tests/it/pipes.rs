@@ -1,13 +1,20 @@
 //! Slow input is stored when it pauses, and SIGTERM ends commands without a loss of what they have read.
 
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use crate::http::serve;
 use crate::program::{Place, Running, program};
 
-const SIGTERM: i32 = 15;
+#[cfg(unix)]
+fn is_terminated(status: ExitStatus) -> bool {
+    std::os::unix::process::ExitStatusExt::signal(&status) == Some(signal_hook::consts::SIGTERM)
+}
+
+#[cfg(windows)]
+fn is_terminated(status: ExitStatus) -> bool {
+    status.code() == Some(windows_sys::Win32::Foundation::STATUS_CONTROL_C_EXIT)
+}
 
 /// Waits until a journal has this number of events.
 fn wait_for(place: &Place, count: usize) {
@@ -33,6 +40,7 @@ fn import_stores_what_it_has_when_the_input_pauses() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "a test cannot send Ctrl-C to one process")]
 fn a_signal_stores_the_whole_lines_and_names_the_first_other_one() {
     for command in ["record", "import", "pub"] {
         let place = Place::new();
@@ -51,13 +59,14 @@ fn a_signal_stores_the_whole_lines_and_names_the_first_other_one() {
         // The reading thread of `record` could see the end of the input before another one handles the signal.
         let _open = (command == "record").then(|| running.take_stdin());
         let (status, _, err) = running.wait();
-        assert_eq!(status.signal(), Some(SIGTERM), "{command}: {err}");
+        assert!(is_terminated(status), "{command}: {status}: {err}");
         assert!(err.contains("line 3 is the first") && err.contains("`--from-line 3`"), "{command}: {err}");
         assert_eq!(place.run("cat", &[]).lines().len(), 2, "{command}");
     }
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "a test cannot send Ctrl-C to one process")]
 fn a_signal_ends_a_command_that_waits_for_a_lock_or_for_its_reader() {
     let place = Place::new();
     let mut stuck = program("record");
@@ -74,13 +83,13 @@ fn a_signal_ends_a_command_that_waits_for_a_lock_or_for_its_reader() {
     waiting.write(&format!("{}1\n", "\n".repeat(1 << 18)));
     for running in [waiting, stuck] {
         assert!(strandline_testkit::signal("-TERM", running.id()));
-        assert_eq!(running.wait().0.signal(), Some(SIGTERM));
+        assert!(is_terminated(running.wait().0));
     }
     drop(unread);
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the namespaces and /proc of Linux")]
 fn a_signal_ends_the_first_process_of_a_container() {
     let contained = || {
         let mut unshare = Command::new("unshare");

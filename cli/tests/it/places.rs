@@ -37,7 +37,8 @@ fn missing_directories_and_journals_are_reported() {
     }
     let missing = feed(program("cat").arg(place.path("nothing.seg")), b"");
     missing.fails(2, &["nothing.seg", "no such file"]);
-    feed(program("cat").arg("/dev/null"), b"").fails(2, &["cannot be inspected"]);
+    feed(program("cat").arg(if cfg!(windows) { "NUL" } else { "/dev/null" }), b"")
+        .fails(2, &["cannot be inspected"]);
 }
 
 #[test]
@@ -92,6 +93,7 @@ fn a_trimmed_journal_is_read_from_its_oldest_record() {
 
 /// `record` reports the error although the lines are recorded, because the user did not get their numbers.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full of Linux")]
 fn output_that_cannot_be_written_is_an_error() {
     let place = Place::new();
     let full = || Stdio::from(fs::File::options().write(true).open("/dev/full").unwrap());
@@ -118,6 +120,7 @@ fn output_that_cannot_be_written_is_an_error() {
 /// A write past the limit raises the signal SIGXFSZ. The signal must not kill the command, which then reports
 /// a full disk.
 #[test]
+#[cfg_attr(windows, ignore = "needs `ulimit`")]
 fn the_file_size_limit_is_reported() {
     let place = Place::new();
     place.record("1\n");
@@ -192,6 +195,7 @@ fn doctor_names_a_file_or_directory_that_prevents_opening() {
 }
 
 #[test]
+#[cfg(unix)] // On Windows, a symbolic link needs a privilege.
 fn a_dangling_link_is_reported_and_not_changed() {
     let place = Place::new();
     std::os::unix::fs::symlink("missing", &place.journal).unwrap();

@@ -99,6 +99,14 @@ pub(crate) fn segments_of(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     files_of(directory).into_iter().filter(|(name, _)| name.ends_with(".seg")).collect()
 }
 
+/// Sets the permission bits of a file. Windows has none.
+pub(crate) fn set_mode(path: &Path, mode: u32) {
+    #[cfg(unix)]
+    fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(mode)).unwrap();
+    #[cfg(windows)]
+    let _ = (path, mode);
+}
+
 fn name(name: &OsStr) -> String {
     name.to_string_lossy().into_owned()
 }
@@ -217,6 +225,11 @@ impl Running {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         self.lines.iter().collect()
+    }
+
+    /// Ends a server whose exit does not matter. On Windows, a test cannot ask one process to end.
+    pub(crate) fn stop(self) {
+        if cfg!(windows) { drop(self.kill()) } else { drop(self.terminate()) }
     }
 
     /// Sends SIGTERM and waits. Returns the exit code, and the rest of standard output and standard error.

@@ -56,7 +56,7 @@ fn cloud_events_keep_their_bytes_and_a_repeated_one_keeps_its_number() {
     let lines = format!("{}\n{}\n", events.join("\n"), event(1_999));
     let ran = feed(publisher(&place, &address, &lines).arg("--ack"), b"");
     assert_eq!(ran.succeeds().text(), numbers(2_000) + "1999\n{\"first\":1,\"last\":1999,\"count\":2001}\n");
-    server.terminate();
+    server.stop();
     let journal = EventJournal::open(&place.journal).unwrap();
     let stored: Vec<_> = journal.events(..).map(|event| event.unwrap().payload().to_vec()).collect();
     assert!(stored.iter().eq(events.iter().map(String::as_bytes)));
@@ -76,6 +76,7 @@ fn an_event_that_is_refused_inside_a_batch_is_the_first_missing_one() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs `ulimit`")]
 fn the_advice_after_a_full_disk_neither_skips_nor_doubles() {
     let place = Place::new();
     let mut limited = Command::new("sh");
@@ -110,7 +111,7 @@ fn kills_of_the_server_between_and_inside_batches_double_no_line() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full of Linux")]
 fn the_advice_after_a_failed_output_follows_the_whole_batch() {
     let place = Place::new();
     let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
@@ -124,6 +125,7 @@ fn the_advice_after_a_failed_output_follows_the_whole_batch() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs `mkfifo`")]
 fn a_named_pipe_is_opened_only_after_the_earlier_lines_are_published() {
     let place = Place::new();
     let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
@@ -142,6 +144,7 @@ fn next_body(connection: &mut BufReader<TcpStream>) -> Value {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "a test cannot send Ctrl-C to one process")]
 fn a_signal_names_all_lines_of_an_unanswered_batch() {
     let (place, listener) = (Place::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let address = format!("http://{}", listener.local_addr().unwrap());

@@ -1,11 +1,12 @@
 //! Commands that change a bus while its server runs.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::{Value, json};
 use strandline::Directory;
 
-use crate::program::{Place, Running, feed, program};
+use crate::program::{Place, Running, feed, program, set_mode};
 
 /// Starts a server with 10 events and the subscription `late`, which has acknowledged 2 of them.
 fn serve_events(place: &Place, flags: &[&str], client: &[&str]) -> (Running, String) {
@@ -42,16 +43,32 @@ fn commands_change_the_bus_of_a_running_server() {
     let removed = place.run("subscriptions", &["--remove", "late"]);
     assert!(removed.succeeds().text().starts_with("{\"removed\":\"late\""), "{removed:?}");
     place.run("stat", &[]).succeeds();
-    assert_eq!(server.terminate().0, 0);
-    assert!(!place.path("server.json").exists(), "a server removes its address at the end");
+    // On Windows, a test cannot send Ctrl-C to one process.
+    if cfg!(unix) {
+        assert_eq!(server.terminate().0, 0);
+        assert!(!place.path("server.json").exists(), "a server removes its address at the end");
+    }
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "hides /proc of Linux with strace")]
+fn a_command_finds_the_server_on_a_system_without_proc() {
+    let (strace, place) = (strandline_testkit::need!(Strace), Place::new());
+    let (_server, _) = serve_events(&place, &["--listen", "127.0.0.1:0"], &[]);
+    let mut ack = Command::new(strace);
+    ack.args(["-f", "-o", "/dev/null", "-P", "/proc/self", "-e", "inject=%file:error=ENOENT"]);
+    ack.args([env!("CARGO_BIN_EXE_strandline"), "ack"]).arg(&place.journal).args(["late", "6", "--force"]);
+    let done = feed(&mut ack, b"");
+    assert!(done.code == 0 && done.text().contains("\"acknowledged\":6"), "{done:?}");
+}
+
+#[test]
+#[cfg_attr(windows, ignore = "an open directory cannot be moved")]
 fn commands_find_the_server_of_a_moved_directory() {
     let place = Place::new();
     let token = place.sibling("token");
     fs::write(&token, "0123456789abcdef\n").unwrap();
-    fs::set_permissions(&token, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    set_mode(&token, 0o600);
     fs::create_dir(&place.journal).unwrap();
     let (socket, token) = (place.path("bus.sock"), token.to_str().unwrap());
     let flags = ["--unix", socket.to_str().unwrap(), "--token-file", token];

@@ -105,6 +105,7 @@ fn salvage_refuses_a_target_that_contains_a_journal() {
 
 /// The limit on file sizes (50 KiB, in blocks of 512 bytes) simulates a full disk.
 #[test]
+#[cfg_attr(windows, ignore = "needs `ulimit`")]
 fn salvage_names_its_incomplete_copy_if_the_disk_is_full() {
     let place = Place::new();
     place.record(&format!("\"{}\"\n", "x".repeat(1_000)).repeat(200));
@@ -385,6 +386,7 @@ fn a_salvage_that_was_killed_during_its_renames_can_be_repeated() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs `ulimit`")]
 fn a_repeated_salvage_that_fails_keeps_the_earlier_copy_and_can_be_repeated() {
     let place = several_segments();
     let new = place.sibling("new");

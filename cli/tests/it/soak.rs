@@ -227,7 +227,8 @@ fn many_clients_miss_no_event_and_the_memory_of_the_server_stays_constant() {
         let (begun, mut last, mut memory) = (Instant::now(), 0, Vec::new());
         while begun.elapsed() < Duration::from_secs(seconds) {
             last = publish(&listen, last);
-            memory.push(memory_kib(&server));
+            // Only Linux has /proc.
+            memory.extend(cfg!(target_os = "linux").then(|| memory_kib(&server)));
             // Time for the clients to catch up.
             thread::sleep(Duration::from_millis(500));
         }
@@ -266,6 +267,9 @@ fn publish(listen: &str, last: u64) -> u64 {
 
 /// Prints how much memory the server had, and compares the end of a long run with its middle.
 fn report_memory(memory: &[u64], seconds: u64) {
+    if memory.is_empty() {
+        return println!("the memory of the server is measured only on Linux");
+    }
     let peak = |part: &[u64]| part.iter().max().copied().unwrap_or_default();
     let parts: Vec<_> = memory.chunks(memory.len().div_ceil(6)).map(peak).collect();
     println!("memory of the server in each sixth of the time, KiB: {parts:?}");

@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::thread;
 
@@ -11,11 +10,12 @@ use strandline::bus::{EventBus, Filter, SubscribeRequest};
 use strandline_testkit::need;
 
 use crate::http::serve;
-use crate::program::{Place, feed, program};
+use crate::program::{Place, feed, program, set_mode};
 
 const CONTROLS: [char; 3] = ['\u{1b}', '\u{9b}', '\u{202e}'];
 
 #[test]
+#[cfg_attr(windows, ignore = "needs `script` for a terminal")]
 fn reports_and_json_cannot_control_a_terminal() {
     let (script, mut place) = (need!(Script), Place::new());
     let text = String::from_iter(CONTROLS);
@@ -66,13 +66,19 @@ fn a_token_file_can_have_a_byte_order_mark_and_other_forms_are_named() {
     let place = Place::new();
     let token = place.sibling("-my token");
     fs::write(&token, "0123456789abcdef").unwrap();
-    fs::set_permissions(&token, fs::Permissions::from_mode(0o644)).unwrap();
+    set_mode(&token, 0o644);
     let (_server, address) = serve(&place, "127.0.0.1:0", &["--token-file", token.to_str().unwrap()]);
     let publish = |bytes: &[u8]| {
         fs::write(&token, bytes).unwrap();
         feed(program("pub").args([&address, "--token-file=-my token"]).current_dir(place.sibling("")), b"1\n")
     };
-    publish("\u{feff}0123456789abcdef\r\n".as_bytes()).fails(0, &["`chmod o-r ./'-my token'`"]);
+    let published = publish("\u{feff}0123456789abcdef\r\n".as_bytes());
+    // Only Unix tells who can read the file.
+    if cfg!(unix) {
+        published.fails(0, &["`chmod o-r ./'-my token'`"])
+    } else {
+        _ = published.succeeds()
+    }
     publish(b"\xff\xfe0\x001\0").fails(2, &["-my token", "is in UTF-16", "iconv"]);
     publish(b"\x1f\x8b\x08\0").fails(2, &["compressed with gzip"]);
 }

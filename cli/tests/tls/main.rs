@@ -7,13 +7,12 @@ mod program;
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::thread::sleep;
 use std::time::Duration;
 
-use program::{Place, Ran, Running, feed, program};
+use program::{Place, Ran, Running, feed, program, set_mode};
 use strandline_testkit::need;
 
 const TOKEN: &str = "0123456789abcdef";
@@ -71,7 +70,7 @@ fn with_site(test: impl FnOnce(&mut Site)) {
     let folder = place.sibling("");
     make_certificates(&openssl, &folder);
     fs::write(place.sibling("token"), TOKEN).unwrap();
-    fs::set_permissions(place.sibling("token"), fs::Permissions::from_mode(0o600)).unwrap();
+    set_mode(&place.sibling("token"), 0o600);
     let (server, upstream) = serve(&place, "127.0.0.1:0");
     // nginx cannot choose a port, and another program can take a free one first.
     let (nginx, port) = (0..3).find_map(|_| start_nginx(&nginx, &folder, &upstream)).expect("nginx starts");

@@ -1,18 +1,18 @@
 //! `demo`: kills the processes of a bus, and checks that no event is lost.
 
+mod address;
 mod process;
 mod scenario;
 pub(crate) mod server;
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use clap::Args;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::outcome::{Failure, Outcome, warn};
+use crate::signals;
+use address::Address;
 use scenario::Scenario;
 
 /// Demonstrate the event bus: kill its processes, and check that no event is lost.
@@ -26,6 +26,13 @@ pub(crate) struct Flags {
     /// Create the bus in this directory, which must not exist, and keep it
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
+}
+
+/// Runs `sub` until standard input ends. Not every system lets it notice that its output has lost the reader, so
+/// it could outlive a killed demo.
+pub(crate) fn subscribe(flags: &super::subscribe::Flags) -> Result<Outcome, Failure> {
+    signals::raise_at_end_of_input();
+    super::subscribe::run(flags)
 }
 
 /// Runs the demo.
@@ -42,13 +49,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         Some(keep) => keep.clone(),
         None => root.path().join("bus"),
     };
-    let interrupted = Arc::new(AtomicBool::new(false));
-    for signal in [SIGHUP, SIGINT, SIGTERM] {
-        // Without a handler, an interrupted demo would leave its temporary directory behind.
-        let _ = signal_hook::flag::register(signal, Arc::clone(&interrupted));
-    }
-    crate::signals::leave_to_command();
-    Scenario::new(directory, root.path(), interrupted).run()?;
+    // Without a handler, an interrupted demo would leave its temporary directory behind.
+    let interrupted = signals::as_flag();
+    let address = Address::new(root.path()).map_err(failed)?;
+    Scenario::new(directory, root.path(), address, interrupted).run()?;
     root.close().map_err(failed)?;
     if let Some(keep) = &flags.keep {
         warn(format_args!(

@@ -1,6 +1,6 @@
 //! A child process of the demo. It runs a command of this program, and its output is read line by line.
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ impl Process {
     /// Starts a command of this program. Its standard error goes to a file in `directory`.
     pub(super) fn start(
         name: &'static str,
-        arguments: &[&OsStr],
+        arguments: &[OsString],
         directory: &Path,
         interrupted: &Arc<AtomicBool>,
     ) -> Result<Self, Failure> {
@@ -88,7 +88,7 @@ impl Process {
         Err(self.failed(&format!("printed nothing for {} seconds", LINE_TIMEOUT.as_secs())))
     }
 
-    /// Kills the process with SIGKILL.
+    /// Kills the process, which cannot react.
     pub(super) fn kill(mut self) -> Result<(), Failure> {
         self.child.kill().map_err(Failure::problem)?;
         self.child.wait().map(drop).map_err(Failure::problem)

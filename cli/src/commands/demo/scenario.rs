@@ -1,6 +1,6 @@
 //! The steps of the demo. Each statement is printed only after it was checked.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -14,10 +14,12 @@ use strandline::bus::BusConfig;
 use strandline_core::{EventFraming, Framing, RecordFraming, RecoveryPolicy, Verdict};
 use strandline_http::Gap;
 
+use super::address::Address;
 use super::process::{LINE_TIMEOUT, Process};
 use crate::input::offline_bus::OfflineBus;
 use crate::input::source::Source;
 use crate::outcome::Failure;
+use crate::platform::KILL;
 
 /// The number of the event that the server is writing when it is killed.
 const INTERRUPTED: u64 = 111;
@@ -30,16 +32,22 @@ const LARGE: usize = 3_000;
 /// The state of the demo.
 pub(super) struct Scenario<'a> {
     directory: PathBuf,
-    /// The temporary directory of the socket and the logs.
+    /// The temporary directory of the logs.
     root: &'a Path,
+    address: Address,
     interrupted: Arc<AtomicBool>,
     /// The number of the last event that was reported durable.
     last: u64,
 }
 
 impl<'a> Scenario<'a> {
-    pub(super) const fn new(directory: PathBuf, root: &'a Path, interrupted: Arc<AtomicBool>) -> Self {
-        Self { directory, root, interrupted, last: 0 }
+    pub(super) const fn new(
+        directory: PathBuf,
+        root: &'a Path,
+        address: Address,
+        interrupted: Arc<AtomicBool>,
+    ) -> Self {
+        Self { directory, root, address, interrupted, last: 0 }
     }
 
     /// Runs all steps. The error describes the first failed check.
@@ -77,7 +85,7 @@ impl<'a> Scenario<'a> {
         for subscriber in [context, audit] {
             let name = subscriber.name;
             subscriber.kill()?;
-            print_line(format_args!("{name}: killed with SIGKILL"))?;
+            print_line(format_args!("{name}: killed with {KILL}"))?;
         }
         Ok(())
     }
@@ -88,7 +96,7 @@ impl<'a> Scenario<'a> {
         publisher.send(&payload(INTERRUPTED, SMALL))?;
         server.next("it stopped in a write")?;
         server.kill()?;
-        print_line(format_args!("server: stopped in the middle of a write, and killed with SIGKILL"))
+        print_line(format_args!("server: stopped in the middle of a write, and killed with {KILL}"))
     }
 
     fn restart_and_catch_up(&mut self, publisher: &mut Process) -> Result<Process, Failure> {
@@ -163,31 +171,25 @@ impl<'a> Scenario<'a> {
     }
 
     /// Starts a server, and waits until it listens.
-    fn serve(&self, flags: &[&str]) -> Result<Process, Failure> {
-        let mut arguments = vec![OsStr::new("demo-server"), self.directory.as_os_str()];
-        let socket = self.socket();
-        arguments.extend([OsStr::new("--unix"), socket.as_os_str()]);
-        arguments.extend(["--max-size", "1MiB"].iter().chain(flags).map(OsStr::new));
+    fn serve(&mut self, flags: &[&str]) -> Result<Process, Failure> {
+        let mut arguments = vec!["demo-server".into(), self.directory.clone().into()];
+        arguments.extend(self.address.server_arguments());
+        arguments.extend(["--max-size", "1MiB"].iter().chain(flags).map(OsString::from));
         let server = Process::start("server", &arguments, self.root, &self.interrupted)?;
-        server.next("the bus was open")?;
+        self.address.keep_port(&server.next("the bus was open")?);
         Ok(server)
     }
 
     fn subscribe(&self, name: &'static str, flags: &[&str]) -> Result<Process, Failure> {
-        self.start(name, "sub", &[&["--durable", name], flags].concat())
+        self.start(name, "demo-sub", &[&["--durable", name], flags].concat())
     }
 
     /// Starts a client of the server.
     fn start(&self, name: &'static str, command: &str, flags: &[&str]) -> Result<Process, Failure> {
-        let mut url = OsString::from("unix:");
-        url.push(self.socket());
-        let mut arguments = vec![OsStr::new(command), &url];
-        arguments.extend(flags.iter().map(OsStr::new));
+        let mut arguments = vec![command.into()];
+        arguments.extend(self.address.client_arguments());
+        arguments.extend(flags.iter().map(OsString::from));
         Process::start(name, &arguments, self.root, &self.interrupted)
-    }
-
-    fn socket(&self) -> PathBuf {
-        self.root.join("socket")
     }
 
     /// Publishes this many events, and waits until they are durable.

@@ -1,10 +1,9 @@
 //! The server process of the demo: the command `serve` on a disk that can stop in the middle of a write.
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::thread;
 
 use clap::Args;
-use signal_hook::consts::SIGTERM;
 use strandline::{Disk, DiskFile, DiskLayer, StdDisk};
 
 use crate::commands::serve;
@@ -22,10 +21,7 @@ pub(crate) struct Flags {
 
 /// Serves until standard input ends.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    thread::spawn(|| {
-        let _ = io::stdin().lock().read_to_end(&mut Vec::new());
-        let _ = signal_hook::low_level::raise(SIGTERM);
-    });
+    crate::signals::raise_at_end_of_input();
     serve::run_on(&flags.serve, &|disk| Box::new(StoppingDisk { disk, stop_at: flags.stop_at.clone() }))
 }
 

@@ -16,15 +16,15 @@ use strandline::{Directory, Disk, StdDisk, Verify};
 use strandline_core::directory::BusLimits;
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Origin, OwnSocket, ServerSettings};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::input::running_server::{ServerFile, identity, tcp_address, unix_address};
-use crate::input::server_flags::read_token;
+use crate::input::running_server::{ServerFile, tcp_address, unix_address};
+use crate::input::server_flags::{check_unix_sockets, read_token};
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::log::escaped_fields;
 use crate::output::log_queue;
 use crate::output::terminal::stdout;
+use crate::platform::{identity, open_files_max};
 
 /// Serve an event bus over HTTP: publish with POST, follow with server-sent events.
 ///
@@ -114,6 +114,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 /// Serves the bus like [`run`], with a layer over the file system. The demo uses a layer that stops a write.
 pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) -> Result<Outcome, Failure> {
     start_log().map_err(no_thread)?;
+    flags
+        .unix
+        .as_ref()
+        .map_or(Ok(()), |_| check_unix_sockets("use --listen 127.0.0.1:7878 instead of --unix"))?;
     let guard = Guard {
         token: flags.token_file.as_deref().map(read_token).transpose()?,
         any_host: flags.unix.is_some(),
@@ -253,12 +257,9 @@ async fn serve(
 ) -> Result<Outcome, Failure> {
     let connections_max = flags.max_connections.min(connection_limit());
     let limits = ConnectionLimits { connections_max, ..ConnectionLimits::default() };
-    let signals = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
-    let [Ok(terminate), Ok(interrupt)] = signals else {
+    let Ok(mut end) = crate::signals::as_future().map(Box::pin) else {
         return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
     };
-    crate::signals::leave_to_command();
-    let mut end = Box::pin(wait_for_either(terminate, interrupt));
     let waiting = async {
         match &mut listening {
             Listening::Tcp(listener) => joining::refuse_clients(listener).await,
@@ -288,17 +289,11 @@ async fn serve(
     Ok(if served.is_ok() { Outcome::Sound } else { Outcome::Problem })
 }
 
-async fn wait_for_either(mut one: Signal, mut other: Signal) {
-    tokio::select! {
-        _ = one.recv() => {}
-        _ = other.recv() => {}
-    }
-}
-
 /// Writes the server's address to a file, so that commands such as `ack` can change the open bus. If this
 /// fails, the server runs anyway.
 fn write_address(disk: &Arc<dyn Disk>, address: io::Result<String>, flags: &Flags) -> Option<ServerFile> {
-    let written = address.and_then(|address| ServerFile::write(disk, address, flags.token_file.as_deref()));
+    let written = address
+        .and_then(|address| ServerFile::write(disk, &flags.directory, address, flags.token_file.as_deref()));
     written
         .inspect_err(|error| {
             warn(format_args!(
@@ -320,10 +315,7 @@ fn print_address(address: impl Display) {
 /// Returns how many connections the limit on open files allows. It leaves some files for the journals,
 /// because the bus refuses events if it cannot open the next segment.
 fn connection_limit() -> usize {
-    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
-    let soft = line.and_then(|line| line.split_whitespace().next()?.parse::<usize>().ok());
-    soft.map_or(usize::MAX, |files| files - OTHER_FILES.min(files / 2))
+    open_files_max().map_or(usize::MAX, |files| files - OTHER_FILES.min(files / 2))
 }
 
 fn is_loopback(address: IpAddr) -> bool {

@@ -27,6 +27,7 @@ use clap::Args;
 use crate::input::json_text::has_content;
 use crate::outcome::{Failure, warn};
 use crate::output::progress::Progress;
+use crate::platform::{is_device, is_stream, stdin};
 use explain::Bad;
 use place::{Place, Position};
 use raw::{Raw, Signalled};
@@ -293,7 +294,10 @@ fn path_of(place: &Place) -> Option<&'static Path> {
 /// Checks that an input can be read. Returns its length, unless it is a pipe.
 fn length(path: &Path) -> io::Result<Option<u64>> {
     let is_stdin = path.as_os_str() == STDIN;
-    let file = if is_stdin { raw::stdin()?.metadata()? } else { path.metadata()? };
+    if is_device(path) || (is_stdin && is_stream(&stdin()?)?) {
+        return Ok(None);
+    }
+    let file = if is_stdin { stdin()?.metadata()? } else { path.metadata()? };
     if file.is_dir() {
         return Err(io::Error::other("this is a directory; name the files in it"));
     }

@@ -2,14 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
-use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-
 use crate::output::progress::Progress;
+use crate::platform::{Pipe, is_device, is_stream, stdin};
 use crate::signals;
 
 /// The first wait for more bytes. It is short, because the bytes so far may complete a value.
@@ -24,12 +22,16 @@ pub(super) struct Signalled;
 
 /// A reader that returns [`ErrorKind::WouldBlock`] while its input pauses, and [`Signalled`] after a signal.
 pub(super) struct Raw {
-    file: File,
-    is_pipe: bool,
+    source: Source,
     has_ended: bool,
     wait: Duration,
     read_after_signal: usize,
     progress: Arc<Progress>,
+}
+
+enum Source {
+    File(File),
+    Pipe(Pipe),
 }
 
 impl Raw {
@@ -38,23 +40,13 @@ impl Raw {
         let file = match path {
             _ if signals::received().is_some() && path.is_some() => return Err(io::Error::other(Signalled)),
             // Opening a named pipe waits for its writer.
-            Some(path) if !path.is_file() => signals::undeferred(|| File::open(path))?,
+            Some(path) if is_device(path) || !path.is_file() => signals::undeferred(|| File::open(path))?,
             Some(path) => File::open(path)?,
             None => stdin()?,
         };
-        let is_pipe = !file.metadata()?.is_file();
-        Ok(Self { file, is_pipe, has_ended: false, wait: FIRST_WAIT, read_after_signal: 0, progress })
+        let source = if is_stream(&file)? { Source::Pipe(Pipe::new(file)?) } else { Source::File(file) };
+        Ok(Self { source, has_ended: false, wait: FIRST_WAIT, read_after_signal: 0, progress })
     }
-
-    fn is_ready(&self) -> bool {
-        let timeout = Timespec::try_from(self.wait).unwrap_or_default();
-        let ready = poll(&mut [PollFd::new(&self.file, PollFlags::IN)], Some(&timeout));
-        !matches!(ready, Ok(0) | Err(rustix::io::Errno::INTR))
-    }
-}
-
-pub(super) fn stdin() -> io::Result<File> {
-    Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
 }
 
 impl Read for Raw {
@@ -64,14 +56,20 @@ impl Read for Raw {
             return Ok(0);
         }
         let is_ending = signals::received().is_some();
-        if is_ending && !(self.is_pipe && self.read_after_signal < BYTES_AFTER_SIGNAL && self.is_ready()) {
-            return Err(io::Error::other(Signalled));
-        }
-        if self.is_pipe && !self.is_ready() {
-            self.wait = signals::CHECK_INTERVAL;
-            return Err(ErrorKind::WouldBlock.into());
-        }
-        let read = self.file.read(buffer)?;
+        let read = match &mut self.source {
+            Source::File(_) if is_ending => return Err(io::Error::other(Signalled)),
+            Source::File(file) => file.read(buffer)?,
+            Source::Pipe(pipe) => {
+                if is_ending && !(self.read_after_signal < BYTES_AFTER_SIGNAL && pipe.is_ready(self.wait)) {
+                    return Err(io::Error::other(Signalled));
+                }
+                if !pipe.is_ready(self.wait) {
+                    self.wait = signals::CHECK_INTERVAL;
+                    return Err(ErrorKind::WouldBlock.into());
+                }
+                pipe.read(buffer)?
+            }
+        };
         // Ctrl-C also ends the writer of a pipe, perhaps in the middle of a line.
         if read == 0 && signals::received().is_some() {
             return Err(io::Error::other(Signalled));

@@ -25,10 +25,16 @@ impl ReaderWatch {
 
     /// Waits until the reader has closed the pipe.
     pub(crate) async fn gone(&self) {
-        if let Some(output) = &self.0
-            && output.ready(Interest::ERROR).await.is_ok()
+        // Linux reports a closed pipe as an error, and macOS as the end of writing.
+        let interest = if cfg!(target_os = "linux") { Interest::ERROR } else { Interest::WRITABLE };
+        while let Some(output) = &self.0
+            && let Ok(ready) = output.ready(interest).await
         {
-            return;
+            if ready.is_error() || ready.is_write_closed() {
+                return;
+            }
+            // Makes the next call wait for a change.
+            let _ = output.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
         }
         std::future::pending::<()>().await;
     }
@@ -53,7 +59,8 @@ mod tests {
             drop(reads);
             gone.await;
             let file = ReaderWatch::of(Ok(tempfile::tempfile().unwrap().into()));
-            assert!(file.0.is_none());
+            assert!(file.0.is_none() || !cfg!(target_os = "linux"));
+            assert!(std::pin::pin!(file.gone()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         });
     }
 }

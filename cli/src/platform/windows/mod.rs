@@ -1,0 +1,93 @@
+//! Windows.
+
+mod owner;
+pub(crate) mod signals;
+
+use std::fs::File;
+use std::io::{self, IsTerminal as _};
+use std::os::windows::io::AsHandle as _;
+use std::path::{self, Component, Path, Prefix};
+use std::process::{self, Command};
+use std::sync::Arc;
+
+use winapi_util::{Handle, file};
+
+pub(crate) use super::threaded_pipe::ThreadedPipe as Pipe;
+pub(crate) use owner::{OwnerProof, read_own};
+
+pub(crate) const HAS_UNIX_SOCKETS: bool = false;
+/// What [`process::Child::kill`] uses.
+pub(crate) const KILL: &str = "TerminateProcess";
+
+/// Returns the identity of a directory, which does not change if the directory is moved.
+pub(crate) fn identity(directory: &Path) -> io::Result<String> {
+    let found = file::information(Handle::from_path_any(directory)?)?;
+    Ok(format!("{}:{}", found.volume_serial_number(), found.file_index()))
+}
+
+/// Returns whether every user is known to be able to read a file. Only unsafe code could read its access list.
+pub(crate) const fn is_public(_: &File) -> io::Result<bool> {
+    Ok(false)
+}
+
+/// Returns how many files and connections this process can have open. Only the memory limits them.
+pub(crate) const fn open_files_max() -> Option<usize> {
+    None
+}
+
+pub(crate) fn is_executable(path: &Path) -> bool {
+    path.is_file()
+}
+
+/// Runs a program, and exits with its code. Returns only if the program does not start.
+pub(crate) fn run_instead(program: &mut Command) -> io::Error {
+    // The program gets Ctrl-C too, and decides what it means.
+    signals::set_on_signal(&Arc::default());
+    match program.status() {
+        Ok(status) => process::exit(status.code().unwrap_or(1)),
+        Err(error) => error,
+    }
+}
+
+/// Returns standard input without its buffer.
+pub(crate) fn stdin() -> io::Result<File> {
+    Ok(io::stdin().as_handle().try_clone_to_owned()?.into())
+}
+
+/// Returns whether a path names a stream that has no metadata, such as `NUL` or `\\.\pipe\events`. Asking a named
+/// pipe for metadata would use up its connection.
+pub(crate) fn is_device(path: &Path) -> bool {
+    let Ok(path) = path::absolute(path) else { return false };
+    let Some(Component::Prefix(prefix)) = path.components().next() else { return false };
+    matches!(prefix.kind(), Prefix::DeviceNS(name) if !name.as_encoded_bytes().ends_with(b":"))
+}
+
+/// Returns whether a file is a pipe, a console or the like. The metadata would call a pipe a file.
+pub(crate) fn is_stream(file: &File) -> io::Result<bool> {
+    Ok(!file::typ(file)?.is_disk())
+}
+
+impl Pipe {
+    pub(crate) fn new(file: File) -> io::Result<Self> {
+        // A plain read of a console gives its code page. `Stdin` gives UTF-8.
+        if file.is_terminal() && io::stdin().is_terminal() {
+            Self::start(io::stdin())
+        } else {
+            Self::start(file)
+        }
+    }
+}
+
+/// Would watch standard output. But only a write shows that a pipe is closed, and its reader would take an empty
+/// write for the end. So a command ends with its next line.
+pub(crate) struct ReaderWatch;
+
+impl ReaderWatch {
+    pub(crate) const fn of_stdout() -> Self {
+        Self
+    }
+
+    pub(crate) async fn gone(&self) {
+        std::future::pending::<()>().await;
+    }
+}
