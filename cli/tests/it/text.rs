@@ -10,12 +10,12 @@ use strandline::bus::{EventBus, Filter, SubscribeRequest};
 use strandline_testkit::need;
 
 use crate::http::serve;
-use crate::program::{Place, feed, program, set_mode};
+use crate::program::{Place, Running, feed, program, set_mode};
 
 const CONTROLS: [char; 3] = ['\u{1b}', '\u{9b}', '\u{202e}'];
 
 #[test]
-#[cfg_attr(windows, ignore = "needs `script` for a terminal")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs `script` of Linux for a terminal")]
 fn reports_and_json_cannot_control_a_terminal() {
     let (script, mut place) = (need!(Script), Place::new());
     let text = String::from_iter(CONTROLS);
@@ -41,6 +41,20 @@ fn reports_and_json_cannot_control_a_terminal() {
         assert!(ran.text().contains("202e") || command.starts_with("backup"), "{command}: {ran:?}");
     }
     assert!(place.sibling(&format!("{text}.b")).exists());
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs `script` of Linux for a terminal")]
+fn a_server_on_a_terminal_prints_only_its_address() {
+    let (mut terminal, place) = (Command::new(need!(Script)), Place::new());
+    terminal
+        .args(["-qc", "exec \"$S\" serve \"$D\" --listen 127.0.0.1:0", "/dev/null"])
+        .env("SHELL", "/bin/sh");
+    let mut server = Running::start(terminal.env("S", program("").get_program()).env("D", &place.journal));
+    let line = server.line();
+    server.write("\u{3}");
+    assert!(line.starts_with("listening on "), "{line}");
+    server.wait();
 }
 
 #[test]

@@ -4,7 +4,7 @@ mod joining;
 mod nodes;
 
 use std::fmt::Display;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -172,8 +172,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
 /// Logs to a queue, because writing to a full pipe would block publishers.
 fn start_log() -> io::Result<()> {
     log_queue::start()?;
-    let is_terminal = io::stderr().is_terminal();
-    let log = tracing_subscriber::fmt().with_writer(log_queue::stderr).with_ansi(is_terminal);
+    let log = tracing_subscriber::fmt().with_writer(log_queue::stderr).with_ansi(false);
     let _ = log.fmt_fields(escaped_fields()).log_internal_errors(false).try_init();
     // The default hook writes to standard error directly, which can block.
     std::panic::set_hook(Box::new(|panic| {
