@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::program::{Place, Running, feed, program, set_mode};
+use crate::program::{Place, Running, feed, program};
 
 fn backup(from: &Place, to: &Place) -> Vec<Value> {
     feed(program("backup").arg(&from.journal).arg("--to").arg(&to.journal), b"").succeeds().json()
@@ -127,11 +127,11 @@ fn a_restore_refuses_a_number_or_a_time_outside_the_backup() {
 }
 
 #[test]
-#[cfg_attr(windows, ignore = "needs the permission bits of Unix")]
+#[cfg(unix)] // Windows has no permission bits.
 fn a_missing_permission_is_not_reported_as_corruption() {
     let place = Place::new();
     place.append(4 << 10, (0..100).map(|n| format!("{n:0200}")));
-    set_mode(&place.segment(), 0o000);
+    crate::program::set_mode(&place.segment(), 0o000);
     strandline_testkit::with_file_permissions(|| {
         let copy = place.sibling("copy");
         for (command, flags) in [

@@ -147,7 +147,7 @@ impl DiskLayer for BadSector {
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         if offset < 8_192 && offset + buffer.len() as u64 > 4_096 {
-            return Err(io::Error::from_raw_os_error(5));
+            return Err(io::Error::from_raw_os_error(strandline::tools::codes::BROKEN_DISK));
         }
         Disk::read_at(&self.0, file, offset, buffer)
     }

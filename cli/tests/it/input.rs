@@ -4,7 +4,7 @@ use serde_json::json;
 
 use strandline::{Config, RecordJournal};
 
-use crate::program::{Place, feed, program, set_mode};
+use crate::program::{Place, feed, program};
 
 const MIB: usize = 1024 * 1024;
 
@@ -107,17 +107,17 @@ fn a_file_at_the_path_of_the_directory_is_not_changed() {
 }
 
 #[test]
-#[cfg_attr(windows, ignore = "needs the permission bits of Unix")]
+#[cfg(unix)] // Windows has no permission bits.
 fn a_directory_without_permission_is_refused() {
     let place = Place::new();
     place.record("1\n");
-    set_mode(&place.journal, 0o000);
+    crate::program::set_mode(&place.journal, 0o000);
     strandline_testkit::with_file_permissions(|| {
         place.feed("record", &[], b"2\n").fails(2, &["check the permissions"]);
         for command in ["cat", "verify", "stat", "tail"] {
             place.run(command, &[]).fails(2, &["permission denied"]);
         }
-        set_mode(&place.journal, 0o500);
+        crate::program::set_mode(&place.journal, 0o500);
         assert_eq!(
             place.run("cat", &["-o", "payload"]).succeeds().text(),
             "1\n",
@@ -125,7 +125,7 @@ fn a_directory_without_permission_is_refused() {
         );
         place.run("verify", &[]).succeeds();
     });
-    set_mode(&place.journal, 0o700);
+    crate::program::set_mode(&place.journal, 0o700);
 }
 
 /// The limit on file sizes (5 MiB, in blocks of 512 bytes) simulates a full disk.

@@ -348,13 +348,16 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Waker};
 
+    use strandline::tools::codes::TOO_MANY_FILES;
+
     use super::*;
 
     #[test]
     fn pauses_grow_to_a_second_until_a_connection_is_accepted() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.unwrap().block_on(async {
-            let (mut backoff, too_many) = (AcceptBackoff::default(), io::Error::from_raw_os_error(24));
+            let (mut backoff, too_many) =
+                (AcceptBackoff::default(), io::Error::from_raw_os_error(TOO_MANY_FILES));
             let pauses: Vec<_> = (0..9).map(|_| backoff.failed(&too_many).as_millis()).collect();
             assert_eq!(pauses, [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000]);
             assert_eq!(backoff.accepted(), Duration::ZERO);

@@ -180,7 +180,7 @@ impl Listener for OutOfFiles {
 
     async fn accept(&mut self) -> io::Result<DuplexStream> {
         self.0.fetch_add(1, Ordering::SeqCst);
-        Err(io::Error::from_raw_os_error(24))
+        Err(io::Error::from_raw_os_error(strandline::tools::codes::TOO_MANY_FILES))
     }
 }
 

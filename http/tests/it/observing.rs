@@ -12,6 +12,7 @@ use http_body_util::BodyExt as _;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
+use strandline::tools::codes::{BROKEN_DISK, NO_SPACE};
 use strandline::{Disk, DiskFile, DiskLayer, ReadStep, ReadUpTo, StdDisk};
 use strandline_core::Seq;
 use strandline_http::{ConnectionLimits, DiskMeasures, Server, ServerSettings};
@@ -62,12 +63,11 @@ fn failing() -> (Arc<AtomicI32>, Arc<AtomicI32>, impl FnOnce(StdDisk) -> Failing
 
 #[test]
 fn a_server_without_space_is_not_ready_until_a_publish_succeeds() {
-    const ENOSPC: i32 = 28;
     let (write, _, layer) = failing();
     with_disk(ServerSettings::default(), ConnectionLimits::default(), layer, |running| async move {
         assert_eq!(running.get("/readyz").await.status, 200);
         assert_eq!(running.publish(&event("1")).await.status, 201);
-        write.store(ENOSPC, Ordering::SeqCst);
+        write.store(NO_SPACE, Ordering::SeqCst);
         running.publish(&event("2")).await.refuses(507, "no space left");
         running.get("/readyz").await.refuses(503, "no space left");
         // This event was published before, so nothing new was stored.
@@ -81,11 +81,10 @@ fn a_server_without_space_is_not_ready_until_a_publish_succeeds() {
 
 #[test]
 fn a_failed_journal_ends_the_server_and_its_streams() {
-    const EIO: i32 = 5;
     let (_, sync, layer) = failing();
     with_disk(ServerSettings::default(), ConnectionLimits::default(), layer, |mut running| async move {
         let mut stream = running.stream("", &[]).await;
-        sync.store(EIO, Ordering::SeqCst);
+        sync.store(BROKEN_DISK, Ordering::SeqCst);
         running.publish(&event("3")).await.refuses(503, "reopen");
         assert_eq!(stream.event().await.1, "strandline.shutdown");
         assert_eq!(stream.next().await, None);
@@ -120,7 +119,7 @@ impl DiskLayer for FailsOnce {
         // After the first failure, the journal frees space by deleting the file that it has prepared for the
         // next segment. It then repeats the write, which has to fail too.
         if has_events && matches!(self.left.fetch_sub(1, Ordering::SeqCst), 0 | 1) {
-            return Err(io::Error::from_raw_os_error(28));
+            return Err(io::Error::from_raw_os_error(NO_SPACE));
         }
         self.disk.write_at(file, offset, data)
     }
