@@ -138,6 +138,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(windows, ignore = "the shells of Windows have other quotes, which the library tests")]
     fn a_shell_reads_a_quoted_path_as_one_word() {
         for (path, word) in
             [("a/b-1.x", "a/b-1.x"), ("my dir", "'my dir'"), ("it's", r"'it'\''s'"), ("", "''")]
