@@ -1,7 +1,7 @@
 //! The result of a command: its exit code, and the error line on standard error.
 
 use std::fmt;
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use strandline::bus::BusOpenError;
@@ -10,6 +10,7 @@ use strandline_core::{IoCause, RecoveryError, Refusal};
 
 use crate::output::log_queue;
 use crate::output::terminal::printable;
+use crate::platform::is_closed_pipe;
 
 /// The result of a command that ran to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,9 +75,9 @@ impl Failure {
 /// Treats the error as one of writing to standard output. Commands convert all other I/O errors explicitly.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        match error.kind() {
-            ErrorKind::BrokenPipe => Self::ReaderGone,
-            _ => Self::CannotRun(anyhow::Error::new(error).context("standard output cannot be written")),
+        match is_closed_pipe(&error) {
+            true => Self::ReaderGone,
+            false => Self::CannotRun(anyhow::Error::new(error).context("standard output cannot be written")),
         }
     }
 }

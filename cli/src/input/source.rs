@@ -19,6 +19,7 @@ use strandline_core::{
 
 use crate::outcome::{Failure, Outcome, is_denied, warn};
 use crate::output::progress::WatchedDisk;
+use crate::platform::is_device;
 
 /// A journal or a single file, opened for reading only.
 pub(crate) struct Source {
@@ -396,6 +397,9 @@ fn classify_path(path: &Path) -> Result<Place, Failure> {
             Failure::from(InspectError::Io { path: path.to_path_buf(), failure })
         }
     };
+    if is_device(path) {
+        return Err(InspectError::NotAFile { path: path.to_path_buf() }.into());
+    }
     let metadata = std::fs::metadata(path).map_err(unreadable(IoOperation::Open))?;
     if !metadata.is_dir() {
         return Ok(Place::File);

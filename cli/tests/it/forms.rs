@@ -107,9 +107,8 @@ fn files_are_read_in_order_and_checked_first() {
     fs::write(&a, "1\n2").unwrap();
     fs::write(&b, gzip(b"[\n4\n]")).unwrap();
     let parent = place.sibling("").display().to_string();
-    for (files, words) in
-        [([&a, &missing], "missing: No such"), ([&a, &a], "twice"), ([&a, &parent], "directory")]
-    {
+    let not_found = format!("missing: {}", fs::metadata(&missing).unwrap_err());
+    for (files, words) in [([&a, &missing], &*not_found), ([&a, &a], "twice"), ([&a, &parent], "directory")] {
         place.run("record", &files.map(String::as_str)).fails(2, &[words]);
     }
     place.run("record", &[&a, "--from-file", &b]).fails(2, &["--from-file"]);

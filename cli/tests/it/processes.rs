@@ -234,6 +234,7 @@ fn record_continues_after_its_output_pipe_is_closed() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "an open directory cannot be deleted")]
 fn a_follower_of_a_deleted_directory_reports_the_deletion() {
     let place = Place::new();
     place.record("1\n");

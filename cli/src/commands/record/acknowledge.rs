@@ -10,6 +10,7 @@ use strandline::Journal;
 use strandline_core::{EventFraming, Seq};
 
 use super::ingest::{Receipt, Stop};
+use crate::platform::is_closed_pipe;
 
 /// The interval between checks for newly durable events while no lines arrive. With the sync policies
 /// `interval` and `never`, events become durable some time after the journal has acknowledged them.
@@ -82,7 +83,7 @@ impl Acknowledger {
             // Dropping the `BufWriter` itself would try to write its buffer again.
             drop(acks.into_parts());
         }
-        if error.kind() != io::ErrorKind::BrokenPipe {
+        if !is_closed_pipe(&error) {
             self.unwritten.get_or_insert(error);
         }
     }
@@ -107,7 +108,7 @@ impl Acknowledger {
         let printed = printed.and_then(|()| writeln!(out)).and_then(|()| out.flush());
         match (self.unwritten.take(), printed) {
             (Some(error), _) => Err(error),
-            (None, Err(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+            (None, Err(error)) if is_closed_pipe(&error) => Ok(()),
             (None, printed) => printed,
         }
     }

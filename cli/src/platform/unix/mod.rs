@@ -76,6 +76,11 @@ pub(crate) fn run_instead(program: &mut Command) -> io::Error {
     }
 }
 
+/// Returns whether a write has failed because its reader is gone.
+pub(crate) fn is_closed_pipe(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::BrokenPipe
+}
+
 /// Returns standard input without its buffer.
 pub(crate) fn stdin() -> io::Result<File> {
     Ok(io::stdin().as_fd().try_clone_to_owned()?.into())

@@ -11,6 +11,7 @@ use std::process::{self, Command};
 use std::sync::Arc;
 
 use winapi_util::{Handle, file};
+use windows_sys::Win32::Foundation::ERROR_PIPE_NOT_CONNECTED;
 
 pub(crate) use super::threaded_pipe::ThreadedPipe as Pipe;
 pub(crate) use owner::{OwnerProof, read_own};
@@ -47,6 +48,12 @@ pub(crate) fn run_instead(program: &mut Command) -> io::Error {
         Ok(status) => process::exit(status.code().unwrap_or(1)),
         Err(error) => error,
     }
+}
+
+/// Returns whether a write has failed because its reader is gone. A reader can also disconnect a named pipe.
+pub(crate) fn is_closed_pipe(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::BrokenPipe
+        || error.raw_os_error() == Some(ERROR_PIPE_NOT_CONNECTED.cast_signed())
 }
 
 /// Returns standard input without its buffer.
