@@ -211,7 +211,8 @@ impl tracing::Subscriber for Warnings {
 
 #[test]
 fn a_server_without_free_file_descriptors_retries_each_second_and_warns_once() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    // With sockets enabled, each of the many pauses would cost calls of the system.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let (asked, warned) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let serves = async {
         let root = tempfile::tempdir().unwrap();
