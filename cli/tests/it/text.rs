@@ -89,9 +89,9 @@ fn a_token_file_can_have_a_byte_order_mark_and_other_forms_are_named() {
     let published = publish("\u{feff}0123456789abcdef\r\n".as_bytes());
     // Only Unix tells who can read the file.
     if cfg!(unix) {
-        published.fails(0, &["`chmod o-r ./'-my token'`"])
+        published.fails(0, &["`chmod o-r ./'-my token'`"]);
     } else {
-        _ = published.succeeds()
+        published.succeeds();
     }
     publish(b"\xff\xfe0\x001\0").fails(2, &["-my token", "is in UTF-16", "iconv"]);
     publish(b"\x1f\x8b\x08\0").fails(2, &["compressed with gzip"]);
