@@ -3,18 +3,15 @@
 //! Run it with `cargo bench -p strandline-cluster --features nats`. It needs the program `nats-server`.
 #![allow(clippy::unwrap_used, reason = "a panic ends the benchmark")]
 
-#[path = "../tests/cluster/servers.rs"]
-mod servers;
-
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use async_nats::jetstream;
-use servers::Servers;
 use strandline::session::SessionSettings;
 use strandline::{Config, Directory, Engine, Events, Seq};
 use strandline_cluster::nats::{NatsSettings, connect, connect_options};
+use strandline_testkit::Servers;
 use tempfile::TempDir;
 
 /// The lengths of the commands in bytes.

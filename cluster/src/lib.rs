@@ -43,11 +43,6 @@
 //! # }
 //! ```
 
-/// Compiles the examples of the guide.
-#[cfg(all(doctest, feature = "nats"))]
-#[doc = include_str!("../../docs/cluster.md")]
-struct Guide;
-
 mod alone;
 #[cfg(feature = "http")]
 mod bus;

@@ -5,9 +5,6 @@
 //! faults.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-#[path = "../../cluster/tests/cluster/servers.rs"]
-mod servers;
-
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -15,11 +12,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use servers::Servers;
 use strandline::{Directory, RecordJournal};
 use strandline_cluster::core::{NumberedCommand, Role, Status};
 use strandline_cluster::nats::{connect_options, watch};
-use strandline_testkit::need;
+use strandline_testkit::{Servers, need};
 use tempfile::TempDir;
 
 /// Three processes of the example `votes`.

@@ -136,11 +136,7 @@ pub use strandline_core as core;
 #[allow(deprecated)]
 pub use crate::deprecated::{Cut, OfflineStep, Pcpj, Pryj, PryjRecord, config};
 
-/// Compiles the examples of the README and of the guides.
+/// Compiles the example of the README.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
-#[doc = include_str!("../../docs/journal.md")]
-#[doc = include_str!("../../docs/event-sourcing.md")]
-#[doc = include_str!("../../docs/event-bus.md")]
-#[doc = include_str!("../../docs/sessions.md")]
+#[doc = include_str!("../README.md")]
 struct Readme;

@@ -7,10 +7,9 @@ use std::process::Stdio;
 use strandline::EventDraft;
 use strandline::bus::EventBus;
 use strandline_http::client::Client;
-use strandline_testkit::need;
+use strandline_testkit::{Servers, need};
 use tempfile::TempDir;
 
-use crate::servers::Servers;
 use crate::{Process, strandline};
 
 /// A user with only the subjects that the guide names.

@@ -3,8 +3,6 @@
 
 mod flags;
 mod procedures;
-#[path = "../../../cluster/tests/cluster/servers.rs"]
-mod servers;
 mod status;
 
 use std::convert::Infallible;
@@ -14,13 +12,12 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use async_nats::jetstream;
-use servers::Servers;
 use strandline::bus::EventBus;
 use strandline::session::{Session, SessionSettings};
 use strandline::{Directory, Engine, EventDraft, Events, Seq};
 use strandline_cluster::nats::{NatsSettings, connect, connect_options};
 use strandline_http::client::{Client, Received, SubscribeRequest};
-use strandline_testkit::need;
+use strandline_testkit::{Servers, need};
 use tempfile::TempDir;
 
 /// Emits each command as an event.

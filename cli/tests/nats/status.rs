@@ -6,10 +6,9 @@ use async_nats::jetstream::{self, stream::Config};
 use strandline::Seq;
 use strandline_cluster::core::{Checked, Condition, Health, Role, Status};
 use strandline_cluster::nats::{NatsSettings, connect_options, open};
-use strandline_testkit::need;
+use strandline_testkit::{Servers, need};
 use tokio::sync::watch;
 
-use crate::servers::Servers;
 use crate::strandline;
 
 /// Creates the stream `shop`, a node that reports the returned health, and a node of the earlier release.

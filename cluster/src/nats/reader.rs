@@ -62,15 +62,10 @@ impl LogReader for JetStreamReader {
 }
 
 #[cfg(test)]
-#[path = "../../tests/cluster/servers.rs"]
-mod servers;
-
-#[cfg(test)]
 mod tests {
     use strandline_core::cluster::{RecordId, SharedLog as _};
-    use strandline_testkit::need;
+    use strandline_testkit::{Servers, need};
 
-    use super::servers::Servers;
     use super::*;
     use crate::nats::{NatsSettings, connect_options, open};
 

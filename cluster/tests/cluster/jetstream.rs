@@ -14,13 +14,12 @@ use strandline::session::replay_check;
 use strandline_cluster::core::{Numbered, SharedLog as _};
 use strandline_cluster::nats::{self, JetStreamLog, NatsError, NatsNetwork, NatsSettings, connect_options};
 use strandline_cluster::{Cluster, ReplicatedSession};
-use strandline_testkit::need;
+use strandline_testkit::{Servers, need};
 use tempfile::TempDir;
 
 use crate::contract;
 use crate::engine::Tally;
 use crate::nodes::{digest, open, wait_for};
-use crate::servers::Servers;
 
 fn settings(servers: &Servers) -> NatsSettings {
     NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() }

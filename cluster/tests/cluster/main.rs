@@ -8,5 +8,3 @@ mod engine;
 #[cfg(feature = "nats")]
 mod jetstream;
 mod nodes;
-#[cfg(feature = "nats")]
-mod servers;

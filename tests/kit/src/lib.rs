@@ -3,6 +3,7 @@
 
 #[cfg(unix)]
 mod permissions;
+mod servers;
 mod tool;
 
 use std::io::{self, Write as _};
@@ -11,6 +12,7 @@ use std::{env, thread};
 
 #[cfg(unix)]
 pub use permissions::with_file_permissions;
+pub use servers::Servers;
 pub use tool::Tool;
 
 /// Evaluates to the path of a [`Tool`]. If the tool is missing, calls [`skip`] and returns from the test.
@@ -34,6 +36,15 @@ pub fn skip(reason: &str) {
     let line = format!("SKIPPED {}: {reason}\n", thread::current().name().unwrap_or("a test"));
     // The test harness hides what `eprintln!` prints, but not what is written to the handle.
     io::stderr().write_all(line.as_bytes()).expect("standard error is writable");
+}
+
+/// Returns a page of the manual, such as `http/README.md`. A published crate cannot include it.
+///
+/// # Panics
+/// Panics if the repository has no such page.
+pub fn page(path: &str) -> String {
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    std::fs::read_to_string(format!("{root}/{path}")).expect("the page exists")
 }
 
 /// Runs a test binary whose arguments select one test.

@@ -74,7 +74,7 @@ fn writers_at_all_nodes_never_append_on_stale_state() {
 fn writers_at_all_nodes_never_append_on_stale_state_with_nats() {
     use strandline_cluster::nats::{NatsSettings, connect, connect_options};
 
-    let servers = crate::servers::Servers::start(strandline_testkit::need!(Nats), "always");
+    let servers = strandline_testkit::Servers::start(strandline_testkit::need!(Nats), "always");
     let nodes = Nodes::new(3);
     check_competition(&[0, 1, 2].map(|node| {
         let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };

@@ -6,10 +6,9 @@ use strandline::Seq;
 use strandline_cluster::Network as _;
 use strandline_cluster::core::{Checked, Role, Status};
 use strandline_cluster::nats::{self, NatsSettings, connect_options, running_nodes};
-use strandline_testkit::need;
+use strandline_testkit::{Servers, need};
 
 use super::fixture::until;
-use crate::servers::Servers;
 
 #[tokio::test]
 async fn running_nodes_are_found_without_their_secrets() {

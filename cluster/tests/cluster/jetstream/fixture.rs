@@ -8,8 +8,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use strandline_cluster::core::{AppendFailure, LogState, RecordId, SharedLog as _, checksum};
 use strandline_cluster::nats::{self, JetStreamLog, NatsSettings, connect_options};
-
-use crate::servers::Servers;
+use strandline_testkit::Servers;
 
 pub(super) struct Fixture {
     pub(super) servers: Servers,

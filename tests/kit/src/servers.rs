@@ -1,6 +1,6 @@
 //! Three NATS servers for tests. The program `nats-server` must be on the PATH, or named by the variable
 //! `NATS_SERVER`.
-#![allow(dead_code, reason = "not every test that includes this file needs all of it")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Three servers on free ports, with their data in a temporary directory.
-pub(crate) struct Servers {
+pub struct Servers {
     program: PathBuf,
     directory: TempDir,
     servers: Vec<Option<Child>>,
@@ -21,12 +21,12 @@ pub(crate) struct Servers {
 
 impl Servers {
     /// Starts three servers. `sync` is the value of `sync_interval`.
-    pub(crate) fn start(program: PathBuf, sync: &str) -> Self {
+    pub fn start(program: PathBuf, sync: &str) -> Self {
         Self::start_with(program, 3, &[("always", sync)])
     }
 
     /// Starts `count` servers, with these [edits](Self::edit). A single server has no cluster.
-    pub(crate) fn start_with(program: PathBuf, count: usize, edits: &[(&str, &str)]) -> Self {
+    pub fn start_with(program: PathBuf, count: usize, edits: &[(&str, &str)]) -> Self {
         let directory = TempDir::new().unwrap();
         let listeners: Vec<_> = (0..3 * count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let ports: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
@@ -55,19 +55,20 @@ impl Servers {
     }
 
     /// Replaces a text in the configuration for the next start. An empty `old` inserts at the beginning.
-    pub(crate) fn edit(&self, server: usize, old: &str, new: &str) {
+    pub fn edit(&self, server: usize, old: &str, new: &str) {
         let path = self.directory.path().join(format!("{server}.conf"));
         fs::write(&path, fs::read_to_string(&path).unwrap().replacen(old, new, 1)).unwrap();
     }
 
     /// Replaces a server by one with the same name and an empty disk.
-    pub(crate) fn replace(&mut self, server: usize) {
+    pub fn replace(&mut self, server: usize) {
         self.kill(server);
         fs::remove_dir_all(self.directory.path().join(format!("d{server}"))).unwrap();
         self.restart(server);
     }
 
-    pub(crate) fn restart(&mut self, server: usize) {
+    /// Kills a server if it runs, starts it, and waits until it accepts connections.
+    pub fn restart(&mut self, server: usize) {
         self.kill(server);
         let log = File::create(self.directory.path().join(format!("{server}.log"))).unwrap();
         let config = self.directory.path().join(format!("{server}.conf"));
@@ -81,26 +82,28 @@ impl Servers {
         }
     }
 
-    pub(crate) fn kill(&mut self, server: usize) {
+    /// Kills a server if it runs.
+    pub fn kill(&mut self, server: usize) {
         if let Some(mut child) = self.servers[server].take() {
             child.kill().unwrap();
             child.wait().unwrap();
         }
     }
 
-    pub(crate) fn addresses(&self) -> String {
+    /// The addresses for clients, separated by commas.
+    pub fn addresses(&self) -> String {
         let addresses: Vec<_> =
             self.ports.iter().map(|ports| format!("nats://127.0.0.1:{}", ports[0])).collect();
         addresses.join(",")
     }
 
     /// The addresses at which the servers report their settings.
-    pub(crate) fn monitors(&self) -> Vec<String> {
+    pub fn monitors(&self) -> Vec<String> {
         self.ports.iter().map(|ports| format!("127.0.0.1:{}", ports[2])).collect()
     }
 
     /// The process of a running server.
-    pub(crate) fn process(&self, server: usize) -> Option<u32> {
+    pub fn process(&self, server: usize) -> Option<u32> {
         self.servers[server].as_ref().map(Child::id)
     }
 }

@@ -1,0 +1,22 @@
+//! The examples of the README and of the guides, as doctests. They are here because a published crate cannot
+//! include a file outside its folder.
+#![cfg(doctest)]
+
+#[doc = include_str!("../../README.md")]
+struct Readme;
+
+#[doc = include_str!("../../docs/journal.md")]
+struct Journal;
+
+#[doc = include_str!("../../docs/event-sourcing.md")]
+struct EventSourcing;
+
+#[doc = include_str!("../../docs/event-bus.md")]
+struct EventBus;
+
+#[doc = include_str!("../../docs/sessions.md")]
+struct Sessions;
+
+#[cfg(feature = "nats")]
+#[doc = include_str!("../../docs/cluster.md")]
+struct Cluster;
