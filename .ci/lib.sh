@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034
-# The parts that the scripts of this folder share.
+# The parts that the scripts of this folder and packaging/build share.
 
 # A test that cannot run is a failure: see tests/kit.
 export CI=true
@@ -7,6 +7,7 @@ export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 tools=$(realpath -m "${TOOLS:-$target/tools}")
 oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -24,12 +25,13 @@ step() {
 
 # from_debian PROGRAM[:PACKAGE]...: installs the packages of the programs that are missing.
 from_debian() {
-  local tool missing=()
+  local tool missing=() apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
   for tool in "$@"; do
     command -v "${tool%:*}" >/dev/null || missing+=("${tool#*:}")
   done
   [ ${#missing[@]} -gt 0 ] || return 0
-  { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"; } ||
+  [ "$EUID" = 0 ] || apt=(sudo --non-interactive "${apt[@]}")
+  { "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "${missing[@]}"; } ||
     fail "these packages cannot be installed: ${missing[*]}; install them, and run this again"
 }
 
@@ -45,4 +47,20 @@ use_oldest_rust() {
   from_conda "rust-$oldest" cargo {rust,rust-src,rust-std-x86_64-{apple-darwin,pc-windows-msvc}}"=$oldest"
   PATH=$tools/rust-$oldest/bin:$PATH
   rustc --version | grep -qF "rustc $oldest."
+}
+
+new_venv() {
+  python3 -c 'import ensurepip' 2>/dev/null || from_debian python3-venv
+  python3 -m venv "$1"
+}
+
+# Makes CloudEvents of the real payloads in the package @octokit/webhooks-examples (MIT licence).
+install_webhooks() {
+  export STRANDLINE_WEBHOOKS=$work/webhooks.jsonl
+  npm install --silent --prefix "$work/webhooks" --ignore-scripts --no-audit --no-fund @octokit/webhooks-examples@7.6.1 ||
+    fail "the webhooks cannot be installed; name a file of CloudEvents in STRANDLINE_WEBHOOKS"
+  jq -c '[.[] | {name, data: .examples[]}] | to_entries[] | {specversion: "1.0", id: "\(.key)", source: "/github",
+    type: "com.github.\(.value.name)", time: (1767355200 + 60 * .key | todate), data: .value.data}' \
+    "$work/webhooks/node_modules/@octokit/webhooks-examples/api.github.com/index.json" >"$STRANDLINE_WEBHOOKS"
+  wc -l <"$STRANDLINE_WEBHOOKS"
 }
