@@ -1,0 +1,49 @@
+# The scripts of .ci do the work, so that every check also runs without GitHub.
+name: test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+env:
+  # A newer Clippy would fail a change for lints that did not exist when the code was written.
+  RUSTUP_TOOLCHAIN: 1.95.0
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  test:
+    name: ${{ matrix.script }} on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { os: ubuntu-24.04, script: .ci/run }
+          - { os: ubuntu-24.04, script: .ci/release }
+          - { os: macos-latest, script: .ci/test }
+          - { os: windows-latest, script: .ci/test }
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # .ci/release builds earlier releases, and cargo cannot install from a shallow clone.
+          fetch-depth: 0
+          persist-credentials: false
+      - if: runner.os == 'Linux'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
+      - run: ${{ matrix.script }}
