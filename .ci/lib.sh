@@ -49,6 +49,12 @@ use_oldest_rust() {
   rustc --version | grep -qF "rustc $oldest."
 }
 
+# with_oldest COMMAND ARGUMENT...: runs a command of cargo with the oldest supported Rust. A warning is a failure.
+with_oldest() (
+  use_oldest_rust
+  RUSTFLAGS='-D warnings' cargo "$1" -q --locked --target-dir "$target/oldest" "${@:2}"
+)
+
 new_venv() {
   python3 -c 'import ensurepip' 2>/dev/null || from_debian python3-venv
   python3 -m venv "$1"

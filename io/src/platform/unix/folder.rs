@@ -210,7 +210,12 @@ pub(crate) fn identity_of(file: &File) -> io::Result<Identity> {
 }
 
 impl From<Stat> for Identity {
-    #[allow(clippy::useless_conversion, clippy::unnecessary_cast, reason = "the types depend on the system")]
+    #[allow(
+        clippy::useless_conversion,
+        clippy::unnecessary_cast,
+        clippy::cast_sign_loss,
+        reason = "the types depend on the system"
+    )]
     fn from(stat: Stat) -> Self {
         Self {
             device: Some(stat.st_dev as u64),
