@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, Command};
 use clap_complete::Shell;
 
 use crate::help::command;
@@ -26,8 +26,12 @@ pub(crate) struct ManFlags {
 }
 
 pub(crate) fn completions(flags: &CompletionsFlags) -> Result<Outcome, Failure> {
-    let mut text = Vec::new();
-    clap_complete::generate(flags.shell, &mut command(), "strandline", &mut text);
+    // The generator would also offer the hidden commands, which only `demo` can use.
+    let (all, mut text) = (command(), Vec::new());
+    let mut shown = Command::new("strandline")
+        .version(env!("CARGO_PKG_VERSION"))
+        .subcommands(all.get_subcommands().filter(|command| !command.is_hide_set()).cloned());
+    clap_complete::generate(flags.shell, &mut shown, "strandline", &mut text);
     Ok(io::Write::write_all(&mut io::stdout(), &text)?).map(|()| Outcome::Sound)
 }
 

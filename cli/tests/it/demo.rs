@@ -97,3 +97,14 @@ fn a_demo_that_is_interrupted_or_loses_its_reader_removes_its_files() {
     assert!(matches!(demo.wait().unwrap().code(), Some(0 | 1)));
     assert_eq!(std::fs::read_dir(&place.journal).unwrap().count(), 0);
 }
+
+#[test]
+fn completions_offer_the_demo_but_not_the_commands_of_its_processes() {
+    let completions = crate::program::feed(crate::program::program("completions").arg("fish"), b"");
+    let text = completions.succeeds().text();
+    assert!(
+        text.contains("-a \"demo\"") && text.contains("-l keep") && text.contains("-l version"),
+        "{text}"
+    );
+    assert!(!text.contains("demo-s"), "{text}");
+}

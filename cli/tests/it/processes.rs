@@ -235,6 +235,7 @@ fn record_continues_after_its_output_pipe_is_closed() {
 
 #[test]
 #[cfg_attr(windows, ignore = "an open directory cannot be deleted")]
+#[cfg_attr(target_os = "macos", ignore = "APFS does not show that an open directory was deleted")]
 fn a_follower_of_a_deleted_directory_reports_the_deletion() {
     let place = Place::new();
     place.record("1\n");
