@@ -127,7 +127,7 @@ bus_has_webhooks() { "$1" cat "$2" --output payload | cmp - "$STRANDLINE_WEBHOOK
 may_install() {
   [ "$EUID" = 0 ] && ! dpkg -s strandline &>/dev/null && ! getent passwd strandline >/dev/null &&
     ! getent group strandline >/dev/null && [ ! -e /var/lib/strandline ] && [ ! -e /usr/bin/strandline ] &&
-    [ ! -e /etc/default/strandline ]
+    [ ! -e /etc/default/strandline ] && ! systemctl cat strandline.service &>/dev/null
 }
 
 install_and_purge() (

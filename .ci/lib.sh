@@ -35,16 +35,18 @@ from_debian() {
     fail "these packages cannot be installed: ${missing[*]}; install them, and run this again"
 }
 
-# from_conda FOLDER PROGRAM PACKAGE...: installs packages, unless the folder has the program.
+# from_conda FOLDER PACKAGE...: installs packages, unless the folder has exactly these.
 from_conda() {
-  [ ! -x "$tools/$1/bin/$2" ] || return 0
-  command -v micromamba >/dev/null || fail "micromamba is missing; it installs ${*:3}"
-  micromamba create -q -y -p "$tools/$1" --override-channels -c conda-forge "${@:3}"
+  [ "$(cat "$tools/$1/packages" 2>/dev/null)" != "${*:2}" ] || return 0
+  command -v micromamba >/dev/null || fail "micromamba is missing; it installs ${*:2}"
+  rm -rf "${tools:?}/$1"
+  micromamba create -q -y -p "$tools/$1" --override-channels -c conda-forge "${@:2}"
+  echo "${*:2}" >"$tools/$1/packages"
 }
 
 # Puts the oldest supported Rust on the PATH. It has the standard library for macOS and Windows, and its source.
 use_oldest_rust() {
-  from_conda "rust-$oldest" cargo {rust,rust-src,rust-std-x86_64-{apple-darwin,pc-windows-msvc}}"=$oldest"
+  from_conda "rust-$oldest" {rust,rust-src,rust-std-x86_64-{apple-darwin,pc-windows-msvc}}"=$oldest"
   PATH=$tools/rust-$oldest/bin:$PATH
   rustc --version | grep -qF "rustc $oldest."
 }

@@ -45,5 +45,8 @@ jobs:
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      # One test runs the command as the first process of a namespace, as in a container.
+      - if: runner.os == 'Linux'
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
       - run: ${{ matrix.script }}
