@@ -29,7 +29,8 @@ impl Socket {
         // Refuse a path that is too long for a socket, because clients could not connect to it.
         SocketAddr::from_pathname(path)?;
         remove_stale(path)?;
-        // With a rename, a client that waits for the path finds a socket that already listens.
+        // With a rename, a client that waits for the path finds a socket that already listens. A long
+        // path leaves no room for the hidden name, and its client may have to try again.
         let hidden = hidden_sibling(path);
         let new = if SocketAddr::from_pathname(&hidden).is_ok() { &hidden } else { path };
         remove_stale(new)?;
