@@ -13,7 +13,7 @@ pub use crate::copy::salvage::{SalvageNote, SalvageSource};
 pub use crate::copy::split::free_trimmed;
 pub use crate::disk::manifest::manifest_of;
 pub use crate::disk::membership::{read_membership, write_membership};
-pub use crate::disk::sharing::{SharedNames, is_removed, patiently, remove_aside, sweep};
+pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::side_files::side_files;
 pub use crate::disk::sparse::SparseBytes;
 pub use crate::journal::opening::{Opened, accept_faults, open_journal};

@@ -10,8 +10,8 @@ use strandline::{Inspection, OpenError, ReadStep, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
 use strandline_core::{
-    EventFraming, Framing, Listing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Timestamp,
-    Verdict, View,
+    EventFraming, Framing, Listing, Monotonic, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, Seq,
+    Timestamp, Verdict, View,
 };
 
 use crate::input::source::Source;
@@ -222,20 +222,33 @@ struct Records {
 
 impl Records {
     fn read(source: Option<&Source>) -> Result<Self, Failure> {
-        let mut restore = Restore::new();
-        let Some(source) = source else { return Ok(Self { restore, end: Seq::ZERO, torn_tail: None }) };
+        let Some(source) = source else {
+            return Ok(Self { restore: Restore::new(), end: Seq::ZERO, torn_tail: None });
+        };
+        // A running bus replaces these segments often, so one can be gone between the scan and the read.
+        let mut read = Self::read_once(source)?;
+        for _ in 1..TRIES {
+            if read.is_err() {
+                read = Self::read_once(source)?;
+            }
+        }
+        read.map_err(|error| Failure::problem(error).context(source.name().to_string()))
+    }
+
+    fn read_once(source: &Source) -> Result<Result<Self, ReadError>, Failure> {
         let inspection = source.inspect::<RecordFraming>(RecoveryPolicy::Standard)?;
-        let torn_tail = describe_torn_tail(source, &inspection)?;
+        let (mut restore, torn_tail) = (Restore::new(), describe_torn_tail(source, &inspection)?);
         let mut reader = inspection.reader(inspection.view.first(), ReadUpTo::Written);
-        let name = || source.name().to_string();
-        while let ReadStep::Records(batch) =
-            reader.next_batch().map_err(|error| Failure::problem(error).context(name()))?
-        {
+        loop {
+            let batch = match reader.next_batch() {
+                Ok(ReadStep::Records(batch)) => batch,
+                Ok(_) => return Ok(Ok(Self { restore, end: inspection.report.end, torn_tail })),
+                Err(error) => return Ok(Err(error)),
+            };
             for record in batch.records() {
                 restore.add_record(RecordFraming::seq(record), record.payload).map_err(Failure::problem)?;
             }
         }
-        Ok(Self { restore, end: inspection.report.end, torn_tail })
     }
 }
 

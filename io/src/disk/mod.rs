@@ -25,6 +25,7 @@ pub(crate) mod sparse;
 pub(crate) mod std_disk;
 #[cfg(test)]
 mod std_disk_tests;
+mod steady;
 pub(crate) mod switch;
 #[cfg(test)]
 pub(crate) mod test_disk;

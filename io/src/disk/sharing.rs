@@ -12,8 +12,6 @@ use std::time::Duration;
 
 use strandline_core::copy::names::{is_removed_name, removed_name};
 
-use crate::disk::Entry;
-
 /// The number of times that a blocked call is repeated. The pauses add up to 1.4 seconds.
 const RETRIES: u32 = 10;
 const PAUSE_STEP: Duration = Duration::from_millis(25);
@@ -77,16 +75,10 @@ pub fn remove_aside(names: &impl SharedNames, name: &str) -> io::Result<()> {
     }
 }
 
-/// Whether [`remove_aside`] has left this entry. Such a file is never listed, and anyone may delete it.
-#[must_use]
-pub fn is_removed(entry: &Entry) -> bool {
-    entry.is_file && is_removed_name(&entry.name)
-}
-
-/// Deletes the files that removals have left, given all entries of the directory. A failure only costs space.
-pub fn sweep(names: &impl SharedNames, entries: Vec<Entry>) {
-    for entry in entries.into_iter().filter(is_removed) {
+/// Deletes the files among these that removals have left. A failure only costs space.
+pub fn sweep(names: &impl SharedNames, files: impl IntoIterator<Item = String>) {
+    for file in files.into_iter().filter(|file| is_removed_name(file)) {
         // Waiting would not help if a reader still has the file open.
-        let _ = names.delete_once(&entry.name);
+        let _ = names.delete_once(&file);
     }
 }

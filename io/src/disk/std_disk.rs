@@ -5,8 +5,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use crate::disk::sharing::{is_removed, patiently, sweep};
-use crate::disk::{Access, Disk, DiskFile, Entry, Named};
+use strandline_core::copy::names::is_removed_name;
+
+use crate::disk::sharing::{patiently, sweep};
+use crate::disk::{Access, Disk, DiskFile, Entry, Named, steady};
 use crate::platform::{self, Folder, Lock};
 
 /// A directory of the operating system's file system. Opening and listing files follows symbolic links.
@@ -89,9 +91,10 @@ impl Disk for StdDisk {
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        let mut entries = self.folder.list()?;
-        entries.retain(|entry| !is_removed(entry));
-        Ok(entries)
+        steady::list(
+            || self.folder.names(),
+            |name| if is_removed_name(name) { Ok(None) } else { self.folder.entry(name) },
+        )
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {
@@ -160,7 +163,7 @@ impl Disk for StdDisk {
     /// This is needed on every system, because the directory may come from Windows. One sweep is enough for all
     /// journals of the directory.
     fn sweep(&self) {
-        self.swept.call_once(|| sweep(&self.folder, self.folder.list().unwrap_or_default()));
+        self.swept.call_once(|| sweep(&self.folder, self.folder.names().unwrap_or_default()));
     }
 }
 

@@ -181,6 +181,18 @@ fn the_name_of_a_removed_open_file_is_free_at_once() {
 }
 
 #[test]
+fn a_read_only_file_is_deleted_without_a_rest() {
+    let root = tempfile::tempdir().unwrap();
+    let (disk, path) = (StdDisk::open(root.path()).unwrap(), root.path().join("file"));
+    fs::write(&path, "").unwrap();
+    let mut permissions = fs::metadata(&path).unwrap().permissions();
+    permissions.set_readonly(true);
+    fs::set_permissions(&path, permissions).unwrap();
+    disk.remove("file").unwrap();
+    assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+}
+
+#[test]
 fn a_directory_in_place_of_a_file_is_not_removed() {
     let root = tempfile::tempdir().unwrap();
     let disk = StdDisk::open(root.path()).unwrap();

@@ -53,7 +53,8 @@ mod tests;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use strandline::tools::{SharedNames as _, is_removed, patiently, remove_aside};
+use strandline::core::copy::names::is_removed_name;
+use strandline::tools::{SharedNames as _, patiently, remove_aside};
 use strandline::{Access, Disk, DiskFile, Entry, Named};
 
 use calls::{Inner, Recorder, writable};
@@ -63,7 +64,7 @@ use names::{Handle, Handles, Once};
 
 pub use faults::{Call, Fault};
 pub use state::DiskState;
-pub(crate) use state::system_of;
+pub(crate) use state::{WINDOWS, system_of};
 pub use survivors::{Survivors, UnknownSurvivors};
 
 /// A simulated disk. Its clones share one state.
@@ -239,7 +240,7 @@ impl Disk for SimDisk {
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut inner = self.inner();
         inner.call(Call::List)?;
-        Ok(inner.state.entries().filter(|entry| !is_removed(entry)).collect())
+        Ok(inner.state.entries().filter(|entry| !is_removed_name(&entry.name)).collect())
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {
@@ -314,8 +315,8 @@ impl Disk for SimDisk {
     }
 
     fn sweep(&self) {
-        let entries = self.inner().state.entries().collect();
-        strandline::tools::sweep(&Once(self), entries);
+        let files: Vec<_> = self.inner().state.entries().map(|entry| entry.name).collect();
+        strandline::tools::sweep(&Once(self), files);
     }
 
     fn sync_directory(&self) -> io::Result<()> {

@@ -15,7 +15,7 @@ use super::file::{FileState, Landing};
 /// changes. A write can need two: for the new length and for the sector.
 const STAMPS_PER_CHANGE: u64 = 2;
 
-const WINDOWS: &str = "Windows";
+pub(crate) const WINDOWS: &str = "Windows";
 
 /// Returns the system whose rules the disks of a run have. It is Windows for every fifth seed, because other
 /// choices depend on the seed's remainders by powers of 2 and 3.

@@ -1,6 +1,6 @@
 //! An open directory. All files are reached through its handle, never through its path.
 
-use std::ffi::CStr;
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
@@ -70,9 +70,8 @@ impl Folder {
         file.map(File::from).map_err(|error| self.explain(error))
     }
 
-    /// Looks up an entry. Returns `None` if it was removed meanwhile, or if its name is not UTF-8.
-    fn entry(&self, name: &CStr) -> io::Result<Option<Entry>> {
-        let Ok(text) = name.to_str() else { return Ok(None) };
+    /// Looks up an entry. Returns `None` if it was removed meanwhile.
+    pub(crate) fn entry(&self, name: &str) -> io::Result<Option<Entry>> {
         let found = match statat(&self.directory, name, AtFlags::empty()) {
             Ok(found) => found,
             Err(error) => match statat(&self.directory, name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -91,7 +90,7 @@ impl Folder {
             FileType::Symlink => (len.max(1), true),
             _ => (0, false),
         };
-        Ok(Some(Entry { name: text.to_owned(), len, is_file }))
+        Ok(Some(Entry { name: name.to_owned(), len, is_file }))
     }
 
     /// Returns the file that a name leads to, or `None` if there is none.
@@ -111,20 +110,19 @@ impl Folder {
         if removed { DirectoryRemoved.into() } else { error.into() }
     }
 
-    pub(crate) fn list(&self) -> io::Result<Vec<Entry>> {
-        let mut entries = Vec::new();
+    /// Returns the names that are UTF-8.
+    pub(crate) fn names(&self) -> io::Result<BTreeSet<String>> {
+        let mut names = BTreeSet::new();
         for entry in Dir::read_from(&self.directory)? {
-            let entry = entry?;
-            let name = entry.file_name();
-            if ![c".", c".."].contains(&name) {
-                entries.extend(self.entry(name)?);
-            }
+            names.extend(
+                entry?.file_name().to_str().ok().filter(|name| ![".", ".."].contains(name)).map(String::from),
+            );
         }
         // A deleted directory must not look like an empty journal.
-        if entries.is_empty() && self.directory.metadata()?.nlink() == 0 {
+        if names.is_empty() && self.directory.metadata()?.nlink() == 0 {
             return Err(DirectoryRemoved.into());
         }
-        Ok(entries)
+        Ok(names)
     }
 
     pub(crate) fn create(&self, name: &str) -> io::Result<File> {

@@ -49,25 +49,28 @@ impl Folder {
         self.path.join(name)
     }
 
-    pub(crate) fn list(&self) -> io::Result<Vec<Entry>> {
-        let mut entries = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
-            let entry = entry?;
-            let Ok(name) = entry.file_name().into_string() else { continue };
-            // The length in the entry can be stale, so this asks the file.
-            let (len, is_file) = match fs::metadata(entry.path()) {
-                Ok(found) if found.is_file() => (found.len(), true),
-                Ok(_) => (0, false),
-                Err(error) if error.kind() == ErrorKind::NotFound && !entry.file_type()?.is_symlink() => {
-                    continue;
-                }
-                // Such as a link without a target. If it has the name of a segment, opening it reports the
-                // error. Without the entry, or with a length of 0, the journal would just look shorter.
-                Err(_) => (entry.metadata()?.len().max(1), !entry.file_type()?.is_dir()),
-            };
-            entries.push(Entry { name, len, is_file });
-        }
-        Ok(entries)
+    /// Returns the names that are UTF-8.
+    pub(crate) fn names(&self) -> io::Result<BTreeSet<String>> {
+        let entries = fs::read_dir(&self.path)?;
+        entries
+            .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose())
+            .collect()
+    }
+
+    /// Looks up an entry. Returns `None` if it was removed meanwhile. This asks the file, because the length in
+    /// the directory can be stale.
+    pub(crate) fn entry(&self, name: &str) -> io::Result<Option<Entry>> {
+        let path = self.path_of(name);
+        let (len, is_file) = match patiently(self, || fs::metadata(&path)) {
+            Ok(found) if found.is_file() => (found.len(), true),
+            Ok(_) => (0, false),
+            // If a link without a target has the name of a segment, opening it reports the error. Without the
+            // entry, or with a length of 0, the journal would just look shorter.
+            Err(_) if path.is_symlink() => (1, true),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(Entry { name: name.into(), len, is_file }))
     }
 
     pub(crate) fn create(&self, name: &str) -> io::Result<File> {
@@ -159,7 +162,17 @@ impl SharedNames for Folder {
     }
 
     fn delete_once(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path_of(name))
+        let path = self.path_of(name);
+        fs::remove_file(&path).or_else(|error| {
+            // Not every file system deletes a read-only file.
+            let found = fs::symlink_metadata(&path).map(|found| found.permissions());
+            let Some(mut permissions) = found.ok().filter(fs::Permissions::readonly) else {
+                return Err(error);
+            };
+            #[allow(clippy::permissions_set_readonly_false, reason = "this only clears an attribute here")]
+            permissions.set_readonly(false);
+            fs::set_permissions(&path, permissions).and_then(|()| fs::remove_file(&path))
+        })
     }
 
     /// An open or deleted file in the way is reported as a lack of permission.

@@ -1,0 +1,94 @@
+//! Lists a directory while a writer creates and removes its segments.
+//!
+//! No system lists a directory in one step. A plain listing can miss a new segment and also the old one, which was
+//! removed meanwhile. A journal would then seem to have a gap, or not to exist.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use strandline_core::FileKind;
+
+use crate::disk::Entry;
+
+/// After this many attempts, the last one counts.
+const TRIES: u32 = 8;
+
+/// Returns entries whose segments all existed at one moment. `entry` returns `None` if a name is gone.
+pub(super) fn list(
+    mut names: impl FnMut() -> io::Result<BTreeSet<String>>,
+    mut entry: impl FnMut(&str) -> io::Result<Option<Entry>>,
+) -> io::Result<Vec<Entry>> {
+    let (mut before, mut tries) = (names()?, 1);
+    loop {
+        let (mut entries, mut has_lost) = (Vec::new(), false);
+        // Trims remove the oldest segments first. So in this order, even the last attempt shows no gap.
+        for name in before.iter().rev() {
+            let found = entry(name)?;
+            has_lost |= found.is_none() && matches!(FileKind::of(name), FileKind::Segment { .. });
+            entries.extend(found);
+        }
+        let after = names()?;
+        if tries == TRIES || !has_lost && !has_missed(&before, &after) {
+            return Ok(entries);
+        }
+        (before, tries) = (after, tries + 1);
+    }
+}
+
+/// Whether a segment has appeared that does not just continue a listed journal.
+fn has_missed(before: &BTreeSet<String>, after: &BTreeSet<String>) -> bool {
+    let segment = |name: &String| match FileKind::of(name) {
+        FileKind::Segment { journal, segment } => Some((journal, segment)),
+        _ => None,
+    };
+    let new: Vec<_> = after.difference(before).filter_map(segment).collect();
+    !new.is_empty() && {
+        let mut newest = BTreeMap::new();
+        newest.extend(before.iter().filter_map(segment));
+        new.iter().any(|(journal, id)| newest.get(journal).is_none_or(|newest| id < newest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    fn name(segment: u64) -> String {
+        format!("a-{segment:020}.seg")
+    }
+
+    /// Lists a directory. Its readings return `read` in turn, and each look finds the segments of `exists`.
+    fn listed(read: &[&[u64]], exists: impl Fn(u64) -> bool) -> Vec<u64> {
+        let mut read = read.iter().chain(std::iter::repeat(read.last().unwrap()));
+        let number = |name: &str| name[2..22].parse().unwrap();
+        let entry = |name: &str| Entry { name: name.into(), len: 1, is_file: true };
+        let names = || Ok(read.next().unwrap().iter().copied().map(name).collect());
+        let entries = list(names, |name| Ok(exists(number(name)).then(|| entry(name)))).unwrap();
+        entries.iter().rev().map(|entry| number(&entry.name)).collect()
+    }
+
+    #[test]
+    fn a_journal_whose_only_segment_is_replaced_does_not_vanish() {
+        assert_eq!(listed(&[&[1], &[2]], |segment| segment == 2), [2], "it is removed before the look");
+        assert_eq!(listed(&[&[], &[2]], |segment| segment == 2), [2], "the names have missed both");
+    }
+
+    #[test]
+    fn a_segment_that_the_names_have_missed_leaves_no_gap() {
+        assert_eq!(listed(&[&[1, 3], &[1, 2, 3]], |_| true), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_journal_that_only_grows_is_listed_once() {
+        assert_eq!(listed(&[&[1, 2], &[1, 2, 3]], |_| true), [1, 2]);
+    }
+
+    #[test]
+    fn a_trim_that_never_pauses_leaves_no_gap() {
+        let (segments, looks) = (Vec::from_iter(0..100), Cell::new(0));
+        let found = listed(&[&segments], |segment| segment >= looks.replace(looks.get() + 1) / 10);
+        assert!(found.len() > 10 && segments.ends_with(&found), "{found:?}");
+    }
+}
