@@ -161,14 +161,16 @@ impl SwarmFaults {
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed              {}", self.seed)?;
-        writeln!(f, "system            {}", crate::disk::system_of(self.seed))?;
+        if crate::disk::system_of(self.seed) == crate::disk::WINDOWS {
+            writeln!(f, "system            Windows")?;
+        }
         writeln!(f, "framing           {}", self.framing.label())?;
         writeln!(f, "version           {}", self.version)?;
         writeln!(f, "sync              {:?}", self.sync)?;
         writeln!(f, "recovery          {:?}", self.recovery)?;
         writeln!(f, "sector_bytes      {}", self.sector_bytes)?;
         writeln!(f, "segment_bytes     {}", self.segment_bytes)?;
-        writeln!(f, "preallocate_bytes {}", self.reserve_bytes)?;
+        writeln!(f, "reserve_bytes     {}", self.reserve_bytes)?;
         writeln!(f, "commit_bytes_max  {}", self.commit_bytes_max)?;
         writeln!(f, "tail_bytes_max    {}", self.tail_bytes_max)?;
         writeln!(f, "first_seq         {}", self.first_seq)?;
