@@ -100,7 +100,7 @@ fn a_demo_that_is_interrupted_or_loses_its_reader_removes_its_files() {
 
 #[test]
 fn completions_offer_the_demo_but_not_the_commands_of_its_processes() {
-    let completions = crate::program::feed(crate::program::program("completions").arg("fish"), b"");
+    let completions = feed(program("completions").arg("fish"), b"");
     let text = completions.succeeds().text();
     assert!(
         text.contains("-a \"demo\"") && text.contains("-l keep") && text.contains("-l version"),

@@ -120,9 +120,23 @@ pub(super) fn with_skip(journal: &JournalName, loses: &str) -> String {
 }
 
 pub(super) fn salvage_command(directory: &Path) -> String {
-    let directory = directory.components().collect::<PathBuf>().into_os_string();
-    let mut new = directory.clone();
+    // `.` has no name to extend, and `..new` would be inside the directory.
+    let named = directory.file_name().map_or_else(|| directory.canonicalize().ok(), |_| None);
+    let plain = |path: &Path| path.components().collect::<PathBuf>().into_os_string();
+    let (mut new, directory) = (plain(named.as_deref().unwrap_or(directory)), plain(directory));
     new.push(".new");
     let (from, to) = (shell_word(&directory), shell_word(&new));
     format!("strandline salvage {from} --to {to}")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_current_directory_is_salvaged_beside_itself() {
+        let command = super::salvage_command(".".as_ref());
+        let name = std::env::current_dir().unwrap().file_name().unwrap().to_string_lossy().into_owned();
+        assert!(
+            command.starts_with("strandline salvage . --to ") && command.contains(&format!("{name}.new"))
+        );
+    }
 }

@@ -218,8 +218,9 @@ enum Listening {
 async fn listen(flags: &Flags) -> Result<Listening, Failure> {
     let cannot_listen = |place: String| {
         move |error: io::Error| {
+            let or_unix = if crate::platform::HAS_UNIX_SOCKETS { " or --unix" } else { "" };
             Failure::cannot_run(anyhow::anyhow!(
-                "cannot listen on {place}: {error}; choose another address with --listen or --unix"
+                "cannot listen on {place}: {error}; choose another address with --listen{or_unix}"
             ))
         }
     };

@@ -84,7 +84,9 @@ pub(crate) fn quoted(text: &OsStr) -> String {
             _ => word.push(c),
         }
     }
-    word + "\""
+    // A backslash before the last quote would escape it.
+    let backslashes = text.len() - text.trim_end_matches('\\').len();
+    word + &"\\".repeat(backslashes) + "\""
 }
 
 #[cfg(test)]
@@ -95,6 +97,7 @@ mod tests {
         assert_eq!(quoted(r"C:\data\orders"), r"C:\data\orders");
         assert_eq!(quoted(r"C:\Program Files\it's"), r#""C:\Program Files\it's""#);
         assert_eq!(quoted("$(a)\u{1b}"), r#""`$(a)`u{1b}""#);
+        assert_eq!(quoted(r"my orders\"), r#""my orders\\""#);
         assert_eq!(quoted(""), r#""""#);
     }
 }
