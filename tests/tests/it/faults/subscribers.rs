@@ -1,6 +1,7 @@
 //! Subscribers that stall, retention that drops their events, and the transition from missed to new events.
 
 use std::path::Path;
+#[cfg(target_os = "linux")]
 use std::process::Command;
 use std::sync::Arc;
 use std::thread;
