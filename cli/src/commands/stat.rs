@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
-use strandline::{Inspection, ReadStep};
+use strandline::{Inspection, IoCause, ReadError, ReadStep};
 use strandline_core::{
     EventFraming, FramingKind, ReadUpTo, RecordFraming, RecoveryPolicy, Report, Seq, Timestamp,
 };
@@ -134,9 +134,11 @@ fn describe<F: Printable>(source: &Source) -> Result<Description, Failure> {
 }
 
 fn time_of<F: Printable>(inspection: &Inspection<F>, seq: Seq) -> Result<Option<Timestamp>, Failure> {
-    match inspection.reader(seq, ReadUpTo::Written).next_batch().map_err(Failure::problem)? {
-        ReadStep::Records(batch) => Ok(batch.records().next().and_then(F::timestamp)),
-        _ => Ok(None),
+    match inspection.reader(seq, ReadUpTo::Written).next_batch() {
+        Ok(ReadStep::Records(batch)) => Ok(batch.records().next().and_then(F::timestamp)),
+        // The scan has read this segment, so a writer has trimmed it since.
+        Err(ReadError::Failed { failure, .. }) if failure.cause == IoCause::NotFound => Ok(None),
+        step => step.map(|_| None).map_err(Failure::problem),
     }
 }
 

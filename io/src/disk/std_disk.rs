@@ -17,7 +17,7 @@ use crate::platform::{self, Folder, Lock};
 /// it is open remains the same journal, and a new directory at the old path is ignored. New files get the
 /// mode 0600 and new directories 0700, whatever the umask is.
 ///
-/// On Windows, nobody can move or delete the directory while it is open. New files and directories inherit
+/// On Windows, no program can move or delete the directory while it is open. New files and directories inherit
 /// their permissions.
 #[derive(Debug)]
 pub struct StdDisk {

@@ -279,7 +279,7 @@ mod windows {
     }
 
     #[test]
-    fn nobody_can_delete_the_lock_and_a_stopped_check_keeps_no_writer_out() {
+    fn a_held_lock_cannot_be_deleted_and_a_stopped_check_keeps_no_writer_out() {
         let root = tempfile::tempdir().unwrap();
         let (disk, path) = (StdDisk::open(root.path()).unwrap(), root.path().join(".lock"));
         let lock = disk.try_lock().unwrap();

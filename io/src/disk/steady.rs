@@ -13,39 +13,39 @@ use crate::disk::Entry;
 /// After this many attempts, the last one counts.
 const TRIES: u32 = 8;
 
-/// Returns entries whose segments all existed at one moment. `entry` returns `None` if a name is gone.
+/// Returns the entries. No journal is missing, and none has a gap that it does not really have.
+/// `entry` returns `None` if a name is gone.
 pub(super) fn list(
     mut names: impl FnMut() -> io::Result<BTreeSet<String>>,
     mut entry: impl FnMut(&str) -> io::Result<Option<Entry>>,
 ) -> io::Result<Vec<Entry>> {
     let (mut before, mut tries) = (names()?, 1);
     loop {
-        let (mut entries, mut has_lost) = (Vec::new(), false);
-        // Trims remove the oldest segments first. So in this order, even the last attempt shows no gap.
+        let (mut entries, mut newest, mut has_vanished) = (Vec::new(), BTreeMap::new(), false);
+        // Trims remove the oldest segments first. So in this order, a trim leaves no gap.
         for name in before.iter().rev() {
             let found = entry(name)?;
-            has_lost |= found.is_none() && matches!(FileKind::of(name), FileKind::Segment { .. });
+            match FileKind::of(name) {
+                FileKind::Segment { journal, segment } if found.is_some() => {
+                    newest.entry(journal).or_insert(segment);
+                }
+                FileKind::Segment { journal, .. } => has_vanished |= !newest.contains_key(&journal),
+                _ => {}
+            }
             entries.extend(found);
         }
         let after = names()?;
-        if tries == TRIES || !has_lost && !has_missed(&before, &after) {
+        // A segment that has appeared must continue a listed journal.
+        let has_missed = after.difference(&before).any(|name| match FileKind::of(name) {
+            FileKind::Segment { journal, segment } => {
+                newest.get(&journal).is_none_or(|newest| segment < *newest)
+            }
+            _ => false,
+        });
+        if !(has_vanished || has_missed) || tries == TRIES {
             return Ok(entries);
         }
         (before, tries) = (after, tries + 1);
-    }
-}
-
-/// Whether a segment has appeared that does not just continue a listed journal.
-fn has_missed(before: &BTreeSet<String>, after: &BTreeSet<String>) -> bool {
-    let segment = |name: &String| match FileKind::of(name) {
-        FileKind::Segment { journal, segment } => Some((journal, segment)),
-        _ => None,
-    };
-    let new: Vec<_> = after.difference(before).filter_map(segment).collect();
-    !new.is_empty() && {
-        let mut newest = BTreeMap::new();
-        newest.extend(before.iter().filter_map(segment));
-        new.iter().any(|(journal, id)| newest.get(journal).is_none_or(|newest| id < newest))
     }
 }
 
@@ -73,6 +73,7 @@ mod tests {
     fn a_journal_whose_only_segment_is_replaced_does_not_vanish() {
         assert_eq!(listed(&[&[1], &[2]], |segment| segment == 2), [2], "it is removed before the look");
         assert_eq!(listed(&[&[], &[2]], |segment| segment == 2), [2], "the names have missed both");
+        assert_eq!(listed(&[&[1], &[], &[3]], |segment| segment == 3), [3], "one after the other");
     }
 
     #[test]
@@ -86,9 +87,9 @@ mod tests {
     }
 
     #[test]
-    fn a_trim_that_never_pauses_leaves_no_gap() {
+    fn a_trim_during_the_listing_leaves_no_gap() {
         let (segments, looks) = (Vec::from_iter(0..100), Cell::new(0));
-        let found = listed(&[&segments], |segment| segment >= looks.replace(looks.get() + 1) / 10);
+        let found = listed(&[&segments], |segment| segment >= 2 * looks.replace(looks.get() + 1));
         assert!(found.len() > 10 && segments.ends_with(&found), "{found:?}");
     }
 }

@@ -395,3 +395,13 @@ fn inspect_at_rest_gives_the_same_result_as_repeated_scans() {
     assert_eq!((&rest.report, rest.in_flight), (&repeated.report, repeated.in_flight));
     assert_eq!(count(&rest, 0), 100);
 }
+
+#[test]
+fn a_salvage_finds_a_journal_whose_only_segment_is_replaced_after_the_listing() {
+    let disk = crate::disk::test_disk::TestDisk::new();
+    let [old, new] = [0, 7].map(|first| disk.path().join(format!("a-{first:020}.seg")));
+    fs::write(&old, "").unwrap();
+    disk.before_next("open", move || fs::rename(old, new).unwrap());
+    let salvage = crate::JournalSalvage::new(Arc::new(disk), &JournalName::parse("a").unwrap()).unwrap();
+    assert_eq!(salvage.files().iter().map(|file| file.first().get()).collect::<Vec<_>>(), [7]);
+}

@@ -15,7 +15,7 @@ use crate::disk::failure::failed;
 use crate::disk::listing::ListingError;
 use crate::disk::perform::read_full;
 use crate::disk::{Access, Disk, DiskFile, Entry};
-use crate::read::inspect::InspectError;
+use crate::read::inspect::{InspectError, TRIES};
 
 /// The number of bytes that are read from each file to identify it.
 const HEAD_BYTES: usize = 4096;
@@ -90,24 +90,10 @@ impl JournalSalvage {
     /// # Errors
     /// Returns an [`InspectError`] if there is no file of this journal, or one cannot be opened.
     pub fn new(disk: Arc<dyn Disk>, journal: &JournalName) -> Result<Self, InspectError> {
-        let mut entries = disk.list().map_err(failed(IoOperation::List)).map_err(ListingError::Io)?;
-        entries.retain(|entry| entry.is_file && may_belong_to(&entry.name, journal));
-        let mut heads = Vec::new();
-        for entry in entries {
-            let mut head = vec![0; HEAD_BYTES];
-            let file = match open(&*disk, &entry.name) {
-                // An active writer has removed the segment since the files were listed.
-                Err(InspectError::Io { failure, .. }) if failure.cause == IoCause::NotFound => continue,
-                opened => opened?,
-            };
-            // If the read fails, the file is not identified. `Self::read` reports the failure later.
-            let n = read_full(&*disk, &file, 0, &mut head).unwrap_or(0);
-            head.truncate(n);
-            heads.push((entry, head));
-        }
-        if heads.is_empty() {
-            return Err(InspectError::NoJournal(journal.clone()));
-        }
+        // An active writer may replace the only segment between the listing and the read.
+        let found =
+            (0..TRIES).map(|_| heads(&*disk, journal)).find(|heads| !heads.as_ref().is_ok_and(Vec::is_empty));
+        let heads = found.ok_or_else(|| InspectError::NoJournal(journal.clone()))??;
         let kind = kind_of(&heads);
         let mut files: Vec<_> = heads.into_iter().map(|(entry, head)| identify(entry, &head, kind)).collect();
         if kind == FramingKind::Event {
@@ -254,6 +240,26 @@ impl FileBytes<'_> {
             self.failures.push((offset, len, failure));
         }
     }
+}
+
+/// Returns the files of a journal with their first bytes.
+fn heads(disk: &dyn Disk, journal: &JournalName) -> Result<Vec<(Entry, Vec<u8>)>, InspectError> {
+    let mut entries = disk.list().map_err(failed(IoOperation::List)).map_err(ListingError::Io)?;
+    entries.retain(|entry| entry.is_file && may_belong_to(&entry.name, journal));
+    let mut heads = Vec::new();
+    for entry in entries {
+        let mut head = vec![0; HEAD_BYTES];
+        let file = match open(disk, &entry.name) {
+            // An active writer has removed the segment since the files were listed.
+            Err(InspectError::Io { failure, .. }) if failure.cause == IoCause::NotFound => continue,
+            opened => opened?,
+        };
+        // If the read fails, the file is not identified. `Self::read` reports the failure later.
+        let n = read_full(disk, &file, 0, &mut head).unwrap_or(0);
+        head.truncate(n);
+        heads.push((entry, head));
+    }
+    Ok(heads)
 }
 
 fn open(disk: &dyn Disk, name: &str) -> Result<DiskFile, InspectError> {

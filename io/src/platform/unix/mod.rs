@@ -39,7 +39,7 @@ pub mod codes {
 
 /// The process or the system has too many open files. There is no `ErrorKind` for this.
 pub(crate) const OUT_OF_FILES: &[i32] = &[codes::TOO_MANY_FILES, Errno::NFILE.raw_os_error()];
-/// An open file keeps nobody from using it.
+/// An open file blocks no other call.
 pub(crate) const IN_USE: &[i32] = &[];
 
 pub(crate) fn read_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {

@@ -23,7 +23,7 @@ pub(crate) struct Folder {
     /// The path without links, which could be changed. Its form also allows long paths, and names such as
     /// `aux.manifest`.
     path: PathBuf,
-    /// While this handle is open, nobody can move or delete the directory.
+    /// While this handle is open, no program can move or delete the directory.
     _pin: File,
     /// The new names since the last sync.
     renamed: Mutex<BTreeSet<String>>,
@@ -99,7 +99,7 @@ impl Folder {
     pub(crate) fn identity(&self, name: &str, links: Links) -> io::Result<Option<Identity>> {
         let path = self.path_of(name);
         let flags = if links == Links::Keep { FILE_FLAG_OPEN_REPARSE_POINT } else { 0 };
-        // A handle without any access gets in nobody's way.
+        // A handle without any access blocks no other call.
         let opened =
             File::options().access_mode(0).custom_flags(flags | FILE_FLAG_BACKUP_SEMANTICS).open(&path);
         let file = match opened {

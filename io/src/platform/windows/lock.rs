@@ -1,5 +1,5 @@
 //! The lock of a writer. Windows cannot lock a directory, so the writer opens a file and shares it only for
-//! reading. Nobody else can then write, rename or delete that file.
+//! reading. No other handle can then write, rename or delete that file.
 //!
 //! A check must not keep a writer out, so it cannot use the same means. It looks at a lock on the file's
 //! bytes instead, which the writer takes in addition.
