@@ -10,6 +10,8 @@ use crate::output::progress::Progress;
 use crate::platform::{Pipe, is_device, is_stream, stdin};
 use crate::signals;
 
+/// The time that another thread gets to handle a signal, before a cut line counts as complete.
+const HANDLER_TIME: Duration = Duration::from_millis(200);
 /// The first wait for more bytes. It is short, because the bytes so far may complete a value.
 const FIRST_WAIT: Duration = Duration::from_millis(2);
 /// The maximum number of bytes to read after a signal: as many as a large pipe holds.
@@ -24,6 +26,8 @@ pub(super) struct Signalled;
 pub(super) struct Raw {
     source: Source,
     has_ended: bool,
+    /// Whether the last byte was not the end of a line.
+    is_in_line: bool,
     wait: Duration,
     read_after_signal: usize,
     progress: Arc<Progress>,
@@ -45,7 +49,14 @@ impl Raw {
             None => stdin()?,
         };
         let source = if is_stream(&file)? { Source::Pipe(Pipe::new(file)?) } else { Source::File(file) };
-        Ok(Self { source, has_ended: false, wait: FIRST_WAIT, read_after_signal: 0, progress })
+        Ok(Self {
+            source,
+            has_ended: false,
+            is_in_line: false,
+            wait: FIRST_WAIT,
+            read_after_signal: 0,
+            progress,
+        })
     }
 }
 
@@ -71,6 +82,10 @@ impl Read for Raw {
             }
         };
         // Ctrl-C also ends the writer of a pipe, perhaps in the middle of a line.
+        if read == 0 && self.is_in_line && matches!(self.source, Source::Pipe(_)) {
+            std::thread::sleep(HANDLER_TIME);
+        }
+        self.is_in_line = buffer[..read].last().map_or(self.is_in_line, |byte| *byte != b'\n');
         if read == 0 && signals::received().is_some() {
             return Err(io::Error::other(Signalled));
         }
