@@ -131,7 +131,6 @@ impl MemoryDisk {
         });
         match met {
             Some(Fault::Error(code)) => Err(io::Error::from_raw_os_error(code)),
-            Some(Fault::Interrupted) => Err(crate::platform::codes::interrupted()),
             Some(Fault::Panic) => {
                 drop(state);
                 // `resume_unwind` skips the panic hook, which would report a failed test.
