@@ -112,7 +112,8 @@ impl Inbox {
                 mail = waited.unwrap_or_else(PoisonError::into_inner).0;
             }
             tasks.append(&mut mail.tasks);
-            if tasks.is_empty() {
+            // A wait on a poisoned lock returns at any wake-up, so it does not prove the end.
+            if tasks.is_empty() && mail.is_last {
                 return;
             }
         }
