@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 use strandline::{Directory, RecordJournal};
 use strandline_cluster::core::{NumberedCommand, Role, Status};
 use strandline_cluster::nats::{connect_options, watch};
-use strandline_testkit::{Servers, need};
+use strandline_testkit::{ReservedPort, Servers, need};
 use tempfile::TempDir;
 
 /// Three processes of the example `votes`.
 struct Nodes {
     directory: TempDir,
     processes: Vec<Option<Child>>,
-    ports: Vec<u16>,
+    ports: [ReservedPort; 3],
     servers: String,
     monitors: String,
 }
@@ -31,13 +31,10 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 impl Nodes {
     fn start(servers: &Servers) -> Self {
-        let listeners: Vec<_> = NAMES.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let ports = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
-        drop(listeners);
         let mut nodes = Self {
             directory: TempDir::new().unwrap(),
             processes: vec![None, None, None],
-            ports,
+            ports: NAMES.map(|_| ReservedPort::take()),
             servers: servers.addresses(),
             monitors: servers.monitors().join(","),
         };
@@ -48,7 +45,7 @@ impl Nodes {
     fn restart(&mut self, node: usize) {
         let mut votes = Command::new(env!("CARGO_BIN_EXE_votes"));
         votes.arg("serve").arg(self.directory.path().join(NAMES[node]));
-        votes.args(["--listen", &format!("127.0.0.1:{}", self.ports[node]), "--node", NAMES[node]]);
+        votes.args(["--listen", &self.ports[node].to_string(), "--node", NAMES[node]]);
         votes.args(["--servers", &self.servers, "--monitors", &self.monitors]);
         votes.stdout(Stdio::null()).stderr(Stdio::null());
         self.processes[node] = Some(votes.spawn().unwrap());
@@ -198,7 +195,7 @@ fn every_answered_vote_is_counted_once_on_all_nodes() {
     let mut random: u64 = number("STRANDLINE_CHAOS_SEED", 1);
     let mut servers = Servers::start(need!(Nats), "always");
     let mut nodes = Nodes::start(&servers);
-    let (ports, is_over) = (nodes.ports.clone(), AtomicBool::new(false));
+    let (ports, is_over) = (nodes.ports.each_ref().map(|port| port.address().port()), AtomicBool::new(false));
     let clients: Vec<_> = (0..6).map(|client| format!("client-{client}")).collect();
     let (mut faults, mut times) = (BTreeMap::<_, u64>::new(), Vec::new());
     let answers: Vec<Answers> = std::thread::scope(|scope| {

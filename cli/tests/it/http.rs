@@ -126,8 +126,9 @@ fn the_path_of_a_socket_can_contain_a_comma() {
 #[test]
 fn every_acknowledged_event_reaches_every_durable_subscriber_in_order() {
     let place = Place::new();
-    let (mut server, address) = serve(&place, "127.0.0.1:0", &[]);
-    let listen = address.strip_prefix("http://").unwrap().to_string();
+    let port = strandline_testkit::ReservedPort::take();
+    let listen = port.to_string();
+    let (mut server, address) = serve(&place, &listen, &[]);
     let subscribers: Vec<_> = ["a", "b"]
         .map(|name| Running::start(program("sub").arg(&address).args(["--durable", name, "--after", "0"])))
         .into();

@@ -97,13 +97,14 @@ fn the_advice_after_a_full_disk_neither_skips_nor_doubles() {
 #[test]
 fn kills_of_the_server_between_and_inside_batches_double_no_line() {
     let place = Place::new();
-    let (mut server, address) = serve(&place, "127.0.0.1:0", &[]);
+    let port = strandline_testkit::ReservedPort::take();
+    let (mut server, address) = serve(&place, &port.to_string(), &[]);
     let publisher = Running::start(publisher(&place, &address, &numbers(20_000)).arg("--ack"));
     for number in 1..=20_000 {
         assert_eq!(publisher.line(), number.to_string());
         if number % 3_000 == 0 {
             server.kill();
-            (server, _) = serve(&place, address.strip_prefix("http://").unwrap(), &[]);
+            (server, _) = serve(&place, &port.to_string(), &[]);
         }
     }
     assert_eq!(publisher.finish().0, 0);

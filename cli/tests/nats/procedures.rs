@@ -280,7 +280,8 @@ fn a_node_without_a_quorum_says_so_and_invents_no_gap() {
     site.publish(&a, "1");
     assert!(a.get("/v1/events?after=2").contains("past_end"));
     [0, 1].into_iter().for_each(|server| site.servers.kill(server));
-    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let port = strandline_testkit::ReservedPort::take();
+    let address = port.address();
     let flags =
         format!("--servers {} --monitors {}", site.servers.addresses(), site.servers.monitors().join(","));
     let starting = Serving {

@@ -6,14 +6,13 @@
 mod program;
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::thread::sleep;
 use std::time::Duration;
 
 use program::{Place, Ran, Running, feed, program, set_mode};
-use strandline_testkit::need;
+use strandline_testkit::{ReservedPort, need};
 
 const TOKEN: &str = "0123456789abcdef";
 const PAUSE: Duration = Duration::from_millis(10);
@@ -71,26 +70,22 @@ fn with_site(test: impl FnOnce(&mut Site)) {
     make_certificates(&openssl, &folder);
     fs::write(place.sibling("token"), TOKEN).unwrap();
     set_mode(&place.sibling("token"), 0o600);
-    let (server, upstream) = serve(&place, "127.0.0.1:0");
-    // nginx cannot choose a port, and another program can take a free one first.
-    let (nginx, port) = (0..3).find_map(|_| start_nginx(&nginx, &folder, &upstream)).expect("nginx starts");
+    let (inner, outer) = (ReservedPort::take(), ReservedPort::take());
+    let ((server, upstream), port) = (serve(&place, &inner.to_string()), outer.address().port());
+    let nginx = start_nginx(&nginx, &folder, port, &upstream);
     test(&mut Site { nginx, server: Some(server), upstream, port, place });
 }
 
-/// Returns nginx and its port once it listens. `None` if it has ended.
-fn start_nginx(program: &Path, folder: &Path, upstream: &str) -> Option<(Child, u16)> {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+/// Returns nginx once it listens.
+fn start_nginx(program: &Path, folder: &Path, port: u16, upstream: &str) -> Child {
     fs::write(folder.join("nginx.conf"), configuration(port, upstream)).unwrap();
     let mut nginx =
         Command::new(program).args(["-e", "errors", "-c", "nginx.conf", "-p"]).arg(folder).spawn().unwrap();
-    while nginx.try_wait().unwrap().is_none() {
-        if folder.join("pid").exists() {
-            return Some((nginx, port));
-        }
+    while !folder.join("pid").exists() {
+        assert!(nginx.try_wait().unwrap().is_none(), "{:?}", fs::read_to_string(folder.join("errors")));
         sleep(PAUSE);
     }
-    nginx.wait().unwrap();
-    None
+    nginx
 }
 
 impl Site {

@@ -3,6 +3,7 @@
 
 #[cfg(unix)]
 mod permissions;
+mod port;
 mod servers;
 mod tool;
 
@@ -12,6 +13,7 @@ use std::{env, thread};
 
 #[cfg(unix)]
 pub use permissions::with_file_permissions;
+pub use port::ReservedPort;
 pub use servers::Servers;
 pub use tool::Tool;
 

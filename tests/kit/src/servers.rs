@@ -3,12 +3,14 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::fs::{self, File};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
+
+use crate::ReservedPort;
 
 /// Three servers on free ports, with their data in a temporary directory.
 pub struct Servers {
@@ -16,7 +18,7 @@ pub struct Servers {
     directory: TempDir,
     servers: Vec<Option<Child>>,
     /// For each server, the ports for clients, for the other servers, and for its settings.
-    ports: Vec<[u16; 3]>,
+    ports: Vec<[ReservedPort; 3]>,
 }
 
 impl Servers {
@@ -28,16 +30,13 @@ impl Servers {
     /// Starts `count` servers, with these [edits](Self::edit). A single server has no cluster.
     pub fn start_with(program: PathBuf, count: usize, edits: &[(&str, &str)]) -> Self {
         let directory = TempDir::new().unwrap();
-        let listeners: Vec<_> = (0..3 * count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let ports: Vec<_> = listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect();
-        let ports: Vec<_> = ports.chunks(3).map(|ports| [ports[0], ports[1], ports[2]]).collect();
-        drop(listeners);
-        let routes: Vec<_> = ports.iter().map(|ports| format!("nats://127.0.0.1:{}", ports[1])).collect();
+        let ports: Vec<_> = (0..count).map(|_| [(); 3].map(|()| ReservedPort::take())).collect();
+        let routes: Vec<_> = ports.iter().map(|ports| format!("nats://{}", ports[1])).collect();
         for (n, [client, route, monitor]) in ports.iter().enumerate() {
             let config = format!(
-                "server_name: n{n}\nlisten: 127.0.0.1:{client}\nhttp: 127.0.0.1:{monitor}\n\
+                "server_name: n{n}\nlisten: {client}\nhttp: {monitor}\n\
                  jetstream {{ store_dir: {}, sync_interval: always }}\n\
-                 cluster {{ name: test, listen: 127.0.0.1:{route}, routes: [{}] }}\n",
+                 cluster {{ name: test, listen: {route}, routes: [{}] }}\n",
                 directory.path().join(format!("d{n}")).display(),
                 routes.join(", ")
             );
@@ -70,14 +69,16 @@ impl Servers {
     /// Kills a server if it runs, starts it, and waits until it accepts connections.
     pub fn restart(&mut self, server: usize) {
         self.kill(server);
-        let log = File::create(self.directory.path().join(format!("{server}.log"))).unwrap();
+        let log = self.directory.path().join(format!("{server}.log"));
+        let errors = File::create(&log).unwrap();
         let config = self.directory.path().join(format!("{server}.conf"));
         let started =
-            Command::new(&self.program).arg("-c").arg(config).stderr(log).stdout(Stdio::null()).spawn();
+            Command::new(&self.program).arg("-c").arg(config).stderr(errors).stdout(Stdio::null()).spawn();
         self.servers[server] = Some(started.unwrap());
         let deadline = Instant::now() + Duration::from_secs(20);
-        while TcpStream::connect(("127.0.0.1", self.ports[server][0])).is_err() {
-            assert!(Instant::now() < deadline, "server {server} does not start");
+        while TcpStream::connect(self.ports[server][0].address()).is_err() {
+            let log = || fs::read_to_string(&log).unwrap();
+            assert!(Instant::now() < deadline, "server {server} does not start:\n{}", log());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -92,14 +93,13 @@ impl Servers {
 
     /// The addresses for clients, separated by commas.
     pub fn addresses(&self) -> String {
-        let addresses: Vec<_> =
-            self.ports.iter().map(|ports| format!("nats://127.0.0.1:{}", ports[0])).collect();
+        let addresses: Vec<_> = self.ports.iter().map(|ports| format!("nats://{}", ports[0])).collect();
         addresses.join(",")
     }
 
     /// The addresses at which the servers report their settings.
     pub fn monitors(&self) -> Vec<String> {
-        self.ports.iter().map(|ports| format!("127.0.0.1:{}", ports[2])).collect()
+        self.ports.iter().map(|ports| ports[2].to_string()).collect()
     }
 
     /// The process of a running server.
