@@ -1,5 +1,6 @@
 //! Everything that differs between operating systems. Each system's module has the same items.
 
+mod lock_retry;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]

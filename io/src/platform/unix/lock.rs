@@ -5,19 +5,13 @@
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::time::Duration;
 
 use rustix::fs::OFlags;
 
 use crate::disk::Disk as _;
 use crate::disk::std_disk::StdDisk;
 use crate::platform::LOCK_FILE;
-
-/// The number of attempts to take the lock while another writer seems to hold it.
-const LOCK_TRIES: u32 = 10;
-/// The number of attempts while other processes only check the lock.
-const ASKED_TRIES: u32 = 500;
-const LOCK_PAUSE: Duration = Duration::from_millis(2);
+use crate::platform::lock_retry::take_soon;
 
 #[derive(Debug)]
 pub(crate) struct Lock {
@@ -55,16 +49,8 @@ impl Lock {
     /// Takes the lock, and retries for a short time. A new child process has copies of all its parent's
     /// handles until it executes its program. So a lock can still seem to be held after its release.
     pub(crate) fn take(disk: &StdDisk) -> io::Result<Self> {
-        let (mut tries, mut asked) = (LOCK_TRIES, ASKED_TRIES);
-        while asked > 0 {
-            match Self::try_take(disk) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    let left = if Self::is_taken(disk)? { &mut tries } else { &mut asked };
-                    *left = left.checked_sub(1).ok_or(error)?;
-                    std::thread::sleep(LOCK_PAUSE);
-                }
-                result => return result,
-            }
+        if let Some(lock) = take_soon(disk)? {
+            return Ok(lock);
         }
         // A reader may have been stopped during its check. A shared lock excludes the writers that lock only
         // the directory, and the file excludes all others.

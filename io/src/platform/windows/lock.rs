@@ -7,7 +7,6 @@
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::windows::fs::OpenOptionsExt as _;
-use std::time::Duration;
 
 use windows_sys::Win32::Storage::FileSystem::FILE_SHARE_READ;
 
@@ -17,12 +16,7 @@ use crate::disk::sharing::patiently;
 use crate::disk::std_disk::StdDisk;
 use crate::disk::whole_file::if_found;
 use crate::platform::LOCK_FILE;
-
-/// The number of attempts to take the lock while another writer seems to hold it.
-const LOCK_TRIES: u32 = 10;
-/// The number of attempts while other processes only check the lock.
-const ASKED_TRIES: u32 = 500;
-const LOCK_PAUSE: Duration = Duration::from_millis(2);
+use crate::platform::lock_retry::{ASKED_TRIES, LOCK_PAUSE, take_soon};
 
 #[derive(Debug)]
 pub(crate) struct Lock {
@@ -51,17 +45,7 @@ impl Lock {
 
     /// Retries, also because a virus scanner can look like a writer. That has no lock on the bytes.
     pub(crate) fn take(disk: &StdDisk) -> io::Result<Self> {
-        let (mut tries, mut asked) = (LOCK_TRIES, ASKED_TRIES);
-        loop {
-            match Self::try_take(disk) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    let left = if Self::is_taken(disk)? { &mut tries } else { &mut asked };
-                    *left = left.checked_sub(1).ok_or(error)?;
-                    std::thread::sleep(LOCK_PAUSE);
-                }
-                result => return result,
-            }
-        }
+        take_soon(disk)?.ok_or(ErrorKind::WouldBlock.into())
     }
 
     pub(crate) fn is_taken(disk: &StdDisk) -> io::Result<bool> {
