@@ -110,14 +110,19 @@ impl FileKind {
         }
     }
 
-    /// Whether `file` matches `{journal}-*.seg`, but is not the valid name of a segment of any journal. Such
-    /// a file could be a missing segment that was renamed.
+    /// Whether `file` matches `{journal}-*.seg` in upper or lower case, but is not the valid name of a segment
+    /// of any journal. Such a file could be a missing segment that was renamed. If the file system ignores
+    /// case, a new segment could even replace it.
     #[must_use]
     pub fn is_doubtful(file: &str, journal: &JournalName) -> bool {
-        let looks_like = file
-            .strip_prefix(journal.as_str())
-            .is_some_and(|rest| rest.starts_with('-') && rest.ends_with(SUFFIX));
-        looks_like && matches!(Self::of(file), Self::NearSegment)
+        let lower = file.to_ascii_lowercase();
+        match Self::of(&lower) {
+            Self::Segment { journal: of, .. } => of == *journal && lower != file,
+            Self::NearSegment => {
+                lower.strip_prefix(journal.as_str()).is_some_and(|rest| rest.starts_with('-'))
+            }
+            Self::Other => false,
+        }
     }
 }
 
@@ -204,5 +209,17 @@ mod tests {
         assert!(FileKind::is_doubtful("events-.seg", &journal));
         assert!(!FileKind::is_doubtful("events-more-00000000000000000001.seg", &journal));
         assert!(!FileKind::is_doubtful("event-12.seg", &journal));
+    }
+
+    #[test]
+    fn a_segment_name_in_another_case_is_doubtful_for_its_journal() {
+        let journal = JournalName::parse("events").unwrap();
+        for (name, suffix) in [("EVENTS", "SEG"), ("Events", "seg"), ("events", "SEG")] {
+            assert!(
+                FileKind::is_doubtful(&format!("{name}-{:020}.{suffix}", 7), &journal),
+                "{name} {suffix}"
+            );
+            assert!(!FileKind::is_doubtful(&format!("{name}-more-{:020}.SEG", 7), &journal), "{name}");
+        }
     }
 }

@@ -90,7 +90,7 @@ pub enum ListingError {
     /// A file looks like a segment of the journal, but its name is not valid for a segment. This includes a
     /// file without a number, such as `event-journal.bin`, next to numbered segments.
     #[error(
-        "{file:?} looks like a segment of the journal {journal} but is not named like one ({journal}-, 20 digits, .seg); \
+        "{file:?} looks like a segment of the journal {journal} but is not named like one ({journal}-, 20 digits, .seg, in lower case); \
          rename it if it is a segment, or move it out of the directory"
     )]
     Doubtful {

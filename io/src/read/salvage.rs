@@ -275,8 +275,9 @@ fn open(disk: &dyn Disk, name: &str) -> Result<DiskFile, InspectError> {
     }
 }
 
-/// Whether the name is that of a segment of this journal, even if it has a wrong number of digits.
+/// Whether the name is that of a segment of this journal, even if it has a wrong number of digits or upper case.
 fn may_belong_to(name: &str, journal: &JournalName) -> bool {
+    let name = &name.to_ascii_lowercase();
     match FileKind::of(name) {
         FileKind::Segment { journal: of, .. } => of == *journal,
         FileKind::NearSegment | FileKind::Other => {
