@@ -174,7 +174,7 @@ impl CopyRequest {
                 tries += 1;
                 std::thread::sleep(PAUSE);
             } else {
-                break Err(error);
+                break Err(if changes == CHANGES_MAX { error.or_overtaken(&to.path) } else { error });
             }
         };
         let commit =

@@ -170,9 +170,30 @@ pub enum BackupError {
         /// The cause and the next step.
         why: String,
     },
+    /// In every attempt, the writer removed a segment before it was copied.
+    #[error(
+        "{path} was not changed, because the original drops records faster than they are copied; back up when it is less busy, or raise its limits"
+    )]
+    #[non_exhaustive]
+    Overtaken {
+        /// The directory.
+        path: PathBuf,
+    },
 }
 
 impl BackupError {
+    /// Returns [`Overtaken`](Self::Overtaken) instead if a listed file of the original was gone.
+    pub(super) fn or_overtaken(self, path: &Path) -> Self {
+        match self {
+            Self::Copy { failure, .. } | Self::Source(InspectError::Io { failure, .. })
+                if failure.cause == IoCause::NotFound =>
+            {
+                Self::Overtaken { path: path.to_path_buf() }
+            }
+            _ => self,
+        }
+    }
+
     /// Whether a writer of the original can cause this error, so that another attempt may succeed.
     pub(super) fn may_pass(&self) -> bool {
         match self {

@@ -237,3 +237,38 @@ fn bytes_that_change_between_two_scans_are_not_equal() {
     read_whole(&disk, name, 1_000).unwrap();
     assert_eq!(disk.equal_bytes(name), 600);
 }
+
+/// A disk on which a writer adds a segment and trims the others, whenever the oldest one is opened.
+struct Overtaking(StdDisk, RecordJournal);
+
+impl DiskLayer for Overtaking {
+    fn below(&self) -> &dyn Disk {
+        &self.0
+    }
+
+    fn open(&self, name: &str, access: crate::Access) -> io::Result<DiskFile> {
+        let oldest = segments(&self.0.location().unwrap(), "a").remove(0);
+        if oldest.ends_with(name) {
+            while oldest.exists() {
+                self.1.trim_to(self.1.append(&[7; 3_000]).unwrap()).unwrap();
+            }
+        }
+        self.0.open(name, access)
+    }
+}
+
+#[test]
+fn a_backup_that_the_trims_always_overtake_names_this_cause_and_changes_nothing() {
+    let sides = Sides::with_records(1);
+    let before = fs::read(&segments(&sides.copy, "a")[0]).unwrap();
+    let config = Config { segment_bytes: 4_096, ..config() };
+    let (journal, _) = RecordJournal::open_with(&Directory::open(&sides.live).unwrap(), "a", config).unwrap();
+    let from: Arc<dyn Disk> = Arc::new(Overtaking(StdDisk::open(&sides.live).unwrap(), journal));
+    let to = Destination::on(Arc::new(StdDisk::open(&sides.copy).unwrap()), "live");
+    let failed = CopyRequest::new(CopyKind::Backup).run(&from, &to);
+    assert!(matches!(failed, Err(BackupError::Overtaken { .. })), "{failed:?}");
+    assert_eq!(
+        Vec::from_iter(segments(&sides.copy, "a").iter().map(|path| fs::read(path).unwrap())),
+        [before]
+    );
+}
