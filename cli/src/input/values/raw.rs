@@ -31,6 +31,8 @@ pub(super) struct Raw {
     wait: Duration,
     read_after_signal: usize,
     progress: Arc<Progress>,
+    /// Returns whether a signal has arrived after this time. Tests replace it.
+    is_signalled_after: fn(Duration) -> bool,
 }
 
 enum Source {
@@ -48,6 +50,10 @@ impl Raw {
             Some(path) => File::open(path)?,
             None => stdin()?,
         };
+        Self::new(file, progress)
+    }
+
+    fn new(file: File, progress: Arc<Progress>) -> io::Result<Self> {
         let source = if is_stream(&file)? { Source::Pipe(Pipe::new(file)?) } else { Source::File(file) };
         Ok(Self {
             source,
@@ -56,6 +62,10 @@ impl Raw {
             wait: FIRST_WAIT,
             read_after_signal: 0,
             progress,
+            is_signalled_after: |time| {
+                std::thread::sleep(time);
+                signals::received().is_some()
+            },
         })
     }
 }
@@ -82,17 +92,47 @@ impl Read for Raw {
             }
         };
         // Ctrl-C also ends the writer of a pipe, perhaps in the middle of a line.
-        if read == 0 && self.is_in_line && matches!(self.source, Source::Pipe(_)) {
-            std::thread::sleep(HANDLER_TIME);
-        }
-        self.is_in_line = buffer[..read].last().map_or(self.is_in_line, |byte| *byte != b'\n');
-        if read == 0 && signals::received().is_some() {
+        let may_be_cut = self.is_in_line && matches!(self.source, Source::Pipe(_));
+        if read == 0 && (self.is_signalled_after)(if may_be_cut { HANDLER_TIME } else { Duration::ZERO }) {
             return Err(io::Error::other(Signalled));
         }
+        self.is_in_line = buffer[..read].last().map_or(self.is_in_line, |byte| *byte != b'\n');
         // Each read counts as a page at least, so that a slow writer cannot delay the end for long.
         self.read_after_signal += if is_ending { read.max(4_096) } else { 0 };
         (self.wait, self.has_ended) = (FIRST_WAIT, read == 0);
         self.progress.add(read as u64);
         Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    /// Reads a closed pipe to its end. A signal arrives only if the reader waits for it.
+    fn ends_by_signal(text: &str) -> bool {
+        let (reader, mut writer) = io::pipe().unwrap();
+        writer.write_all(text.as_bytes()).unwrap();
+        drop(writer);
+        #[cfg(unix)]
+        let file = File::from(std::os::fd::OwnedFd::from(reader));
+        #[cfg(windows)]
+        let file = File::from(std::os::windows::io::OwnedHandle::from(reader));
+        let mut raw = Raw::new(file, Arc::new(Progress::of_reading(None, false))).unwrap();
+        raw.is_signalled_after = |time| !time.is_zero();
+        loop {
+            match raw.read_to_end(&mut Vec::new()) {
+                Ok(_) => return false,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) => return error.downcast::<Signalled>().is_ok(),
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_pipe_that_ends_inside_a_line_waits_for_a_late_signal() {
+        assert_eq!(["1\n23", "1\n", ""].map(ends_by_signal), [true, false, false]);
     }
 }
