@@ -46,7 +46,7 @@ check_crates() (
     tar -x -m -f "$work/package/$crate-$version.crate"
     ls "$crate-$version"/{README.md,LICENSE-APACHE,LICENSE-MIT} >/dev/null
   done
-  # One at a time, because a crate could otherwise rely on a feature that only another one asks for.
+  # One at a time, because a crate could otherwise rely on a feature that only a different crate enables.
   for crate in "${published[@]}"; do plain_cargo check -q --package "$crate"; done
   plain_cargo test -q --workspace --all-features --doc
   plain_cargo install -q --locked --debug --path "strandline-cli-$version" --root "$work/from-crates"
@@ -88,7 +88,7 @@ archive() {
   mkdir "$work/from-archive"
   tar -x -f "$work"/packages/*.tar.gz -C "$work/from-archive" --strip-components=1
   works "$work/from-archive/strandline"
-  # The features `nats` and `tls` are there, and a missing simulator is explained.
+  # The features `nats` and `tls` are included, and a missing simulator is explained.
   "$work/from-archive/strandline" serve --help | grep -e --servers >/dev/null
   { PATH='' "$work/from-archive/strandline" sim 2>&1 || true; } | grep -F 'cargo install'
 }

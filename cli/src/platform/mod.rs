@@ -1,4 +1,4 @@
-//! What differs between operating systems: signals, pipes, the owners of files, and starting programs. Both
+//! The differences between operating systems: signals, pipes, the owners of files, and starting programs. Both
 //! modules have the same items.
 
 mod threaded_pipe;

@@ -14,7 +14,7 @@ const SIGNAL_DELAY: Duration = Duration::from_millis(100);
 /// A pipe or a terminal. Its thread is at most one read ahead.
 pub(crate) struct ThreadedPipe {
     chunks: Receiver<io::Result<Vec<u8>>>,
-    /// What the thread has handed over, and the caller has not read.
+    /// The bytes that the thread has passed on, and the caller has not read.
     next: Option<io::Result<Cursor<Vec<u8>>>>,
 }
 

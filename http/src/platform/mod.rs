@@ -1,4 +1,4 @@
-//! What differs between operating systems: only Unix has sockets with a path.
+//! The differences between operating systems: only Unix has sockets with a path.
 
 #[cfg(unix)]
 mod unix;

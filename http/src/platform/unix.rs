@@ -37,7 +37,7 @@ impl Socket {
         let socket = UnixSocket::new_stream()?;
         socket.bind(new)?;
         let listen = || {
-            // Nobody can connect before `listen`, so the first mode of the socket lets nobody in.
+            // No client can connect before `listen`, so the first mode of the socket does not matter.
             fs::set_permissions(new, Permissions::from_mode(0o600))?;
             let listener = socket.listen(BACKLOG)?;
             fs::rename(new, path)?;

@@ -199,7 +199,7 @@ impl Performer {
         self.sync_directory()
     }
 
-    /// Gives a new segment its name. Windows does not replace an open file, so an old one is closed first.
+    /// Renames a new segment to its final name. Windows does not replace an open file, so an old one is closed first.
     fn place(&self, segment: SegmentId, temporary: &str, target: &str) -> Result<(), IoFailure> {
         let was_open = self.files().forget(segment);
         let renamed = self.disk.rename(temporary, target).map_err(failed(IoOperation::Rename));

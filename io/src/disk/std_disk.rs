@@ -206,7 +206,7 @@ impl Identity {
     }
 }
 
-/// What a look at a symbolic link finds: the link itself, or its target.
+/// Whether a symbolic link counts as itself or as its target.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Links {
     Keep,

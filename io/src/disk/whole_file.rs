@@ -50,7 +50,7 @@ pub(crate) fn write_synced(
     disk.sync(file).map_err(failed(IoOperation::Sync))
 }
 
-/// Gives a file new contents in one durable step.
+/// Replaces the contents of a file in one durable step.
 pub(crate) fn replace_whole(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), IoFailure> {
     replace_open(disk, name, bytes, &mut None)
 }

@@ -10,7 +10,7 @@ use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
 use tokio::sync::Notify;
 use windows_sys::Win32::Foundation::STATUS_CONTROL_C_EXIT;
 
-/// What an event does. Its argument says whether the user has pressed a key.
+/// The effect of an event. Its argument is true if the user has pressed a key.
 type Action = Box<dyn Fn(bool) + Send>;
 
 /// With no action, nothing listens, and Windows ends the process at the first event.

@@ -1,4 +1,4 @@
-//! An open directory. Files are reached by their paths, so the directory is kept from moving.
+//! An open directory. Files are reached by their paths, so the directory must not move.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
