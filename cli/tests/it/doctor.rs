@@ -93,27 +93,6 @@ fn a_flipped_bit_is_explained_with_every_way_out() {
 }
 
 #[test]
-fn a_segment_in_upper_case_is_named_and_its_numbers_are_not_reused() {
-    for position in 0..3 {
-        let place = Place::new();
-        place.append(4_096, (0..3).map(|n| format!("{n:03000}")));
-        let name = place.segments().into_keys().nth(position).unwrap();
-        let upper = name.to_ascii_uppercase();
-        fs::rename(place.path(&name), place.path(&upper)).unwrap();
-        let before = place.files();
-        let doctor = place.run("doctor", &[]);
-        assert!(doctor.text().contains(&format!("rename {upper} to {name}")), "{doctor:?}");
-        for command in ["record", "accept-loss", "cat"] {
-            let refused = place.feed(command, &[], b"1\n");
-            assert!(refused.code != 0 && refused.err.contains(&upper), "{command}: {refused:?}");
-        }
-        assert_eq!(place.files(), before);
-        fs::rename(place.path(&upper), place.path(&name)).unwrap();
-        assert_eq!(place.run("cat", &[]).succeeds().lines().len(), 3);
-    }
-}
-
-#[test]
 fn the_size_of_a_torn_write_is_the_same_everywhere() {
     let place = Place::new();
     place.record("1\n");

@@ -29,5 +29,6 @@ mod running; // Commands that change a bus while its server runs.
 mod salvage; // The command `salvage`: all valid records survive, and lost ones keep their numbers.
 mod soak; // A long run of a server with many clients.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
-mod text;
-mod times; // Times in flags and in imported lines. // The text of users stays text.
+mod text; // The text of users stays text.
+mod times; // Times in flags and in imported lines.
+mod upper_case; // Segments whose names are in upper case.

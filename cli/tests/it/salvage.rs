@@ -314,7 +314,7 @@ fn records_that_are_missing_at_the_start_are_reported_as_lost() {
 }
 
 /// Records 200 events in several segments, and trims those before `first`.
-fn trimmed(first: u64, keeps_old: bool) -> Place {
+pub(crate) fn trimmed(first: u64, keeps_old: bool) -> Place {
     let place = several_segments();
     let (directory, config) =
         (Directory::open(&place.journal).unwrap(), Config { keeps_old, ..Config::default() });

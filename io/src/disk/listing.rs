@@ -127,11 +127,12 @@ fn check_finished(entries: &[Entry]) -> Result<(), ListingError> {
     if is_unfinished { Err(ListingError::Unfinished) } else { Ok(()) }
 }
 
+/// Names in upper case count too, so that the caller refuses such a journal and does not overlook it.
 pub(crate) fn journals_in(entries: &[Entry]) -> Vec<JournalName> {
     let mut names: Vec<_> = entries
         .iter()
         .filter(|entry| entry.is_file)
-        .filter_map(|entry| match FileKind::of(&entry.name) {
+        .filter_map(|entry| match FileKind::of(&entry.name.to_ascii_lowercase()) {
             FileKind::Segment { journal, .. } => Some(journal),
             FileKind::NearSegment | FileKind::Other => None,
         })
