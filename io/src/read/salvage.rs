@@ -90,10 +90,16 @@ impl JournalSalvage {
     /// # Errors
     /// Returns an [`InspectError`] if there is no file of this journal, or one cannot be opened.
     pub fn new(disk: Arc<dyn Disk>, journal: &JournalName) -> Result<Self, InspectError> {
-        // An active writer may replace the only segment between the listing and the read.
-        let found =
-            (0..TRIES).map(|_| heads(&*disk, journal)).find(|heads| !heads.as_ref().is_ok_and(Vec::is_empty));
-        let heads = found.ok_or_else(|| InspectError::NoJournal(journal.clone()))??;
+        // An active writer may replace a segment between the listing and a read.
+        let once = || Self::identify_files(Arc::clone(&disk), journal);
+        (1..TRIES).find_map(|_| once().ok()).map_or_else(once, Ok)
+    }
+
+    fn identify_files(disk: Arc<dyn Disk>, journal: &JournalName) -> Result<Self, InspectError> {
+        let heads = heads(&*disk, journal)?;
+        if heads.is_empty() {
+            return Err(InspectError::NoJournal(journal.clone()));
+        }
         let kind = kind_of(&heads);
         let mut files: Vec<_> = heads.into_iter().map(|(entry, head)| identify(entry, &head, kind)).collect();
         if kind == FramingKind::Event {

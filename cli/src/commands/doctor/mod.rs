@@ -1,6 +1,7 @@
 //! `doctor`: explains every problem of a directory, and every way out.
 
 mod faults;
+mod positions;
 mod session;
 mod ways_out;
 
@@ -11,15 +12,15 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde::Serialize;
-use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
+use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{faults_of, kind_of};
 use strandline::{
-    Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, Salvaged, ScanOptions, Target,
-    files_to_write, inspect_on, journals,
+    Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, ScanOptions, Target, files_to_write,
+    inspect_on, journals,
 };
-use strandline_core::bus::Restore;
 use strandline_core::{Cause, EventFraming, Framing, FramingKind, JournalName, RecordFraming, Seq, Verdict};
 
+use positions::{Positions, read_positions};
 use ways_out::{WayOut, ways_out};
 
 use crate::commands::salvage::{describe_records, journals_of, open_disk};
@@ -79,9 +80,6 @@ struct Records {
     last: u64,
 }
 
-/// Each durable subscription, and the first event that its subscriber still needs.
-type Positions = Vec<(String, Seq)>;
-
 /// Examines all journals and prints the result.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let place = flags.directory.display().to_string();
@@ -136,28 +134,6 @@ fn print(document: &Document, json: bool) -> Result<(), Failure> {
         document.journals.iter().try_for_each(|diagnosis| diagnosis.print(&mut out))?;
     }
     Ok(out.flush()?)
-}
-
-/// Reads the positions of all durable subscribers from the valid records of the journal `subscriptions`.
-fn read_positions(disk: &Arc<dyn Disk>) -> Result<Positions, Failure> {
-    let name = JournalName::parse(SUBSCRIPTIONS).map_err(Failure::cannot_run)?;
-    let salvage = match JournalSalvage::new(Arc::clone(disk), &name) {
-        Ok(salvage) if salvage.kind() == FramingKind::Record => salvage,
-        Ok(_) | Err(InspectError::NoJournal(_)) => return Ok(Vec::new()),
-        Err(error) => return Err(error.into()),
-    };
-    let mut restore = Restore::new();
-    for file in salvage.files() {
-        salvage.read::<RecordFraming, Failure>(file, |found| {
-            if let Salvaged::Record(record) = found {
-                // Skips a record that this program cannot decode, because the other positions are still
-                // useful.
-                let _ = restore.add_record(record.seq, record.payload);
-            }
-            Ok(())
-        })?;
-    }
-    Ok(restore.positions().map(|(name, needs)| (name.to_string(), needs)).collect())
 }
 
 fn diagnose<F: Framing>(
