@@ -7,9 +7,6 @@ use std::time::Duration;
 
 /// The size of one read: as much as a usual pipe holds.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The time for which the end of the input is held back if it comes in the middle of a line. Ctrl-C also ends
-/// the writer, and can reach it first. The command must not take the cut line for a whole one.
-const SIGNAL_DELAY: Duration = Duration::from_millis(100);
 
 /// A pipe or a terminal. Its thread is at most one read ahead.
 pub(crate) struct ThreadedPipe {
@@ -50,10 +47,9 @@ impl Read for ThreadedPipe {
 }
 
 fn forward(mut input: impl Read, chunks: &SyncSender<io::Result<Vec<u8>>>) {
-    let (mut buffer, mut is_in_line) = (vec![0; CHUNK_BYTES], false);
+    let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let chunk = match input.read(&mut buffer) {
-            Ok(0) if is_in_line => return thread::sleep(SIGNAL_DELAY),
             Ok(0) => return,
             Ok(read) => buffer[..read].to_vec(),
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
@@ -64,7 +60,6 @@ fn forward(mut input: impl Read, chunks: &SyncSender<io::Result<Vec<u8>>>) {
             }
             Err(error) => return drop(chunks.send(Err(error))),
         };
-        is_in_line = !chunk.ends_with(b"\n");
         if chunks.send(Ok(chunk)).is_err() {
             return;
         }
