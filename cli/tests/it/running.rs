@@ -84,7 +84,9 @@ fn commands_find_the_server_of_a_moved_directory() {
 #[test]
 fn a_command_does_not_change_another_bus_at_the_address_of_a_killed_server() {
     let place = Place::new();
-    let (server, address) = serve_events(&place, &["--listen", "127.0.0.1:0"], &[]);
+    let port = strandline_testkit::ReservedPort::take();
+    let listen = &port.to_string();
+    let (server, _) = serve_events(&place, &["--listen", listen], &[]);
     server.kill();
     assert!(place.path("server.json").exists());
     // No process has the bus open, so the command opens the files.
@@ -95,7 +97,6 @@ fn a_command_does_not_change_another_bus_at_the_address_of_a_killed_server() {
     place.run("ack", &["late", "4", "--force"]).fails(2, &["does not answer", "already open for writing"]);
     // Now the server of another bus has this address.
     let other = Place::new();
-    let listen = address.strip_prefix("http://").unwrap();
     let (_server, _) = serve_events(&other, &["--listen", listen], &[]);
     place.run("ack", &["late", "4", "--force"]).fails(2, &["another directory", "already open for writing"]);
     place.run("compact", &["--max-age", "0ms"]).fails(2, &["another directory"]);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// Systems assign only higher ports, to connections and to listeners on port 0.
-const PORTS: Range<u16> = 24_000..32_000;
+const PORTS: Range<u16> = 25_000..32_000;
 /// The wait for a listener to accept a connection. Windows needs seconds to report that there is none.
 const CONNECT_TIME: Duration = Duration::from_millis(100);
 
