@@ -31,4 +31,4 @@ mod soak; // A long run of a server with many clients.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
 mod text; // The text of users stays text.
 mod times; // Times in flags and in imported lines.
-mod upper_case; // Segments whose names are in upper case.
+mod upper_case; // Files whose names are in upper case.

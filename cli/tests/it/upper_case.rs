@@ -1,6 +1,8 @@
-//! Some ways of copying files change their names to upper case. No command may overlook such a segment.
+//! Some ways of copying files change their names to upper case. No command may overlook such a file.
 
 use std::fs;
+
+use strandline_core::cluster::Membership;
 
 use crate::program::Place;
 use crate::salvage::{bus, trimmed};
@@ -79,4 +81,34 @@ fn a_backup_does_not_leave_out_a_kept_segment() {
     let upper =
         to_upper_case(&place, &place.files().into_keys().find(|name| name.contains(".seg.old")).unwrap());
     copy("backup", &place, &Place::new()).fails(2, &[&upper]);
+}
+
+#[test]
+fn no_limit_marker_or_cluster_is_overlooked() {
+    let manifests = ["event-journal.manifest", "subscriptions.manifest"];
+    let others =
+        ["copy-incomplete", "copy-switch", "backup-incomplete", "event-journal.bin", Membership::FILE];
+    let other = Place::new();
+    other.record("1\n");
+    for name in manifests.into_iter().chain(others) {
+        let place = Place::new();
+        bus(&place);
+        fs::File::options().append(true).create(true).open(place.path(name)).unwrap();
+        let upper = to_upper_case(&place, name);
+        let before = place.files();
+        let own = ["doctor", "record", "subscriptions"].map(|command| place.run(command, &[]));
+        let copies = ["backup", "salvage"].map(|command| copy(command, &place, &Place::new()));
+        own.iter().chain(&copies).for_each(|ran| ran.fails(2, &[&upper, "lower case"]));
+        copy("salvage", &other, &place).fails(2, &["already contains"]);
+        assert_eq!(place.files(), before);
+    }
+}
+
+#[test]
+fn the_manifest_of_another_program_is_ignored() {
+    let place = Place::new();
+    place.record("1\n");
+    fs::write(place.path("Shop.exe.manifest"), "").unwrap();
+    place.record("2\n");
+    assert_eq!(place.run("doctor", &[]).succeeds().text(), "event-journal: sound\n");
 }

@@ -14,8 +14,9 @@ pub mod names {
     use alloc::format;
     use alloc::string::String;
 
-    use crate::FileKind;
+    use crate::cluster::Membership;
     use crate::directory::Manifest;
+    use crate::{FileKind, JournalName};
 
     /// The marker of a directory that a copy has begun to fill.
     pub const FILLING: &str = "copy-incomplete";
@@ -45,6 +46,16 @@ pub mod names {
     pub fn is_removed_name(name: &str) -> bool {
         let number = name.strip_prefix(REMOVED).and_then(|digits| u64::from_str_radix(digits, 16).ok());
         number.is_some_and(|number| removed_name(number) == name)
+    }
+
+    /// Whether this is a file other than a segment on which the records or limits of a journal depend, but with
+    /// upper case in its name. Other programs have manifests too, so only those of existing journals count.
+    #[must_use]
+    pub fn has_wrong_case(name: &str, exists: impl FnOnce(&JournalName) -> bool) -> bool {
+        let lower = name.to_ascii_lowercase();
+        lower != name
+            && ([FILLING, SWITCH, INTERRUPTED, Membership::FILE, "event-journal.bin"].contains(&&*lower)
+                || Manifest::journal_of(&lower).is_some_and(|journal| exists(&journal)))
     }
 
     /// Whether a copy can write a file with this name. No copy changes any other file.

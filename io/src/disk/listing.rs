@@ -109,6 +109,15 @@ pub enum ListingError {
         "the file copy-switch of an interrupted copy is corrupt, or has a newer version; use a newer program, or delete the file and run `strandline doctor`"
     )]
     CorruptSwitch,
+    /// A manifest or another file that belongs to the journals has upper case in its name.
+    #[error(
+        "{file:?} belongs to a journal, but its name is not in lower case; rename it and the other files of the journals to lower case"
+    )]
+    #[non_exhaustive]
+    WrongCase {
+        /// The name of the file.
+        file: String,
+    },
 }
 
 /// Returns the names of all journals that have a segment in the directory, in alphabetical order.
@@ -118,7 +127,15 @@ pub enum ListingError {
 pub fn journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
     let entries = entries(disk)?;
     check_finished(&entries)?;
+    check_case(&entries, None)?;
     Ok(journals_in(&entries))
+}
+
+/// Fails if a file would be overlooked because of its case. The `wanted` journal needs no segment.
+fn check_case(entries: &[Entry], wanted: Option<&JournalName>) -> Result<(), ListingError> {
+    let exists = |journal: &JournalName| wanted == Some(journal) || journals_in(entries).contains(journal);
+    let wrong = entries.iter().find(|entry| entry.is_file && names::has_wrong_case(&entry.name, exists));
+    wrong.map_or(Ok(()), |entry| Err(ListingError::WrongCase { file: entry.name.clone() }))
 }
 
 fn check_finished(entries: &[Entry]) -> Result<(), ListingError> {
@@ -189,6 +206,7 @@ pub(crate) fn files_of_backup(disk: &dyn Disk, journal: &JournalName) -> Result<
 }
 
 fn classify(entries: Vec<Entry>, journal: &JournalName) -> Result<JournalFiles, ListingError> {
+    check_case(&entries, Some(journal))?;
     let mut segments = Vec::new();
     let mut warnings = Vec::new();
     let (mut other_bytes, mut torn_bytes, mut has_unnumbered) = (0, 0, false);
