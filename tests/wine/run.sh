@@ -99,3 +99,21 @@ for systems in linux:windows windows:linux; do
   "$to" restore "backup-of-$from" --to "restored-on-$to" >/dev/null
   check "$from" "restored-on-$to" bus.promised
 done
+
+# refuses SYSTEM PROGRAM...: the system must not write while this program does.
+refuses() {
+  : >held.acks
+  "${@:2}" record shared --ack < <(while echo 1; do sleep 0.2; done) >held.acks 2>log &
+  local writer=$!
+  await $writer held.acks 1
+  # A check of the lock must not release it.
+  "$1" verify shared >/dev/null
+  if echo 2 | "$1" record shared 2>refusal || ! grep -q 'already open for writing' refusal; then
+    fail "$1 is not refused next to a writer of the other system: $(cat refusal)"
+  fi
+  kill_now $writer
+  echo 3 | "$1" record shared --wait 10s >log 2>&1 || fail "$1 is still refused after the kill: $(cat log)"
+  echo "$1 is refused next to a writer of the other system"
+}
+refuses windows "$program"
+refuses linux "$wine" "$exe"

@@ -6,7 +6,8 @@ use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
-use rustix::fs::OFlags;
+use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
+use rustix::io::Errno;
 
 use crate::disk::Disk as _;
 use crate::disk::std_disk::StdDisk;
@@ -27,7 +28,9 @@ impl Drop for Lock {
         // Closing a handle would not release the lock while a child process has a copy. If unlocking fails,
         // the lock ends with the last copy.
         if std::process::id() == self.process {
-            self.file.iter().chain([&self.directory]).for_each(|handle| _ = handle.unlock());
+            // The file is closed first, because that also releases the bytes for a later lock of this process.
+            let _ = self.file.take().map(|file| file.unlock());
+            let _ = self.directory.unlock();
         }
     }
 }
@@ -86,12 +89,14 @@ impl Lock {
         let is_own = file.get::<File>().read_exact_at(&mut stored, 0).is_ok() && stored == own;
         // A copy that was made with hard links must not share the lock of its original. The original keeps the
         // file, because a writer on another machine may have locked it.
-        let file = match !is_own && disk.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
+        let opened = match !is_own && disk.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
             true => disk.remove(LOCK_FILE).and_then(|()| disk.create(LOCK_FILE))?,
             false => file,
         };
-        let file = file.get::<File>().try_clone()?;
-        match file.try_lock() {
+        let file = opened.get::<File>().try_clone()?;
+        // Closing any handle of the file would release the lock on its bytes.
+        drop(opened);
+        match lock_in_both_ways(&file) {
             Ok(()) => {
                 if !is_own {
                     // A full disk must not keep the directory closed.
@@ -106,6 +111,21 @@ impl Lock {
         }
         Ok(lock)
     }
+}
+
+/// Locks the file, and also its bytes, because programs under Wine see only that kind of lock.
+fn lock_in_both_ways(file: &File) -> Result<(), TryLockError> {
+    if fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::AGAIN) {
+        return Err(TryLockError::WouldBlock);
+    }
+    file.try_lock().or_else(|error| match error {
+        // On macOS and NFS, the two kinds exclude each other, so this one is enough.
+        TryLockError::WouldBlock => {
+            let _ = fcntl_lock(file, FlockOperation::NonBlockingUnlock);
+            file.try_lock()
+        }
+        error @ TryLockError::Error(_) => Err(error),
+    })
 }
 
 /// Opens the directory again. A lock belongs to a handle and all its copies.

@@ -33,13 +33,16 @@ impl Lock {
             if_found(disk.remove(LOCK_FILE)).map_err(as_locked)?;
             file = open_alone(disk)?;
         }
-        // If a reader was stopped during its check, later checks miss this writer. Other writers do not.
         for _ in 0..ASKED_TRIES {
-            match file.try_lock() {
-                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
-                _ => break,
+            if !matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+                return Ok(Self { _file: file });
             }
+            share_bytes(&file)?;
+            let _ = file.unlock();
+            std::thread::sleep(LOCK_PAUSE);
         }
+        // A reader was stopped during its check, so later checks miss this writer. Other writers do not.
+        share_bytes(&file)?;
         Ok(Self { _file: file })
     }
 
@@ -56,6 +59,14 @@ impl Lock {
             Err(TryLockError::WouldBlock) => Ok(true),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+}
+
+/// Fails if a writer has locked the bytes. Under Wine, this is the only sign of a writer on Linux.
+fn share_bytes(file: &File) -> io::Result<()> {
+    match file.try_lock_shared() {
+        Err(TryLockError::WouldBlock) => Err(ErrorKind::WouldBlock.into()),
+        _ => Ok(()),
     }
 }
 
