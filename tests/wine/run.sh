@@ -106,11 +106,14 @@ refuses() {
   "${@:2}" record shared --ack < <(while echo 1; do sleep 0.2; done) >held.acks 2>log &
   local writer=$!
   await $writer held.acks 1
-  # A check of the lock must not release it.
-  "$1" verify shared >/dev/null
-  if echo 2 | "$1" record shared 2>refusal || ! grep -q 'already open for writing' refusal; then
-    fail "$1 is not refused next to a writer of the other system: $(cat refusal)"
-  fi
+  for link in 'none' 'a hard link'; do
+    [ "$link" = none ] || ln shared/.lock "linked-$1"
+    # A check of the lock must not release it.
+    "$1" verify shared >/dev/null 2>&1
+    if echo 2 | "$1" record shared 2>refusal || ! grep -q 'already open for writing' refusal; then
+      fail "$1 is not refused next to a writer of the other system (links: $link): $(cat refusal)"
+    fi
+  done
   kill_now $writer
   echo 3 | "$1" record shared --wait 10s >log 2>&1 || fail "$1 is still refused after the kill: $(cat log)"
   echo "$1 is refused next to a writer of the other system"

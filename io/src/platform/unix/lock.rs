@@ -86,7 +86,12 @@ impl Lock {
         };
         let file = crate::disk::DiskFile::new(file);
         let (own, mut stored) = (lock.directory.metadata()?.ino().to_le_bytes(), [0; 8]);
-        let is_own = file.get::<File>().read_exact_at(&mut stored, 0).is_ok() && stored == own;
+        let has_number = file.get::<File>().read_exact_at(&mut stored, 0).is_ok();
+        if !has_number {
+            // A writer under Wine stores no number, so its directory could pass for a copy.
+            lock_bytes(file.get::<File>())?;
+        }
+        let is_own = has_number && stored == own;
         // A copy that was made with hard links must not share the lock of its original. The original keeps the
         // file, because a writer on another machine may have locked it.
         let opened = match !is_own && disk.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
@@ -113,19 +118,27 @@ impl Lock {
     }
 }
 
+/// Locks the bytes of a file. Returns `false` if the file system has no such locks.
+fn lock_bytes(file: &File) -> Result<bool, TryLockError> {
+    match fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) {
+        Err(Errno::AGAIN | Errno::ACCESS) => Err(TryLockError::WouldBlock),
+        locked => Ok(locked.is_ok()),
+    }
+}
+
 /// Locks the file, and also its bytes, because programs under Wine see only that kind of lock.
 fn lock_in_both_ways(file: &File) -> Result<(), TryLockError> {
-    if fcntl_lock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::AGAIN) {
-        return Err(TryLockError::WouldBlock);
-    }
-    file.try_lock().or_else(|error| match error {
+    let has_bytes = lock_bytes(file)?;
+    match file.try_lock() {
         // On macOS and NFS, the two kinds exclude each other, so this one is enough.
-        TryLockError::WouldBlock => {
+        Err(TryLockError::WouldBlock) => {
             let _ = fcntl_lock(file, FlockOperation::NonBlockingUnlock);
             file.try_lock()
         }
-        error @ TryLockError::Error(_) => Err(error),
-    })
+        // SMB reports such a conflict as a lack of permission.
+        Err(TryLockError::Error(_)) if has_bytes => Ok(()),
+        locked => locked,
+    }
 }
 
 /// Opens the directory again. A lock belongs to a handle and all its copies.

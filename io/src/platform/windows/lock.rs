@@ -20,7 +20,14 @@ use crate::platform::lock_retry::{ASKED_TRIES, LOCK_PAUSE, take_soon};
 
 #[derive(Debug)]
 pub(crate) struct Lock {
-    _file: File,
+    file: File,
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing the file may release its bytes only later.
+        let _ = self.file.unlock();
+    }
 }
 
 impl Lock {
@@ -29,13 +36,14 @@ impl Lock {
         // A copy that was made with hard links must not share the lock of its original. If another writer
         // takes the file meanwhile, it cannot be removed.
         if identity_of(&file)?.links > 1 {
-            drop(file);
+            share_bytes(&file)?;
+            drop(Self { file });
             if_found(disk.remove(LOCK_FILE)).map_err(as_locked)?;
             file = open_alone(disk)?;
         }
         for _ in 0..ASKED_TRIES {
             if !matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
-                return Ok(Self { _file: file });
+                return Ok(Self::of(file));
             }
             share_bytes(&file)?;
             let _ = file.unlock();
@@ -43,7 +51,13 @@ impl Lock {
         }
         // A reader was stopped during its check, so later checks miss this writer. Other writers do not.
         share_bytes(&file)?;
-        Ok(Self { _file: file })
+        Ok(Self::of(file))
+    }
+
+    fn of(file: File) -> Self {
+        // Linux could take a stale number for the sign of a copy, and replace the file.
+        let _ = file.set_len(0);
+        Self { file }
     }
 
     /// Retries, also because a virus scanner can look like a writer. That has no lock on the bytes.
