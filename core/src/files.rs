@@ -110,19 +110,18 @@ impl FileKind {
         }
     }
 
-    /// Whether `file` matches `{journal}-*.seg` in upper or lower case, but is not the valid name of a segment
-    /// of any journal. Such a file could be a missing segment that was renamed. If the file system ignores
-    /// case, a new segment could even replace it.
+    /// Whether `file` matches `{journal}-*.seg` but is not the valid name of a segment of any journal, or is the
+    /// name of one of its segments with upper case. Such a file could be a missing segment that was renamed. If
+    /// the file system ignores case, a new segment could even replace it.
     #[must_use]
     pub fn is_doubtful(file: &str, journal: &JournalName) -> bool {
+        let looks_like = file
+            .strip_prefix(journal.as_str())
+            .is_some_and(|rest| rest.starts_with('-') && rest.ends_with(SUFFIX));
         let lower = file.to_ascii_lowercase();
-        match Self::of(&lower) {
-            Self::Segment { journal: of, .. } => of == *journal && lower != file,
-            Self::NearSegment => {
-                lower.strip_prefix(journal.as_str()).is_some_and(|rest| rest.starts_with('-'))
-            }
-            Self::Other => false,
-        }
+        looks_like && matches!(Self::of(file), Self::NearSegment)
+            || lower != file
+                && matches!(Self::of(&lower), Self::Segment { journal: of, .. } if of == *journal)
     }
 }
 

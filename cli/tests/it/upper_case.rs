@@ -80,7 +80,8 @@ fn a_backup_does_not_leave_out_a_kept_segment() {
     let place = trimmed(100, true);
     let upper =
         to_upper_case(&place, &place.files().into_keys().find(|name| name.contains(".seg.old")).unwrap());
-    copy("backup", &place, &Place::new()).fails(2, &[&upper]);
+    copy("backup", &place, &Place::new()).fails(2, &[&upper, "to lower case"]);
+    place.run("doctor", &[]).fails(2, &[&upper]);
 }
 
 #[test]
@@ -105,10 +106,21 @@ fn no_limit_marker_or_cluster_is_overlooked() {
 }
 
 #[test]
-fn the_manifest_of_another_program_is_ignored() {
+fn foreign_files_and_a_superseded_manifest_are_ignored() {
     let place = Place::new();
     place.record("1\n");
-    fs::write(place.path("Shop.exe.manifest"), "").unwrap();
+    for name in ["Shop.exe.manifest", "Event-Journal-notes.seg", "EVENT-JOURNAL.MANIFEST"] {
+        // The last name is taken where the file system ignores case.
+        let _ = fs::File::create_new(place.path(name));
+    }
     place.record("2\n");
     assert_eq!(place.run("doctor", &[]).succeeds().text(), "event-journal: sound\n");
+}
+
+#[test]
+fn a_lock_file_is_named() {
+    let place = Place::new();
+    place.record("1\n");
+    let upper = to_upper_case(&place, ".lock");
+    place.run("doctor", &[]).fails(2, &[&upper]);
 }

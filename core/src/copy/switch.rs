@@ -48,14 +48,19 @@ pub mod names {
         number.is_some_and(|number| removed_name(number) == name)
     }
 
-    /// Whether this is a file other than a segment on which the records or limits of a journal depend, but with
-    /// upper case in its name. Other programs have manifests too, so only those of existing journals count.
+    /// Whether this is a file other than a live segment on which the records or limits of a journal depend, but with
+    /// upper case in its name. Other programs have manifests too, so only the files of existing journals count.
     #[must_use]
     pub fn has_wrong_case(name: &str, exists: impl FnOnce(&JournalName) -> bool) -> bool {
+        const OF_DIRECTORY: [&str; 6] =
+            [FILLING, SWITCH, INTERRUPTED, Membership::FILE, ".lock", "event-journal.bin"];
         let lower = name.to_ascii_lowercase();
+        let journal = || match lower.strip_suffix(OLD).map(FileKind::of) {
+            Some(FileKind::Segment { journal, .. }) => Some(journal),
+            _ => Manifest::journal_of(&lower),
+        };
         lower != name
-            && ([FILLING, SWITCH, INTERRUPTED, Membership::FILE, "event-journal.bin"].contains(&&*lower)
-                || Manifest::journal_of(&lower).is_some_and(|journal| exists(&journal)))
+            && (OF_DIRECTORY.contains(&&*lower) || journal().is_some_and(|journal| exists(&journal)))
     }
 
     /// Whether a copy can write a file with this name. No copy changes any other file.

@@ -53,19 +53,12 @@ pub(super) fn kept_files(
     disk: &dyn Disk,
     name: &JournalName,
 ) -> Result<BTreeMap<SegmentId, u64>, ListingError> {
-    let mut kept = BTreeMap::new();
-    for entry in entries(disk)?.into_iter().filter(|entry| entry.is_file) {
-        let lower = entry.name.to_ascii_lowercase();
-        if let Some(FileKind::Segment { journal, segment }) = lower.strip_suffix(names::OLD).map(FileKind::of)
-            && journal == *name
-        {
-            if lower != entry.name {
-                return Err(ListingError::Doubtful { journal, file: entry.name });
-            }
-            kept.insert(segment, entry.len);
-        }
-    }
-    Ok(kept)
+    let files = entries(disk)?.into_iter().filter(|entry| entry.is_file);
+    let kept = files.filter_map(|entry| match FileKind::of(entry.name.strip_suffix(names::OLD)?) {
+        FileKind::Segment { journal, segment } if journal == *name => Some((segment, entry.len)),
+        _ => None,
+    });
+    Ok(kept.collect())
 }
 
 impl Stage<'_> {

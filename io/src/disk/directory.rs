@@ -171,7 +171,7 @@ impl Directory {
     /// Returns the names of the existing journals, in alphabetical order.
     ///
     /// # Errors
-    /// Returns [`ListingError::Io`] if the directory cannot be listed.
+    /// Returns a [`ListingError`] like [`journals`].
     pub fn journals(&self) -> Result<Vec<JournalName>, ListingError> {
         journals(&*self.shared.disk)
     }

@@ -3,6 +3,7 @@
 //! A mistake here could lose records. So a file that looks like a segment of the journal, but has an invalid
 //! name, is an error. Files that clearly do not belong to the journal are ignored.
 
+use std::cell::LazyCell;
 use std::fmt;
 
 use strandline_core::copy::names;
@@ -91,7 +92,7 @@ pub enum ListingError {
     /// file without a number, such as `event-journal.bin`, next to numbered segments.
     #[error(
         "{file:?} looks like a segment of the journal {journal} but is not named like one ({journal}-, 20 digits, .seg, in lower case); \
-         rename it if it is a segment, or move it out of the directory"
+         rename it if it is a segment and that name is free, or move it out of the directory"
     )]
     Doubtful {
         /// The journal to which the file may belong.
@@ -111,7 +112,7 @@ pub enum ListingError {
     CorruptSwitch,
     /// A manifest or another file that belongs to the journals has upper case in its name.
     #[error(
-        "{file:?} belongs to a journal, but its name is not in lower case; rename it and the other files of the journals to lower case"
+        "{file:?} belongs to a journal, but its name is not in lower case; rename it and the other files of the journals to lower case, without replacing a file"
     )]
     #[non_exhaustive]
     WrongCase {
@@ -123,7 +124,8 @@ pub enum ListingError {
 /// Returns the names of all journals that have a segment in the directory, in alphabetical order.
 ///
 /// # Errors
-/// Returns [`ListingError::Io`] if the directory cannot be listed.
+/// Returns a [`ListingError`] if the directory cannot be listed, is an incomplete copy, or has a manifest whose
+/// name is not in lower case.
 pub fn journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
     let entries = entries(disk)?;
     check_finished(&entries)?;
@@ -133,8 +135,13 @@ pub fn journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
 
 /// Fails if a file would be overlooked because of its case. The `wanted` journal needs no segment.
 fn check_case(entries: &[Entry], wanted: Option<&JournalName>) -> Result<(), ListingError> {
-    let exists = |journal: &JournalName| wanted == Some(journal) || journals_in(entries).contains(journal);
-    let wrong = entries.iter().find(|entry| entry.is_file && names::has_wrong_case(&entry.name, exists));
+    let journals = LazyCell::new(|| journals_in(entries));
+    let exists = |journal: &JournalName| wanted == Some(journal) || journals.contains(journal);
+    // If the right name exists too, that file is in use.
+    let is_alone = |name: String| entries.binary_search_by(|entry| entry.name.cmp(&name)).is_err();
+    let wrong = entries.iter().find(|Entry { name, is_file, .. }| {
+        *is_file && names::has_wrong_case(name, exists) && is_alone(name.to_ascii_lowercase())
+    });
     wrong.map_or(Ok(()), |entry| Err(ListingError::WrongCase { file: entry.name.clone() }))
 }
 
