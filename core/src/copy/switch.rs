@@ -48,8 +48,8 @@ pub mod names {
         number.is_some_and(|number| removed_name(number) == name)
     }
 
-    /// Whether this is a file other than a live segment on which the records or limits of a journal depend, but with
-    /// upper case in its name. Other programs have manifests too, so only the files of existing journals count.
+    /// Whether this is the name of a manifest, a kept segment or a file of the whole directory, but with upper case.
+    /// Other programs have manifests too, so only the files of existing journals count.
     #[must_use]
     pub fn has_wrong_case(name: &str, exists: impl FnOnce(&JournalName) -> bool) -> bool {
         const OF_DIRECTORY: [&str; 6] =

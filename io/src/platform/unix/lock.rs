@@ -28,7 +28,8 @@ impl Drop for Lock {
         // Closing a handle would not release the lock while a child process has a copy. If unlocking fails,
         // the lock ends with the last copy.
         if std::process::id() == self.process {
-            // The file is closed first, because that also releases the bytes for a later lock of this process.
+            // The file is closed first. A later close would release the bytes that the next writer of this
+            // process has locked.
             let _ = self.file.take().map(|file| file.unlock());
             let _ = self.directory.unlock();
         }
