@@ -119,10 +119,14 @@ fn a_session_that_cannot_start_is_not_sound_even_after_an_attempt() {
 #[test]
 fn no_mode_passes_a_session_that_does_not_open() {
     let (mixed, other, corrupt) = (record(|_| 1, false), record(|_| 1, false), record(|_| 1, false));
-    for file in std::fs::read_dir(other.path()).unwrap().map(Result::unwrap) {
-        if file.file_name().to_str().unwrap().starts_with("input") {
-            std::fs::copy(file.path(), mixed.path().join(file.file_name())).unwrap();
-        }
+    let input = |session: &TempDir| {
+        let files = std::fs::read_dir(session.path()).unwrap().map(Result::unwrap);
+        files.filter(|file| file.file_name().to_str().unwrap().starts_with("input"))
+    };
+    // The ends of segments depend on timing, so the copies need not replace all old files.
+    input(&mixed).for_each(|file| std::fs::remove_file(file.path()).unwrap());
+    for file in input(&other) {
+        std::fs::copy(file.path(), mixed.path().join(file.file_name())).unwrap();
     }
     std::fs::write(corrupt.path().join("input.manifest"), [0; 300]).unwrap();
     for (session, words) in [(&mixed, "comes from another directory"), (&corrupt, "manifest")] {
