@@ -6,6 +6,7 @@ mod permissions;
 mod port;
 mod servers;
 mod tool;
+mod wait;
 
 use std::io::{self, Write as _};
 use std::process::Command;
@@ -16,6 +17,7 @@ pub use permissions::with_file_permissions;
 pub use port::ReservedPort;
 pub use servers::Servers;
 pub use tool::Tool;
+pub use wait::{PATIENCE, wait_until};
 
 /// Evaluates to the path of a [`Tool`]. If the tool is missing, calls [`skip`] and returns from the test.
 #[macro_export]

@@ -6,11 +6,10 @@ use std::fs::{self, File};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::ReservedPort;
+use crate::{ReservedPort, wait_until};
 
 /// Three servers on free ports, with their data in a temporary directory.
 pub struct Servers {
@@ -74,13 +73,12 @@ impl Servers {
         let config = self.directory.path().join(format!("{server}.conf"));
         let started =
             Command::new(&self.program).arg("-c").arg(config).stderr(errors).stdout(Stdio::null()).spawn();
-        self.servers[server] = Some(started.unwrap());
-        let deadline = Instant::now() + Duration::from_secs(20);
-        while TcpStream::connect(self.ports[server][0].address()).is_err() {
+        let child = self.servers[server].insert(started.unwrap());
+        wait_until(&format!("server {server} accepts connections"), || {
             let log = || fs::read_to_string(&log).unwrap();
-            assert!(Instant::now() < deadline, "server {server} does not start:\n{}", log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            assert!(child.try_wait().unwrap().is_none(), "server {server} does not start:\n{}", log());
+            TcpStream::connect(self.ports[server][0].address()).is_ok()
+        });
     }
 
     /// Kills a server if it runs.
