@@ -73,53 +73,57 @@
 
 pub mod bus;
 mod clock;
-mod copy;
 mod deprecated;
 pub mod disk;
-mod fork;
 mod journal;
 mod platform;
-mod read;
+mod poisoned;
 pub mod session;
 mod shell;
+mod store;
 #[cfg(feature = "stream")]
 mod stream;
 mod sync;
 #[cfg(all(test, strandline_shuttle))]
 mod thread_tests;
+mod threads;
 #[doc(hidden)]
 pub mod tools;
-mod workers;
 
 pub use clock::{random_seed, timestamp};
-pub use copy::backup::{BackupReport, JournalBackup, backup_directory, restore_directory};
-pub use copy::error::BackupError;
-pub use disk::directory::{AlreadyOpen, Directory, DirectoryError};
 pub use disk::failure::io_failure;
 pub use disk::layer::DiskLayer;
-pub use disk::listing::{JournalFiles, ListingError, ListingWarning, files_of, files_to_write, journals};
-pub use disk::perform::Performer;
 pub use disk::std_disk::{DirectoryLock, StdDisk};
 pub use disk::{Access, Disk, DiskFile, Entry, Named};
 pub use journal::append_all::AppendAllError;
 pub use journal::commit::CommitCounts;
-pub use journal::error::{AppendError, FlushError, Poisoned};
-pub use journal::open::{OpenError, recover};
+pub use journal::error::{AppendError, FlushError};
+pub use journal::read::reader::Reader;
+pub use journal::read::record_iter::{OwnedEvent, RecordIter};
+pub use journal::read::selection::Selection;
 pub use journal::ticket::Ticket;
 pub use journal::{EventJournal, Journal, RecordJournal};
-pub use read::as_opened::open_to_read;
-pub use read::examine::{Evidence, Problem};
-pub use read::follower::{FollowError, Follower};
-pub use read::inspect::{
+pub use poisoned::Poisoned;
+pub use store::copy::backup::{BackupReport, JournalBackup, backup_directory, restore_directory};
+pub use store::copy::error::BackupError;
+pub use store::files::directory::{AlreadyOpen, Directory, DirectoryError};
+pub use store::files::listing::{
+    JournalFiles, ListingError, ListingWarning, files_of, files_to_write, journals,
+};
+pub use store::files::perform::Performer;
+pub use store::inspect::as_opened::open_to_read;
+pub use store::inspect::examine::{Evidence, Problem};
+pub use store::inspect::follower::{FollowError, Follower};
+pub use store::inspect::offline::OfflineReader;
+pub use store::inspect::salvage::{JournalSalvage, SalvageFile, Salvaged};
+pub use store::inspect::segment_reader::Target;
+pub use store::inspect::step::ReadStep;
+pub use store::inspect::verifying_reader::VerifyingReader;
+pub use store::inspect::{
     InspectError, Inspection, detect, detect_file, inspect, inspect_at_rest, inspect_file, inspect_on,
 };
-pub use read::offline::OfflineReader;
-pub use read::reader::{ReadStep, Reader};
-pub use read::record_iter::{OwnedEvent, RecordIter};
-pub use read::salvage::{JournalSalvage, SalvageFile, Salvaged};
-pub use read::segment_reader::Target;
-pub use read::selection::Selection;
-pub use read::verifying_reader::VerifyingReader;
+pub use store::open::error::OpenError;
+pub use store::open::recovery::recover;
 // Types of the core, so that a program needs only this crate.
 pub use strandline_core::{
     Batch, Condition, Config, DraftError, Engine, Event, EventDraft, EventFraming, Events, Filter, Framing,

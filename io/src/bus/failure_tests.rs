@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::tests::{draft, open, open_with, receive};
 use super::*;
 use crate::AppendError;
-use crate::disk::directory::Directory;
 use crate::disk::test_disk::{EIO, Fault, TestDisk};
+use crate::store::files::directory::Directory;
 
 #[test]
 fn a_bus_stops_if_its_subscriptions_cannot_be_recorded() {

@@ -14,9 +14,9 @@ use strandline_core::{ReadError, Seq};
 
 use super::EventBus;
 use super::indexes::{RunningJournal, ask, store};
-use crate::disk::perform::read_full;
+use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile};
-use crate::read::segment_reader::{SegmentReader, Target};
+use crate::store::inspect::segment_reader::{SegmentReader, Target};
 use crate::sync::{Mutex, MutexGuard};
 
 /// Events that could not be read are tried again after this many renewals.

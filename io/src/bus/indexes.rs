@@ -5,11 +5,11 @@ use std::cell::RefCell;
 use strandline_core::side::{IdentityHead, SideFile, StoredIndex};
 use strandline_core::{EventFraming, Journal as Core, SegmentId, SegmentView};
 
-use crate::disk::perform::Performer;
-use crate::disk::side_files::side_files;
 use crate::disk::whole_file::read_whole;
-use crate::journal::opening::Opened;
 use crate::journal::shared::Shared;
+use crate::store::files::perform::Performer;
+use crate::store::files::side_files::side_files;
+use crate::store::open::Opened;
 
 /// A journal of events that other threads may use between two calls.
 pub trait RunningJournal {

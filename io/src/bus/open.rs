@@ -11,14 +11,14 @@ use super::opening::{OpenedBus, open_bus};
 use super::recording::Records;
 use super::{BusOpenError, BusSettings, Closer, EventBus, Inner, State};
 use crate::clock::{seeded, timestamp};
-use crate::disk::directory::Directory;
-use crate::disk::listing::ListingError;
-use crate::journal::error::Poisoned;
-use crate::journal::open::OpenError;
-use crate::journal::shifts::{Duty, Shifts};
-use crate::journal::standby::{FOR_BUSES, Standby};
 use crate::journal::{EVENT_JOURNAL, Journal};
+use crate::poisoned::Poisoned;
+use crate::store::files::directory::Directory;
+use crate::store::files::listing::ListingError;
+use crate::store::open::error::OpenError;
 use crate::sync::{Mutex, thread};
+use crate::threads::shifts::{Duty, Shifts};
+use crate::threads::standby::{FOR_BUSES, Standby};
 
 /// The name of the journal that holds the durable subscriptions.
 pub const SUBSCRIPTIONS: &str = strandline_core::directory::SUBSCRIPTIONS;

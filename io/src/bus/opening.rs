@@ -12,15 +12,15 @@ use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentI
 use super::indexes::adopt_side_files;
 use super::settings::budget;
 use super::{BusOpenError, BusSettings};
-use crate::copy::split::split_segments;
 use crate::disk::Disk;
-use crate::disk::listing::ListingError;
-use crate::disk::manifest::{read_manifest, unless_short};
-use crate::disk::switch::finish_switch;
-use crate::journal::open::OpenError;
-use crate::journal::opening::{Examined, Opened, open_journal, step_failed};
-use crate::read::offline::OfflineReader;
-use crate::read::reader::ReadStep;
+use crate::store::copy::split::split_segments;
+use crate::store::files::listing::ListingError;
+use crate::store::files::manifest::{read_manifest, unless_short};
+use crate::store::files::switch::finish_switch;
+use crate::store::inspect::offline::OfflineReader;
+use crate::store::inspect::step::ReadStep;
+use crate::store::open::error::OpenError;
+use crate::store::open::{Examined, Opened, open_journal, step_failed};
 
 /// The open journals of a bus. The caller starts the bus, records its gaps, and then calls
 /// [`note_gaps_recorded`](crate::Performer::note_gaps_recorded).

@@ -7,7 +7,7 @@ use strandline_core::ReadError;
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 
 use super::EventBus;
-use crate::read::open_journal::OpenJournalFiles;
+use crate::journal::read::open_journal::OpenJournalFiles;
 
 impl EventBus {
     /// Passes the past events that `query` selects to `each`, in order, until `each` returns

@@ -12,13 +12,13 @@ use super::open::SUBSCRIPTIONS;
 use super::{EventBusError, Inner};
 use crate::clock::timestamp;
 use crate::disk::Disk;
-use crate::disk::listing::files_of;
 use crate::journal::EVENT_JOURNAL;
-use crate::journal::shifts::{Duty, Shifts};
-use crate::journal::standby::Turn;
+use crate::store::files::listing::files_of;
 #[cfg(test)]
 use crate::sync::THREADLESS;
 use crate::sync::thread;
+use crate::threads::shifts::{Duty, Shifts};
+use crate::threads::standby::Turn;
 
 impl Duty for Inner {
     type Progress = ();

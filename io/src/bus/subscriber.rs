@@ -15,9 +15,9 @@ use super::{
 };
 use crate::clock::timestamp;
 use crate::journal::changes::Observed;
-use crate::read::background_read::{Answer, BackgroundRead};
-use crate::read::reader::{ReadBuffer, forked};
-use crate::read::segment_reader::{SegmentReader, Target};
+use crate::journal::read::background_read::{Answer, BackgroundRead};
+use crate::journal::read::reader::forked;
+use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
 use crate::sync::Instant;
 
 /// The result of [`Subscriber::recv`].

@@ -8,8 +8,8 @@ use std::thread;
 
 use super::lifecycle::SubscriptionState;
 use super::*;
-use crate::disk::directory::Directory;
 use crate::disk::test_disk::TestDisk;
+use crate::store::files::directory::Directory;
 use crate::{AppendError, EventDraft};
 
 pub(super) fn open(disk: &TestDisk) -> EventBus {

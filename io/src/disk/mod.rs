@@ -5,30 +5,20 @@
 //! test runs on both, so that results from the simulated disk are valid for the real one.
 
 mod backlog;
-pub(crate) mod directory;
-pub(crate) mod extra_files;
 pub(crate) mod failure;
 pub(crate) mod layer;
-pub(crate) mod listing;
-pub(crate) mod manifest;
-pub(crate) mod membership;
 pub(crate) mod memory;
-pub(crate) mod perform;
-#[cfg(test)]
-mod perform_tests;
 pub(crate) mod sharing;
-pub(crate) mod side_files;
 #[cfg(test)]
 mod small_disk_tests;
-pub(crate) mod spare;
 pub(crate) mod sparse;
 pub(crate) mod std_disk;
 #[cfg(test)]
 mod std_disk_tests;
 mod steady;
-pub(crate) mod switch;
 #[cfg(test)]
 pub(crate) mod test_disk;
+pub(crate) mod transfer;
 pub(crate) mod whole_file;
 
 use std::any::Any;

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use strandline_core::{IoFailure, IoOperation};
 
 use crate::disk::failure::failed;
-use crate::disk::perform::{read_full, write_all};
+use crate::disk::transfer::{read_full, write_all};
 use crate::disk::{Access, Disk, DiskFile};
 
 /// Treats a missing file as no error.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use strandline_core::{Condition, EventDraft, Framing, ReadError, Seq};
 
 use crate::journal::atomic::batch_range;
-use crate::journal::error::{AppendError, Poisoned};
+use crate::journal::error::AppendError;
+use crate::journal::read::reader::forked;
 use crate::journal::ticket::{Pending, Ticket};
 use crate::journal::{EventJournal, Journal};
-use crate::read::reader::forked;
+use crate::poisoned::Poisoned;
 
 /// The most records that a worker collects before other work gets its turn.
 const RECORDS_PER_TURN: usize = 1_024;

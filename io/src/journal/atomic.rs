@@ -6,10 +6,11 @@ use std::sync::Arc;
 use strandline_core::{Condition, ConditionError, EventDraft, EventFraming, Framing, Seq};
 
 use crate::clock::timestamp;
-use crate::journal::error::{AppendError, Poisoned};
+use crate::journal::error::AppendError;
 use crate::journal::shared::{State, Watch};
 use crate::journal::ticket::{Pending, Ticket};
 use crate::journal::{EventJournal, Journal};
+use crate::poisoned::Poisoned;
 
 impl<F: Framing> Journal<F> {
     /// Appends an atomic batch, and blocks until it is acknowledged. Returns the numbers of its records. They

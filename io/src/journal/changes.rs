@@ -5,11 +5,11 @@ use std::sync::PoisonError;
 use strandline_core::{Framing, Monotonic, Seq, View};
 
 use crate::journal::Journal;
-use crate::journal::error::Poisoned;
 use crate::journal::shared::{Resume, Shared, State};
-use crate::journal::shifts::IDLE;
-use crate::journal::standby::Turn;
+use crate::poisoned::Poisoned;
 use crate::sync::Instant;
+use crate::threads::shifts::IDLE;
+use crate::threads::standby::Turn;
 
 /// The state of a journal that a thread has seen. The thread passes it to [`Journal::wait_for_change`], which
 /// returns at once if the journal has changed since then.

@@ -19,11 +19,12 @@ use std::task::Waker;
 
 use strandline_core::{CommitId, Completion, Effect, EffectId, Framing, Seq, Shortage};
 
-use crate::fork::Process;
-use crate::journal::error::{AppendError, Poisoned};
+use crate::journal::error::AppendError;
 use crate::journal::shared::{Parked, Shared, State, Wakes};
+use crate::poisoned::Poisoned;
 use crate::sync::atomic::{AtomicUsize, Ordering};
 use crate::sync::{Condvar, Mutex, MutexGuard, thread};
+use crate::threads::fork::Process;
 
 /// The outcome of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,10 +17,10 @@ use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId};
 
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{Parked, Shared, State};
-use crate::journal::shifts::{Duty, IDLE, Shifts};
-use crate::journal::standby::{Standby, Turn};
 use crate::sync::MutexGuard;
 use crate::sync::thread::{self, ThreadId};
+use crate::threads::shifts::{Duty, IDLE, Shifts};
+use crate::threads::standby::{Standby, Turn};
 
 /// How long the thread lingers before it starts a commit for which no other thread waits. More records can
 /// join the commit during this time.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use strandline_core::{EventFraming, IndexBuilder, ReadError, Seq};
 
 use crate::journal::EventJournal;
+use crate::journal::read::open_journal::OpenJournalFiles;
+use crate::journal::read::reader::forked;
 use crate::journal::shared::Shared;
-use crate::read::open_journal::OpenJournalFiles;
-use crate::read::reader::forked;
 
 impl EventJournal {
     /// Blocks until the journal has an index of its events. Other threads can append meanwhile.

@@ -1,6 +1,5 @@
 //! The handle of an open journal.
 
-pub(crate) mod adopt;
 pub(crate) mod append_all;
 mod async_calls;
 pub(crate) mod atomic;
@@ -11,10 +10,8 @@ pub(crate) mod error;
 pub(crate) mod housekeeping;
 mod index;
 pub(crate) mod open;
-pub(crate) mod opening;
+pub(crate) mod read;
 mod replicate;
-pub(crate) mod shifts;
-pub(crate) mod standby;
 
 #[cfg(test)]
 mod idle_tests;
@@ -33,16 +30,17 @@ use strandline_core::{
     EventFraming, Framing, JournalName, Poison, ReadUpTo, RecordFraming, SegmentId, Seq, Shortage, View,
 };
 
-use crate::copy::backup::BackupReport;
-use crate::copy::error::BackupError;
-use crate::fork::empty_view;
 use crate::journal::append_all::AppendAllError;
 use crate::journal::commit::{CommitCounts, Outcome};
-use crate::journal::error::{AppendError, FlushError, Poisoned};
+use crate::journal::error::{AppendError, FlushError};
+use crate::journal::read::reader::Reader;
 use crate::journal::shared::{Parked, Shared, State, Watch};
 use crate::journal::ticket::{Pending, Ticket};
-use crate::read::reader::Reader;
+use crate::poisoned::Poisoned;
+use crate::store::copy::backup::BackupReport;
+use crate::store::copy::error::BackupError;
 use crate::sync::thread;
+use crate::threads::fork::empty_view;
 
 /// An open journal. Clones are handles of the same journal, and many threads can use them at once.
 ///

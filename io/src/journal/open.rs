@@ -4,56 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::directory::{Accepts, Fault, Intent};
-use strandline_core::{
-    Answer, Config, Effect, Framing, InvalidName, Journal as Core, JournalName, Listing, Recovery,
-    RecoveryError, RecoveryStep, Report,
-};
+use strandline_core::{Config, Framing, JournalName, Report};
 
 use crate::clock::seeded;
-use crate::disk::directory::{AlreadyOpen, Directory, DirectoryError, Lease};
-use crate::disk::listing::ListingError;
-use crate::disk::perform::Performer;
 use crate::journal::housekeeping::Housekeeping;
-use crate::journal::opening::{Opened, open_journal, read};
 use crate::journal::shared::Shared;
-use crate::journal::standby::{FOR_JOURNALS, Standby};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
-use crate::read::inspect::InspectError;
-
-/// The error of opening a journal. The journal's records are unchanged.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum OpenError {
-    /// The directory cannot be opened.
-    #[error(transparent)]
-    Directory(#[from] DirectoryError),
-    /// The name is not valid for a journal.
-    #[error(transparent)]
-    Name(#[from] InvalidName),
-    /// The journal is already open.
-    #[error(transparent)]
-    AlreadyOpen(#[from] AlreadyOpen),
-    /// It is unclear which files of the directory belong to the journal.
-    #[error(transparent)]
-    Listing(#[from] ListingError),
-    /// The journal is corrupt, or a disk operation failed.
-    #[error("the journal {journal} cannot be opened: {source}")]
-    Recovery {
-        /// The name of the journal.
-        journal: JournalName,
-        /// The cause.
-        source: RecoveryError,
-    },
-    /// The system could not start a thread.
-    #[error("the thread of the journal could not be started: {0}")]
-    Thread(std::io::Error),
-    /// The directory has lost files, or has files of another one.
-    #[error(transparent)]
-    Incomplete(#[from] Fault),
-    /// Another journal of the same bus or session cannot be read.
-    #[error(transparent)]
-    Unreadable(#[from] InspectError),
-}
+use crate::store::files::directory::{Directory, Lease};
+use crate::store::open::error::OpenError;
+use crate::store::open::{Opened, open_journal};
+use crate::threads::standby::{FOR_JOURNALS, Standby};
 
 impl EventJournal {
     /// Opens the journal `event-journal` in the directory `path` with the default settings, or creates it.
@@ -150,42 +110,5 @@ impl<F: Framing> Journal<F> {
         });
         shared.wake_housekeeping(&mut shared.lock());
         Ok((Self { handle: Arc::new(Handle { shared, name }) }, report))
-    }
-}
-
-/// Recovers a journal from its files, or creates it if there are none. Use the same performer for the effects
-/// of the returned journal, because it remembers the files that recovery has opened. Unlike
-/// [`Journal::open_with`], this uses the seed and the time in `config` unchanged, even a seed of 0. It
-/// neither reads nor writes the manifest, so it does not notice missing files.
-///
-/// # Errors
-/// Returns a [`RecoveryError`] if the journal is corrupt or the disk failed. A corrupt journal is not
-/// changed.
-pub fn recover<F: Framing>(
-    performer: &Performer,
-    config: Config,
-    listing: Listing,
-) -> Result<(Core<F>, Report), RecoveryError> {
-    run_recovery(performer, Recovery::start(config, listing))
-}
-
-pub(super) fn run_recovery<F: Framing>(
-    performer: &Performer,
-    mut step: RecoveryStep<F>,
-) -> Result<(Core<F>, Report), RecoveryError> {
-    let mut buffer = Vec::new();
-    loop {
-        step = match step {
-            RecoveryStep::Perform(Effect::Read(request), recovery) => recovery
-                .resume(read(performer, request, &mut buffer).map_or_else(Answer::Failed, Answer::Bytes))?,
-            RecoveryStep::Perform(effect, recovery) => match performer.perform(&effect) {
-                Ok(()) => recovery.resume(Answer::Done)?,
-                Err(failure) => recovery.resume(Answer::Failed(failure))?,
-            },
-            RecoveryStep::Done(journal, mut report) => {
-                report.repair.copies_removed = performer.copies_removed();
-                return Ok((*journal, *report));
-            }
-        };
     }
 }

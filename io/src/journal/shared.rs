@@ -10,18 +10,19 @@ use strandline_core::{
 };
 
 use crate::clock::Clock;
-use crate::disk::directory::Lease;
-use crate::disk::perform::Performer;
-use crate::fork::{LastEnds, Process};
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
-use crate::journal::error::{AppendError, Poisoned};
+use crate::journal::error::AppendError;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
-use crate::journal::shifts::Shifts;
 use crate::journal::ticket::Pending;
+use crate::poisoned::Poisoned;
+use crate::store::files::directory::Lease;
+use crate::store::files::perform::Performer;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Condvar, Mutex, MutexGuard};
-use crate::workers::Workers;
+use crate::threads::fork::{LastEnds, Process};
+use crate::threads::shifts::Shifts;
+use crate::threads::workers::Workers;
 
 /// The shared state of an open journal.
 pub(crate) struct Shared<F: Framing> {

@@ -8,10 +8,11 @@ use std::task::{Context, Poll};
 
 use strandline_core::{Framing, Seq};
 
-use crate::fork::Process;
 use crate::journal::commit::{Outcome, SharedOutcome};
-use crate::journal::error::{AppendError, Poisoned};
+use crate::journal::error::AppendError;
 use crate::journal::shared::Shared;
+use crate::poisoned::Poisoned;
+use crate::threads::fork::Process;
 
 /// The result of [`append_nowait`](crate::Journal::append_nowait), which reports whether the record was
 /// acknowledged.

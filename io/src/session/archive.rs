@@ -7,10 +7,10 @@ use std::sync::Arc;
 use strandline_core::FileKind;
 
 use crate::disk::layer::DiskLayer;
-use crate::disk::perform::OLD;
 use crate::disk::std_disk::StdDisk;
 use crate::disk::{Access, Disk, DiskFile, Entry};
 use crate::session::{EVENTS, INPUT};
+use crate::store::files::perform::OLD;
 
 /// Shows the files of two directories as one. Trimmed segments appear without their suffix `.old`, like other
 /// segments.

@@ -26,14 +26,14 @@ pub use apply::{Applied, apply_commands, check_snapshot};
 use super::files::SessionFiles;
 use super::{EVENTS, ExecutionError, INPUT, with_archive};
 use crate::disk::Disk;
-use crate::disk::manifest::manifest_of;
 use crate::disk::std_disk::StdDisk;
-use crate::read::as_opened::{as_opened, open_to_read};
-use crate::read::inspect::{
+use crate::store::files::manifest::manifest_of;
+use crate::store::inspect::as_opened::{as_opened, open_to_read};
+use crate::store::inspect::segment_reader::Target;
+use crate::store::inspect::survey::faults_of;
+use crate::store::inspect::{
     InspectError, Inspection, TRIES, inspect_after, inspect_within, list, open_directory,
 };
-use crate::read::segment_reader::Target;
-use crate::read::survey::faults_of;
 use digest::DigestThread;
 use start::find_start;
 

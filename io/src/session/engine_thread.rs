@@ -12,7 +12,7 @@ use super::shared_engine::SharedEngine;
 use super::{Inner, SessionStopped};
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
-use crate::read::segment_reader::Target;
+use crate::store::inspect::segment_reader::Target;
 use crate::sync::Instant;
 
 /// Events are committed once they take this many bytes, even if more commands are waiting.
@@ -272,7 +272,7 @@ struct StopOnUnwind {
 impl Drop for StopOnUnwind {
     fn drop(&mut self) {
         if !self.is_done {
-            self.inner.stop(SessionStopped::Poisoned(crate::journal::error::Poisoned::Panicked));
+            self.inner.stop(SessionStopped::Poisoned(crate::poisoned::Poisoned::Panicked));
         }
     }
 }

@@ -7,8 +7,7 @@ use strandline_core::session::SessionJournal;
 use strandline_core::{IoFailure, ReadRequest};
 
 use crate::disk::Disk;
-use crate::read::reader::ReadBuffer;
-use crate::read::segment_reader::{SegmentReader, Target};
+use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
 
 /// The files of both journals.
 pub(super) struct SessionFiles {

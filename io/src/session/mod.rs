@@ -51,8 +51,8 @@ pub use ticket::{Answer, SessionTicket};
 
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
-use crate::journal::error::Poisoned;
-use crate::read::reader::Reader;
+use crate::journal::read::reader::Reader;
+use crate::poisoned::Poisoned;
 use crate::sync::thread::{self, JoinHandle, ThreadId};
 use crate::sync::{Condvar, Mutex, MutexGuard};
 use shared_engine::SharedEngine;

@@ -20,13 +20,13 @@ use super::shared_engine::SharedEngine;
 use super::snapshots::make_snapshots;
 use super::state::State;
 use super::{Closer, EVENTS, INPUT, Inner, Queue, Session, SessionOpenError, SessionStopped};
-use crate::disk::directory::Directory;
-use crate::disk::manifest::manifest_of;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
-use crate::journal::open::OpenError;
-use crate::read::inspect::inspect_within;
-use crate::read::segment_reader::Target;
+use crate::store::files::directory::Directory;
+use crate::store::files::manifest::manifest_of;
+use crate::store::inspect::inspect_within;
+use crate::store::inspect::segment_reader::Target;
+use crate::store::open::error::OpenError;
 use crate::sync::{Condvar, Mutex, thread};
 
 /// The result of opening a session.

@@ -5,8 +5,8 @@ use strandline_core::session::{OpenRequest, Provenance};
 use strandline_core::{JournalName, Listing, Seq};
 
 use crate::disk::Disk;
-use crate::disk::listing::{ListingError, files_of};
-use crate::disk::manifest::read_manifest;
+use crate::store::files::listing::{ListingError, files_of};
+use crate::store::files::manifest::read_manifest;
 
 /// Returns the request to open the session.
 ///

@@ -13,7 +13,7 @@ use super::error::guard;
 use super::files::SessionFiles;
 use super::{Inner, SessionOpenError, SessionStopped};
 use crate::journal::error::AppendError;
-use crate::read::segment_reader::Target;
+use crate::store::inspect::segment_reader::Target;
 
 /// The longest pause before a failed read or write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

@@ -12,9 +12,9 @@ use strandline_core::{Config, Engine, ReadError, RecordFraming, Seq};
 use super::error::guard;
 use super::settings::{SessionSettings, session_config};
 use super::{STATE, SessionOpenError, SessionStopped};
-use crate::disk::directory::Directory;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
+use crate::store::files::directory::Directory;
 use crate::sync::{Mutex, MutexGuard};
 
 /// The journal `state`, and the position of the newest snapshot in it.

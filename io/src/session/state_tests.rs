@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::disk::directory::Directory;
 use crate::disk::test_disk::TestDisk;
 use crate::session::SessionOpenError;
+use crate::store::files::directory::Directory;
 use crate::{Config, Events};
 
 /// Version 1 of the program panics at the command `rare`. Version 2 does not.

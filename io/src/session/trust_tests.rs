@@ -7,8 +7,8 @@ use std::ops::ControlFlow;
 
 use super::*;
 use crate::Config;
-use crate::disk::directory::Directory;
 use crate::disk::test_disk::{EMFILE, ENOSPC, Fault, TestDisk};
+use crate::store::files::directory::Directory;
 
 const CORRECT: u8 = 0;
 const SAVES_NO_FEE: u8 = 1;

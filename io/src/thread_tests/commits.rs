@@ -12,8 +12,8 @@ use strandline_core::Shortage;
 
 use super::run;
 use crate::Poisoned;
-use crate::fork::Process;
 use crate::journal::commit::{Outcome, SharedOutcome, Woken};
+use crate::threads::fork::Process;
 
 /// Runs the scenario in every interleaving. Spurious wake-ups are not varied: they occur at the same places
 /// in each run.

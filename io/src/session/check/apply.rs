@@ -10,10 +10,10 @@ use strandline_core::{Engine, Events, RecordFraming, ScanOptions, Seq, Verdict};
 use super::start::Start;
 use super::{ExecutionError, ReplayCheckError, SessionJournal, target};
 use crate::disk::Disk;
-use crate::read::inspect::InspectError;
-use crate::read::reader::ReadStep;
-use crate::read::verifying_reader::VerifyingReader;
 use crate::session::{EVENTS, INPUT};
+use crate::store::inspect::InspectError;
+use crate::store::inspect::step::ReadStep;
+use crate::store::inspect::verifying_reader::VerifyingReader;
 
 /// An engine that has just applied a command.
 #[derive(Debug)]

@@ -13,11 +13,11 @@ use strandline_core::{
 
 use super::{CheckOptions, ReplayCheckError, scan_journal, target};
 use crate::disk::Disk;
-use crate::read::inspect::{InspectError, TRIES, list};
-use crate::read::reader::ReadStep;
-use crate::read::verifying_reader::VerifyingReader;
 use crate::session::provenance::provenance;
 use crate::session::{EVENTS, ExecutionError, INPUT, STATE};
+use crate::store::inspect::step::ReadStep;
+use crate::store::inspect::verifying_reader::VerifyingReader;
+use crate::store::inspect::{InspectError, TRIES, list};
 
 /// The start of a check.
 pub(super) struct Start {

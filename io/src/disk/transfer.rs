@@ -1,0 +1,60 @@
+//! Reads and writes that continue after short transfers and interrupts.
+
+use std::io::{self, ErrorKind};
+
+use crate::disk::{Disk, DiskFile};
+
+/// Zeros for preallocated space. This is zero-initialised memory, which costs nothing until it is used.
+static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
+
+/// Writes all of `data`, also after short writes and interrupts.
+pub(crate) fn write_all(
+    disk: &dyn Disk,
+    file: &DiskFile,
+    mut offset: u64,
+    mut data: &[u8],
+) -> io::Result<()> {
+    while !data.is_empty() {
+        match disk.write_at(file, offset, data) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(n) => {
+                data = data.get(n..).ok_or(ErrorKind::InvalidInput)?;
+                offset += n as u64;
+            }
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Writes zeros to `from..to`. Space that is allocated without writing zeros would make later writes slower,
+/// not faster.
+pub(crate) fn write_zeros(disk: &dyn Disk, file: &DiskFile, from: u64, to: u64) -> io::Result<()> {
+    let mut offset = from;
+    while offset < to {
+        let len = usize::try_from(to - offset).unwrap_or(usize::MAX).min(ZEROS.len());
+        write_all(disk, file, offset, ZEROS.get(..len).unwrap_or(&ZEROS))?;
+        offset += len as u64;
+    }
+    Ok(())
+}
+
+/// Reads until the buffer is full. Returns the number of bytes, which is smaller only at the end of the file.
+pub(crate) fn read_full(
+    disk: &dyn Disk,
+    file: &DiskFile,
+    offset: u64,
+    buffer: &mut [u8],
+) -> io::Result<usize> {
+    let mut filled = 0;
+    while let Some(rest) = buffer.get_mut(filled..).filter(|rest| !rest.is_empty()) {
+        match disk.read_at(file, offset + filled as u64, rest) {
+            Ok(0) => break,
+            Ok(n) => filled += n,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(filled)
+}

@@ -1,0 +1,9 @@
+//! Reads a journal that this process has open.
+
+pub(crate) mod background_read;
+pub(crate) mod open_journal;
+pub(crate) mod reader;
+pub(crate) mod record_iter;
+pub(crate) mod selection;
+#[cfg(test)]
+mod selection_tests;

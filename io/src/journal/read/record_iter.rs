@@ -1,0 +1,271 @@
+//! Iterators over the records of an open journal. The records own their bytes.
+
+use std::fmt;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use strandline_core::{
+    Batch, Cursor, CursorStep, Event, EventFraming, Framing, IoCause, ReadError, ReadUpTo, RecordFraming,
+    Seq, Timestamp, View,
+};
+
+use crate::journal::Journal;
+use crate::journal::read::open_journal::OpenJournalFiles;
+
+/// An event that does not borrow from the journal. Its bytes are reference-counted, so a clone is cheap.
+#[derive(Clone, PartialEq, Eq)]
+pub struct OwnedEvent {
+    pub(super) frame: Bytes,
+}
+
+impl OwnedEvent {
+    /// Returns all fields of the event, borrowed.
+    #[must_use]
+    pub fn as_event(&self) -> Event<'_> {
+        let none = Event {
+            seq: Seq::ZERO,
+            timestamp: Timestamp::from_millis(0),
+            domain: 0,
+            event_type: "",
+            source: "",
+            payload: &[],
+        };
+        // The journal has verified the frame, so it can be decoded, and `none` is never returned.
+        EventFraming::decode(&self.frame).unwrap_or(none)
+    }
+
+    /// Returns the sequence number of the event.
+    #[must_use]
+    pub fn seq(&self) -> Seq {
+        self.as_event().seq
+    }
+
+    /// Returns the time when the event was appended.
+    #[must_use]
+    pub fn timestamp(&self) -> Timestamp {
+        self.as_event().timestamp
+    }
+
+    /// Returns the domain of the event.
+    #[must_use]
+    pub fn domain(&self) -> u8 {
+        self.as_event().domain
+    }
+
+    /// Returns the type of the event.
+    #[must_use]
+    pub fn event_type(&self) -> &str {
+        self.as_event().event_type
+    }
+
+    /// Returns the source of the event.
+    #[must_use]
+    pub fn source(&self) -> &str {
+        self.as_event().source
+    }
+
+    /// Returns the payload, exactly as it was appended.
+    #[must_use]
+    pub fn payload(&self) -> &[u8] {
+        self.as_event().payload
+    }
+
+    /// Returns whether the next event of the journal belongs to the same atomic batch. That event need not
+    /// match the filter that selected this one.
+    #[must_use]
+    pub fn continues_batch(&self) -> bool {
+        EventFraming::continues(&self.frame)
+    }
+}
+
+impl fmt::Debug for OwnedEvent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.as_event().fmt(f)
+    }
+}
+
+/// An iterator over a range of the records of a journal. [`Journal::events`] and [`Journal::records`] create
+/// it. It ends after the first error.
+#[derive(Debug)]
+pub struct RecordIter<F: Framing> {
+    files: OpenJournalFiles<F>,
+    cursor: Cursor<F>,
+    batch: Option<Batch<F>>,
+    /// The exclusive end of the range.
+    end: Seq,
+    /// Whether the atomic batch of the last returned record has more records.
+    continues: bool,
+}
+
+impl Journal<EventFraming> {
+    /// Iterates over the retained events in a range of sequence numbers, such as `..` or `seq..`. The
+    /// iterator ends with the last event that was durable at the time of this call. Events that are trimmed
+    /// before the iterator reaches them are skipped. To wait for new events, use a [`reader`](Self::reader).
+    ///
+    /// ```
+    /// use strandline::{EventDraft, EventJournal};
+    ///
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let root = tempfile::tempdir()?;
+    /// # let path = root.path();
+    /// let journal = EventJournal::open(path)?;
+    /// journal.append(EventDraft::new("order.placed", "/shop", b"7"))?;
+    /// journal.append(EventDraft::new("order.paid", "/shop", b"7"))?;
+    /// for event in journal.events(..) {
+    ///     let event = event?;
+    ///     println!("{} {}", event.seq(), event.event_type());
+    /// }
+    /// # assert_eq!(journal.events(..).count(), 2);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn events(&self, range: impl RangeBounds<Seq>) -> RecordIter<EventFraming> {
+        RecordIter::new(self, &range)
+    }
+}
+
+impl Journal<RecordFraming> {
+    /// Iterates over the sequence numbers and payloads of the retained records in a range, such as `..` or
+    /// `seq..`. The iterator ends with the last record that was durable at the time of this call. Records
+    /// that are trimmed before the iterator reaches them are skipped.
+    #[must_use]
+    pub fn records(&self, range: impl RangeBounds<Seq>) -> RecordIter<RecordFraming> {
+        RecordIter::new(self, &range)
+    }
+}
+
+impl<F: Framing> RecordIter<F> {
+    fn new(journal: &Journal<F>, range: &impl RangeBounds<Seq>) -> Self {
+        let from = match range.start_bound() {
+            Bound::Included(first) => *first,
+            Bound::Excluded(before) => before.next(),
+            Bound::Unbounded => journal.first(),
+        };
+        let end = match range.end_bound() {
+            Bound::Included(last) => last.next(),
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => Seq::LAST.next(),
+        };
+        let end = end.min(journal.durable_end());
+        let files = OpenJournalFiles::new(Arc::clone(journal.shared()));
+        Self { files, cursor: Cursor::new(from, ReadUpTo::Durable), batch: None, end, continues: false }
+    }
+
+    /// Returns the frame of the next record.
+    fn next_frame(&mut self) -> Option<Result<Bytes, ReadError>> {
+        self.read_frame().inspect_err(|_| self.end = Seq::ZERO).transpose()
+    }
+
+    fn read_frame(&mut self) -> Result<Option<Bytes>, ReadError> {
+        loop {
+            if let Some(frame) = self.batch.as_mut().and_then(Batch::pop_frame) {
+                self.continues = F::continues(&frame);
+                return Ok(Some(frame));
+            }
+            // Drop the batch, so that the next read can reuse its buffer.
+            self.batch = None;
+            if self.cursor.next_seq() >= self.end {
+                return Ok(None);
+            }
+            match self.files.with_view(|view| self.cursor.poll_before(view, self.end))? {
+                CursorStep::Records(batch) => self.batch = Some(batch),
+                CursorStep::Read(request) => {
+                    let read = self.cursor.handle_read(self.files.read(request));
+                    if let Some(error) = read.err().filter(|error| !self.is_trim(error)) {
+                        return Err(error);
+                    }
+                }
+                CursorStep::Trimmed { .. } => {}
+                CursorStep::CaughtUp | CursorStep::PastEnd { .. } => return Ok(None),
+            }
+        }
+    }
+
+    /// Whether a read failed because a trim removed its segment.
+    fn is_trim(&self, error: &ReadError) -> bool {
+        matches!(error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
+            && self.files.with_view(View::first).is_ok_and(|first| first > self.cursor.next_seq())
+    }
+}
+
+impl RecordIter<RecordFraming> {
+    /// Returns whether the record after the last returned one belongs to the same atomic batch.
+    #[must_use]
+    pub const fn continues_batch(&self) -> bool {
+        self.continues
+    }
+}
+
+impl Iterator for RecordIter<EventFraming> {
+    type Item = Result<OwnedEvent, ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.next_frame()?.map(|frame| OwnedEvent { frame }))
+    }
+}
+
+impl Iterator for RecordIter<RecordFraming> {
+    type Item = Result<(Seq, Bytes), ReadError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let split = |frame: Bytes| {
+            RecordFraming::decode(&frame).map(|record| (record.seq, frame.slice_ref(record.payload)))
+        };
+        self.next_frame()?.map(split).transpose()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{EventJournal, RecordJournal};
+    use strandline_core::EventDraft;
+
+    #[test]
+    fn an_iterator_returns_the_durable_records_of_its_range() {
+        let root = tempfile::tempdir().unwrap();
+        let journal = RecordJournal::open(root.path()).unwrap();
+        for n in 0..100u8 {
+            journal.append(&[n]).unwrap();
+        }
+        let numbers = |range: (Bound<Seq>, Bound<Seq>)| -> Vec<u64> {
+            journal
+                .records(range)
+                .map(|record| record.unwrap())
+                .inspect(|(seq, payload)| assert_eq!(u64::from(payload[0]), seq.get()))
+                .map(|(seq, _)| seq.get())
+                .collect()
+        };
+        let (from, to) = (Seq::new(20), Seq::new(30));
+        assert_eq!(numbers((Bound::Included(from), Bound::Excluded(to))), (20..30).collect::<Vec<_>>());
+        assert_eq!(numbers((Bound::Excluded(from), Bound::Included(to))), (21..=30).collect::<Vec<_>>());
+        assert_eq!(numbers((Bound::Included(Seq::new(500)), Bound::Unbounded)), []);
+
+        let open = journal.records(..);
+        journal.append(&[100]).unwrap();
+        assert_eq!(open.count(), 100, "the iterator ends before records that were appended later");
+        journal.trim_to(Seq::new(50)).unwrap();
+        assert_eq!(numbers((Bound::Included(Seq::ZERO), Bound::Unbounded)), (50..=100).collect::<Vec<_>>());
+        journal.close().unwrap();
+        assert_eq!(numbers((Bound::Unbounded, Bound::Unbounded)).len(), 51, "a closed journal can be read");
+    }
+
+    #[test]
+    fn an_owned_event_has_all_fields_and_outlives_its_journal() {
+        let root = tempfile::tempdir().unwrap();
+        let draft = EventDraft { domain: 7, ..EventDraft::new("type", "/source", b"payload") };
+        let journal = EventJournal::open(root.path()).unwrap();
+        journal.append_all([draft; 3]).unwrap();
+        let events = journal.events(..).collect::<Result<Vec<_>, _>>().unwrap();
+        drop(journal);
+        for (event, seq) in events.iter().zip(1..) {
+            assert_eq!((event.seq(), event.domain()), (Seq::new(seq), 7));
+            assert_eq!((event.event_type(), event.source()), ("type", "/source"));
+            assert_eq!(event.payload(), b"payload");
+            assert!(event.timestamp() > Timestamp::from_millis(0), "the event has a time");
+        }
+        assert_eq!(events.len(), 3);
+    }
+}

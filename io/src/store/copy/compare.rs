@@ -1,0 +1,121 @@
+//! Compares the files of an earlier backup with a journal. It compares valid records, so that a corrupt copy
+//! is not mistaken for another history.
+
+use std::collections::VecDeque;
+
+use strandline_core::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, head_salt};
+use strandline_core::{
+    Framing, IoCause, IoFailure, IoOperation, ReadError, ReadRequest, ReadUpTo, SegmentFile, Seq,
+};
+
+use crate::disk::failure::failed;
+use crate::disk::transfer::read_full;
+use crate::disk::whole_file::read_whole;
+use crate::disk::{Access, Disk};
+use crate::store::copy::error::BackupError;
+use crate::store::inspect::Inspection;
+use crate::store::inspect::offline::OfflineReader;
+use crate::store::inspect::salvage::{Salvaged, read_segment};
+use crate::store::inspect::step::ReadStep;
+
+/// Calls `visit` with each chunk of the first `len` bytes of a file, and its offset. Returns false as soon as
+/// `visit` does.
+pub(super) fn each_chunk(
+    (disk, name, len): (&dyn Disk, &str, u64),
+    mut visit: impl FnMut(u64, &[u8]) -> Result<bool, IoFailure>,
+) -> Result<bool, IoFailure> {
+    let file = disk.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
+    let mut buffer = Vec::new();
+    for offset in (0..len).step_by(ReadRequest::LEN_MAX) {
+        buffer.resize(usize::try_from(len - offset).unwrap_or(usize::MAX).min(ReadRequest::LEN_MAX), 0);
+        if read_full(disk, &file, offset, &mut buffer).map_err(failed(IoOperation::Read))? < buffer.len() {
+            return Err(IoFailure::new(IoOperation::Read, IoCause::EndOfFile));
+        }
+        if !visit(offset, &buffer)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether `to` has a readable file with the same name, which consists of the first `len` bytes of this one.
+pub(super) fn is_equal((from, name, len): (&dyn Disk, &str, u64), to: &dyn Disk) -> Result<bool, IoFailure> {
+    let copy = to.open(name, Access::Read).ok().filter(|copy| to.len(copy).is_ok_and(|found| found == len));
+    let Some(copy) = copy else { return Ok(false) };
+    let mut theirs = Vec::new();
+    each_chunk((from, name, len), |offset, ours| {
+        theirs.resize(ours.len(), 0);
+        Ok(read_full(to, &copy, offset, &mut theirs).is_ok_and(|read| read == ours.len()) && theirs == ours)
+    })
+}
+
+/// Returns the salt of a segment, if its first mark is readable and valid.
+pub(super) fn salt_of<F: Framing>(disk: &dyn Disk, name: &str) -> Option<u64> {
+    head_salt::<F>(&read_whole(disk, name, (F::HEADER_LEN + F::MARK_LEN) as u64).ok()??)
+}
+
+/// Recognises a backup's file by its ends, if its first `equal` bytes are those of the journal.
+pub(super) fn recognise<F: Framing>(
+    plan: &CopyPlan,
+    (to, name): (&dyn Disk, &str),
+    file: SegmentFile,
+    equal: u64,
+) -> Option<EarlierFile> {
+    let (open, mut tail) = (to.open(name, Access::Read).ok()?, vec![0; F::MARK_LEN]);
+    let read = read_full(to, &open, file.len.saturating_sub(F::MARK_LEN as u64), &mut tail).ok()?;
+    plan.recognise::<F>(ComparedFile { file, equal, salt: salt_of::<F>(to, name), tail: &tail[..read] })
+}
+
+/// Compares each valid record of a backup's file with the record of `source` that has its number. `next` is
+/// the first number of the backup's next file. The view of `source` must include the trimmed records.
+pub(super) fn compare_records<F: Copied>(
+    source: &Inspection<F>,
+    (to, name): (&dyn Disk, &str),
+    file: SegmentFile,
+    next: Option<Seq>,
+) -> Result<EarlierFile, BackupError> {
+    let reader = source.reader(file.id.0.max(source.view.first()), ReadUpTo::Written);
+    let mut ours = Fingerprints { reader, known: VecDeque::new() };
+    let (mut has_equal, mut has_different, mut has_unknown) = (false, false, false);
+    let (found, search) = read_segment::<F, BackupError>((to, name), file, next, |found, _| {
+        has_unknown |= match &found {
+            Salvaged::Unreadable { .. } => true,
+            Salvaged::Invalid(range) => !range.is_zero,
+            Salvaged::Record(_) | Salvaged::Corrected(_) => false,
+        };
+        if let Salvaged::Record(record) = found {
+            let known = ours.of(F::seq(record)).map_err(|error| match error {
+                ReadError::Failed { failure, .. } => BackupError::Copy { segment: file.id, failure },
+                _ => BackupError::Corrupt { segment: file.id, offset: 0 },
+            })?;
+            let is_equal = known.map(|known| known == F::fingerprint(record));
+            has_equal |= is_equal == Some(true);
+            has_different |= is_equal == Some(false);
+        }
+        Ok(())
+    })?;
+    let (id, salt, has_unknown) = (file.id, salt_of::<F>(to, name), has_unknown || search.left_out() > 0);
+    Ok(EarlierFile { id, salt, end: found.end, is_current: false, has_equal, has_different, has_unknown })
+}
+
+/// The fingerprints of a journal's records, in order.
+struct Fingerprints<F: Copied> {
+    reader: OfflineReader<F>,
+    known: VecDeque<(Seq, u64)>,
+}
+
+impl<F: Copied> Fingerprints<F> {
+    /// Returns the fingerprint of a record. `None` if the journal does not have the record.
+    fn of(&mut self, seq: Seq) -> Result<Option<u64>, ReadError> {
+        loop {
+            match self.known.front() {
+                Some((known, _)) if *known < seq => _ = self.known.pop_front(),
+                Some((known, fingerprint)) => return Ok((*known == seq).then_some(*fingerprint)),
+                None => {
+                    let ReadStep::Records(batch) = self.reader.next_batch()? else { return Ok(None) };
+                    self.known.extend(batch.records().map(|record| (F::seq(record), F::fingerprint(record))));
+                }
+            }
+        }
+    }
+}

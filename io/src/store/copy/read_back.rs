@@ -1,0 +1,65 @@
+//! Checks a written copy before its switch.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use strandline_core::ScanOptions;
+use strandline_core::copy::{CopyPlan, Switch, blocking_fault};
+use strandline_core::directory::{Survey, judge};
+
+use crate::disk::layer::DiskLayer;
+use crate::disk::{Disk, Entry};
+use crate::store::copy::destination::Destination;
+use crate::store::copy::error::BackupError;
+use crate::store::files::switch::Switched;
+use crate::store::inspect::survey::{glance, survey_all};
+
+/// The written copy of one journal.
+pub(super) struct Written {
+    pub(super) source: Survey,
+    pub(super) plan: CopyPlan,
+    /// The number of oldest segments that the backup already had.
+    pub(super) current: usize,
+}
+
+/// A directory that does not list some of its files.
+struct Without {
+    disk: Switched,
+    files: BTreeSet<String>,
+}
+
+impl DiskLayer for Without {
+    fn below(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn list(&self) -> io::Result<Vec<Entry>> {
+        Ok(Disk::list(&self.disk)?.into_iter().filter(|entry| !self.files.contains(&entry.name)).collect())
+    }
+}
+
+/// Reads the destination as it will be after the switch, and checks that it opens as a whole. It skips the
+/// files that the comparison with the original has proven.
+pub(super) fn verify(to: &Destination, switch: &Switch, written: Vec<Written>) -> Result<(), BackupError> {
+    let mut copy =
+        Without { disk: Switched::new(Arc::clone(&to.disk), switch.clone()), files: BTreeSet::new() };
+    let names: Vec<_> = written.iter().map(|journal| journal.source.name.clone()).collect();
+    let mut proven = Vec::new();
+    for (name, journal) in names.iter().zip(&written) {
+        let files = journal.plan.proven_files(&glance(&copy.disk, name)?, journal.current);
+        copy.files.extend(files.iter().map(|file| name.segment_file(file.id)));
+        proven.push(files);
+    }
+    let mut all = survey_all(&(Arc::new(copy) as Arc<dyn Disk>), &names, ScanOptions::default(), 1)?;
+    for ((Written { source, plan, .. }, proven), (survey, _)) in written.into_iter().zip(proven).zip(&mut all)
+    {
+        plan.add_proven(survey, &proven, source);
+        if !plan.is_fulfilled_by(survey) {
+            let why = format!("the journal {} cannot be read back", survey.name);
+            return Err(BackupError::Unsound { path: to.path.clone(), why });
+        }
+    }
+    let surveys: Vec<_> = all.iter().map(|(survey, _)| survey).collect();
+    blocking_fault(&judge(&surveys), &surveys).map_or(Ok(()), |fault| Err(fault.clone().into()))
+}

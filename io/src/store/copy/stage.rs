@@ -1,0 +1,208 @@
+//! Writes the new files of one journal's copy, and adds the other changes of its backup to the switch.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch, names};
+use strandline_core::directory::{Manifest, Survey};
+use strandline_core::{FileKind, IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
+
+use crate::disk::failure::failed;
+use crate::disk::transfer::write_all;
+use crate::disk::whole_file::{create_anew, read_whole, write_synced};
+use crate::disk::{Access, Disk};
+use crate::store::copy::alongside::Alongside;
+use crate::store::copy::backup::BackupReport;
+use crate::store::copy::compare::{compare_records, each_chunk, is_equal, recognise};
+use crate::store::copy::destination::Destination;
+use crate::store::copy::error::BackupError;
+use crate::store::files::listing::{ListingError, entries, files_of_backup};
+use crate::store::files::manifest::read_manifest;
+use crate::store::inspect::segment_reader::Target;
+use crate::store::inspect::{Inspection, inspect_at_rest};
+
+/// One attempt of a backup or a restore, before its switch.
+pub(super) struct Stage<'a> {
+    pub(super) to: &'a Destination,
+    /// The original.
+    pub(super) from: Arc<dyn Disk>,
+    /// The disk through which the original was scanned.
+    pub(super) scanned: &'a Alongside,
+    pub(super) switch: Switch,
+    /// Changes of the earlier backup that the user should know.
+    pub(super) notes: Vec<String>,
+}
+
+/// Copies the first `len` bytes of a file and then `end` to a durable file with the same name. Returns its
+/// length.
+pub(super) fn copy_file(
+    (from, name, len): (&dyn Disk, &str, u64),
+    end: &[u8],
+    to: &dyn Disk,
+) -> Result<u64, IoFailure> {
+    let copy = create_anew(to, name)?;
+    let write =
+        |offset, bytes: &[u8]| write_all(to, &copy, offset, bytes).map_err(failed(IoOperation::Write));
+    each_chunk((from, name, len), |offset, bytes| write(offset, bytes).map(|()| true))?;
+    write_synced(to, &copy, len, end).map(|()| len + end.len() as u64)
+}
+
+/// Returns the lengths of a journal's trimmed segments that were kept.
+pub(super) fn kept_files(
+    disk: &dyn Disk,
+    name: &JournalName,
+) -> Result<BTreeMap<SegmentId, u64>, ListingError> {
+    let files = entries(disk)?.into_iter().filter(|entry| entry.is_file);
+    let kept = files.filter_map(|entry| match FileKind::of(entry.name.strip_suffix(names::OLD)?) {
+        FileKind::Segment { journal, segment } if journal == *name => Some((segment, entry.len)),
+        _ => None,
+    });
+    Ok(kept.collect())
+}
+
+impl Stage<'_> {
+    /// Returns the report, and the number of oldest segments that the backup already had.
+    pub(super) fn add<F: Copied>(
+        &mut self,
+        (survey, source): (&Survey, &mut Inspection<F>),
+        plan: &mut CopyPlan,
+    ) -> Result<(BackupReport, usize), BackupError> {
+        source.disk = Arc::clone(&self.from);
+        source.view = source.view.clone().with_trimmed();
+        let (name, staging) = (&survey.name, self.to.staging());
+        let earlier = self.read_earlier(name, source, plan)?;
+        let (path, journal) = (self.to.path.clone(), name.clone());
+        let update = plan.update(survey, &earlier).map_err(|conflict| match conflict {
+            Conflict::OtherHistory => BackupError::Occupied { path, journal },
+            Conflict::InUse => BackupError::Original { path },
+            Conflict::LastCopy(records) => BackupError::LastCopy { path, journal, records },
+        })?;
+        let parts = &plan.parts;
+        let mut report = BackupReport {
+            segments: parts.segments.len(),
+            bytes: 0,
+            copied_bytes: 0,
+            removed: update.leaving.len(),
+            end: parts.end,
+        };
+        let mut current = parts.segments.len();
+        for (index, (segment, len)) in parts.segments.iter().copied().enumerate() {
+            let mark = parts.mark.as_ref().filter(|_| index + 1 == parts.segments.len());
+            let mark = mark.map_or(&[][..], |(_, mark)| mark);
+            report.bytes += len + mark.len() as u64;
+            let position = earlier.files.binary_search_by_key(&segment, |file| file.id);
+            if !position.is_ok_and(|position| earlier.files[position].is_current) {
+                current = current.min(index);
+                let copied = copy_file((&*source.disk, &name.segment_file(segment), len), mark, &staging);
+                report.copied_bytes += copied.map_err(|failure| BackupError::Copy { segment, failure })?;
+            }
+        }
+        self.write(&Manifest::file_name(name), &plan.manifest.encode_file())?;
+        let mut leaving = update.leaving.into_iter().collect();
+        report.copied_bytes += self.add_kept::<F>(&source.disk, name, &mut leaving)?;
+        self.add_leaving(name, leaving);
+        if let Some(records) = update.rescued {
+            let (first, last) = (records.start, records.end.previous());
+            self.notes.push(format!(
+                "journal `{name}`: the backup keeps records {first} to {last}, which the original has lost"
+            ));
+        }
+        Ok((report, current))
+    }
+
+    pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
+        let staging = self.to.staging();
+        create_anew(&staging, name)
+            .and_then(|file| write_synced(&staging, &file, 0, bytes))
+            .map_err(self.to.failed())
+    }
+
+    pub(super) fn has_same_path(&self) -> bool {
+        let known = |source: &Vec<u8>| read_whole(&*self.to.disk, names::SOURCE, source.len() as u64 + 1);
+        self.to
+            .source
+            .as_ref()
+            .is_some_and(|source| known(source).is_ok_and(|known| known.as_ref() == Some(source)))
+    }
+
+    fn read_earlier<F: Copied>(
+        &self,
+        name: &JournalName,
+        source: &Inspection<F>,
+        plan: &CopyPlan,
+    ) -> Result<Earlier, BackupError> {
+        let to = &*self.to.disk;
+        let listed = Survey::new(name.clone(), files_of_backup(to, name)?.listing, None).files;
+        let mut files = Vec::new();
+        for (index, file) in listed.iter().copied().enumerate() {
+            let (file_name, next) = (name.segment_file(file.id), listed.get(index + 1).map(|next| next.id.0));
+            let known = recognise::<F>(plan, (to, &file_name), file, self.scanned.equal_bytes(&file_name));
+            files.push(known.map_or_else(|| compare_records(source, (to, &file_name), file, next), Ok)?);
+        }
+        let manifest = read_manifest(to, name).map_err(self.to.failed())?.and_then(Result::ok);
+        let has_kept = !kept_files(to, name)?.is_empty() || !kept_files(&*source.disk, name)?.is_empty();
+        Ok(Earlier { manifest, files, has_same_path: self.has_same_path(), has_kept })
+    }
+
+    /// Copies the trimmed segments that the journal has kept. Returns the number of written bytes.
+    fn add_kept<F: Copied>(
+        &mut self,
+        from: &Arc<dyn Disk>,
+        name: &JournalName,
+        leaving: &mut BTreeMap<SegmentId, Fate>,
+    ) -> Result<u64, BackupError> {
+        let (to, mut bytes) = (&*self.to.disk, 0);
+        for (id, len) in kept_files(&**from, name)? {
+            let (segment, not_copied) =
+                (name.segment_file(id), |failure| BackupError::Copy { segment: id, failure });
+            let kept = format!("{segment}{}", names::OLD);
+            if !leaving.contains_key(&id) && is_equal((&**from, &kept, len), to).map_err(not_copied)? {
+                continue;
+            }
+            let mut source =
+                inspect_at_rest::<F>(Arc::clone(from), Target::File(kept.clone()), ScanOptions::default())?;
+            source.view = source.view.with_trimmed();
+            let ours = KeptFile { is_sound: source.is_sound(), end: source.report.end };
+            let mut copies = Vec::new();
+            for copy in [&kept].into_iter().chain(leaving.contains_key(&id).then_some(&segment)) {
+                match to.open(copy, Access::Read).and_then(|file| to.len(&file)) {
+                    Ok(len) => {
+                        copies.push(compare_records(&source, (to, copy), SegmentFile { id, len }, None)?);
+                    }
+                    Err(error) if error.kind() == ErrorKind::NotFound => {}
+                    Err(error) => return Err(self.to.failed()(failed(IoOperation::Open)(error))),
+                }
+            }
+            let fate = ours.fate_of(&copies);
+            if fate == Fate::Remove {
+                bytes += copy_file((&**from, &kept, len), &[], &self.to.staging()).map_err(not_copied)?;
+            }
+            leaving.entry(id).and_modify(|planned| *planned = fate);
+            if fate != Fate::Remove {
+                self.notes.push(format!(
+                    "{kept} is corrupt or differs from its earlier copy, which stays in the backup"
+                ));
+            } else if !ours.is_sound {
+                self.notes.push(format!("{kept} is corrupt, and was copied as it is"));
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn add_leaving(&mut self, name: &JournalName, leaving: BTreeMap<SegmentId, Fate>) {
+        for (id, fate) in leaving {
+            let file = name.segment_file(id);
+            let [old, unproven] = [names::OLD, names::UNPROVEN].map(|suffix| format!("{file}{suffix}"));
+            let to = match fate {
+                Fate::Remove => None,
+                Fate::Archive if matches!(read_whole(&*self.to.disk, &old, 0), Ok(None)) => Some(old),
+                Fate::Archive | Fate::SetAside => {
+                    self.notes.push(format!("nothing proves that {file} may leave the backup; delete {unproven} there if you do not need it"));
+                    Some(unproven)
+                }
+            };
+            self.switch.add(file, to);
+        }
+    }
+}

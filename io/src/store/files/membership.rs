@@ -1,0 +1,38 @@
+//! The file in which a directory remembers its cluster.
+
+use strandline_core::cluster::Membership;
+
+use crate::disk::Disk;
+use crate::disk::whole_file::{read_whole, replace_whole};
+use crate::store::files::manifest::unless_short;
+
+const FILE: &str = Membership::FILE;
+
+/// Returns the cluster of a directory, if it has one.
+///
+/// # Errors
+/// Returns a message if the file cannot be read.
+pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
+    let bytes = read_whole(disk, FILE, 1 << 20)
+        .map_err(|failure| format!("{FILE}: {failure}; {}", failure.remedy()))?;
+    let corrupt = || {
+        format!(
+            "{FILE}: the file is corrupt, so the cluster of the directory is unknown; delete the file, and start the node with its servers, or alone if no other node runs"
+        )
+    };
+    bytes.map(|bytes| Membership::decode(&bytes).ok_or_else(corrupt)).transpose()
+}
+
+/// Stores the cluster of a directory. A full disk only prevents the first version of the file.
+///
+/// # Errors
+/// Returns a message if the file cannot be written.
+pub fn write_membership(disk: &dyn Disk, membership: &Membership) -> Result<(), String> {
+    let write = || replace_whole(disk, FILE, &membership.encode());
+    let written = match read_membership(disk)? {
+        Some(stored) if stored == *membership => Ok(()),
+        Some(stored) if stored.address == membership.address => unless_short(write()),
+        _ => write(),
+    };
+    written.map_err(|failure| format!("{FILE}: {failure}; {}", failure.remedy()))
+}

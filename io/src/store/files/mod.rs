@@ -1,0 +1,13 @@
+//! Lists, writes and removes each kind of file that a directory can have.
+
+pub(crate) mod directory;
+pub(crate) mod extra_files;
+pub(crate) mod listing;
+pub(crate) mod manifest;
+pub(crate) mod membership;
+pub(crate) mod perform;
+#[cfg(test)]
+mod perform_tests;
+pub(crate) mod side_files;
+pub(crate) mod spare;
+pub(crate) mod switch;

@@ -1,0 +1,151 @@
+//! Writes and removes the [side files](strandline_core::side) of a journal. A side file never outlives its
+//! segment, and none is written once the journal is closed.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+
+use strandline_core::side::{SideFile, StoredIndex};
+use strandline_core::{FileKind, IoFailure, IoOperation, JournalName, SegmentId};
+
+use crate::disk::failure::failed;
+use crate::disk::transfer::write_all;
+use crate::disk::whole_file::{create_anew, read_whole};
+use crate::disk::{Disk, Entry};
+use crate::store::files::perform::Performer;
+use crate::sync::MutexGuard;
+
+/// The short parts of a file are collected up to this length before they are written.
+const WRITE_LEN: usize = 256 * 1024;
+
+/// The side files that a writer knows of.
+#[derive(Debug, Default)]
+pub(crate) struct SideFiles {
+    present: BTreeSet<(SegmentId, SideFile)>,
+    /// The segment whose removal has begun last.
+    removed: Option<SegmentId>,
+    is_closed: bool,
+}
+
+/// Returns the side files of a journal with their lengths. Returns none if the directory cannot be listed.
+pub fn side_files(disk: &dyn Disk, journal: &JournalName) -> Vec<(SegmentId, SideFile, u64)> {
+    let mut files: Vec<_> =
+        disk.list().unwrap_or_default().iter().filter_map(|it| parse(it, journal)).collect();
+    files.sort_unstable();
+    files
+}
+
+fn parse(entry: &Entry, journal: &JournalName) -> Option<(SegmentId, SideFile, u64)> {
+    let (segment, kind) = SideFile::parse(&entry.name, journal).filter(|_| entry.is_file)?;
+    Some((segment, kind, entry.len))
+}
+
+impl Performer {
+    /// Reads the index of a segment of `bytes`. Returns `None` if it is missing or cannot be used.
+    pub(crate) fn read_index(&self, segment: SegmentId, bytes: u64) -> Option<StoredIndex> {
+        // No index is much larger than its segment.
+        let bytes_max = bytes.saturating_mul(2).saturating_add(4096);
+        let file =
+            read_whole(&*self.disk, &SideFile::Index.name(&self.journal, segment), bytes_max).ok()??;
+        StoredIndex::decode(&file.into()).filter(|index| index.fingerprint().segment() == segment)
+    }
+
+    /// Writes a side file, in place of any earlier one. After a failure, the file is removed if possible.
+    ///
+    /// Returns whether the file exists now.
+    pub(crate) fn write_side_file(
+        &self,
+        (segment, kind): (SegmentId, SideFile),
+        parts: &mut dyn Iterator<Item = Vec<u8>>,
+    ) -> bool {
+        let mut known = self.side_files();
+        if known.is_closed || known.removed >= Some(segment) {
+            return false;
+        }
+        known.present.insert((segment, kind));
+        let name = kind.name(&self.journal, segment);
+        let written = write_parts(&*self.disk, &name, parts);
+        if let Err(failure) = written {
+            tracing::warn!(
+                "{name}: {failure}; the bus works without this file, and tries again when it next opens"
+            );
+            self.discard(&name);
+        }
+        written.is_ok()
+    }
+
+    /// Notes the side files in a listing of the directory. Removes those of absent segments, and those of the
+    /// last segment, which can change.
+    pub(crate) fn find_side_files(&self, entries: &[Entry]) {
+        let segments = entries.iter().filter_map(|entry| match FileKind::of(&entry.name) {
+            FileKind::Segment { journal, segment } if journal == self.journal => Some(segment),
+            _ => None,
+        });
+        let mut sealed: BTreeSet<_> = segments.collect();
+        sealed.pop_last();
+        let found: BTreeSet<_> = entries.iter().filter_map(|entry| parse(entry, &self.journal)).collect();
+        for (segment, kind, _) in found {
+            self.side_files().present.insert((segment, kind));
+            if !sealed.contains(&segment) {
+                self.remove_side_file(segment, kind);
+            }
+        }
+    }
+
+    pub(crate) fn remove_side_file(&self, segment: SegmentId, kind: SideFile) {
+        if self.side_files().present.remove(&(segment, kind)) {
+            self.discard(&kind.name(&self.journal, segment));
+        }
+    }
+
+    /// Removes a file for good if possible. If it returned after a power loss, it would exceed the size limit.
+    fn discard(&self, name: &str) {
+        self.remove_leftover(name);
+        // A failure costs only that space, until the journal is next opened.
+        let _ = self.sync_directory();
+    }
+
+    /// Removes the side files of a segment. The caller then removes the segment, and syncs the directory.
+    pub(crate) fn remove_side_files(&self, segment: SegmentId) {
+        let mut known = self.side_files();
+        known.removed = Some(segment);
+        for kind in SideFile::ALL.into_iter().filter(|kind| known.present.remove(&(segment, *kind))) {
+            self.remove_leftover(&kind.name(&self.journal, segment));
+        }
+    }
+
+    /// Forgets the removals of recovery, which concern the newest segment and not the oldest ones.
+    pub(crate) fn begin_side_files(&self) {
+        self.side_files().removed = None;
+    }
+
+    /// Waits for a running write, and refuses all later ones.
+    pub(crate) fn close_side_files(&self) {
+        self.side_files().is_closed = true;
+    }
+
+    pub(crate) fn has_closed_side_files(&self) -> bool {
+        self.side_files().is_closed
+    }
+
+    fn side_files(&self) -> MutexGuard<'_, SideFiles> {
+        self.side_files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn write_parts(
+    disk: &dyn Disk,
+    name: &str,
+    parts: &mut dyn Iterator<Item = Vec<u8>>,
+) -> Result<(), IoFailure> {
+    let (file, mut offset, mut waiting) = (create_anew(disk, name)?, 0, Vec::new());
+    let mut parts = parts.peekable();
+    while let Some(part) = parts.next() {
+        waiting.extend(part);
+        if waiting.len() >= WRITE_LEN || parts.peek().is_none() {
+            write_all(disk, &file, offset, &waiting).map_err(failed(IoOperation::Write))?;
+            offset += waiting.len() as u64;
+            waiting.clear();
+        }
+    }
+    disk.sync(&file).map_err(failed(IoOperation::Sync))
+}

@@ -1,0 +1,385 @@
+//! Inspects a closed journal, or one that another process writes. An inspection takes no lock and writes
+//! nothing, so it also works in a read-only directory.
+
+pub(crate) mod as_opened;
+pub(crate) mod examine;
+pub(crate) mod follower;
+#[cfg(test)]
+mod follower_tests;
+pub(crate) mod offline;
+pub(crate) mod salvage;
+pub(crate) mod segment_reader;
+pub(crate) mod step;
+pub(crate) mod survey;
+#[cfg(test)]
+mod tests;
+pub(crate) mod verifying_reader;
+#[cfg(test)]
+mod verifying_reader_tests;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use strandline_core::directory::{ManifestError, Survey};
+use strandline_core::{
+    FileKind, Framing, FramingKind, IoCause, IoFailure, IoOperation, JournalName, Listing, ReadRequest,
+    Report, Scan, ScanOptions, ScanStep, SegmentFile, Verdict, View,
+};
+
+use crate::disk::failure::{failed, io_failure};
+use crate::disk::std_disk::StdDisk;
+use crate::disk::{Disk, Entry};
+use crate::store::files::listing::{ListingError, ListingWarning, files_of};
+use crate::store::files::manifest::{manifest_of, read_manifest};
+use crate::store::inspect::as_opened::open_to_read;
+use crate::store::inspect::segment_reader::{SegmentReader, Target};
+
+/// The maximum number of scans. A torn tail consists of invalid bytes at the end of the journal. If it
+/// changes between two scans, it is the unfinished commit of an active writer.
+pub(crate) const TRIES: usize = 3;
+/// The pause between two scans, in which an active writer can finish a commit.
+pub(crate) const PAUSE: Duration = Duration::from_millis(20);
+
+/// The result of an inspection.
+pub struct Inspection<F: Framing> {
+    /// The segments and watermarks of the journal up to the first invalid byte, for reading its records.
+    pub view: View<F>,
+    /// The verdict and its reasons.
+    pub report: Report,
+    /// Whether the verdict changed with every scan. The torn tail is then an unfinished commit of an active
+    /// writer.
+    pub in_flight: bool,
+    /// Ignored entries of the directory that look as if they belong to the journal.
+    pub warnings: Vec<ListingWarning>,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) target: Target,
+    /// `None` for a single file, or a part of a journal.
+    pub(crate) survey: Option<Survey>,
+}
+
+/// The error of an inspection that could not start. Corruption is not an error, but a verdict.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum InspectError {
+    /// The directory or file cannot be opened or read.
+    #[error("{path} cannot be read: {failure}; {}", failure.remedy())]
+    Io {
+        /// The directory, journal or file.
+        path: PathBuf,
+        /// The failure.
+        failure: IoFailure,
+    },
+    /// The path does not lead to a file that can be inspected.
+    #[error("{path} cannot be inspected; choose a journal's directory, a segment or a file of events")]
+    NotAFile {
+        /// The path.
+        path: PathBuf,
+    },
+    /// The path does not lead to a directory.
+    #[error("{path} is not a directory; choose the directory that contains the journal")]
+    NotADirectory {
+        /// The path.
+        path: PathBuf,
+    },
+    /// It is unclear which files of the directory belong to the journal.
+    #[error(transparent)]
+    Listing(#[from] ListingError),
+    /// The directory contains no segment of this journal.
+    #[error("there is no journal {0} in this directory; check the name and the path")]
+    NoJournal(JournalName),
+}
+
+impl<F: Framing> Inspection<F> {
+    /// Whether the journal is sound. This includes a journal whose only problem is an unfinished commit.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        self.in_flight || self.report.verdict == Verdict::Sound
+    }
+}
+
+/// Reads and verifies a whole journal.
+///
+/// If the journal is not sound, this scans it up to three times, with short pauses. A torn tail that changes
+/// between two scans is the unfinished commit of an active writer.
+///
+/// # Errors
+/// Returns an [`InspectError`] if the journal does not exist or cannot be listed. Corruption and unreadable
+/// segments are reported in the [verdict](Report::verdict) instead.
+pub fn inspect<F: Framing>(
+    path: impl AsRef<Path>,
+    journal: &JournalName,
+    options: ScanOptions,
+) -> Result<Inspection<F>, InspectError> {
+    inspect_on(open_to_read(path)?, Target::Journal(journal.clone()), options)
+}
+
+/// Reads and verifies a single file. The file is a segment, or a file of events without a sequence number in
+/// its name, such as `event-journal.bin`.
+///
+/// # Errors
+/// Returns an [`InspectError`] under the same conditions as [`inspect`].
+pub fn inspect_file<F: Framing>(
+    path: impl AsRef<Path>,
+    options: ScanOptions,
+) -> Result<Inspection<F>, InspectError> {
+    let (disk, target) = open_file(path.as_ref())?;
+    inspect_on(Arc::new(disk), target, options)
+}
+
+/// Reads and verifies files that have no active writer, such as a copy, or a journal whose directory the
+/// caller has locked. It scans the files only once, so [`in_flight`](Inspection::in_flight) is always false.
+///
+/// # Errors
+/// Returns an [`InspectError`] under the same conditions as [`inspect`].
+pub fn inspect_at_rest<F: Framing>(
+    disk: Arc<dyn Disk>,
+    target: Target,
+    options: ScanOptions,
+) -> Result<Inspection<F>, InspectError> {
+    inspect_within(disk, target, options, 1)
+}
+
+/// Works like [`inspect`] or [`inspect_file`], but on the disk that the caller passes.
+///
+/// # Errors
+/// Returns an [`InspectError`] under the same conditions as [`inspect`].
+pub fn inspect_on<F: Framing>(
+    disk: Arc<dyn Disk>,
+    target: Target,
+    options: ScanOptions,
+) -> Result<Inspection<F>, InspectError> {
+    inspect_within(disk, target, options, TRIES)
+}
+
+/// Inspects the target with at most `tries` scans.
+pub(crate) fn inspect_within<F: Framing>(
+    disk: Arc<dyn Disk>,
+    target: Target,
+    options: ScanOptions,
+    tries: usize,
+) -> Result<Inspection<F>, InspectError> {
+    let mut scanner = Scanner::new(disk, target, options, tries);
+    let first = scanner.scan()?;
+    scanner.settle(first)
+}
+
+/// Completes an inspection whose first scan the caller has already done. The result contains no warnings.
+pub(crate) fn inspect_after<F: Framing>(
+    (view, report): (View<F>, Report),
+    disk: Arc<dyn Disk>,
+    target: Target,
+    options: ScanOptions,
+    tries: usize,
+) -> Result<Inspection<F>, InspectError> {
+    let first = ScanResult { view, report, warnings: Vec::new(), survey: None };
+    Scanner::new(disk, target, options, tries).settle(first)
+}
+
+/// Detects the framing of a journal from the first bytes of its oldest sound segment. Returns `None` if no
+/// file begins like a segment.
+///
+/// # Errors
+/// Returns an [`InspectError`] if the journal does not exist or cannot be read.
+pub fn detect(path: impl AsRef<Path>, journal: &JournalName) -> Result<Option<FramingKind>, InspectError> {
+    detect_on(open_to_read(path)?, Target::Journal(journal.clone()))
+}
+
+/// Detects the framing of a single file. Returns `None` if its first bytes are missing or unknown.
+///
+/// # Errors
+/// Returns an [`InspectError`] if the file cannot be read.
+pub fn detect_file(path: impl AsRef<Path>) -> Result<Option<FramingKind>, InspectError> {
+    let (disk, target) = open_file(path.as_ref())?;
+    detect_on(Arc::new(disk), target)
+}
+
+pub(crate) fn detect_on(disk: Arc<dyn Disk>, target: Target) -> Result<Option<FramingKind>, InspectError> {
+    let mut tries = TRIES;
+    loop {
+        let (listing, _) = list(&*disk, &target)?;
+        let mut segments: Vec<_> = match listing {
+            Listing::Segments(files) => files.iter().map(|file| file.id).collect(),
+            Listing::Bare { .. } => vec![Listing::BARE],
+        };
+        segments.sort_unstable();
+        let mut files = SegmentReader::new(Arc::clone(&disk), target.clone());
+        let mut unreadable = None;
+        for segment in segments {
+            let mut magic = [0; 4];
+            match files.read(ReadRequest { segment, offset: 0, len: magic.len() }, &mut magic) {
+                Ok(n) => match magic.get(..n).and_then(FramingKind::detect) {
+                    None => {}
+                    found => return Ok(found),
+                },
+                Err(failure) => unreadable = unreadable.or(Some(failure)),
+            }
+        }
+        tries -= 1;
+        match unreadable {
+            None => return Ok(None),
+            // Retention may have removed the segments since they were listed, so list the files again.
+            Some(failure) if failure.cause == IoCause::NotFound && tries > 0 => {}
+            Some(failure) => return Err(InspectError::Io { path: target.path(), failure }),
+        }
+    }
+}
+
+/// The result of one scan of the whole journal.
+struct ScanResult<F: Framing> {
+    view: View<F>,
+    report: Report,
+    warnings: Vec<ListingWarning>,
+    survey: Option<Survey>,
+}
+
+/// Scans a journal repeatedly.
+struct Scanner {
+    disk: Arc<dyn Disk>,
+    target: Target,
+    options: ScanOptions,
+    /// The maximum number of scans. 1 if no writer is active.
+    tries: usize,
+    reader: SegmentReader,
+    /// A buffer for all reads, so that memory use does not depend on the size of the journal.
+    buffer: Vec<u8>,
+}
+
+impl Scanner {
+    fn new(disk: Arc<dyn Disk>, target: Target, options: ScanOptions, tries: usize) -> Self {
+        let reader = SegmentReader::new(Arc::clone(&disk), target.clone());
+        let options = ScanOptions { has_writer: tries > 1, ..options };
+        Self { disk, target, options, tries, reader, buffer: Vec::new() }
+    }
+
+    fn settle<F: Framing>(mut self, first: ScanResult<F>) -> Result<Inspection<F>, InspectError> {
+        let verdict = first.report.verdict.clone();
+        let mut latest = first;
+        let in_flight = settle(verdict, self.tries, || {
+            self.reader.close_files();
+            latest = self.scan()?;
+            Ok(latest.report.verdict.clone())
+        })?;
+        let ScanResult { view, report, warnings, survey } = latest;
+        Ok(Inspection { view, report, in_flight, warnings, survey, disk: self.disk, target: self.target })
+    }
+
+    fn scan<F: Framing>(&mut self) -> Result<ScanResult<F>, InspectError> {
+        let journal = if let Target::Journal(name) = &self.target { Some(name) } else { None };
+        // The records of a journal can be read without its manifest.
+        let manifest = journal
+            .and_then(|name| read_manifest(&*self.disk, name).unwrap_or(Some(Err(ManifestError::Corrupt))));
+        let (listing, warnings) = list(&*self.disk, &self.target)?;
+        let mut survey = journal.map(|name| Survey::new(name.clone(), listing.clone(), manifest));
+        if let Some(survey) = &mut survey
+            && let Some(later) = manifest_of(&*self.disk, &survey.name)
+        {
+            survey.add_later(&later);
+        }
+        let mut step = Scan::<F>::start(listing, self.options);
+        loop {
+            step = match step {
+                ScanStep::Read(request, scan) => {
+                    if self.buffer.len() < request.len {
+                        self.buffer = vec![0; request.len];
+                    }
+                    let read = self.reader.read(request, &mut self.buffer);
+                    scan.resume(read.map(|len| self.buffer.get(..len).unwrap_or_default()))
+                }
+                ScanStep::Done(mut view, mut report) => {
+                    if let Some(survey) = &mut survey {
+                        survey.add_scan(&mut view, &mut report, self.options.verify);
+                    }
+                    return Ok(ScanResult { view: *view, report: *report, warnings, survey });
+                }
+            };
+        }
+    }
+}
+
+/// Repeats a scan until the journal is sound, two scans agree, or there were `tries` scans. Returns whether
+/// each scan led to another verdict. The torn tail is then the unfinished commit of an active writer.
+pub(crate) fn settle(
+    first: Verdict,
+    tries: usize,
+    mut scan: impl FnMut() -> Result<Verdict, InspectError>,
+) -> Result<bool, InspectError> {
+    let mut verdict = first;
+    for _ in 1..tries {
+        if verdict == Verdict::Sound {
+            return Ok(false);
+        }
+        std::thread::sleep(PAUSE);
+        let again = scan()?;
+        if again == verdict {
+            return Ok(false);
+        }
+        verdict = again;
+    }
+    Ok(tries > 1 && verdict != Verdict::Sound)
+}
+
+/// Lists the files of the target.
+pub(crate) fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWarning>), InspectError> {
+    match target {
+        Target::Journal(journal) => {
+            let files = files_of(disk, journal)?;
+            match &files.listing {
+                Listing::Segments(segments) if segments.is_empty() => {
+                    Err(InspectError::NoJournal(journal.clone()))
+                }
+                _ => Ok((files.listing, files.warnings)),
+            }
+        }
+        Target::File(name) => {
+            let entries = disk.list().map_err(failed(IoOperation::List)).map_err(ListingError::Io)?;
+            let entry = entries.into_iter().find(|entry| entry.is_file && entry.name == *name);
+            let Entry { len, .. } = entry.ok_or_else(|| InspectError::NotAFile { path: target.path() })?;
+            let listing = match FileKind::of(name) {
+                FileKind::Segment { segment, .. } => {
+                    Listing::Segments(vec![SegmentFile { id: segment, len }])
+                }
+                FileKind::NearSegment | FileKind::Other => Listing::Bare { len },
+            };
+            Ok((listing, Vec::new()))
+        }
+    }
+}
+
+pub(crate) fn open_directory(path: &Path) -> Result<StdDisk, InspectError> {
+    StdDisk::open(path).map_err(|error| {
+        if error.kind() == std::io::ErrorKind::NotADirectory {
+            return InspectError::NotADirectory { path: path.to_path_buf() };
+        }
+        let failure = io_failure(IoOperation::Open, &error);
+        InspectError::Io { path: path.to_path_buf(), failure }
+    })
+}
+
+/// Opens the directory of a file, because files are read through their directory.
+fn open_file(path: &Path) -> Result<(StdDisk, Target), InspectError> {
+    let not_a_file = || InspectError::NotAFile { path: path.to_path_buf() };
+    let path = std::path::absolute(path).map_err(|_| not_a_file())?;
+    let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(not_a_file)?;
+    let directory = path.parent().ok_or_else(not_a_file)?;
+    Ok((open_directory(directory)?, Target::File(name.to_string())))
+}
+
+impl Target {
+    /// Returns the name of the target for messages.
+    fn path(&self) -> PathBuf {
+        match self {
+            Self::Journal(journal) => PathBuf::from(journal.as_str()),
+            Self::File(name) => PathBuf::from(name),
+        }
+    }
+}
+
+impl<F: Framing> fmt::Debug for Inspection<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = f.debug_struct("Inspection");
+        out.field("target", &self.target).field("report", &self.report).field("in_flight", &self.in_flight);
+        out.finish_non_exhaustive()
+    }
+}

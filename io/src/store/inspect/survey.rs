@@ -1,0 +1,178 @@
+//! Reads the journals of a directory, so that the core can judge it as a whole.
+
+use std::sync::Arc;
+
+use strandline_core::directory::{
+    EVENT_JOURNAL, Fault, Manifest, References, Survey, judge, partners, reading_order,
+};
+use strandline_core::{
+    EventFraming, Framing, FramingKind, IoFailure, JournalName, ReadError, ReadUpTo, RecordFraming, Refusal,
+    ScanOptions, Verdict, Verify,
+};
+
+use crate::disk::Disk;
+use crate::store::files::listing::{ListingError, entries, files_of, journals};
+use crate::store::files::manifest::{manifest_of, read_manifest};
+use crate::store::inspect::segment_reader::Target;
+use crate::store::inspect::step::ReadStep;
+use crate::store::inspect::{InspectError, Inspection, TRIES, detect_on, inspect_within};
+
+/// The inspection of a journal with any framing.
+pub(crate) enum Scanned {
+    Records(Inspection<RecordFraming>),
+    Events(Inspection<EventFraming>),
+}
+
+/// Returns the journals that have a segment or a manifest, in the order in which to read them.
+///
+/// # Errors
+/// Returns a [`ListingError`] if the directory cannot be listed.
+pub fn known_journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
+    let mut names = journals(disk)?;
+    let with_manifest = entries(disk)?.into_iter().filter(|entry| entry.is_file);
+    let with_manifest = with_manifest.filter_map(|entry| Manifest::journal_of(&entry.name));
+    names.extend(
+        with_manifest
+            .filter(|name| manifest_of(disk, name).is_some_and(|manifest| manifest.newest.is_some())),
+    );
+    names.sort();
+    names.dedup();
+    reading_order(&mut names);
+    Ok(names)
+}
+
+/// Returns the framing of a journal, even if its files are empty or missing.
+pub fn kind_of(disk: &Arc<dyn Disk>, name: &JournalName) -> Result<FramingKind, InspectError> {
+    let detected = match detect_on(Arc::clone(disk), Target::Journal(name.clone())) {
+        Err(InspectError::NoJournal(_)) => None,
+        detected => detected?,
+    };
+    let is_usual = name.as_str() == EVENT_JOURNAL || partners(name).next().is_none();
+    let has_events = || manifest_of(&**disk, name).map_or(is_usual, |manifest| manifest.has_events);
+    Ok(detected.unwrap_or_else(|| if has_events() { FramingKind::Event } else { FramingKind::Record }))
+}
+
+/// Returns the survey of a journal without reading its segments.
+pub(crate) fn glance(disk: &dyn Disk, name: &JournalName) -> Result<Survey, InspectError> {
+    let unreadable = |failure| InspectError::Io { path: Manifest::file_name(name).into(), failure };
+    let manifest = read_manifest(disk, name).map_err(unreadable)?;
+    Ok(Survey::new(name.clone(), files_of(disk, name)?.listing, manifest))
+}
+
+/// Scans a journal at most `tries` times. The inspection is `None` if the journal has no files.
+pub(crate) fn survey(
+    disk: &Arc<dyn Disk>,
+    name: &JournalName,
+    options: ScanOptions,
+    tries: usize,
+) -> Result<(Survey, Option<Scanned>), InspectError> {
+    let mut listed = glance(&**disk, name)?;
+    if listed.files.is_empty() {
+        listed.references =
+            References::of(name).filter(|_| listed.manifest().is_some_and(|manifest| !manifest.has_events));
+        return Ok((listed, None));
+    }
+    let target = Target::Journal(name.clone());
+    if kind_of(disk, name)? == FramingKind::Event {
+        let mut inspection = inspect_within(Arc::clone(disk), target, options, tries)?;
+        return Ok((inspection.survey.take().unwrap_or(listed), Some(Scanned::Events(inspection))));
+    }
+    let options = ScanOptions { index_events: None, ..options };
+    let mut inspection = inspect_within(Arc::clone(disk), target, options, tries)?;
+    let mut survey = inspection.survey.take().unwrap_or(listed);
+    let unreadable = |failure| InspectError::Io { path: name.as_str().into(), failure };
+    survey.references = references(name, &inspection).map_err(unreadable)?;
+    Ok((survey, Some(Scanned::Records(inspection))))
+}
+
+fn references(
+    name: &JournalName,
+    inspection: &Inspection<RecordFraming>,
+) -> Result<Option<References>, IoFailure> {
+    let Some(mut references) = References::of(name) else { return Ok(None) };
+    match inspection.report.verdict {
+        Verdict::Refused(Refusal::Unreadable { failure, .. }) => return Err(failure),
+        Verdict::Refused(_) => return Ok(None),
+        Verdict::Sound | Verdict::TornTail(_) => {}
+    }
+    let mut reader = inspection.reader(inspection.view.first(), ReadUpTo::Written);
+    loop {
+        match reader.next_batch() {
+            Ok(ReadStep::Records(batch)) => {
+                if !batch.records().all(|record| references.add(RecordFraming::seq(record), record.payload)) {
+                    return Ok(None);
+                }
+            }
+            Ok(_) => return Ok(Some(references)),
+            Err(ReadError::Failed { failure, .. }) => return Err(failure),
+            Err(_) => return Ok(None),
+        }
+    }
+}
+
+/// Surveys these journals, and the missing ones to which they refer.
+pub(crate) fn survey_all(
+    disk: &Arc<dyn Disk>,
+    names: &[JournalName],
+    options: ScanOptions,
+    tries: usize,
+) -> Result<Vec<(Survey, Option<Scanned>)>, InspectError> {
+    let mut all =
+        names.iter().map(|name| survey(disk, name, options, tries)).collect::<Result<Vec<_>, _>>()?;
+    let referring = all.iter().filter(|(survey, _)| {
+        survey.references.is_some() || survey.is_session() || survey.has_subscriptions()
+    });
+    let missing: Vec<_> = referring.flat_map(|(survey, _)| partners(&survey.name)).collect();
+    for name in missing
+        .iter()
+        .filter(|name| names.len() > 1 || known_journals(&**disk).is_ok_and(|all| !all.contains(name)))
+    {
+        if all.iter().all(|(survey, _)| survey.name != *name) {
+            all.push((glance(&**disk, name)?, None));
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the manifests of a directory. They change whenever a writer adds or removes a segment.
+pub(crate) fn manifests(disk: &dyn Disk) -> Vec<(String, Option<Manifest>)> {
+    let manifest = |name: &str| manifest_of(disk, &Manifest::journal_of(name)?);
+    entries(disk)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|entry| (entry.name.clone(), manifest(&entry.name)))
+        .collect()
+}
+
+/// Judges a directory as a whole. It reads only the ends of older segments. While a writer runs, the journals
+/// are read at different times, so a fault counts only if it is found twice.
+///
+/// # Errors
+/// Returns an [`InspectError`] if the directory cannot be read.
+pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
+    let options = ScanOptions { verify: Verify::Tail, ..ScanOptions::default() };
+    let find = || {
+        let mut names = known_journals(&**disk)?;
+        // The caller reports a journal whose files are unclear.
+        names.retain(|name| !matches!(files_of(&**disk, name), Err(ListingError::Doubtful { .. })));
+        let all = survey_all(disk, &names, options, 1)?;
+        Ok(judge(&all.iter().map(|(survey, _)| survey).collect::<Vec<_>>()))
+    };
+    let settled = || (1..TRIES * TRIES).find_map(|_| find().ok()).map_or_else(find, Ok::<_, InspectError>);
+    let mut faults = settled()?;
+    if !faults.is_empty() {
+        let again = settled()?;
+        faults.retain(|fault| again.contains(fault));
+    }
+    Ok(faults)
+}
+
+/// Returns the faults of a journal that was read to its end, if its files do not match its manifest. Otherwise,
+/// it reads no segment.
+pub fn faults_after<F: Framing>(inspection: &Inspection<F>) -> Vec<Fault> {
+    let (disk, Target::Journal(name)) = (&inspection.disk, &inspection.target) else { return Vec::new() };
+    if !glance(&**disk, name).is_ok_and(|survey| survey.may_have_fault(&inspection.view)) {
+        return Vec::new();
+    }
+    faults_of(disk).into_iter().flatten().filter(|fault| fault.journal == *name).collect()
+}

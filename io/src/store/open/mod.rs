@@ -1,0 +1,254 @@
+//! The steps that open a journal for writing. The simulator runs them too. They leave no thread running.
+
+mod adopt;
+pub(crate) mod error;
+pub(crate) mod recovery;
+mod verify_ahead;
+
+use std::sync::Arc;
+
+use strandline_core::directory::{Accepts, Fault, Intent, Keeper, ManifestFile, Opening, Survey, partners};
+use strandline_core::{
+    Completion, Config, EventFraming, Framing, FramingKind, IoFailure, IoOperation, Journal as Core,
+    JournalName, Output, Poison, ReadRequest, RecordFraming, RecoveryError, Report, Scan, ScanOptions,
+    ScanStep, SegmentId, SegmentView, Verdict, Verify, View,
+};
+
+use self::verify_ahead::verify_ahead;
+use crate::disk::Disk;
+use crate::disk::failure::failed;
+use crate::store::files::listing::ListingError;
+use crate::store::files::manifest::{read_manifest_file, unless_short};
+use crate::store::files::perform::Performer;
+use crate::store::files::switch::finish_switch;
+use crate::store::inspect::InspectError;
+use crate::store::inspect::survey::{Scanned, faults_of, glance, kind_of, known_journals, survey};
+use crate::store::open::adopt::files_to_open;
+use crate::store::open::error::OpenError;
+use crate::store::open::recovery::run_recovery;
+
+/// A journal that was scanned, and not changed yet.
+pub(crate) struct Examined<F: Framing> {
+    performer: Performer,
+    config: Config,
+    file: Option<ManifestFile>,
+    pub(crate) survey: Survey,
+    pub(crate) view: View<F>,
+    report: Report,
+}
+
+/// An open journal without threads. The caller performs its effects.
+#[non_exhaustive]
+pub struct Opened<F: Framing> {
+    /// The state machine.
+    pub core: Core<F>,
+    /// The performer of its effects.
+    pub performer: Performer,
+    /// The verdict and the repairs.
+    pub report: Report,
+    /// The faults with which the journal was opened.
+    pub faults: Vec<Fault>,
+}
+
+/// Opens or creates a journal. It uses the seed and the time in `config` unchanged.
+///
+/// # Errors
+/// Returns an [`OpenError`] if the journal is refused or the disk fails.
+pub fn open_journal<F: Framing>(
+    disk: &Arc<dyn Disk>,
+    name: &JournalName,
+    config: Config,
+    intent: Intent,
+) -> Result<Opened<F>, OpenError> {
+    let examined = Examined::new(disk, name, config)?;
+    let opening = examined.decide(intent)?;
+    examined.recover(opening)
+}
+
+/// Lets a directory continue without the records that are missing. Returns the faults that it had.
+///
+/// # Errors
+/// Returns an [`OpenError`] if a journal is corrupt, or a fault cannot be accepted.
+pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>, OpenError> {
+    fn accept<F: Framing>(
+        disk: &Arc<dyn Disk>,
+        name: &JournalName,
+        config: &Config,
+    ) -> Result<(), OpenError> {
+        let first_seq =
+            (name.as_str() == strandline_core::directory::EVENTS).then_some(EventFraming::FIRST_SEQ);
+        let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
+        let closed = open_journal::<F>(disk, name, config, Intent::new(Accepts::Everything, true))?.close();
+        closed.map_err(|Poison { segment, failure }| step_failed(name, "close", segment)(failure))
+    }
+    // The faults of a journal are unknown while its files are refused.
+    for journal in known_journals(&**disk)? {
+        let report = match survey(disk, &journal, ScanOptions::default(), 1)?.1 {
+            Some(Scanned::Records(found)) => found.report,
+            Some(Scanned::Events(found)) => found.report,
+            None => continue,
+        };
+        if let Verdict::Refused(refusal) = report.verdict {
+            let source = RecoveryError::Refused { refusal, report: Box::new(report) };
+            return Err(OpenError::Recovery { journal, source });
+        }
+    }
+    let mut faults = faults_of(disk)?;
+    if let Some(fault) = faults.iter().find(|fault| !fault.kind.can_be_accepted()) {
+        return Err(fault.clone().into());
+    }
+    // The events come before the subscriptions, so that they note which positions are no longer valid.
+    faults.sort_by(|one, other| one.journal.cmp(&other.journal));
+    for Fault { journal, .. } in &faults {
+        match kind_of(disk, journal)? {
+            FramingKind::Event => accept::<EventFraming>(disk, journal, config)?,
+            FramingKind::Record => accept::<RecordFraming>(disk, journal, config)?,
+        }
+    }
+    faults_of(disk)?.into_iter().next().map_or(Ok(faults), |remaining| Err(remaining.into()))
+}
+
+impl<F: Framing> Examined<F> {
+    pub(crate) fn new(disk: &Arc<dyn Disk>, name: &JournalName, config: Config) -> Result<Self, OpenError> {
+        finish_switch(&**disk)?;
+        let performer = Performer::new(Arc::clone(disk), name.clone());
+        let listing = files_to_open::<F>(disk, name)?.listing;
+        let mut survey = Survey::new(name.clone(), listing.clone(), None);
+        let first =
+            survey.files.first().map_or(SegmentId(config.first_seq.unwrap_or(F::FIRST_SEQ)), |file| file.id);
+        performer.sync_directory().map_err(step_failed(name, "sync the directory of", first))?;
+
+        let (options, mut buffer) = (ScanOptions::for_recovery(&config), Vec::new());
+        let mut step = Scan::<F>::start(listing, options);
+        if let ScanStep::Read(_, scan) = &mut step {
+            if options.verify == Verify::Tail && options.index_events.is_some() {
+                let stored = survey.files.iter().filter_map(|file| performer.read_index(file.id, file.len));
+                stored.for_each(|index| scan.add_stored(index));
+            }
+            verify_ahead(&performer, scan);
+        }
+        let (mut view, mut report) = loop {
+            step = match step {
+                ScanStep::Read(request, scan) => scan.resume(read(&performer, request, &mut buffer)),
+                ScanStep::Done(view, report) => break (*view, report),
+            }
+        };
+        if let Verdict::Refused(refusal) = report.verdict {
+            return Err(OpenError::Recovery {
+                journal: name.clone(),
+                source: RecoveryError::Refused { refusal, report },
+            });
+        }
+        let file =
+            read_manifest_file(&**disk, name).map_err(step_failed(name, "read the manifest for", first))?;
+        survey.manifest = file.clone().map(|file| file.map(|file| file.manifest));
+        let has_read_all =
+            options.index_events.is_some() && !view.segments().any(SegmentView::has_stored_index);
+        survey.add_scan(&mut view, &mut report, if has_read_all { Verify::All } else { options.verify });
+        Ok(Self { performer, config, file: file.and_then(Result::ok), survey, view, report: *report })
+    }
+
+    /// Lets the core decide whether the journal may open, and stores its new manifest.
+    pub(crate) fn decide(&self, intent: Intent) -> Result<Opening, OpenError> {
+        let (disk, name) = (self.performer.disk(), &self.survey.name);
+        let options = ScanOptions { block_bytes: self.config.block_bytes, ..ScanOptions::default() };
+        let mut others = Vec::new();
+        for other in partners(name) {
+            let found = match Opening::reads(&self.survey, &other, intent) {
+                true => survey(disk, &other, options, 1).map(|(survey, _)| survey),
+                false => glance(&**disk, &other),
+            };
+            // Unclear files keep only their own journal closed.
+            if !matches!(found, Err(InspectError::Listing(ListingError::Doubtful { .. }))) {
+                others.push(found?);
+            }
+        }
+        let opening =
+            Opening::plan::<F>(&self.survey, &others.iter().collect::<Vec<_>>(), &self.config, intent)?;
+        opening.faults.iter().for_each(|fault| tracing::error!("{fault}"));
+
+        let newest = opening.manifest.newest.unwrap_or(SegmentId(opening.manifest.end));
+        let segments =
+            self.survey.files.iter().map(|file| file.id).filter(|id| !opening.emptied.contains(id));
+        let stored =
+            self.performer.keep_manifest(Keeper::new(opening.manifest.clone(), self.file.clone(), segments));
+        let stored = if opening.needs_manifest { stored } else { unless_short(stored) };
+        stored.map_err(step_failed(name, "write the manifest for", newest))?;
+        for segment in &opening.emptied {
+            let removed = disk.remove(&name.segment_file(*segment)).map_err(failed(IoOperation::Remove));
+            let removed = removed.and_then(|()| self.performer.sync_directory());
+            removed.map_err(step_failed(name, "remove the empty", *segment))?;
+        }
+        Ok(opening)
+    }
+
+    pub(crate) fn recover(self, opening: Opening) -> Result<Opened<F>, OpenError> {
+        let Self { performer, config, survey, view, report, .. } = self;
+        let (core, report) = run_recovery(&performer, opening.recover(config, view, report))
+            .map_err(|source| OpenError::Recovery { journal: survey.name.clone(), source })?;
+        let noted = unless_short(performer.note(|keeper| keeper.note_end(report.end)));
+        noted.map_err(step_failed(&survey.name, "write the manifest for", SegmentId(report.end)))?;
+        Ok(Opened { core, performer, report, faults: opening.faults })
+    }
+}
+
+impl<F: Framing> Opened<F> {
+    /// Performs all effects that are due.
+    ///
+    /// # Errors
+    /// Returns the failure that stopped the journal, or for which it rolled records back.
+    pub fn drain(&mut self) -> Result<(), Poison> {
+        let mut last = None;
+        while let Some(output) = self.core.poll_output() {
+            match (output, last) {
+                (Output::Effect { id, effect }, _) => {
+                    let result = self.performer.perform(&effect);
+                    last = result.err().or(last);
+                    self.core.handle_completion(Completion { id, result });
+                }
+                (Output::RolledBack { from, .. }, Some(failure)) => {
+                    return Err(Poison { segment: SegmentId(from), failure });
+                }
+                (Output::Poisoned(poison), _) => return Err(poison),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Closes the journal.
+    ///
+    /// # Errors
+    /// Returns a failure like [`drain`](Self::drain).
+    pub fn close(&mut self) -> Result<(), Poison> {
+        self.core.close();
+        self.drain()?;
+        let segment = SegmentId(self.core.next_seq());
+        self.performer.note_closed(self.core.view()).map_err(|failure| Poison { segment, failure })
+    }
+}
+
+/// Reads the requested bytes into a buffer that grows as needed.
+fn read<'a>(
+    performer: &Performer,
+    request: ReadRequest,
+    buffer: &'a mut Vec<u8>,
+) -> Result<&'a [u8], IoFailure> {
+    // The limit for payloads also limits the length of a request.
+    if buffer.len() < request.len {
+        *buffer = vec![0; request.len];
+    }
+    let len = performer.read(request, buffer)?;
+    Ok(buffer.get(..len).unwrap_or_default())
+}
+
+pub(crate) fn step_failed(
+    journal: &JournalName,
+    step: &'static str,
+    segment: SegmentId,
+) -> impl Fn(IoFailure) -> OpenError {
+    move |failure| OpenError::Recovery {
+        journal: journal.clone(),
+        source: RecoveryError::Failed { step, segment, failure },
+    }
+}

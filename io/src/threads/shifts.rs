@@ -1,0 +1,107 @@
+//! Threads that run only while they have work. A shift lasts from a wake-up until the thread retires or ends.
+
+use std::io;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use crate::sync::thread::{self, ThreadId};
+use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::threads::standby::{Standby, Turn};
+
+/// How long a thread waits for more work before it retires.
+pub(crate) const IDLE: Duration = Duration::from_millis(200);
+
+/// Work that is done in shifts.
+pub(crate) trait Duty: Send + Sync + 'static {
+    /// The state that a shift keeps between its turns.
+    type Progress: Default + Send;
+
+    fn thread_name(&self) -> String;
+
+    /// Does a whole shift on its own thread.
+    fn run(self: &Arc<Self>);
+
+    /// Does one step on the standby thread, and does not wait for work.
+    fn take_turn(self: &Arc<Self>, progress: &mut Self::Progress) -> Turn;
+}
+
+/// Starts the shifts of one duty.
+pub(crate) struct Shifts {
+    /// `None` once the duty has ended for good.
+    standby: Option<Arc<Standby>>,
+    standby_thread: ThreadId,
+    running: Arc<Running>,
+}
+
+/// Counts the shifts that are not dropped yet. A shift can start before the retired one is gone.
+#[derive(Default)]
+pub(crate) struct Running {
+    count: Mutex<usize>,
+    changed: Condvar,
+}
+
+struct Shift<D> {
+    duty: Arc<D>,
+    /// Dropped after `duty`, which keeps the directory locked.
+    _counted: Counted,
+}
+
+struct Counted(Arc<Running>);
+
+impl Shifts {
+    pub(crate) fn new(standby: Arc<Standby>) -> Self {
+        Self { standby_thread: standby.thread, standby: Some(standby), running: Arc::default() }
+    }
+
+    /// Starts a shift. The standby thread starts its thread, which would otherwise inherit the priority and the
+    /// processors of the caller. While the system refuses a thread, the standby thread does the work.
+    pub(crate) fn start<D: Duty>(&self, duty: Arc<D>) {
+        let Some(standby) = &self.standby else { return };
+        *self.running.lock() += 1;
+        let shift = Arc::new(Shift { duty, _counted: Counted(self.running()) });
+        let mut progress = D::Progress::default();
+        standby.take_over(move || match shift.start_thread() {
+            Ok(()) => Turn::Done,
+            Err(_) => shift.duty.take_turn(&mut progress),
+        });
+    }
+
+    /// Releases the standby thread. No shift starts after this.
+    pub(crate) fn end(&mut self) {
+        self.standby = None;
+    }
+
+    /// Whether the caller runs on the standby thread, and so must not wait for a shift.
+    pub(crate) fn is_on_standby_thread(&self) -> bool {
+        self.standby_thread == thread::current().id()
+    }
+
+    pub(crate) fn running(&self) -> Arc<Running> {
+        Arc::clone(&self.running)
+    }
+}
+
+impl<D: Duty> Shift<D> {
+    fn start_thread(self: &Arc<Self>) -> io::Result<()> {
+        let shift = Arc::clone(self);
+        thread::spawn(self.duty.thread_name(), move || shift.duty.run()).map(drop)
+    }
+}
+
+impl Running {
+    /// Waits until no shift refers to the duty.
+    pub(crate) fn await_none(&self) {
+        drop(self.changed.wait_while(self.lock(), |count| *count > 0));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, usize> {
+        self.count.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        *self.0.lock() -= 1;
+        self.0.changed.notify_all();
+    }
+}
