@@ -28,7 +28,7 @@
 //! | `copy/` | plans backups, restores and salvages, and splits large segments |
 //! | `bus/` | subscriptions, delivery, gaps and acknowledgements; `retention/` trims old events |
 //! | `session/` | runs, resumes and checks deterministic engines |
-//! | `cluster/` | runs one session on several machines |
+//! | `cluster/` | runs a session or a bus on several machines |
 //!
 //! The other files contain the types that several folders share.
 //!
@@ -57,7 +57,8 @@
 //!   crash alone never causes a refusal. Proven corruption is never truncated.
 //! - **I8, a refusal changes no byte** of any file.
 //! - **I9, readers see only durable records**, unless they request written ones.
-//! - **I10, all readers agree.** Scan, recovery and cursor check each record and mark with the same function.
+//! - **I10, all readers agree.** They decode frames with the same function. The scan and the follower also
+//!   check the salt, offset and end of each mark. A cursor skips marks.
 //! - **I11, a mark states only what a finished sync covered.** A mark states the exclusive end of the durable
 //!   records. The journal notes this end before a sync begins, because the sync may not cover later writes.
 //! - **I12, the core decides the order.** It emits an effect only when everything that the effect depends on
