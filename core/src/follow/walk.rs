@@ -162,7 +162,9 @@ impl Place {
             let is_boundary = here.offset == after_marks.0.offset;
             let (len, is_mark) = match front::<F>(here.layout, rest) {
                 Front::Incomplete { need } if can_grow => break Some(Stop::More(at + need)),
-                Front::Whole { len, frame: Frame::Mark(mark) } if is_boundary && here.fits(&mark) => {
+                Front::Whole { len, frame: Frame::Mark(mark) }
+                    if is_boundary && mark.fits(here.salt, here.offset, here.seq) =>
+                {
                     last_mark = Some(mark);
                     (len, true)
                 }
@@ -203,12 +205,5 @@ impl Place {
 
     fn links_fit(&self, links: Links, is_boundary: bool) -> bool {
         links.previous != is_boundary && (links == Links::NONE || self.layout.has_batches())
-    }
-
-    fn fits(&self, mark: &Mark) -> bool {
-        self.salt == Some(mark.salt)
-            && mark.offset == self.offset
-            && mark.first <= mark.durable_end
-            && mark.durable_end <= self.seq
     }
 }

@@ -274,6 +274,16 @@ impl Mark {
     pub fn states_same(&self, other: &Self) -> bool {
         self.durable_end == other.durable_end && self.first == other.first
     }
+
+    /// Whether a reader accepts the mark at this offset of a segment with this salt, before the record `next`.
+    pub(crate) fn fits(&self, salt: Option<u64>, offset: u64, next: Seq) -> bool {
+        salt.is_some() && self.may_belong_to(salt) && self.offset == offset && self.durable_end <= next
+    }
+
+    /// Whether the writer of a segment can have made the mark, at any offset. `None` if its salt is unknown.
+    pub(crate) fn may_belong_to(&self, salt: Option<u64>) -> bool {
+        salt.is_none_or(|salt| salt == self.salt) && self.first <= self.durable_end
+    }
 }
 
 /// The length of a frame, according to its first bytes.

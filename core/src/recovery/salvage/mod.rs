@@ -425,8 +425,7 @@ impl<F: Framing> SegmentSalvage<F> {
 
     fn mark_fits(&self, mark: &Mark, at: u64, skipped: u64) -> bool {
         (mark.offset == at || mark.offset == at.wrapping_add(self.shift))
-            && self.salt.is_none_or(|salt| salt == mark.salt)
-            && mark.first <= mark.durable_end
+            && mark.may_belong_to(self.salt)
             && self.is_near(mark.durable_end, skipped)
             && (skipped == 0 || self.next.is_none_or(|next| mark.durable_end <= next))
     }

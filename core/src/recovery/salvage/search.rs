@@ -179,8 +179,7 @@ impl<F: Framing> SegmentSalvage<F> {
     /// Notes a mark of this segment that removed or repeated bytes have moved. It still proves that records
     /// existed, and the marks after it have moved equally far.
     fn note_moved(&mut self, mark: &Mark, at: u64) {
-        if self.salt == Some(mark.salt) && mark.first <= mark.durable_end && self.may_end_at(mark.durable_end)
-        {
+        if self.salt.is_some() && mark.may_belong_to(self.salt) && self.may_end_at(mark.durable_end) {
             self.shift = mark.offset.wrapping_sub(at);
             self.found.end = self.found.end.max(mark.durable_end);
             self.found.journal_first = mark.first;

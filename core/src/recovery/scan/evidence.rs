@@ -185,8 +185,7 @@ impl Search {
     fn is_proof<F: Framing>(&self, window: &[u8], at: u64) -> bool {
         let Some(mark) = F::parse_mark(window) else { return false };
         let fits = mark.offset == at
-            && self.criteria.salt.is_none_or(|salt| salt == mark.salt)
-            && mark.first <= mark.durable_end
+            && mark.may_belong_to(self.criteria.salt)
             && (mark.durable_end > self.criteria.expected || self.criteria.salt.is_none());
         fits && matches!(
             front::<F>(self.criteria.layout, window),

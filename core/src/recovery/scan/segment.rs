@@ -287,11 +287,7 @@ impl SegmentWalk {
     }
 
     fn accept_mark(&mut self, len: usize, mark: &Mark) -> Option<Walked> {
-        let fits = self.salt == Some(mark.salt)
-            && mark.offset == self.position
-            && mark.first <= mark.durable_end
-            && mark.durable_end <= self.expected;
-        if !fits {
+        if !mark.fits(self.salt, self.position, self.expected) {
             return Some(self.bad(Some(len), true));
         }
         if self.newest_mark.is_none_or(|newest| mark.durable_end > newest.durable_end) {
@@ -446,7 +442,7 @@ fn first_mark<F: Framing>(
     if F::HEADER_LEN == 0 && naming == Naming::Numbered && mark.durable_end != first {
         return Err(Refusal::HeaderMismatch { segment: id, offset });
     }
-    if mark.durable_end != first || mark.offset != offset || mark.first > mark.durable_end {
+    if mark.durable_end != first || !mark.fits(Some(mark.salt), offset, first) {
         return Ok(Head::Invalid { version, offset });
     }
     // If no event precedes the first mark, the mark states the time of its creation instead.
