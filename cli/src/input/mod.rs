@@ -6,7 +6,6 @@ pub(crate) mod exported;
 pub(crate) mod filter_flags;
 pub(crate) mod following;
 pub(crate) mod json_text;
-pub mod lines;
 pub(crate) mod lock_flags;
 pub(crate) mod membership;
 #[cfg(feature = "nats")]
@@ -17,3 +16,5 @@ pub(crate) mod server_flags;
 pub(crate) mod source;
 pub mod units;
 pub(crate) mod values;
+
+pub use crate::deprecated::lines;

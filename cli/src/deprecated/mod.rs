@@ -1,5 +1,7 @@
 //! The names of 249e39d that have other names now. `docs/upgrading.md` lists those that no alias can keep.
 
+pub mod lines;
+
 #[doc(hidden)]
 #[deprecated = "use `input::units::parse_duration`"]
 pub mod duration {
@@ -20,10 +22,4 @@ pub mod size {
 #[deprecated = "use `input::event_lines`"]
 pub mod event_lines {
     pub use crate::input::event_lines::*;
-}
-
-#[doc(hidden)]
-#[deprecated = "use `input::lines`"]
-pub mod lines {
-    pub use crate::input::lines::*;
 }
