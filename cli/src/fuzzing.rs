@@ -4,11 +4,16 @@ use strandline_core::{Event, EventDraft, EventFraming, Timestamp};
 use strandline_http::time::TimeParser;
 
 use crate::commands::import::line::Fields;
-use crate::input::event_lines::Defaults;
+use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
 pub use crate::input::values::in_memory::{Found, read};
 use crate::input::values::place::Place;
 use crate::output::records::Printable as _;
+
+/// Parses a value that [`read`] has found as `record` and `pub` do.
+pub fn record<'a>(text: &'a [u8], defaults: &'a Defaults) -> Result<Option<EventLine<'a>>, String> {
+    parse_value(text, true, defaults).map_err(|bad| bad.to_string())
+}
 
 /// Parses a line as `import` does. Passes the event to `visit`, with its number if it was exported. Returns
 /// `None` for a blank line.

@@ -4,6 +4,7 @@ use std::io::{BufRead, ErrorKind};
 
 /// One line, without its line feed and the carriage return before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[deprecated = "no command reads its input this way"]
 pub enum Line<'a> {
     /// The bytes of a complete line.
     Whole(&'a [u8]),
@@ -13,6 +14,7 @@ pub enum Line<'a> {
 
 /// Splits an input into lines.
 #[derive(Debug)]
+#[deprecated = "no command reads its input this way"]
 pub struct Lines<R> {
     input: R,
     line: Vec<u8>,

@@ -1,5 +1,8 @@
-//! The names of 249e39d that have other names now. `docs/upgrading.md` lists those that no alias can keep.
+//! Released names that have other names now, or that no command uses. `docs/upgrading.md` lists those that no
+//! alias can keep.
+#![allow(deprecated, reason = "old names refer to each other")]
 
+pub(crate) mod event_reader;
 pub mod lines;
 
 #[doc(hidden)]

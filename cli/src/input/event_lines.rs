@@ -1,15 +1,14 @@
 //! Parses lines of JSON as events for `record`, `import` and `pub`, and reports why a line is invalid.
 
-use std::io::{self, BufRead};
-
 use serde_json::value::RawValue;
 use strandline_core::{DraftError, EventDraft, EventFraming, Framing, PAYLOAD_BYTES_MAX, Timestamp};
 
 use crate::input::json_text::cause;
-use crate::input::lines::{Line, Lines};
 use crate::input::values::explain::Bad;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
+#[allow(deprecated)]
+pub use crate::deprecated::event_reader::{BadLine, Content, EventLines};
 pub use strandline_http::cloud_event::Incomplete;
 
 /// The fields of an event that its line does not set.
@@ -60,24 +59,6 @@ impl OwnedDraft {
     }
 }
 
-/// Reads JSON Lines as events.
-///
-/// Every line is an event, blank, or a [`BadLine`]. No line is skipped silently.
-#[derive(Debug)]
-pub struct EventLines<R> {
-    lines: Lines<R>,
-    defaults: Defaults,
-}
-
-/// The content of a valid line.
-#[derive(Debug)]
-pub enum Content<'a> {
-    /// Only white space.
-    Blank,
-    /// An event.
-    Event(EventLine<'a>),
-}
-
 /// A line with an event that the journal can store.
 #[derive(Debug)]
 pub struct EventLine<'a> {
@@ -85,17 +66,6 @@ pub struct EventLine<'a> {
     payload: &'a [u8],
     cloud_event: Option<CloudEvent<'a>>,
     defaults: &'a Defaults,
-}
-
-/// An invalid line.
-#[derive(Debug, thiserror::Error)]
-#[error("line {line}: {reason}")]
-pub struct BadLine {
-    /// The line number, starting with 1.
-    pub line: u64,
-    /// The reason why the line is invalid.
-    #[source]
-    pub reason: Reason,
 }
 
 /// The reason why a line is invalid.
@@ -122,26 +92,6 @@ pub enum Reason {
     /// The journal cannot store the event.
     #[error(transparent)]
     Draft(#[from] DraftError),
-}
-
-impl<R: BufRead> EventLines<R> {
-    /// Creates a reader of events from these lines.
-    #[must_use]
-    pub const fn new(lines: Lines<R>, defaults: Defaults) -> Self {
-        Self { lines, defaults }
-    }
-
-    /// Returns the content of the next line, or `None` at the end of the input.
-    ///
-    /// # Errors
-    /// Returns an error if the input cannot be read. A bad line is returned as a [`BadLine`], and the next
-    /// call continues after it.
-    pub fn next_line(&mut self) -> io::Result<Option<Result<Content<'_>, BadLine>>> {
-        let number = self.lines.number() + 1;
-        let Some(line) = self.lines.next_line()? else { return Ok(None) };
-        let content = parse(line, number, &self.defaults);
-        Ok(Some(content.map_err(|reason| BadLine { line: number, reason })))
-    }
 }
 
 impl<'a> EventLine<'a> {
@@ -174,23 +124,22 @@ pub(crate) fn parse_value<'a>(
     is_first: bool,
     defaults: &'a Defaults,
 ) -> Result<Option<EventLine<'a>>, Bad> {
-    match parse(Line::Whole(text), 1, defaults) {
-        Ok(Content::Event(event)) => Ok(Some(event)),
-        Ok(Content::Blank) => Ok(None),
-        Err(reason) => Err(Bad::of_line(&reason, text, is_first)),
-    }
+    parse(text, 1, defaults).map_err(|reason| Bad::of_line(&reason, text, is_first))
 }
 
-/// Parses one line.
-fn parse<'a>(line: Line<'a>, number: u64, defaults: &'a Defaults) -> Result<Content<'a>, Reason> {
-    let Line::Whole(payload) = line else { return Err(Reason::TooLong) };
+/// Parses the line with this number. Returns `None` if it is blank.
+pub(crate) fn parse<'a>(
+    payload: &'a [u8],
+    line: u64,
+    defaults: &'a Defaults,
+) -> Result<Option<EventLine<'a>>, Reason> {
     let text = check_text(payload)?;
     if text.trim_ascii().is_empty() {
-        return Ok(Content::Blank);
+        return Ok(None);
     }
-    let event = EventLine { line: number, payload, cloud_event: check_json(text)?, defaults };
+    let event = EventLine { line, payload, cloud_event: check_json(text)?, defaults };
     EventFraming::measure(event.draft(), PAYLOAD_BYTES_MAX)?;
-    Ok(Content::Event(event))
+    Ok(Some(event))
 }
 
 fn check_text(line: &[u8]) -> Result<&str, Reason> {
@@ -206,7 +155,7 @@ fn check_text(line: &[u8]) -> Result<&str, Reason> {
 
 /// Checks that the text is one JSON value. If the value is a CloudEvent, returns it.
 fn check_json(text: &str) -> Result<Option<CloudEvent<'_>>, Reason> {
-    // Keeps only the column of the position, because `BadLine` reports the line.
+    // Keeps only the column of the position, because the caller reports the line.
     let json_error = |error| Reason::Json(format!("{} at column {}", cause(&error), error.column()));
     if text.trim_ascii_start().starts_with('{') {
         let members = Members::parse(text).map_err(json_error)?;

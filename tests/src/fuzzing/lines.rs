@@ -1,16 +1,19 @@
-//! Parses the input of the command `record`. The result for each line must be an event with the line as its
-//! payload, a blank line, or an error with the line's number.
+//! Reads valid and invalid JSON Lines as `record --skip-bad` does. The result for each line must be an event with
+//! the line as its payload, a blank line, or an error with the line's number. The deprecated readers must agree.
+#![allow(deprecated)]
 
 use std::io::BufReader;
 
 use bytes::BytesMut;
 use serde_json::Value;
 use strandline::core::{EventFraming, Framing, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, Seq, Timestamp};
+use strandline_cli::fuzzing::{Found, read, record};
 use strandline_cli::input::event_lines::{Content, Defaults, EventLines, Reason};
 use strandline_cli::input::lines::{Line, Lines};
 
 const TYPE: &str = "event";
 const SOURCE: &str = "stdin";
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 pub(super) fn run(bytes: &[u8]) {
     let Some(([limit, buffer], input)) = bytes.split_first_chunk::<2>() else { return };
@@ -19,6 +22,7 @@ pub(super) fn run(bytes: &[u8]) {
     let bytes_max = if *limit < 128 { usize::from(*limit) } else { PAYLOAD_BYTES_MAX };
     let buffer_bytes = 1 + usize::from(*buffer);
     let wanted = plain_lines(input);
+    values(input, bytes_max.max(8), buffer_bytes);
     split(input, &wanted, bytes_max, buffer_bytes);
     events(input, &wanted, bytes_max, buffer_bytes);
 }
@@ -29,6 +33,28 @@ fn plain_lines(input: &[u8]) -> Vec<&[u8]> {
     // A line feed at the end of the input does not start another line.
     lines.pop_if(|last| last.is_empty());
     lines.into_iter().map(|line| line.strip_suffix(b"\r").unwrap_or(line)).collect()
+}
+
+/// Checks that the commands get each line with its number, whatever the lines before it contain.
+fn values(input: &[u8], bytes_max: usize, piece_bytes: usize) {
+    // After this record and these line feeds, the input is not taken for another form or encoding.
+    let text = [&b"[1]"[..], &[b'\n'; 512], input].concat();
+    let (mut wanted, mut follows_open_line) = (Vec::new(), false);
+    for (number, whole) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+        let mut line = whole.strip_suffix(b"\r").unwrap_or(whole);
+        while let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK) {
+            line = rest;
+        }
+        // The limit leaves room for one mark and a carriage return.
+        if line.len() > bytes_max || whole.len() > bytes_max + BYTE_ORDER_MARK.len() + 1 {
+            wanted.push(Found::Bad(number));
+        } else if let Some(last) = line.trim_ascii().last() {
+            let is_nested = follows_open_line && matches!(line, [b' ' | b'\t', ..]);
+            wanted.push(if is_nested { Found::Bad(number) } else { Found::Value(number, line.into()) });
+            follows_open_line = b"[{,:".contains(last);
+        }
+    }
+    assert_eq!(read(&text, piece_bytes, bytes_max, [false, false]), wanted);
 }
 
 fn split(input: &[u8], wanted: &[&[u8]], bytes_max: usize, buffer_bytes: usize) {
@@ -52,24 +78,31 @@ fn split(input: &[u8], wanted: &[&[u8]], bytes_max: usize, buffer_bytes: usize) 
 fn events(input: &[u8], wanted: &[&[u8]], bytes_max: usize, buffer_bytes: usize) {
     let defaults = Defaults { domain: 7, event_type: TYPE.to_owned(), source: SOURCE.to_owned() };
     let lines = Lines::new(BufReader::with_capacity(buffer_bytes, input), bytes_max);
-    let mut lines = EventLines::new(lines, defaults);
+    let mut lines = EventLines::new(lines, defaults.clone());
     for (index, line) in wanted.iter().enumerate() {
         let number = index as u64 + 1;
         let Some(content) = lines.next_line().expect("memory can be read") else {
             panic!("line {number} is missing");
         };
+        let recorded = record(line, &defaults);
         match content {
             Ok(Content::Blank) => {
                 assert!(line.iter().all(u8::is_ascii_whitespace), "a line with text was ignored");
+                assert!(matches!(recorded, Ok(None)), "{recorded:?}");
             }
             Ok(Content::Event(event)) => {
                 assert_eq!(event.line(), number);
                 check_accepted(line, event.draft());
+                check_accepted(line, recorded.expect("the line is valid").expect("it has text").draft());
             }
             Err(bad) => {
                 assert_eq!(bad.line, number);
                 assert!(bad.to_string().starts_with(&format!("line {number}: ")), "{bad}");
                 check_refused(line, &bad.reason, bytes_max);
+                if !matches!(bad.reason, Reason::TooLong) {
+                    let message = recorded.expect_err("the line is invalid");
+                    assert!(message.starts_with(&bad.reason.to_string()), "{message}");
+                }
             }
         }
     }
@@ -118,7 +151,7 @@ fn check_refused(line: &[u8], reason: &Reason, bytes_max: usize) {
         Reason::Encoding(column) => {
             assert_eq!(text.expect_err("the line is valid UTF-8").valid_up_to(), column - 1);
         }
-        Reason::ByteOrderMark => assert!(line.starts_with("\u{feff}".as_bytes())),
+        Reason::ByteOrderMark => assert!(line.starts_with(BYTE_ORDER_MARK)),
         Reason::Json(message) => {
             assert!(matches!(value, Some(Err(_))), "{message}: {line:?} is JSON");
             assert!(message.contains(" at column "), "{message}");
