@@ -24,8 +24,8 @@ pub(crate) enum Outcome {
 impl Outcome {
     /// Returns this outcome, or the error that occurred while it was printed. A closed pipe is not an error
     /// here, because the exit code must not depend on whether another program reads the whole output.
-    pub(crate) fn once_printed(self, printed: Result<(), Failure>) -> Result<Self, Failure> {
-        match printed {
+    pub(crate) fn once_printed(self, printed: io::Result<()>) -> Result<Self, Failure> {
+        match printed.map_err(Failure::from) {
             Ok(()) | Err(Failure::ReaderGone) => Ok(self),
             Err(failure) => Err(failure),
         }

@@ -1,6 +1,5 @@
 //! `ack`: acknowledges events for a subscriber, so that it skips them.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -13,7 +12,7 @@ use crate::input::membership::leave_cluster;
 use crate::input::offline_bus::{OfflineBus, StartedBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome};
-use crate::output::terminal::stdout;
+use crate::output::terminal::print_json;
 
 /// Acknowledge events for a durable subscriber, so that it skips them.
 ///
@@ -82,13 +81,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             server.answer(client.force_acknowledge(name, sequence.get()))?;
         }
     }
-    let mut out = stdout();
     let acknowledged = status.acknowledged.max(sequence).get();
-    serde_json::to_writer(
-        &mut out,
-        &Done { name, acknowledged, pointer: acknowledged, skipped, removed_gap },
-    )?;
-    writeln!(out)?;
+    print_json(&Done { name, acknowledged, pointer: acknowledged, skipped, removed_gap })?;
     Ok(Outcome::Sound)
 }
 

@@ -1,6 +1,6 @@
 //! `backup` and `restore`: copy all journals of a directory.
 
-use std::io::Write as _;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -15,7 +15,7 @@ use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::records::rfc3339;
-use crate::output::terminal::stdout;
+use crate::output::terminal::print_json;
 
 /// Back up all journals of a directory, also while a program writes to them.
 ///
@@ -89,7 +89,7 @@ fn copy(kind: CopyKind, from: &Path, to: &Path) -> Result<Outcome, Failure> {
     copied.faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", from.display())));
     copied.notes.iter().for_each(|note| warn(format_args!("{}: {note}", to.display())));
     if copied.faults.is_empty() { Outcome::Sound } else { Outcome::Problem }
-        .once_printed(print(&copied.journals))
+        .once_printed(copied.journals.iter().try_for_each(print))
 }
 
 /// Returns the number after the last event to restore.
@@ -138,19 +138,13 @@ fn failure(error: BackupError) -> Failure {
     }
 }
 
-fn print(copies: &[JournalBackup]) -> Result<(), Failure> {
-    let mut out = stdout();
-    for JournalBackup { journal, report } in copies {
-        let line = Line {
-            journal: journal.as_str(),
-            last: report.end.get().checked_sub(1),
-            segments: report.segments,
-            bytes: report.bytes,
-            copied_bytes: report.copied_bytes,
-            removed: report.removed,
-        };
-        serde_json::to_writer(&mut out, &line)?;
-        writeln!(out)?;
-    }
-    Ok(out.flush()?)
+fn print(JournalBackup { journal, report }: &JournalBackup) -> io::Result<()> {
+    print_json(&Line {
+        journal: journal.as_str(),
+        last: report.end.get().checked_sub(1),
+        segments: report.segments,
+        bytes: report.bytes,
+        copied_bytes: report.copied_bytes,
+        removed: report.removed,
+    })
 }

@@ -15,7 +15,7 @@ use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::terminal::{print_table, shell_word, stdout};
+use crate::output::terminal::{print_report, print_table, shell_word};
 
 /// Drop old events of a bus or a journal, and report which subscriptions lose events.
 ///
@@ -159,18 +159,8 @@ struct Change {
 /// Drops events, or reports what would be dropped.
 pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
     let (outcome, document) = if settings.dry_run { plan(settings) } else { compact(settings) }?;
-    outcome.once_printed(print(&document, settings))
-}
-
-fn print(document: &Document, settings: &Settings) -> Result<(), Failure> {
-    let mut out = stdout();
-    if settings.json {
-        serde_json::to_writer(&mut out, document)?;
-        writeln!(out)?;
-    } else {
-        document.print(&settings.directory, &mut out)?;
-    }
-    Ok(out.flush()?)
+    let printed = print_report(&document, settings.json, |out| document.print(&settings.directory, out));
+    outcome.once_printed(printed)
 }
 
 fn plan(settings: &Settings) -> Result<(Outcome, Document), Failure> {

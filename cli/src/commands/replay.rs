@@ -14,7 +14,7 @@ use crate::input::filter_flags::{FilterFlags, TimeFlags, Times};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
 use crate::output::records::{Format, print, warn_of_lost};
-use crate::output::terminal::Output;
+use crate::output::terminal::{Output, print_json};
 use crate::output::verdict::report_verdict;
 use strandline_http::Gap;
 
@@ -86,7 +86,6 @@ pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
     let mut reader = source.read_indexed::<EventFraming>(from, time.filter(|_| settings.after.is_none()))?;
     let since = time.and_then(|time| reader.first_since(time));
     let inspection = source.finish(reader)?;
-    let mut out = Output::new(settings.format);
     let view = &inspection.view;
     let since = since.unwrap_or(if time.is_some() { view.written_end() } else { Seq::ZERO });
     let last = settings.after.map_or(since.previous(), Seq::new);
@@ -103,13 +102,12 @@ pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
                 // The gap covers the whole journal, but `view` contains only the part that was read.
                 gap.from = source.read::<EventFraming>(None, None)?.next_seq().max(EventFraming::FIRST_SEQ);
             }
-            serde_json::to_writer(&mut out, &GapLine { gap: gap.into() })?;
-            writeln!(out)?;
-            out.flush()?;
+            print_json(&GapLine { gap: gap.into() })?;
             report_verdict(source, &inspection);
             return Ok(Outcome::Problem);
         }
     };
+    let mut out = Output::new(settings.format);
     let printed = settings.print(missed, &inspection, &mut out);
     out.flush()?;
     let printed = printed?;

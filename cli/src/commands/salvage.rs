@@ -1,6 +1,5 @@
 //! `salvage`: copies every valid record of a corrupt directory into a new one.
 
-use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use strandline_core::{CorrectedBit, JournalName, Seq};
 
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
-use crate::output::terminal::stdout;
+use crate::output::terminal::print_json;
 
 /// Copy every valid record of a corrupt directory into a new one, which opens like any other.
 ///
@@ -75,13 +74,6 @@ impl<'a> Summary<'a> {
             changed: summary.changed,
         }
     }
-
-    fn print(&self) -> Result<(), Failure> {
-        let mut out = stdout();
-        serde_json::to_writer(&mut out, self)?;
-        writeln!(out)?;
-        Ok(out.flush()?)
-    }
 }
 
 /// Copies the journals and prints the losses.
@@ -118,7 +110,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let is_complete =
         is_sound && faults.is_empty() && summaries.iter().all(|(_, summary)| summary.is_complete());
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
-    let printed = summaries.iter().try_for_each(|(name, summary)| Summary::new(name, summary).print());
+    let printed = summaries.iter().try_for_each(|(name, summary)| print_json(&Summary::new(name, summary)));
     if is_complete { Outcome::Sound } else { Outcome::Problem }.once_printed(printed)
 }
 

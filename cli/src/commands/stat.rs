@@ -15,7 +15,7 @@ use super::verify::range;
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
 use crate::output::records::{Printable, rfc3339};
-use crate::output::terminal::{print_table, stdout};
+use crate::output::terminal::{print_report, print_table};
 use crate::output::verdict::Finding;
 
 /// Show the size, the records and the state of each journal in a directory.
@@ -75,23 +75,18 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let journals: Vec<_> = sources.iter().map(describe_any).collect::<Result<_, _>>()?;
     let is_sound = journals.iter().all(|journal| journal.verdict.outcome() == Outcome::Sound);
     let outcome = if is_sound { outcome } else { Outcome::Problem };
-    outcome.once_printed(print(journals, flags.json))
+    let document = Document { journals };
+    outcome.once_printed(print_report(&document, flags.json, |out| print_text(&document.journals, out)))
 }
 
-fn print(journals: Vec<Description>, json: bool) -> Result<(), Failure> {
-    let mut out = stdout();
-    if json {
-        serde_json::to_writer(&mut out, &Document { journals })?;
-        writeln!(out)?;
-    } else {
-        for (at, journal) in journals.iter().enumerate() {
-            if at > 0 {
-                writeln!(out)?;
-            }
-            journal.print(&mut out)?;
+fn print_text(journals: &[Description], out: &mut impl Write) -> io::Result<()> {
+    for (at, journal) in journals.iter().enumerate() {
+        if at > 0 {
+            writeln!(out)?;
         }
+        journal.print(out)?;
     }
-    Ok(out.flush()?)
+    Ok(())
 }
 
 fn describe_any(source: &Source) -> Result<Description, Failure> {

@@ -1,7 +1,5 @@
 //! `sub`: prints the events of a server.
 
-use std::io::Write;
-
 use clap::Args;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -11,7 +9,7 @@ use strandline_http::client::{Received, SubscribeRequest, Subscriber};
 use crate::input::filter_flags::FilterFlags;
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::terminal::stdout;
+use crate::output::terminal::print_json;
 use crate::platform::ReaderWatch;
 use crate::signals;
 
@@ -87,14 +85,14 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
                 let event = serde_json::from_str(&data).map_err(|error| {
                     Failure::problem(anyhow::anyhow!("event {sequence}: the data is not valid JSON: {error}"))
                 })?;
-                print_line(&Line::Event { sequence, event })?;
+                print_json(&Line::Event { sequence, event })?;
                 sequence
             }
             Received::Gap(gap) => {
                 outcome = Outcome::Problem;
                 // Usually only a signal ends `sub`, and the exit code must still report the gap.
                 signals::as_exit_code(1);
-                print_line(&Line::Gap { gap: &gap })?;
+                print_json(&Line::Gap { gap: &gap })?;
                 gap.resume_after
             }
             Received::AwaitingAck { sequence } => sequence,
@@ -105,10 +103,4 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
         warn(format_args!("the last acknowledgement: {error}; expect the next run to repeat events"));
     }
     Ok(outcome)
-}
-
-fn print_line(line: &Line<'_>) -> Result<(), Failure> {
-    let (text, mut out) = (serde_json::to_string(line)?, stdout());
-    writeln!(out, "{text}")?;
-    Ok(out.flush()?)
 }

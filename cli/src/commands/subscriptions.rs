@@ -1,6 +1,5 @@
 //! `subscriptions`: lists the durable subscriptions of a bus, or removes one.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -12,7 +11,7 @@ use crate::input::membership::leave_cluster;
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};
 use crate::input::running_server::BusAccess;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::terminal::{print_table, stdout};
+use crate::output::terminal::{print_json, print_report, print_table};
 
 /// List the durable subscriptions of a bus and their positions.
 ///
@@ -59,17 +58,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if subscriptions.is_empty() {
         warn(format_args!("{}: there is no durable subscription", flags.directory.display()));
     }
-    let mut out = stdout();
-    if flags.json {
-        serde_json::to_writer(&mut out, &document)?;
-        writeln!(out)?;
-    } else if !subscriptions.is_empty() {
-        let head = ["name", "state", "since", "acknowledged", "delivered", "lag", "pins", "filter", "gap"];
-        let mut rows = vec![head.map(str::to_string)];
-        rows.extend(subscriptions.iter().map(row));
-        print_table(&rows, &mut out)?;
-    }
-    out.flush()?;
+    let head = ["name", "state", "since", "acknowledged", "delivered", "lag", "pins", "filter", "gap"];
+    let head = (!subscriptions.is_empty()).then(|| head.map(str::to_string));
+    let rows: Vec<_> = head.into_iter().chain(subscriptions.iter().map(row)).collect();
+    print_report(&document, flags.json, |out| print_table(&rows, out))?;
     Ok(outcome)
 }
 
@@ -88,9 +80,7 @@ fn remove(directory: &Path, name: &str) -> Result<Outcome, Failure> {
             server.answer(client.remove_subscription(name))?;
         }
     }
-    let mut out = stdout();
-    serde_json::to_writer(&mut out, &Removed { removed: name, lag_events: status.lag_events })?;
-    writeln!(out)?;
+    print_json(&Removed { removed: name, lag_events: status.lag_events })?;
     Ok(Outcome::Sound)
 }
 

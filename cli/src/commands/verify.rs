@@ -12,7 +12,7 @@ use strandline_core::{
 
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
-use crate::output::terminal::{print_table, stdout};
+use crate::output::terminal::{print_report, print_table};
 use crate::output::verdict::{Finding, row, unproven};
 
 /// Check all journals of a directory for corruption: read every byte, and change nothing.
@@ -129,18 +129,8 @@ fn verify<F: Framing>(flags: &Flags, source: &Source) -> Result<Outcome, Failure
         unproven: report.unproven(),
         verdict: Finding::new(source, &inspection),
     };
-    document.verdict.outcome().once_printed(print(&document, report, flags.json))
-}
-
-fn print(document: &Document<'_>, report: &Report, json: bool) -> Result<(), Failure> {
-    let mut out = stdout();
-    if json {
-        serde_json::to_writer(&mut out, document)?;
-        writeln!(out)?;
-    } else {
-        print_text(document, report, &mut out)?;
-    }
-    Ok(out.flush()?)
+    let printed = print_report(&document, flags.json, |out| print_text(&document, report, out));
+    document.verdict.outcome().once_printed(printed)
 }
 
 impl Segment {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::ffi::OsStr;
 use std::io::{self, BufWriter, IsTerminal as _, StdoutLock, Write};
 
+use serde::Serialize;
 use strandline::tools::{controls_terminal, shell_quoted};
 
 use crate::output::records::{Format, OUTPUT_BUFFER_BYTES};
@@ -51,6 +52,22 @@ pub(crate) fn shell_word(path: &(impl AsRef<OsStr> + ?Sized)) -> String {
 pub(crate) fn stdout() -> Output<StdoutLock<'static>> {
     let out = io::stdout().lock();
     Output { is_escaped: out.is_terminal(), out }
+}
+
+/// Prints a value as one line of JSON on standard output.
+pub(crate) fn print_json(value: &impl Serialize) -> io::Result<()> {
+    let (line, mut out) = (serde_json::to_string(value)? + "\n", stdout());
+    out.write_all(line.as_bytes()).and_then(|()| out.flush())
+}
+
+/// Prints a document as JSON, or else lets `print_text` print it for people.
+pub(crate) fn print_report(
+    document: &impl Serialize,
+    is_json: bool,
+    print_text: impl FnOnce(&mut Output<StdoutLock<'static>>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut out = stdout();
+    if is_json { print_json(document) } else { print_text(&mut out).and_then(|()| out.flush()) }
 }
 
 /// Standard output. On a terminal, it escapes the control characters of JSON. Pipes and files get the

@@ -38,7 +38,7 @@ use strandline_core::directory::{EVENTS, Fault};
 
 use crate::outcome::{Failure, Outcome, exit_code};
 use crate::output::progress::Progress;
-use crate::output::terminal::stdout;
+use crate::output::terminal::{print_json, stdout};
 use resaved::{Resaved, RestoredDiffers, describe_panic};
 use states::hex;
 
@@ -212,7 +212,11 @@ fn check<E: Engine>(flags: &Flags) -> Result<Outcome, Failure> {
             Err(panic) => return Err(Failure::cannot_run(describe_panic(&*panic)).context(place)),
         },
     };
-    if flags.json { Outcome::Problem.once_printed(print(&document)) } else { Err(failure.context(place)) }
+    if flags.json {
+        Outcome::Problem.once_printed(print_json(&document))
+    } else {
+        Err(failure.context(place))
+    }
 }
 
 /// Refuses a run with an archive that began `after` a snapshot instead of with the setup.
@@ -277,7 +281,7 @@ fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Res
     let after = Some(after.get()).filter(|after| *after > 0);
     let skipped: Vec<_> = skipped.iter().map(|command| command.get()).collect();
     if json {
-        return print(&Document::Same { after, commands, events, sha256, skipped, not_compared });
+        return Ok(print_json(&Document::Same { after, commands, events, sha256, skipped, not_compared })?);
     }
     let mut out = stdout();
     if let Some(after) = after {
@@ -292,13 +296,6 @@ fn print_result(checked: &Checked, not_compared: Vec<String>, json: bool) -> Res
     for part in not_compared {
         writeln!(out, "not compared: {part}")?;
     }
-    Ok(out.flush()?)
-}
-
-fn print(document: &Document) -> Result<(), Failure> {
-    let mut out = stdout();
-    serde_json::to_writer(&mut out, document)?;
-    writeln!(out)?;
     Ok(out.flush()?)
 }
 

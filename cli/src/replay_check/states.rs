@@ -15,7 +15,7 @@ use strandline_core::session::StateDigest;
 use super::resaved::describe_panic;
 use super::{Flags, cannot_check, require_whole_archive};
 use crate::outcome::{Failure, Outcome};
-use crate::output::terminal::{printable, stdout};
+use crate::output::terminal::{print_json, printable, stdout};
 
 /// The number of bytes that take about as long to digest as an empty piece takes to save.
 const PIECE_COST: u64 = 64;
@@ -43,7 +43,6 @@ pub(super) fn print_states<E: Engine>(
 ) -> Result<Outcome, Failure> {
     let (from, until) = (flags.from.unwrap_or(0), flags.until.unwrap_or(u64::MAX));
     let (mut digest, mut next_event) = (EventDigest::default(), FIRST_EVENT);
-    let mut out = stdout();
     visit::<E>(flags, disk, |applied| {
         for event in applied.events.iter() {
             digest.update(next_event, event);
@@ -52,9 +51,12 @@ pub(super) fn print_states<E: Engine>(
         let command = applied.seq.get();
         if command == until || command >= from && (command - from).is_multiple_of(every.max(1)) {
             let (state, cost) = digest_state(flags, applied.engine)?;
-            let line = StateLine { command, events: hex(&digest.clone().finish()), state: hex(&state), cost };
-            serde_json::to_writer(&mut out, &line)?;
-            writeln!(out)?;
+            print_json(&StateLine {
+                command,
+                events: hex(&digest.clone().finish()),
+                state: hex(&state),
+                cost,
+            })?;
         }
         Ok(if command < until { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })

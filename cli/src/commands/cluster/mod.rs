@@ -109,20 +109,12 @@ fn status(_: &StatusFlags) -> Result<Outcome, Failure> {
 
 #[cfg(feature = "nats")]
 fn status(flags: &StatusFlags) -> Result<Outcome, Failure> {
-    use std::io::Write as _;
-
     use strandline_cluster::nats::inspect;
 
     let runtime = crate::input::server_flags::runtime()?;
     let view = runtime.block_on(inspect(&flags.servers, flags.nats.login(&flags.servers)?, &flags.name))?;
     let document = view::Document::new(&view, flags.nodes);
-    let mut out = crate::output::terminal::stdout();
-    if flags.json {
-        writeln!(out, "{}", serde_json::to_string(&document)?)?;
-    } else {
-        document.print(&mut out)?;
-    }
-    out.flush()?;
+    crate::output::terminal::print_report(&document, flags.json, |out| document.print(out))?;
     document.problems.iter().for_each(crate::outcome::warn);
     Ok(if document.problems.is_empty() { Outcome::Sound } else { Outcome::Problem })
 }

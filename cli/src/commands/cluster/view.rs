@@ -1,13 +1,12 @@
 //! The output of `cluster status`.
 
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{self, Write};
 
 use serde::Serialize;
 use strandline_cluster::core::Role;
 use strandline_cluster::nats::{ClusterReport, NodeReport};
 
-use crate::outcome::Failure;
 use crate::output::terminal::{print_table, printable};
 
 /// The output of `status`.
@@ -95,7 +94,7 @@ impl Document {
         Self { nodes, missing, stream, problems }
     }
 
-    pub(super) fn print(&self, out: &mut impl Write) -> Result<(), Failure> {
+    pub(super) fn print(&self, out: &mut impl Write) -> io::Result<()> {
         let numbers = |node: &Node| [node.recorded, node.behind].map(|number| number.to_string());
         if self.nodes.iter().any(|node| node.checked.is_none()) {
             let mut rows = vec![["node", "role", "events", "behind", "condition"].map(str::to_string)];
@@ -125,14 +124,13 @@ impl Document {
         }
         let Stream { records, bytes, leader, servers, replicas, available, .. } = &self.stream;
         if !available {
-            return Ok(writeln!(out, "log: unavailable")?);
+            return writeln!(out, "log: unavailable");
         }
         let leader = printable(leader.as_deref().unwrap_or("none"));
         writeln!(
             out,
             "log: {records} records, {bytes} bytes, on {servers} of {replicas} servers, leader {leader}"
-        )?;
-        Ok(())
+        )
     }
 }
 

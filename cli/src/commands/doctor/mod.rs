@@ -25,7 +25,7 @@ use ways_out::{WayOut, ways_out};
 
 use crate::commands::salvage::{describe_records, journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};
-use crate::output::terminal::{print_table, stdout};
+use crate::output::terminal::{print_report, print_table};
 
 /// Explain every problem of a directory: its likely cause, the affected records, and every way out.
 ///
@@ -122,18 +122,9 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         session::correct_ways(&flags.directory, &disk, &mut document.journals);
     }
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
-    outcome.once_printed(print(&document, flags.json))
-}
-
-fn print(document: &Document, json: bool) -> Result<(), Failure> {
-    let mut out = stdout();
-    if json {
-        serde_json::to_writer(&mut out, document)?;
-        writeln!(out)?;
-    } else {
-        document.journals.iter().try_for_each(|diagnosis| diagnosis.print(&mut out))?;
-    }
-    Ok(out.flush()?)
+    outcome.once_printed(print_report(&document, flags.json, |out| {
+        document.journals.iter().try_for_each(|diagnosis| diagnosis.print(out))
+    }))
 }
 
 fn diagnose<F: Framing>(

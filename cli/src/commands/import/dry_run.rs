@@ -1,7 +1,5 @@
 //! `import --dry-run`: shows how the first values would be read.
 
-use std::io::Write as _;
-
 use serde::Serialize;
 
 use super::line::Fields;
@@ -9,8 +7,8 @@ use super::times::Doubts;
 use crate::input::values::explain::excerpt;
 use crate::input::values::{Input, Step};
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Format, rfc3339};
-use crate::output::terminal::Output;
+use crate::output::records::rfc3339;
+use crate::output::terminal::print_json;
 
 /// The number of values to show.
 const VALUES: usize = 10;
@@ -27,7 +25,7 @@ struct Shown<'a> {
 }
 
 pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure> {
-    let (mut out, mut doubts) = (Output::new(Format::Jsonl), Doubts::default());
+    let mut doubts = Doubts::default();
     let (mut shown, mut outcome, mut form, mut has_timeless) = (0, Outcome::Sound, None, false);
     while shown < VALUES {
         let read = match input.next().map_err(|halt| halt.failure(|why| format!("{}: {why}", halt.place)))? {
@@ -46,15 +44,13 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
                 doubts.report(&imported);
                 let event = &imported.event;
                 has_timeless |= event.timestamp.is_none();
-                let line = Shown {
+                print_json(&Shown {
                     line: imported.place.position.line,
                     time: event.timestamp.and_then(rfc3339),
                     event_type: &event.event_type,
                     source: &event.source,
                     bytes: event.payload.len(),
-                };
-                writeln!(out, "{}", serde_json::to_string(&line)?)?;
-                out.flush()?;
+                })?;
             }
             Err(message) => {
                 warn(message);

@@ -1,7 +1,7 @@
 //! Appends imported events to the journal. If the journal already has an event with the same number, compares
 //! the two.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -14,6 +14,7 @@ use crate::input::lock_flags::LockFlags;
 use crate::input::membership::leave_cluster;
 use crate::input::values::place::Place;
 use crate::outcome::{Failure, warn};
+use crate::output::terminal::print_json;
 use crate::signals;
 
 /// The approximate size of the events that are appended together, in bytes.
@@ -126,11 +127,8 @@ impl Writer {
         self.journal.take().map_or(Ok(()), |journal| journal.close().map_err(Failure::problem))
     }
 
-    pub(super) fn print_summary(&self) -> Result<(), Failure> {
-        let mut out = io::stdout().lock();
-        serde_json::to_writer(&mut out, &self.summary)?;
-        writeln!(out)?;
-        Ok(out.flush()?)
+    pub(super) fn print_summary(&self) -> io::Result<()> {
+        print_json(&self.summary)
     }
 
     /// Opens the journal. If the journal is new, its first event gets the number `first_seq`.

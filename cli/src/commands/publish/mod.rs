@@ -22,6 +22,7 @@ use crate::input::values::place::Place;
 use crate::input::values::reader::Options;
 use crate::input::values::{Halt, Input, InputFlags, Step};
 use crate::outcome::{Failure, Outcome, warn};
+use crate::output::terminal::print_json;
 use crate::signals;
 use queue::{Closer, Event, Queue};
 
@@ -117,10 +118,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         };
         return Err(stopped.failure.followed_by(&format!("{first}{}", stopped.place.how_to_continue())));
     }
-    let mut out = io::stdout().lock();
-    serde_json::to_writer(&mut out, &sender.summary)?;
-    writeln!(out)?;
-    Ok(out.flush()?).map(|()| Outcome::Sound)
+    print_json(&sender.summary)?;
+    Ok(Outcome::Sound)
 }
 
 async fn soon_after_signal() {

@@ -10,6 +10,7 @@ use strandline::Journal;
 use strandline_core::{EventFraming, Seq};
 
 use super::ingest::{Receipt, Stop};
+use crate::output::terminal::print_json;
 use crate::platform::is_closed_pipe;
 
 /// The interval between checks for newly durable events while no lines arrive. With the sync policies
@@ -103,10 +104,7 @@ impl Acknowledger {
         };
         // Releases the lock of standard output, which this writer holds.
         self.acks = None;
-        let mut out = io::stdout().lock();
-        let printed = serde_json::to_writer(&mut out, &summary).map_err(io::Error::from);
-        let printed = printed.and_then(|()| writeln!(out)).and_then(|()| out.flush());
-        match (self.unwritten.take(), printed) {
+        match (self.unwritten.take(), print_json(&summary)) {
             (Some(error), _) => Err(error),
             (None, Err(error)) if is_closed_pipe(&error) => Ok(()),
             (None, printed) => printed,
