@@ -1,7 +1,6 @@
 //! `doctor`: explains every problem of a directory, and every way out.
 
 mod faults;
-mod positions;
 mod session;
 mod ways_out;
 
@@ -13,14 +12,13 @@ use std::sync::Arc;
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::tools::{faults_of, kind_of};
+use strandline::tools::{Positions, faults_of, kind_of, read_positions};
 use strandline::{
     Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, ScanOptions, Target, files_to_write,
     inspect_on, journals,
 };
 use strandline_core::{Cause, EventFraming, Framing, FramingKind, JournalName, RecordFraming, Seq, Verdict};
 
-use positions::{Positions, read_positions};
 use ways_out::{WayOut, ways_out};
 
 use crate::commands::salvage::{describe_records, journals_of, open_disk};

@@ -7,6 +7,9 @@ pub(crate) mod follower;
 #[cfg(test)]
 mod follower_tests;
 pub(crate) mod offline;
+pub(crate) mod positions;
+#[cfg(test)]
+mod positions_tests;
 pub(crate) mod salvage;
 pub(crate) mod segment_reader;
 pub(crate) mod step;
