@@ -5,8 +5,8 @@ use std::path::Path;
 
 use strandline::Directory;
 use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
-use strandline::tools::{LimitsFrom, faults_of};
-use strandline::{Inspection, OpenError, ReadStep, open_to_read};
+use strandline::tools::{LimitsFrom, faults_of, read_subscriptions};
+use strandline::{Inspection, OpenError, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
 use strandline_core::{
@@ -237,17 +237,10 @@ impl Records {
 
     fn read_once(source: &Source) -> Result<Result<Self, ReadError>, Failure> {
         let inspection = source.inspect::<RecordFraming>(RecoveryPolicy::Standard)?;
-        let (mut restore, torn_tail) = (Restore::new(), describe_torn_tail(source, &inspection)?);
-        let mut reader = inspection.reader(inspection.view.first(), ReadUpTo::Written);
-        loop {
-            let batch = match reader.next_batch() {
-                Ok(ReadStep::Records(batch)) => batch,
-                Ok(_) => return Ok(Ok(Self { restore, end: inspection.report.end, torn_tail })),
-                Err(error) => return Ok(Err(error)),
-            };
-            for record in batch.records() {
-                restore.add_record(RecordFraming::seq(record), record.payload).map_err(Failure::problem)?;
-            }
+        let (end, torn_tail) = (inspection.report.end, describe_torn_tail(source, &inspection)?);
+        match read_subscriptions(inspection.reader(inspection.view.first(), ReadUpTo::Written)) {
+            Ok(restore) => Ok(Ok(Self { restore: restore.map_err(Failure::problem)?, end, torn_tail })),
+            Err(error) => Ok(Err(error)),
         }
     }
 }

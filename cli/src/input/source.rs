@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
-use strandline::tools::{faults_of, manifest_of};
+use strandline::tools::{faults_of, list, manifest_of};
 use strandline::{
-    Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, StdDisk, Target, VerifyingReader,
-    detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
+    Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, ListingError, StdDisk, Target,
+    VerifyingReader, detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
 };
 use strandline_core::directory::{Fault, Manifest};
 use strandline_core::side::SideFile;
 use strandline_core::{
-    FileKind, Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, ReadUpTo,
-    RecoveryPolicy, ScanOptions, SegmentFile, SegmentId, Seq, Timestamp, Verdict,
+    Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, ReadUpTo, RecoveryPolicy,
+    ScanOptions, SegmentId, Seq, Timestamp, Verdict,
 };
 
 use crate::outcome::{Failure, Outcome, is_denied, warn};
@@ -219,15 +219,21 @@ impl Source {
             Target::Journal(name) => {
                 files_of(&*self.disk, name).map_err(|error| at(&self.path, error.into()))?
             }
-            Target::File(name) => {
-                let listing = self.single_file(name)?;
-                JournalFiles {
-                    listing,
-                    warnings: Vec::new(),
-                    other_bytes: 0,
-                    torn_bytes: 0,
-                    has_unnumbered: false,
-                }
+            Target::File(_) => {
+                let (listing, warnings) = list(&*self.disk, &self.target).map_err(|error| {
+                    // The error of the library has only the name of the file.
+                    let path = self.path.clone();
+                    at(
+                        &self.path,
+                        match error {
+                            InspectError::Listing(ListingError::Io(failure)) => {
+                                InspectError::Io { path, failure }
+                            }
+                            _ => InspectError::NotAFile { path },
+                        },
+                    )
+                })?;
+                JournalFiles { listing, warnings, other_bytes: 0, torn_bytes: 0, has_unnumbered: false }
             }
         };
         if let Listing::Segments(segments) = &mut files.listing {
@@ -365,23 +371,6 @@ impl Source {
             return Ok(first);
         }
         Err(Failure::problem(error).context(self.name().to_string()))
-    }
-
-    fn single_file(&self, name: &str) -> Result<Listing, Failure> {
-        let entries = self.disk.list().map_err(|error| {
-            let failure = io_failure(IoOperation::List, &error);
-            at(&self.path, InspectError::Io { path: self.path.clone(), failure })
-        })?;
-        let entry = entries.into_iter().find(|entry| entry.name == name && entry.is_file);
-        let Some(entry) = entry else {
-            return Err(at(&self.path, InspectError::NotAFile { path: self.path.clone() }));
-        };
-        Ok(match FileKind::of(name) {
-            FileKind::Segment { segment, .. } => {
-                Listing::Segments(vec![SegmentFile { id: segment, len: entry.len }])
-            }
-            FileKind::NearSegment | FileKind::Other => Listing::Bare { len: entry.len },
-        })
     }
 }
 

@@ -18,7 +18,7 @@ use crate::store::files::listing::ListingError;
 use crate::store::files::manifest::{read_manifest, unless_short};
 use crate::store::files::switch::finish_switch;
 use crate::store::inspect::offline::OfflineReader;
-use crate::store::inspect::step::ReadStep;
+use crate::store::inspect::positions::read_subscriptions;
 use crate::store::open::error::OpenError;
 use crate::store::open::{Examined, Opened, open_journal, step_failed};
 
@@ -66,7 +66,7 @@ pub fn open_bus(
         Examined::<RecordFraming>::new(disk, &records_name, budget.records_config(&settings.events))
             .map_err(BusOpenError::from_subscriptions)?;
     let mut restore =
-        read_subscriptions(OfflineReader::of(disk, &records_name, &records.view, records.view.first()))?;
+        read_subscriptions(OfflineReader::of(disk, &records_name, &records.view, records.view.first()))??;
     let events = Examined::<EventFraming>::new(disk, &name, config.clone())?;
     check_bus(&events.view, &records.survey, (&budget, limits), settings.may_drop_at_open).map_err(
         |refusal| match refusal {
@@ -115,12 +115,4 @@ pub fn open_bus(
         restore.set_history(manifest.history, manifest.reused_from);
     }
     Ok(OpenedBus { events, records, restore, budget })
-}
-
-fn read_subscriptions(mut reader: OfflineReader<RecordFraming>) -> Result<Restore, BusOpenError> {
-    let mut restore = Restore::new();
-    while let ReadStep::Records(batch) = reader.next_batch()? {
-        batch.records().try_for_each(|record| restore.add_record(record.seq, record.payload))?;
-    }
-    Ok(restore)
 }

@@ -324,7 +324,10 @@ pub(crate) fn settle(
 }
 
 /// Lists the files of the target.
-pub(crate) fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWarning>), InspectError> {
+///
+/// # Errors
+/// Returns an [`InspectError`] if the target does not exist or cannot be listed.
+pub fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWarning>), InspectError> {
     match target {
         Target::Journal(journal) => {
             let files = files_of(disk, journal)?;

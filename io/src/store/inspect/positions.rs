@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use strandline_core::bus::Restore;
+use strandline_core::bus::{Restore, RestoreError};
 use strandline_core::directory::SUBSCRIPTIONS;
-use strandline_core::{FramingKind, JournalName, RecordFraming, Seq};
+use strandline_core::{FramingKind, JournalName, ReadError, RecordFraming, Seq};
 
 use super::InspectError;
+use super::offline::OfflineReader;
 use super::salvage::{JournalSalvage, Salvaged};
+use super::step::ReadStep;
 use crate::disk::Disk;
 
 /// A running bus can replace a segment after it was listed.
@@ -15,6 +17,22 @@ const TRIES: usize = 5;
 
 /// Each durable subscription, and the first event that its subscriber still needs.
 pub type Positions = Vec<(String, Seq)>;
+
+/// Reads all records of the journal `subscriptions`. The inner error is a record that cannot be decoded.
+///
+/// # Errors
+/// Returns a [`ReadError`] if a file was changed or removed since its scan.
+pub fn read_subscriptions(
+    mut reader: OfflineReader<RecordFraming>,
+) -> Result<Result<Restore, RestoreError>, ReadError> {
+    let mut restore = Restore::new();
+    while let ReadStep::Records(batch) = reader.next_batch()? {
+        if let Err(error) = batch.records().try_for_each(|it| restore.add_record(it.seq, it.payload)) {
+            return Ok(Err(error));
+        }
+    }
+    Ok(Ok(restore))
+}
 
 /// Reads the positions from the valid records of the journal `subscriptions`.
 ///
