@@ -28,6 +28,8 @@ mod round_trip; // Recorded events are read back byte for byte.
 mod running; // Commands that change a bus while its server runs.
 mod salvage; // The command `salvage`: all valid records survive, and lost ones keep their numbers.
 mod soak; // A long run of a server with many clients.
+#[cfg(unix)]
+mod start; // The commands of `docs/start.md`.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
 mod text; // The text of users stays text.
 mod times; // Times in flags and in imported lines.
