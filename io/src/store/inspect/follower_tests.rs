@@ -1,4 +1,4 @@
-//! Tests of followers. `sim/tests/follower.rs` adds crashes, full disks and races.
+//! Tests of followers. `sim/tests/it/follower.rs` adds crashes, full disks and races.
 
 use std::io;
 use std::sync::Arc;

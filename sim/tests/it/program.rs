@@ -1,5 +1,4 @@
 //! Runs the program `strandline-sim`.
-#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::process::Command;
 

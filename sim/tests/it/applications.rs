@@ -1,6 +1,6 @@
 //! The example applications: the naive log loses an event in a crash, and the journal does not.
 
-#[path = "../examples/applications/mod.rs"]
+#[path = "../../examples/applications/mod.rs"]
 mod applications;
 
 use applications::{JsonLines, SECTOR_BYTES, StrandlineLog};

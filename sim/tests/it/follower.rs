@@ -4,8 +4,6 @@
 //! reads a disk that moves through these states at random, between any two of its calls.
 //! `STRANDLINE_FOLLOWER_SEEDS` sets the number of seeds.
 
-#![allow(clippy::unwrap_used, reason = "a panic fails the test, and names the seed")]
-
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
