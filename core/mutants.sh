@@ -19,7 +19,9 @@ files=()
 # Not --file, which would add to the files that the configuration names.
 for file in "$@"; do files+=(--re "^${file//./\\.}:"); done
 result=0
-cargo mutants --package strandline-core --test-package strandline-core --no-shuffle --colors never \
+# Each mutant is a small change.
+export CARGO_INCREMENTAL=1
+cargo mutants --package strandline-core --test-package strandline-core,strandline-core-tests --no-shuffle --colors never \
     --output "$out" "${files[@]}" || result=$?
 # 2: some were missed; 3: some ran for ever, which a test that hangs notices. Anything else is no result.
 case $result in
