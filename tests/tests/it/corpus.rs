@@ -1,37 +1,53 @@
 //! Runs the fuzz targets on their saved inputs, without a fuzzer, so that fixed bugs stay fixed.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use strandline_tests::fuzzing::TARGETS;
+use strandline_tests::fuzzing::{TARGETS, run};
+
+/// Returns the sorted paths in a folder of the corpus.
+fn paths(folder: &str) -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(folder);
+    let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+fn replay(target: &str) {
+    let paths = paths(target);
+    assert!(!paths.is_empty(), "{target} has no corpus");
+    for path in &paths {
+        let bytes = fs::read(path).unwrap();
+        assert!(
+            std::panic::catch_unwind(|| run(target, &bytes)).is_ok(),
+            "{}: Strandline broke a promise for this input; fuzz/README.md explains how to repeat it",
+            path.display()
+        );
+    }
+}
+
+/// Defines one test for each target, so that they run in parallel.
+macro_rules! targets {
+    ($($target:ident)*) => {
+        const TESTED: &[&str] = &[$(stringify!($target)),*];
+        $(
+            #[test]
+            fn $target() {
+                replay(stringify!($target));
+            }
+        )*
+    };
+}
+
+targets! {
+    exchange_messages forms frames http import journal_bytes journal_pieces lines operations
+    records salvage side_files words
+}
 
 #[test]
-fn every_file_of_the_corpus_passes() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
-    let mut folders: Vec<String> = Vec::new();
-    for target in TARGETS {
-        let mut paths: Vec<_> =
-            fs::read_dir(corpus.join(target.name)).unwrap().map(|entry| entry.unwrap().path()).collect();
-        paths.sort();
-        assert!(!paths.is_empty(), "{} has no corpus", target.name);
-        let mut ran = 0;
-        for path in &paths {
-            let bytes = fs::read(path).unwrap();
-            let result = std::panic::catch_unwind(|| (target.run)(&bytes));
-            assert!(
-                result.is_ok(),
-                "{}: Strandline broke a promise for this input; fuzz/README.md explains how to repeat it",
-                path.display()
-            );
-            ran += 1;
-        }
-        assert_eq!(ran, paths.len());
-        folders.push(target.name.to_owned());
-    }
-    let mut found: Vec<String> = fs::read_dir(&corpus)
-        .unwrap()
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-        .collect();
-    found.sort();
-    assert_eq!(found, folders, "the corpus must have one folder for each target");
+fn each_target_has_one_folder_and_one_test() {
+    let names = TARGETS.map(|target| target.name);
+    assert_eq!(TESTED, names);
+    let folders = paths("");
+    assert_eq!(folders.iter().map(|folder| folder.file_name().unwrap()).collect::<Vec<_>>(), names);
 }
