@@ -52,6 +52,7 @@ impl Application for Transfers {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn the_sum_survives_a_crash_at_every_byte() {
     let options = Options { deeper_every: 0, ..Options::default() };
     let statistics = explore_application(&Transfers, 64, options).unwrap_or_else(|loss| panic!("{loss}"));

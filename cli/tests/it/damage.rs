@@ -32,6 +32,7 @@ fn on_copy(directory: &Path, bytes: &[u8], command: &str, flags: &[&str]) -> Ran
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_flipped_bit_is_found_at_every_byte() {
     let (place, bytes) = three_events();
     let whole = place.run("cat", &["-o", "payload"]);

@@ -190,6 +190,7 @@ fn flip_first_number(place: &Place, name: &str, bit: usize) {
 const LAYOUTS: [&[u64]; 3] = [&[1, 9, 11, 12, 16], &[1, 2, 5, 6], &[3, 5]];
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_wrong_first_number_in_a_version_1_segment_loses_only_that_event() {
     for bounds in LAYOUTS {
         let (end, firsts) = bounds.split_last().unwrap();

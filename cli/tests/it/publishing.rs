@@ -95,6 +95,7 @@ fn the_advice_after_a_full_disk_neither_skips_nor_doubles() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn kills_of_the_server_between_and_inside_batches_double_no_line() {
     let place = Place::new();
     let port = strandline_testkit::ReservedPort::take();

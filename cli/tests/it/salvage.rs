@@ -179,6 +179,7 @@ fn subscribers_of_a_salvaged_bus_keep_their_positions_and_get_gaps() {
 /// Without its latest record, a subscription may be missing or have an older position. Its subscriber then
 /// receives some events again, but misses none.
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_salvaged_bus_opens_after_the_loss_of_any_single_subscription_record() {
     let place = Place::new();
     bus(&place);
@@ -253,7 +254,8 @@ fn salvage_after_faults(kind: FramingKind, sound: &Files, seed: u64) {
 /// The environment variable `STRANDLINE_SALVAGES` sets the number of tested directories.
 #[test]
 fn a_salvage_finds_what_a_search_of_every_byte_finds() {
-    let count = std::env::var("STRANDLINE_SALVAGES").map_or(200, |count| count.parse().unwrap());
+    let usual = if cfg!(feature = "slow") { 200 } else { 24 };
+    let count = std::env::var("STRANDLINE_SALVAGES").map_or(usual, |count| count.parse().unwrap());
     let samples = [FramingKind::Event, FramingKind::Record].map(|kind| (kind, sample(kind, 7)));
     thread::scope(|scope| {
         for worker in 0..4u64 {

@@ -1,5 +1,9 @@
 //! Generates a codec from the schema of the sample exchange.
 
+#[cfg(not(feature = "slow"))]
+fn main() {}
+
+#[cfg(feature = "slow")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let config = ergo_sbe::GenerationConfig::new("exchange")
         .with_domain_objects(ergo_sbe::DomainVarData::Bytes)

@@ -197,22 +197,3 @@ fn first_lost(expected: &Records, found: &Records, is_excused: impl Fn(u64, &[u8
         |(seq, payload): &(&u64, &Vec<u8>)| found.get(seq) != Some(payload) && !is_excused(**seq, payload);
     expected.iter().find(is_lost).map(|(seq, _)| *seq)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_operator_loses_nothing_and_equal_seeds_give_equal_traces() {
-        let run = |seed| {
-            let mut trace = Trace::silent();
-            let statistics =
-                explore_operator(&OperatorScenario::from_seed(seed, true), Options::smoke(), &mut trace);
-            assert!(statistics.unwrap().crashes > 100);
-            trace.hash()
-        };
-        let hashes = [0, 1, 2].map(run);
-        assert_eq!(hashes[1], run(1));
-        assert_ne!(hashes[0], hashes[1]);
-    }
-}

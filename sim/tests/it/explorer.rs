@@ -7,6 +7,8 @@ use strandline_sim::{
     small_scopes,
 };
 
+use crate::IS_FULL;
+
 /// Returns settings with small segments for one framing, version and sync policy.
 fn settings(framing: FramingKind, version: u8, sync: SyncPolicy) -> Settings {
     Settings {
@@ -37,7 +39,8 @@ fn explore_script(
 #[test]
 fn random_scripts_survive_crashes() {
     let mut total = Statistics::default();
-    for seed in 0..100 {
+    let seeds = if IS_FULL { 100 } else { 12 };
+    for seed in 0..seeds {
         let settings = Settings::from_seed(seed, true);
         let script = Script::generate(&settings);
         match explore(&settings, &script, Options::smoke(), &mut Trace::silent()) {
@@ -45,7 +48,7 @@ fn random_scripts_survive_crashes() {
             Err(violation) => panic!("{violation}"),
         }
     }
-    assert!(total.states > 10_000 && total.openings > 3 * total.states / 2, "{total}");
+    assert!(total.states > 100 * seeds && total.openings > 3 * total.states / 2, "{total}");
 }
 
 #[test]
@@ -54,6 +57,9 @@ fn a_journal_with_several_segments_survives_a_crash_at_every_byte() {
     for framing in [FramingKind::Record, FramingKind::Event] {
         for version in [1, 2] {
             for sync in [SyncPolicy::Always, SyncPolicy::Interval { ms: 20 }, SyncPolicy::Never] {
+                if !IS_FULL && (framing, version, sync) != (FramingKind::Event, 2, SyncPolicy::Always) {
+                    continue;
+                }
                 let settings = settings(framing, version, sync);
                 let options = Options { random_subsets: 1, deeper_every: 64, ..Options::default() };
                 let (result, _) = explore_script(&settings, script, options);
@@ -65,6 +71,7 @@ fn a_journal_with_several_segments_survives_a_crash_at_every_byte() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn short_sequences_of_operations_survive_crashes() {
     let scopes = small_scopes();
     let chosen = scopes.iter().filter(|scope| scope.version == 2 && scope.sync == SyncPolicy::Always);

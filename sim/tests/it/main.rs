@@ -6,4 +6,8 @@ mod explorer;
 mod follower;
 #[cfg(feature = "network")]
 mod network;
+mod operator;
 mod program;
+
+/// Selects all seeds and scopes. Without the feature, the tests run a part of them.
+const IS_FULL: bool = cfg!(feature = "slow");

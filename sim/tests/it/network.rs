@@ -5,6 +5,8 @@ use std::thread;
 use strandline_sim::Trace;
 use strandline_sim::network::{NetworkScenario, NetworkStatistics, run_network};
 
+use crate::IS_FULL;
+
 fn run(seed: u64, smoke: bool) -> (NetworkStatistics, String) {
     let mut trace = Trace::silent();
     let scenario = NetworkScenario::from_seed(seed, smoke);
@@ -14,6 +16,7 @@ fn run(seed: u64, smoke: bool) -> (NetworkStatistics, String) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn subscribers_get_every_event_or_a_gap_despite_faults() {
     let mut total = NetworkStatistics::default();
     for seed in 0..16 {
@@ -27,11 +30,11 @@ fn subscribers_get_every_event_or_a_gap_despite_faults() {
 
 #[test]
 fn a_seed_gives_the_same_run_after_other_runs() {
-    let seeds = [(3, true), (1, false), (5, true), (2, false)];
+    let seeds = &[(3, true), (5, true), (1, false), (2, false)][..if IS_FULL { 4 } else { 2 }];
     let runs = |seeds: Vec<(u64, bool)>| {
         thread::spawn(move || seeds.into_iter().map(|(seed, smoke)| run(seed, smoke)).collect::<Vec<_>>())
     };
-    let (there, back) = (runs(seeds.to_vec()), runs(seeds.into_iter().rev().collect()));
+    let (there, back) = (runs(seeds.to_vec()), runs(seeds.iter().copied().rev().collect()));
     let (there, mut back) = (there.join().expect("no panic"), back.join().expect("no panic"));
     back.reverse();
     assert_eq!(there, back);

@@ -223,6 +223,7 @@ const LARGE: (usize, u64) = (64 * 1_024, 12 * 1_024);
 /// A closed journal ends with a mark that proves its last record. If a flipped bit destroys this mark, no
 /// record is lost.
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_flipped_bit_in_a_closed_directory_loses_no_record() {
     for whole in [records(SMALL, true), events(SMALL, true)] {
         let verdicts = whole.flip(0..whole.bits());
@@ -235,6 +236,7 @@ fn a_flipped_bit_in_a_closed_directory_loses_no_record() {
 /// After a kill, there might be no mark yet that proves the last commit. A flipped bit can then remove its
 /// records.
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_flipped_bit_after_a_kill_loses_only_unproven_records() {
     for whole in [records(SMALL, false), events(SMALL, false)] {
         let verdicts = whole.flip(0..whole.bits());
@@ -244,6 +246,7 @@ fn a_flipped_bit_after_a_kill_loses_only_unproven_records() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_flipped_bit_never_leaves_part_of_an_atomic_batch() {
     for closes in [true, false] {
         for whole in batches(closes) {

@@ -163,6 +163,7 @@ fn compare(session: &Path, old: u8, new: u8) -> (Option<i32>, String, String) {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn compare_names_the_first_command_after_which_two_versions_differ() {
     let root = tempfile::tempdir().unwrap();
     let directory = Directory::open(root.path()).unwrap();

@@ -156,6 +156,7 @@ fn a_backup_keeps_trimmed_segments_although_one_start_did_not_ask_for_that() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_session_without_its_snapshot_starts_with_the_trimmed_records_that_it_still_has() {
     for (prefix, suffix, rebuilds) in [("state", "", false), ("state", ".seg", false), ("state", "", true)] {
         let session = trimmed(LARGE);

@@ -147,6 +147,7 @@ fn messages_around_indented_records_are_not_salvaged() {
 
 /// A search of the whole rest for each part would take hours.
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn many_unfinished_or_short_values_are_read_soon() {
     for part in ["{\"a\":[\n", "{\"a\":1}{\"a\":[\n", "{\"a\":[NaN,\n", "[\n", "[1]", "\u{feff}"] {
         let input = format!("{{\n \"a\": 1\n}}\n{}", part.repeat(20_000));

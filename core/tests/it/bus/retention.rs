@@ -314,6 +314,7 @@ fn idle_time_writes_nothing_and_deferred_acknowledgements_share_a_write() {
 
 /// Publishes 100 events a second while one subscriber is disconnected.
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn ten_hours_of_events_stay_within_the_limit_without_blocking_appends() {
     let (config, bus) = settings();
     let segment = 1 << 20;

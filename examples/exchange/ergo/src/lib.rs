@@ -4,4 +4,5 @@
 
 #![allow(warnings, clippy::all, reason = "the code is generated")]
 
+#[cfg(feature = "slow")]
 include!(concat!(env!("OUT_DIR"), "/exchange.rs"));

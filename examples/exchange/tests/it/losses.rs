@@ -59,6 +59,7 @@ fn a_salvaged_session_opens_once_its_lost_commands_are_skipped() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_check_with_the_archive_names_a_trimmed_record_that_a_salvage_has_lost() {
     for (journal, record) in [("input-", "command"), ("events-", "event")] {
         let (old, new) = (Place::new(), Place::new());

@@ -3,6 +3,7 @@
 
 mod determinism; // Events depend only on the setup and the commands.
 mod floor; // Helpers that run an exchange and describe its events as text.
+#[cfg(feature = "slow")]
 mod generated_codec; // The exchange's codec agrees with a generated one.
 mod golden; // Messages encode to known bytes.
 mod losses; // The ways out for a session that has lost commands.

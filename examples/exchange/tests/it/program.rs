@@ -310,6 +310,7 @@ fn a_directory_without_a_session_cannot_be_checked_or_decoded() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn the_standard_session_passes_the_check_of_restored_engines() {
     let place = Place::new();
     place.run("run", &[]).succeeds();

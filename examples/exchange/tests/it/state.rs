@@ -33,6 +33,7 @@ fn apply(engine: &mut Exchange, seq: u64, command: &[u8]) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn restored_engines_continue_like_the_original() {
     let root = TempDir::new().unwrap();
     trade(Workload::default(), root.path());

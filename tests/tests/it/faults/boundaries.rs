@@ -102,6 +102,7 @@ fn fault_099_records_near_the_segment_limit_are_read_once() {
 
 /// A sparse segment of more than 4 GiB. Its records contain zeros, which take no space on disk.
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn fault_100_a_segment_of_more_than_4_gib_is_read_to_its_end() {
     const PAYLOAD: usize = 16 << 20;
     let root = tempfile::tempdir().unwrap();
