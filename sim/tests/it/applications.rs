@@ -16,6 +16,7 @@ fn a_naive_log_loses_a_promised_event() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_journal_loses_nothing() {
     match explore_application(&StrandlineLog, SECTOR_BYTES, Options::smoke()) {
         Ok(statistics) => assert!(statistics.states > 100, "{statistics}"),

@@ -57,7 +57,7 @@ fn a_journal_with_several_segments_survives_a_crash_at_every_byte() {
     for framing in [FramingKind::Record, FramingKind::Event] {
         for version in [1, 2] {
             for sync in [SyncPolicy::Always, SyncPolicy::Interval { ms: 20 }, SyncPolicy::Never] {
-                if !IS_FULL && (framing, version, sync) != (FramingKind::Event, 2, SyncPolicy::Always) {
+                if !IS_FULL && (framing, version, sync) != (FramingKind::Record, 2, SyncPolicy::Always) {
                     continue;
                 }
                 let settings = settings(framing, version, sync);
@@ -113,7 +113,7 @@ fn corruption_and_lost_writes_are_detected() {
         "append:9,40 drain misdirect-write:1 append:100 drain append:5 drain power-loss:all append:3 drain",
         "fail-read append:9 drain read fail-read kill fail-sync:none power-loss:none append:30 drain fail-write kill",
     ];
-    for framing in [FramingKind::Record, FramingKind::Event] {
+    for framing in [FramingKind::Event, FramingKind::Record].into_iter().take(if IS_FULL { 2 } else { 1 }) {
         for script in scripts {
             let settings = settings(framing, 2, SyncPolicy::Always);
             let (result, _) = explore_script(&settings, script, Options::smoke());

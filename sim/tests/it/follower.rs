@@ -277,7 +277,8 @@ fn run<F: Payloads>(seed: u64, counts: &mut Counts) {
 
 #[test]
 fn followers_skip_nothing_repeat_nothing_and_notice_each_loss() {
-    let seeds = std::env::var("STRANDLINE_FOLLOWER_SEEDS").map_or(200, |seeds| seeds.parse().unwrap());
+    let usual = if crate::IS_FULL { 200 } else { 60 };
+    let seeds = std::env::var("STRANDLINE_FOLLOWER_SEEDS").map_or(usual, |seeds| seeds.parse().unwrap());
     let mut counts = Counts::default();
     for seed in 0..seeds {
         let run = if seed % 2 == 0 { run::<RecordFraming> } else { run::<EventFraming> };

@@ -28,10 +28,11 @@ fn replay(target: &str) {
 
 /// Defines one test for each target, so that they run in parallel.
 macro_rules! targets {
-    ($($target:ident)*) => {
+    ($($(#[$attribute:meta])? $target:ident)*) => {
         const TESTED: &[&str] = &[$(stringify!($target)),*];
         $(
             #[test]
+            $(#[$attribute])?
             fn $target() {
                 replay(stringify!($target));
             }
@@ -40,7 +41,9 @@ macro_rules! targets {
 }
 
 targets! {
-    exchange_messages forms frames http import journal_bytes journal_pieces lines operations
+    exchange_messages forms frames http import journal_bytes journal_pieces lines
+    #[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
+    operations
     records salvage side_files words
 }
 
