@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds a release from the history, and lets it write tests/releases/data/RELEASE.
 #
-#   tests/releases/write/run.sh COMMIT      all but 249e39d need nats-server, and the ports 24001 to 24009
+#   tests/releases/write/run.sh COMMIT      all but 249e39d need curl, nats-server and the ports 24001 to 24009
 #   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
 set -euo pipefail
 release=$1
@@ -14,6 +14,8 @@ trap 'jobs -p | xargs -r kill; wait; rm -rf "$work"' EXIT
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$work/target}
 PATH=$CARGO_TARGET_DIR/debug:$PATH
 
+has_batches() { git -C "$here" merge-base --is-ancestor 648618e7 "$release"; }
+
 build() (
   mkdir -p "$work/source/cli/src/bin"
   git -C "$here/../../.." archive "$release" | tar -x -m -C "$work/source"
@@ -23,7 +25,9 @@ build() (
     cargo build -q --locked -p strandline-cli
   else
     install -D "$here/25d379c.rs" examples/src/bin/write-release.rs
-    sed -i '/^\[dependencies]/a strandline-exchange.workspace = true\ntokio.workspace = true' examples/Cargo.toml
+    if has_batches; then cp "$here"/{batches,indexed}.rs examples/src/bin; fi
+    sed -i -e '/^tokio\./d' -e '/^\[dependencies]/a strandline-exchange.workspace = true\ntokio.workspace = true' \
+      examples/Cargo.toml
     cargo build -q --package=strandline-{cli,examples,exchange,sim} --features strandline-cli/nats,strandline-examples/nats
   fi
 )
@@ -83,7 +87,13 @@ END
   done
   sleep 5
   start strandline serve node-bus --max-size 1MiB "${node[@]}"
-  events 1 6 | strandline pub "$address"
+  if has_batches; then
+    events 1 3 | strandline pub "$address"
+    curl -fsS "$address/v1/events?atomic=true" -H 'Content-Type: application/cloudevents-batch+json' \
+      -d "[$(events 4 6 | paste -sd ,)]"
+  else
+    events 1 6 | strandline pub "$address"
+  fi
   subscribe even 2 --type t0
   subscribe removed 1
   strandline subscriptions node-bus --remove removed
@@ -133,6 +143,25 @@ others() {
   fi
 }
 
+# Writes atomic batches, side files, and the manifests and records that only a repair leaves.
+since_batches() {
+  batches
+  indexed
+  start strandline serve indexed-bus --max-size 100MiB
+  until compgen -G 'indexed-bus/*.ids'; do sleep 1; done
+  stop -TERM
+  strandline restore bus-backup --to restored-bus
+  start strandline serve restored-bus
+  events 31 34 | strandline pub "$address"
+  strandline sub "$address" --durable billing --after 20 --limit 2
+  stop -TERM
+  cp -r recorded "$work/corrupt"
+  printf xx | dd of="$work/corrupt/event-journal-00000000000000000001.seg" bs=1 seek=110 conv=notrunc status=none
+  strandline salvage "$work/corrupt" --to salvaged || [ $? = 1 ]
+  strandline-exchange run session-withdrawn --commands 250 --snapshot-every 70 --deterministic
+  strandline-exchange replay-check session-withdrawn --withdraw-snapshot | grep withdrew
+}
+
 # Removes the end of the last record of both journals.
 tear() {
   for journal in event-journal records; do
@@ -145,10 +174,11 @@ mkdir "$work/data"
 cd "$work/data"
 write-release
 [ -n "$program" ] || others >/dev/null
-[ "$program" != batches ] || tear torn-batch
+if [ -z "$program" ] && has_batches; then since_batches >/dev/null; fi
+[ ! -d torn-batch ] || tear torn-batch
 for directory in */; do
-  # `cat` fails on a torn tail.
-  [ "$directory" = torn-batch/ ] || describe "${directory%/}" >"${directory%/}.txt"
+  # `cat` fails on a torn tail, and on a lost event.
+  [[ $directory == @(torn-batch|salvaged)/ ]] || describe "${directory%/}" >"${directory%/}.txt"
 done
 find . -name .lock -delete
 find . -type f -printf '%P\n' | sort | xargs sha256sum >../SHA256SUMS
