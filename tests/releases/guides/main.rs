@@ -1,6 +1,7 @@
 //! Runs the program of a released guide that the first argument names, in the current directory.
 //!
-//! The programs of 25d379c are unchanged. Those of 249e39d have only the steps of `docs/upgrading.md`.
+//! The programs of 25d379c and 648618e7 are unchanged. Those that both have are only in the folder of the first.
+//! Those of 249e39d have only the steps of `docs/upgrading.md`.
 #![allow(deprecated, unused_variables, clippy::unwrap_used, reason = "released programs cannot be changed")]
 
 use std::convert::Infallible;
@@ -58,6 +59,19 @@ fn main() -> Outcome {
             use crate::redirected as strandline_cluster;
         ),
         "client" => guide!("25d379c/client.rs", main(), use crate::redirected as strandline_http;),
+        "select" => guide!("648618e7/select.rs"),
+        "follower" => guide!("648618e7/follower.rs"),
+        "in_memory" => guide!("648618e7/in_memory.rs"),
+        "transfer" => guide!("648618e7/transfer.rs", main().map_err(|error| error as _)),
+        "reader_async" => guide!("648618e7/reader_async.rs", {
+            Ok(tokio::runtime::Runtime::new()?.block_on(follow(EventJournal::open("orders")?))?)
+        }),
+        "bus_async" => guide!("648618e7/bus_async.rs", {
+            let bus = EventBus::open("bus")?;
+            drop(bus.subscribe(SubscribeRequest::durable("billing"))?);
+            bus.publish(strandline::EventDraft::new("order.placed", "/shop", b"7"))?;
+            tokio::runtime::Runtime::new()?.block_on(bill(&bus)).map_err(|error| error as _)
+        }),
         "old_journal" => guide!("249e39d/journal.rs"),
         "old_bus" => guide!("249e39d/bus.rs"),
         "old_session" => guide!("249e39d/session.rs"),

@@ -6,7 +6,7 @@ use strandline::{Config, Directory, Journal, Seq, Verdict};
 use strandline_core::{EventDraft, EventFraming, Framing, RecordFraming};
 
 use crate::clients::with_clients;
-use crate::place::{Place, RELEASES, files, json_lines};
+use crate::place::{Place, files, json_lines};
 use crate::stored::WRITER_OF_BATCHES;
 
 /// The lengths of the batches that `write/batches.rs` appends.
@@ -22,7 +22,10 @@ fn assert_continues<F: Framing>(directory: &Directory, name: &str, is_torn: bool
 
 #[test]
 fn journals_with_batches_continue_after_their_last_whole_batch() {
-    let place = Place::with_data(WRITER_OF_BATCHES);
+    [WRITER_OF_BATCHES, "648618e7"].map(Place::with_data).iter().for_each(continue_journals);
+}
+
+fn continue_journals(place: &Place) {
     for name in ["version-3", "version-2-to-3", "torn-batch"] {
         let (directory, is_torn) = (Directory::open(place.path(name)).unwrap(), name == "torn-batch");
         assert_continues::<RecordFraming>(&directory, "records", is_torn, b"new");
@@ -38,7 +41,11 @@ fn journals_with_batches_continue_after_their_last_whole_batch() {
 
 #[test]
 fn a_copy_ends_only_between_stored_batches() {
-    let (place, mut end) = (Place::with_data(WRITER_OF_BATCHES), 0);
+    [WRITER_OF_BATCHES, "648618e7"].map(Place::with_data).iter().for_each(restore_until_each_event);
+}
+
+fn restore_until_each_event(place: &Place) {
+    let mut end = 0;
     place.run("strandline backup version-2-to-3 --to backup");
     for len in LENGTHS {
         for last in end + 1..=end + len {
@@ -53,9 +60,9 @@ fn a_copy_ends_only_between_stored_batches() {
 
 #[test]
 #[ignore = "needs the programs of the releases: .ci/release"]
-fn releases_refuse_version_3_and_change_no_segment() {
+fn older_releases_refuse_version_3_and_change_no_segment() {
     let data = Place::with_data(WRITER_OF_BATCHES);
-    for release in RELEASES {
+    for release in ["249e39d", "25d379c"] {
         for stored in ["version-3", "version-2-to-3", "torn-batch"] {
             // A bus writes both framings. Each journal in turn gets the stored segments.
             for (from, to) in [("event-journal", "event-journal"), ("records", "subscriptions")] {

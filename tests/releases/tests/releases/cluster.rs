@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs;
 
+use serde_json::{Value, json};
 use strandline::bus::{EventBus, Filter};
 use strandline::session::SessionSettings;
 use strandline::{Directory, Engine, EventDraft, Events};
@@ -12,7 +13,7 @@ use strandline_cluster::{Cluster, NoNetwork};
 use strandline_http::Backend;
 use strandline_sim::cluster::ModelLog;
 
-use crate::place::{PATIENCE, Place};
+use crate::place::{PATIENCE, Place, json_lines};
 
 /// The engine of the example `votes` in 25d379c.
 struct Votes(BTreeMap<String, u64>);
@@ -48,6 +49,8 @@ fn a_replicated_session_continues_and_knows_its_clients() {
         ("25d379c", "b", "new"),
         ("6e8fa46", "a", "node-votes"),
         ("6e8fa46", "b", "new"),
+        ("648618e7", "a", "node-votes"),
+        ("648618e7", "b", "new"),
     ] {
         let place = Place::with_data(release);
         let (cluster, directory) =
@@ -69,6 +72,8 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
         ("25d379c", "b", "new"),
         ("6e8fa46", "a", "node-bus"),
         ("6e8fa46", "b", "new"),
+        ("648618e7", "a", "node-bus"),
+        ("648618e7", "b", "new"),
     ] {
         let place = Place::with_data(release);
         let expected = place.run("strandline cat node-bus");
@@ -86,16 +91,32 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
 }
 
 #[tokio::test]
+async fn a_new_node_stores_the_batch_of_the_log_as_a_batch_and_recognises_it() {
+    let place = Place::with_data("648618e7");
+    let bus = join(&place, "b", "node-bus.log").bus(EventBus::open(place.path("new")).unwrap()).unwrap();
+    let stored = place.run("strandline cat node-bus --after 3 -o payload");
+    let batch = Vec::from_iter(stored.lines().map(|event| EventDraft::new("t", "/shop", event.as_bytes())));
+    assert_eq!(bus.publish_atomic(&batch).await.unwrap(), 4.into()..7.into());
+    let exported = json_lines(&place.run("strandline export new"));
+    assert_eq!(
+        Value::from_iter(exported.iter().map(|it| it["batch"].clone())),
+        json!([null, null, null, [1, 3], [2, 3], [3, 3]])
+    );
+}
+
+#[tokio::test]
 async fn a_node_that_ran_alone_knows_where_it_left_and_shares_its_removal() {
-    let place = Place::with_data("6e8fa46");
-    let (cluster, alone) =
-        (join(&place, "a", "node-bus.log"), EventBus::open(place.path("alone-bus")).unwrap());
-    let stored = strandline::tools::read_membership(&**alone.disk()).unwrap().unwrap();
-    assert_eq!((&*stored.address.name, stored.left_at), ("bus", Some(7.into())));
-    for bus in [alone, EventBus::open(place.path("node-bus")).unwrap()] {
-        let bus = cluster.bus(bus).unwrap();
-        bus.confirm(strandline::Seq::LAST).await.unwrap();
-        assert_eq!(bus.subscriptions(), []);
+    for release in ["6e8fa46", "648618e7"] {
+        let place = Place::with_data(release);
+        let (cluster, alone) =
+            (join(&place, "a", "node-bus.log"), EventBus::open(place.path("alone-bus")).unwrap());
+        let stored = strandline::tools::read_membership(&**alone.disk()).unwrap().unwrap();
+        assert_eq!((&*stored.address.name, stored.left_at), ("bus", Some(7.into())));
+        for bus in [alone, EventBus::open(place.path("node-bus")).unwrap()] {
+            let bus = cluster.bus(bus).unwrap();
+            bus.confirm(strandline::Seq::LAST).await.unwrap();
+            assert_eq!(bus.subscriptions(), []);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The programs of the released guides run, and print what they printed.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::place::{PATIENCE, Place};
 
@@ -8,7 +8,7 @@ use crate::place::{PATIENCE, Place};
 fn the_programs_of_the_guides_run_and_continue() {
     const FIRST: &str = "1 order.placed {\"id\":7}\n";
     const SECOND: &str = "2 order.placed {\"id\":7}\n";
-    let runs: [&[(&str, &[&str])]; 6] = [
+    let runs: [&[(&str, &[&str])]; 7] = [
         &[
             ("readme", &["event 1 is durable\n", FIRST]),
             ("journal", &[FIRST, SECOND]),
@@ -22,6 +22,7 @@ fn the_programs_of_the_guides_run_and_continue() {
         &[("session_trim", &[]), ("session_save", &["5 1\n"]), ("simulator", &[])],
         &[("cluster", &["buy 7\n"]), ("old_journal", &["0 events, sound\n", FIRST])],
         &[("cluster_repeat", &["buy 7\n"])],
+        &[("transfer", &[]), ("in_memory", &[])],
     ];
     for programs in runs {
         let place = Place::new();
@@ -29,6 +30,30 @@ fn the_programs_of_the_guides_run_and_continue() {
             assert_eq!(place.run(&format!("guide {program}")), printed.concat(), "{program}");
         }
     }
+}
+
+#[test]
+fn the_selection_of_the_guide_has_the_last_ten_events_of_one_source() {
+    let place = Place::new();
+    for (account, kind, count) in [(7, "opened", 3), (7, "credited", 9), (8, "debited", 1)] {
+        place.feed(
+            &format!("strandline record bank --source /accounts/{account} --type {kind}"),
+            &"1\n".repeat(count),
+        );
+    }
+    assert_eq!(place.run("guide select"), "credited\n".repeat(9) + "opened\n");
+}
+
+#[test]
+fn the_readers_of_the_guides_receive_each_event() {
+    let place = Place::new();
+    place.run("guide readme");
+    let follower = place.start("guide follower");
+    assert_eq!(follower.line().unwrap(), "1");
+    place.run("guide readme");
+    assert_eq!(follower.line().unwrap(), "2");
+    let reader = place.start("guide reader_async");
+    assert_eq!([reader.line().unwrap(), reader.line().unwrap()], ["1", "2"]);
 }
 
 /// Waits until the subscriber in the directory `bus` has acknowledged event 1.
@@ -40,6 +65,7 @@ fn await_acknowledgement(place: &Place) {
             break;
         }
         assert!(Instant::now() < deadline, "{listed:?}");
+        std::thread::sleep(Duration::from_millis(10));
     }
 }
 
@@ -52,6 +78,14 @@ fn the_http_client_of_the_guide_publishes_receives_and_acknowledges() {
         client.line().unwrap(),
         r#"1 {"specversion":"1.0","id":"8","source":"/shop","type":"order.placed"}"#
     );
+    await_acknowledgement(&place);
+}
+
+#[test]
+fn the_async_subscriber_of_the_guide_receives_and_acknowledges() {
+    let place = Place::new();
+    let program = place.start("guide bus_async");
+    assert_eq!(program.line().unwrap(), "1 order.placed");
     await_acknowledgement(&place);
 }
 

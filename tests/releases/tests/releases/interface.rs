@@ -25,8 +25,8 @@ fn is_hidden_flag(place: &Place, fact: &str) -> bool {
 fn the_interface_is_the_pinned_one() {
     let place = Place::with_data("249e39d");
     let found = probe(&place);
-    let promised =
-        &(&(&pinned("249e39d") - &pinned("249e39d-changed")) | &pinned("25d379c")) | &pinned("added");
+    let mut promised = &pinned("249e39d") - &pinned("249e39d-changed");
+    promised.extend(["25d379c", "648618e7", "added"].into_iter().flat_map(pinned));
     let mut missing = &promised - &found;
     missing.retain(|fact| !is_hidden_flag(&place, fact));
     assert_none(&missing, "these parts of a release are gone; offer them again");

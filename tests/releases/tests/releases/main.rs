@@ -6,7 +6,9 @@ mod clients; // The released `pub` and `sub` with this server.
 mod cluster; // The stored records of clusters.
 mod guides; // The programs of the released guides.
 mod interface; // Commands, flags, routes, JSON members, SSE messages and metrics.
+mod manifests; // The stored manifests.
 mod names; // Deprecated Rust names.
 mod place; // Helpers: a copy of the data of a release, and programs that run in it.
 mod probe; // Helpers: describes the interface of the programs.
+mod side_files; // The stored indexes and ids.
 mod stored; // The directories that releases wrote.

@@ -11,7 +11,7 @@ use strandline_exchange::Exchange;
 use crate::place::{Place, files, json_lines, source};
 
 /// The commits whose data is tested.
-const WRITERS: [&str; 3] = ["249e39d", "25d379c", "6e8fa46"];
+const WRITERS: [&str; 4] = ["249e39d", "25d379c", "6e8fa46", "648618e7"];
 /// The commit that wrote only the directories with atomic batches.
 pub(crate) const WRITER_OF_BATCHES: &str = "9a7a4a9";
 
@@ -72,7 +72,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
 
 #[test]
 fn every_directory_has_the_contents_that_its_release_read() {
-    for (release, count) in WRITERS.into_iter().zip([7, 11, 12]).chain([(WRITER_OF_BATCHES, 2)]) {
+    for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17]).chain([(WRITER_OF_BATCHES, 2)]) {
         let (place, directories) = (Place::with_data(release), directories(release));
         assert_eq!(directories.len(), count);
         directories.iter().for_each(|directory| assert_whole(&place, directory));
@@ -165,9 +165,14 @@ fn every_backup_is_restored_whole() {
 
 #[test]
 fn a_backup_is_updated_with_new_events() {
-    for (release, directory) in
-        [("249e39d", "version-2"), ("25d379c", "version-2"), ("25d379c", "bus"), ("6e8fa46", "bus")]
-    {
+    for (release, directory) in [
+        ("249e39d", "version-2"),
+        ("25d379c", "version-2"),
+        ("25d379c", "bus"),
+        ("6e8fa46", "bus"),
+        ("648618e7", "version-2"),
+        ("648618e7", "bus"),
+    ] {
         let place = Place::with_data(release);
         place.feed(&format!("strandline record {directory}"), "\"new\"\n");
         place.run(&format!("strandline backup {directory} --to {directory}-backup"));
@@ -186,11 +191,18 @@ fn continue_session(place: &Place, directory: &str, has_snapshot: bool) {
 
 #[test]
 fn a_session_continues_from_its_snapshot_as_from_its_whole_history() {
-    let [whole, archived] = [("249e39d", ""), ("25d379c", " --archive session")].map(|(release, archive)| {
-        let place = Place::with_data(release);
-        continue_session(&place, "session", !archive.is_empty());
-        json_lines(&place.run(&format!("strandline replay-check session --json{archive}")))
-    });
+    let archive = " --archive session";
+    let [whole, archived @ ..] =
+        [("249e39d", ""), ("25d379c", archive), ("648618e7", archive)].map(|(release, archive)| {
+            let place = Place::with_data(release);
+            continue_session(&place, "session", !archive.is_empty());
+            json_lines(&place.run(&format!("strandline replay-check session --json{archive}")))
+        });
     assert_eq!((&whole[0]["verdict"], &whole[0]["commands"]), (&json!("same"), &json!(251)));
-    assert_eq!(archived, whole);
+    assert_eq!(archived, [whole.clone(), whole]);
+}
+
+#[test]
+fn a_session_does_not_use_its_withdrawn_snapshot() {
+    continue_session(&Place::with_data("648618e7"), "session-withdrawn", false);
 }

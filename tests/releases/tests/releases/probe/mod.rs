@@ -4,6 +4,7 @@
 
 mod commands;
 mod server;
+mod since_batches;
 
 use std::collections::BTreeSet;
 
@@ -21,6 +22,9 @@ pub(crate) fn probe(place: &Place) -> Facts {
     let mut facts = Facts::new();
     commands::probe(place, &mut facts);
     server::probe(place, &mut facts);
+    if facts.iter().any(|fact| fact.starts_with("command strandline accept-loss:")) {
+        since_batches::probe(&place.programs, &mut facts);
+    }
     facts
 }
 

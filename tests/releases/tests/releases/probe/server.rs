@@ -9,8 +9,8 @@ use super::commands::note_run;
 use super::{Facts, note_json};
 use crate::place::{PATIENCE, Place};
 
-const EVENT: &str = r#"{"specversion":"1.0","id":"a","source":"/s","type":"t"}"#;
-const PAGE: &str = "Accept: application/cloudevents-batch+json";
+pub(super) const EVENT: &str = r#"{"specversion":"1.0","id":"a","source":"/s","type":"t"}"#;
+pub(super) const PAGE: &str = "Accept: application/cloudevents-batch+json";
 
 /// The line, the headers and the body of each request.
 const REQUESTS: &[(&str, &str, &str)] = &[
@@ -77,14 +77,14 @@ const STREAMS: [(&str, &str); 5] = [
 ];
 
 /// An answer, as far as it was read.
-struct Answer {
+pub(super) struct Answer {
     stream: BufReader<TcpStream>,
-    text: String,
+    pub(super) text: String,
 }
 
 impl Answer {
     /// Uses HTTP/1.0, whose answers have no chunks.
-    fn request(address: &str, (line, headers, body): (&str, &str, &str)) -> Self {
+    pub(super) fn request(address: &str, (line, headers, body): (&str, &str, &str)) -> Self {
         let mut stream = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let headers: String = headers.split_terminator(", ").flat_map(|header| [header, "\r\n"]).collect();
@@ -96,7 +96,7 @@ impl Answer {
         Self { stream: BufReader::new(stream), text: String::new() }
     }
 
-    fn read_until(mut self, wanted: &str) -> Self {
+    pub(super) fn read_until(mut self, wanted: &str) -> Self {
         while !self.text.contains(wanted) {
             let is_idle = self.text.ends_with(":\n\n:\n\n");
             assert!(
@@ -109,7 +109,7 @@ impl Answer {
     }
 
     /// Returns the head and the body.
-    fn finish(mut self) -> (String, String) {
+    pub(super) fn finish(mut self) -> (String, String) {
         self.stream.read_to_string(&mut self.text).unwrap();
         let (head, body) = self.text.split_once("\r\n\r\n").unwrap();
         (head.into(), body.into())
@@ -167,14 +167,23 @@ fn note_request(address: &str, request: (&str, &str, &str), connection: &str, fa
         Answer::request(address, (line, headers, &sent.replace("CONNECTION", connection))).finish();
     let status = head.split(' ').nth(1).unwrap();
     if status.starts_with('2') || ["401", "409"].contains(&status) || REFUSED.contains(&request) {
-        let parts: Vec<_> = [line, headers, sent].into_iter().filter(|part| !part.is_empty()).collect();
-        facts.insert(format!("route {}: {status}", parts.join(" ")));
-        let route = line.split('?').next().unwrap();
-        let is_pinned = |header: &&str| header.starts_with("content-type:") || header.starts_with("link:");
-        facts.extend(head.lines().filter(is_pinned).map(|header| format!("header {route}: {header}")));
-        note_json(route, &body, facts);
+        note_answer(request, &head, &body, facts);
     }
     body
+}
+
+pub(super) fn note_answer(
+    (line, headers, sent): (&str, &str, &str),
+    head: &str,
+    body: &str,
+    facts: &mut Facts,
+) {
+    let parts: Vec<_> = [line, headers, sent].into_iter().filter(|part| !part.is_empty()).collect();
+    facts.insert(format!("route {}: {}", parts.join(" "), head.split(' ').nth(1).unwrap()));
+    let route = line.split('?').next().unwrap();
+    let is_pinned = |header: &&str| header.starts_with("content-type:") || header.starts_with("link:");
+    facts.extend(head.lines().filter(is_pinned).map(|header| format!("header {route}: {header}")));
+    note_json(route, body, facts);
 }
 
 fn note_messages(stream: Answer, facts: &mut Facts) {

@@ -1,0 +1,42 @@
+//! The stored manifests are used. A journal without one gets a new one, which no other test would notice.
+
+use std::fs;
+
+use serde_json::json;
+use strandline::bus::EventBus;
+
+use crate::place::{Place, files, json_lines};
+
+#[test]
+fn only_the_stored_manifest_reveals_that_the_newest_segment_is_missing() {
+    for release in ["6e8fa46", "648618e7"] {
+        let place = Place::with_data(release);
+        let newest = files(&place.path("recorded")).into_iter().rfind(|file| file.ends_with(".seg")).unwrap();
+        fs::remove_file(place.path("recorded").join(newest)).unwrap();
+        assert_eq!(place.output("strandline verify recorded", "").status.code(), Some(1));
+        fs::remove_file(place.path("recorded/event-journal.manifest")).unwrap();
+        place.run("strandline verify recorded");
+    }
+}
+
+/// `restored-bus` is a copy of `bus` up to event 20, and has given the numbers 21 to 24 to other events.
+#[test]
+fn a_restored_bus_tells_its_history_from_that_of_the_original() {
+    let place = Place::with_data("648618e7");
+    let [original, restored] =
+        ["bus", "restored-bus"].map(|name| EventBus::open(place.path(name)).unwrap().history().unwrap());
+    assert_ne!(original, restored);
+    let bus = EventBus::open(place.path("restored-bus")).unwrap();
+    let shared = [(original, 20), (original, 21), (restored, 24)];
+    assert_eq!(shared.map(|(history, seq)| bus.shares_history(history, seq.into())), [true, false, true]);
+}
+
+#[test]
+fn a_salvaged_journal_still_reports_its_loss_and_continues() {
+    let place = Place::with_data("648618e7");
+    assert_eq!(json_lines(&place.feed("strandline record salvaged", "1\n"))[0]["first"], 61);
+    let events = json_lines(&place.run("strandline cat salvaged"));
+    let lost = events.iter().filter(|event| event["type"] == "strandline.lost");
+    assert_eq!(Vec::from_iter(lost.map(|event| &event["sequence"])), [&json!(1)]);
+    assert_eq!(events.len(), 61);
+}

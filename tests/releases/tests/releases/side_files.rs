@@ -1,0 +1,94 @@
+//! The stored side files are used. A bus rebuilds those that it cannot use, which no other test would notice.
+
+use std::fs::{self, File};
+use std::time::{Duration, SystemTime};
+
+use strandline::bus::{BusSettings, EventBus};
+use strandline::{Directory, Filter, Verify};
+
+use crate::place::{Place, json_lines};
+
+const SEGMENT: &str = "indexed-bus/event-journal-00000000000000000001.seg";
+/// The number of events that `write/indexed.rs` appends.
+const EVENTS: u64 = 330;
+
+fn side_file(place: &Place, suffix: &str) -> File {
+    File::options().write(true).open(place.path(&format!("{SEGMENT}.{suffix}"))).unwrap()
+}
+
+/// Serves the bus with its stored size limit, and returns the numbers that the server gives to these events.
+fn publish(place: &Place, verify: &str, events: &str) -> Vec<u64> {
+    let (server, address) = place.serve(&format!("indexed-bus --verify {verify}"));
+    let printed = json_lines(&place.feed(&format!("strandline pub {address} --ack"), events));
+    server.terminate();
+    printed.iter().filter_map(serde_json::Value::as_u64).collect()
+}
+
+/// Returns event 100, and changes its data in the sealed segment.
+fn corrupt_event(place: &Place) -> String {
+    let event =
+        place.run("strandline cat indexed-bus --journal event-journal -o payload --after 99 --limit 1");
+    let mut bytes = fs::read(place.path(SEGMENT)).unwrap();
+    let at = bytes.windows(9).position(|window| window == b"event 100").unwrap();
+    bytes[at] ^= 1;
+    fs::write(place.path(SEGMENT), bytes).unwrap();
+    event
+}
+
+fn open_unverified(place: &Place) -> Result<EventBus, strandline::bus::BusOpenError> {
+    let mut settings = BusSettings::keep_all();
+    settings.events.verify = Verify::Tail;
+    Ok(EventBus::open_with(&Directory::open(place.path("indexed-bus")).unwrap(), settings)?.0)
+}
+
+#[test]
+fn a_server_recognises_every_event_and_writes_no_side_file_again() {
+    let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
+    for verify in ["all", "tail"] {
+        let place = Place::with_data("648618e7");
+        let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
+        files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
+        let events = place.run("strandline cat indexed-bus --journal event-journal -o payload") + "\"new\"\n";
+        assert_eq!(publish(&place, verify, &events), Vec::from_iter(1..=EVENTS + 1));
+        assert_eq!(
+            files().map(|file| file.metadata().unwrap().modified().unwrap()),
+            [long_ago; 2],
+            "{verify}"
+        );
+    }
+}
+
+#[test]
+fn the_stored_index_selects_what_a_full_scan_selects() {
+    let place = Place::with_data("648618e7");
+    let all = json_lines(&place.run("strandline cat indexed-bus --journal event-journal"));
+    let bus = open_unverified(&place).unwrap();
+    for (member, value, filter) in [
+        ("source", "/accounts/3".into(), Filter::all().source("/accounts/3")),
+        ("type", "t1".into(), Filter::all().event_type("t1")),
+        ("domain", serde_json::Value::from(2), Filter::all().domain(2)),
+    ] {
+        let scanned = all.iter().filter(|event| event[member] == value);
+        let scanned = Vec::from_iter(scanned.map(|event| event["sequence"].as_u64().unwrap()));
+        assert!(!scanned.is_empty(), "{member}");
+        assert_eq!(Vec::from_iter(bus.events().select(filter).map(|it| it.unwrap().seq().get())), scanned);
+    }
+}
+
+#[test]
+fn only_the_stored_index_lets_a_bus_open_without_reading_its_segment() {
+    let place = Place::with_data("648618e7");
+    corrupt_event(&place);
+    open_unverified(&place).unwrap().close().unwrap();
+    side_file(&place, "index").set_len(0).unwrap();
+    assert!(open_unverified(&place).is_err());
+}
+
+#[test]
+fn only_the_stored_ids_identify_an_event_that_cannot_be_read() {
+    let place = Place::with_data("648618e7");
+    let event = corrupt_event(&place);
+    assert_eq!(publish(&place, "tail", &event), [100]);
+    side_file(&place, "ids").set_len(0).unwrap();
+    assert_eq!(publish(&place, "tail", &event), [EVENTS + 1]);
+}
