@@ -1,9 +1,9 @@
 //! The example applications: the naive log loses an event in a crash, and the journal does not.
 
 #[path = "../../examples/applications/mod.rs"]
-mod applications;
+mod examples;
 
-use applications::{JsonLines, SECTOR_BYTES, StrandlineLog};
+use examples::{JsonLines, SECTOR_BYTES, StrandlineLog};
 use strandline::{Config, Directory, Disk, RecordJournal};
 use strandline_sim::disk::{Detail, SimDisk, Survivors};
 use strandline_sim::{Application, Options, Promises, explore_application};
