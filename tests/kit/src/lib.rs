@@ -9,8 +9,9 @@ mod tool;
 mod wait;
 
 use std::io::{self, Write as _};
+use std::path::Path;
 use std::process::Command;
-use std::{env, thread};
+use std::{env, fs, thread};
 
 #[cfg(unix)]
 pub use permissions::with_file_permissions;
@@ -48,7 +49,21 @@ pub fn skip(reason: &str) {
 /// Panics if the repository has no such page.
 pub fn page(path: &str) -> String {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-    std::fs::read_to_string(format!("{root}/{path}")).expect("the page exists")
+    fs::read_to_string(format!("{root}/{path}")).expect("the page exists")
+}
+
+/// Returns the size of the files in a directory that other threads may change.
+///
+/// A plain sum could count both a removed file and the one that grew into its space. So each file counts with
+/// the smaller of two measurements, which it had at least in the moment between them.
+///
+/// # Panics
+/// Panics if the directory cannot be listed.
+pub fn directory_bytes(path: &Path) -> u64 {
+    let len = |file: &Path| fs::metadata(file).map_or(0, |file| file.len());
+    let files = fs::read_dir(path).expect("the directory exists").flatten().map(|file| file.path());
+    let measured: Vec<_> = files.map(|file| (len(&file), file)).collect();
+    measured.into_iter().map(|(first, file)| first.min(len(&file))).sum()
 }
 
 /// Runs a test binary whose arguments select one test.
