@@ -22,6 +22,11 @@ fn open_limited(root: &TempDir, verify: Verify, bytes_max: u64) -> EventBus {
     EventBus::open_with(&Directory::open(root.path()).unwrap(), settings).unwrap().0
 }
 
+/// Reads the identities. Only the test renews them, because the task with the timer loses its reference.
+async fn read_back(bus: &EventBus) -> Arc<Published> {
+    Arc::new(Arc::into_inner(Published::read_back(bus).await.unwrap()).unwrap())
+}
+
 fn long_events(ids: Range<u8>) -> Vec<Incoming> {
     let data = "x".repeat(100_000);
     parsed(
@@ -49,7 +54,7 @@ async fn publish(published: &Arc<Published>, bus: &EventBus, events: &[Incoming]
 
 async fn filled(root: &TempDir) -> (Arc<Published>, EventBus) {
     let bus = open(root, Verify::All);
-    let published = Published::read_back(&bus).await.unwrap();
+    let published = read_back(&bus).await;
     assert!(publish(&published, &bus, &long_events(0..EVENTS)).await.iter().all(|(_, is_new)| *is_new));
     (published, bus)
 }
@@ -84,7 +89,7 @@ async fn the_identities_of_sealed_segments_leave_the_memory_and_are_still_recogn
 async fn a_request_looks_again_if_its_event_has_left_the_memory_meanwhile() {
     let (root, repeated) = (TempDir::new().unwrap(), events(&[1]));
     let bus = open(&root, Verify::All);
-    let published = Published::read_back(&bus).await.unwrap();
+    let published = read_back(&bus).await;
     let (mut sought, mut progress) = (Sought::new(&repeated), Progress::new());
     published.look_up(&mut sought).await.unwrap();
     publish(&published, &bus, &long_events(0..EVENTS)).await;
@@ -128,7 +133,7 @@ async fn missing_corrupt_and_swapped_files_are_built_again() {
         let swapped = fs::read(&paths[0]).unwrap();
         fs::rename(&paths[0], &paths[1]).and_then(|()| fs::write(&paths[2], &corrupt)).unwrap();
         let bus = open(&root, verify);
-        assert_all_known(&Published::read_back(&bus).await.unwrap(), &bus).await;
+        assert_all_known(&read_back(&bus).await, &bus).await;
         assert_eq!(files(&root, suffix), paths);
         assert!(fs::read(&paths[1]).unwrap() != swapped && fs::read(&paths[2]).unwrap() != corrupt);
     }
@@ -139,7 +144,7 @@ async fn no_file_is_written_after_the_bus_is_closed() {
     let root = TempDir::new().unwrap();
     let (published, bus) = filled(&root).await;
     drop(published);
-    let published = Published::read_back(&bus).await.unwrap();
+    let published = read_back(&bus).await;
     bus.close().unwrap();
     files(&root, "ids").iter().for_each(|path| fs::remove_file(path).unwrap());
     published.renew().await.unwrap();
@@ -176,7 +181,7 @@ async fn each_limit_above_the_default_brings_side_files() {
     for (bytes_max, expected) in [(50 << 20, 0), (51 << 20, 3)] {
         let root = TempDir::new().unwrap();
         let bus = open_limited(&root, Verify::All, bytes_max);
-        let published = Published::read_back(&bus).await.unwrap();
+        let published = read_back(&bus).await;
         publish(&published, &bus, &long_events(0..EVENTS)).await;
         published.renew().await.unwrap();
         drop((published, bus));

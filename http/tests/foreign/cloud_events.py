@@ -18,7 +18,7 @@ EVERY_BYTE = bytes(range(256))
 
 def connection():
     # Unlike urllib, http.client adds no content type.
-    return http.client.HTTPConnection(ADDRESS.hostname, ADDRESS.port, timeout=20)
+    return http.client.HTTPConnection(ADDRESS.hostname, ADDRESS.port)
 
 
 def publish(message, status):

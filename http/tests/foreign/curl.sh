@@ -20,7 +20,7 @@ same() { # WHAT FOUND WANTED
 answers() {
   local wanted=$1
   shift
-  same "$*" "$(curl -sS --max-time 20 -w ' %{http_code}' "$@")" "$wanted"
+  same "$*" "$(curl -sS -w ' %{http_code}' "$@")" "$wanted"
 }
 
 # refuses STATUS WORDS CURL_ARGUMENT...: checks that a request is refused, and that the reason contains WORDS.
@@ -28,7 +28,7 @@ refuses() {
   local status=$1 words=$2
   shift 2
   local found
-  found=$(curl -sS --max-time 20 -o "$work/answer" -w '%{http_code} %{content_type}' "$@")
+  found=$(curl -sS -o "$work/answer" -w '%{http_code} %{content_type}' "$@")
   same "$*" "$found" "$status application/problem+json"
   grep -qF "\"status\":$status," "$work/answer" && grep -qF -- "$words" "$work/answer" && return
   printf 'curl: %s\nfound  %s\nwanted %s in it\n' "$*" "$(cat "$work/answer")" "$words"
@@ -37,12 +37,17 @@ refuses() {
 
 # listen CURL_ARGUMENT...: opens a stream. `messages COUNT` reads from it, and `hang_up` closes it.
 listen() {
-  exec 3< <(exec curl -sSN --max-time 20 "$@")
+  exec 3< <(exec curl -sSN "$@")
   listener=$!
 }
 messages() {
   local left=$1 line
   while [ "$left" -gt 0 ] && IFS= read -r line <&3; do
+    # A heartbeat can arrive at any time.
+    if [ "$line" = : ]; then
+      read -r _ <&3
+      continue
+    fi
     printf '%s\n' "$line"
     [ -n "$line" ] || left=$((left - 1))
   done
@@ -110,7 +115,7 @@ hang_up
 # Read past events.
 page='Accept: application/cloudevents-batch+json'
 answers "[${first%\}},\"strandlineseq\":\"1\"}] 200" "$events?before=2" -H "$page"
-found=$(curl -sS --max-time 20 -o "$work/answer" -D - "$events?limit=2&type=order.placed" -H "$page" | tr -d '\r' | grep -i '^link')
+found=$(curl -sS -o "$work/answer" -D - "$events?limit=2&type=order.placed" -H "$page" | tr -d '\r' | grep -i '^link')
 same 'the next page' "$found" 'link: <?after=2&before=7&limit=2&type=order.placed>; rel="next"'
 refuses 400 "$page" "$events?after=1"
 

@@ -16,8 +16,8 @@ process.on('SIGTERM', () => {
   process.exit(1)
 })
 
-async function serve(name, port = 0, ...flags) {
-  const child = spawn(strandline, ['serve', `${directory}-${name}`, '--listen', `127.0.0.1:${port}`, ...flags], {stdio: ['ignore', 'pipe', 'inherit']})
+async function serve(name, ...flags) {
+  const child = spawn(strandline, ['serve', `${directory}-${name}`, '--listen', '127.0.0.1:0', ...flags], {stdio: ['ignore', 'pipe', 'inherit']})
   children.add(child)
   const [line] = await once(createInterface(child.stdout), 'line')
   const address = new URL(line.split(' ').at(-1))
@@ -35,13 +35,15 @@ async function serve(name, port = 0, ...flags) {
 class Proxy {
   budgets = []
   isRefusing = false
+  port
   lastEventIds = []
   #sockets = new Set()
   #server
 
   static async to(port) {
     const proxy = new Proxy()
-    proxy.#server = net.createServer(client => proxy.#connect(client, port))
+    proxy.port = port
+    proxy.#server = net.createServer(client => proxy.#connect(client))
     proxy.#server.listen(0, '127.0.0.1')
     await once(proxy.#server, 'listening')
     return proxy
@@ -60,14 +62,14 @@ class Proxy {
     this.cut()
   }
 
-  #connect(client, port) {
+  #connect(client) {
     client.on('error', () => {})
     if (this.isRefusing) {
       client.destroy()
       return
     }
     let left = this.budgets.shift() ?? Infinity
-    const server = net.connect(port, '127.0.0.1')
+    const server = net.connect(this.port, '127.0.0.1')
     for (const [socket, other] of [[client, server], [server, client]]) {
       this.#sockets.add(socket)
       socket.on('error', () => {})
@@ -148,9 +150,13 @@ async function reconnects() {
   assert.deepEqual(proxy.lastEventIds.slice(1, 3), Array(2).fill(proxy.lastEventIds[1]), 'the second connection broke before an event')
   assert.ok(Number(proxy.lastEventIds[1]) > 0 && Number(proxy.lastEventIds[3]) > Number(proxy.lastEventIds[1]), `${proxy.lastEventIds}`)
   assert.equal(proxy.lastEventIds[4], '50')
+  // Another program may get the port of the ended server.
+  proxy.isRefusing = true
   await server.end()
   await received.until('strandline.shutdown', 1)
-  server = await serve('cut', server.port)
+  server = await serve('cut')
+  proxy.port = server.port
+  proxy.isRefusing = false
   await publish(server, 2)
   await received.until('order', 53)
   assert.deepEqual(received.ids, upTo(1, 53))
@@ -204,9 +210,12 @@ async function getsGapAfterLongAbsence() {
 
 // Retention has dropped the events that the client needs.
 async function getsGapAfterRetention() {
-  const server = await serve('small', 0, '--max-size', '1M')
+  let server = await serve('small', '--max-size', '1M')
   let last
   for (let round = 0; round < 40; round++) last = await publish(server, 1, 'x'.repeat(60_000))
+  // Retention works in the background. After a restart, it drops nothing until the next event.
+  await server.end()
+  server = await serve('small', '--max-size', '1M')
   const received = new Recorder(`${server.events}?last_sequence=1`)
   const gap = JSON.parse((await received.until('strandline.gap', 1)).data)
   assert.equal(gap.from, 2)

@@ -13,6 +13,8 @@ if [ -z "$strandline" ]; then
   strandline=$(realpath "${CARGO_TARGET_DIR:-target}/release/strandline")
 fi
 
+# The limit for each client, in seconds. It only turns a hang into a failure.
+patience=600
 work=$(mktemp -d)
 servers=()
 stop_servers() {
@@ -50,7 +52,7 @@ run_curl() {
   serve small --max-connections 1
   local small=$address
   serve curl
-  timeout --foreground 60 bash "$here/curl.sh" "$address" "$guarded" "$(cat "$work/token")" "$small"
+  timeout --foreground "$patience" bash "$here/curl.sh" "$address" "$guarded" "$(cat "$work/token")" "$small"
 }
 
 run_python() {
@@ -61,7 +63,7 @@ run_python() {
     return
   fi
   serve python
-  timeout --foreground 60 "$work/python/bin/python" -B "$here/cloud_events.py" "$address"
+  timeout --foreground "$patience" "$work/python/bin/python" -B "$here/cloud_events.py" "$address"
 }
 
 run_node() {
@@ -85,8 +87,8 @@ run_node() {
   # node looks for modules in the directory of the script.
   cp "$here"/*.mjs "$work/node"
   serve node
-  timeout --foreground 60 node "$work/node/cloud_events.mjs" "$address"
-  timeout --foreground 60 node "$work/node/event_source.mjs" "$strandline" "$work/followed"
+  timeout --foreground "$patience" node "$work/node/cloud_events.mjs" "$address"
+  timeout --foreground "$patience" node "$work/node/event_source.mjs" "$strandline" "$work/followed"
 }
 
 run_curl

@@ -8,7 +8,7 @@ use strandline::tools::{Destination, SalvageSource, known_journals};
 use strandline::{Config, Disk, Seq, StdDisk};
 use strandline_http::client::{ClientError, Unchanged};
 
-use crate::server::{Answer, Running, with_server};
+use crate::server::{Answer, Running, with_server, with_threads};
 
 const BATCH: &str = "Content-Type: application/cloudevents-batch+json";
 
@@ -125,7 +125,7 @@ fn a_bad_atomic_request_stores_nothing() {
 
 #[test]
 fn of_clients_with_the_same_condition_one_succeeds() {
-    with_server(|running| async move {
+    with_threads(|running| async move {
         let client = running.client();
         assert_eq!(client.publish_atomic(&[event("a0"), event("b0")]).await.unwrap(), 1..3);
         let batches: Vec<_> =

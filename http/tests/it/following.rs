@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 
 use crate::guarding::One;
-use crate::server::{Frames, Running, with_server};
+use crate::server::{Frames, Running, until, with_server, with_threads};
 
 pub(crate) fn event(n: u64) -> String {
     format!(r#"{{"specversion":"1.0","id":"{n}","source":"/s{}","type":"t{}","data":{n}}}"#, n % 2, n % 3)
@@ -62,11 +62,14 @@ fn a_client_misses_nothing_if_it_disconnects_before_the_first_event() {
         // Reconnect like an EventSource, which sends the id of the last message. Here, that was
         // `strandline.live`.
         assert_eq!(ids(&mut running.stream("", &["Last-Event-ID: 2"]).await, 1).await, [3]);
+        until("the streams have ended", || running.bus.subscriptions().is_empty()).await;
         let mut events = running.client().subscribe(SubscribeRequest::default());
-        let waits = tokio::time::timeout(std::time::Duration::from_millis(50), events.recv());
-        assert!(waits.await.is_err(), "there is no new event");
-        publish(&running, 4..=4).await;
-        assert!(matches!(events.recv().await.unwrap(), Received::Event { sequence: 4, .. }));
+        let publishes = async {
+            until("the client has subscribed", || !running.bus.subscriptions().is_empty()).await;
+            publish(&running, 4..=4).await;
+        };
+        let (received, ()) = tokio::join!(events.recv(), publishes);
+        assert!(matches!(received.unwrap(), Received::Event { sequence: 4, .. }), "only event 4 is new");
     });
 }
 
@@ -279,12 +282,8 @@ fn a_gap_is_acknowledged_on_the_connection_that_reported_it() {
     with_server(|running| async move {
         let draft = |payload| EventDraft::new("t", "s", payload);
         drop(running.stream("?subscription=d", &[]).await);
-        let until_suspended = async || {
-            let state = || running.bus.subscriptions().first().map(|status| status.state.label());
-            while state() != Some("SUSPENDED") {
-                tokio::task::yield_now().await;
-            }
-        };
+        let state = || running.bus.subscriptions().first().map(|status| status.state.label());
+        let until_suspended = || until("the subscription is suspended", || state() == Some("SUSPENDED"));
         until_suspended().await;
         running.bus.publish_all((0..1_001).map(|_| draft(&b"{}"[..]))).unwrap();
         let mut first = running.stream("?subscription=d", &[]).await;
@@ -338,7 +337,7 @@ fn a_stream_ends_with_a_notice_when_the_server_ends() {
 
 #[test]
 fn a_client_reconnects_and_returns_no_event_twice() {
-    with_server(|running| async move {
+    with_threads(|running| async move {
         publish(&running, 1..=3).await;
         let client = running.client();
         let mut events = client.subscribe(SubscribeRequest::durable("c").after(0));
@@ -397,7 +396,7 @@ impl Connect for SwitchableConnection {
 
 #[test]
 fn a_failed_acknowledgement_is_repeated_while_the_stream_is_open() {
-    with_server(|running| async move {
+    with_threads(|running| async move {
         publish(&running, 1..=2).await;
         let connection = SwitchableConnection::to(&running);
         let (is_closed, tried) = (Arc::clone(&connection.is_closed), Arc::clone(&connection.tried));
@@ -415,9 +414,7 @@ fn a_failed_acknowledgement_is_repeated_while_the_stream_is_open() {
         // The server waits for the acknowledgement of event 2. Let it succeed after a few attempts, while the
         // stream stays open.
         let opens = async {
-            while tried.load(Ordering::SeqCst) < 4 {
-                tokio::task::yield_now().await;
-            }
+            until("the client has tried again", || tried.load(Ordering::SeqCst) >= 4).await;
             is_closed.store(false, Ordering::SeqCst);
             std::future::pending::<()>().await;
         };
@@ -444,7 +441,7 @@ async fn next_acknowledged(events: &mut Subscriber) -> Received {
 
 #[test]
 fn a_client_gets_a_gap_if_its_journal_was_deleted() {
-    with_server(|running| async move {
+    with_threads(|running| async move {
         publish(&running, 1..=4).await;
         let connection = SwitchableConnection::to(&running);
         let mut events =
@@ -466,7 +463,7 @@ fn a_client_gets_a_gap_if_its_journal_was_deleted() {
 
 #[test]
 fn a_client_continues_after_the_last_received_event_if_its_subscription_was_removed() {
-    with_server(|running| async move {
+    with_threads(|running| async move {
         publish(&running, 1..=2).await;
         let connection = SwitchableConnection::to(&running);
         let mut events =

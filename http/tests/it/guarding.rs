@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::server::{with, with_server};
+use crate::server::{while_time_passes, with, with_server};
 
 #[test]
 fn only_local_host_names_are_accepted_without_a_token() {
@@ -237,7 +237,7 @@ fn a_request_head_that_is_slow_or_too_long_ends_the_connection() {
         let mut slow = TcpStream::connect(running.address).await.unwrap();
         slow.write_all(b"GET /healthz HTTP/1.1\r\nHost: loc").await.unwrap();
         let mut all = Vec::new();
-        slow.read_to_end(&mut all).await.unwrap();
+        while_time_passes(slow.read_to_end(&mut all)).await.unwrap();
         assert!(all.is_empty() || all.starts_with(b"HTTP/1.1 4"), "{}", String::from_utf8_lossy(&all));
         let bomb = format!("GET /healthz HTTP/1.1\r\nHost: localhost\r\nX: {}\r\n\r\n", "x".repeat(300_000));
         assert_eq!(running.raw(bomb).await.status, 431);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -101,24 +101,19 @@ fn a_failed_journal_ends_the_server_and_its_streams() {
     });
 }
 
-/// A disk on which one commit of events fails because there is no space.
-struct FailsOnce {
+/// A disk that has no space for an event whose data consists of `y`, but has space for later events.
+struct Selective {
     disk: StdDisk,
-    /// Decreases by 1 with each write that contains events. The writes at 1 and 0 fail.
-    left: Arc<AtomicI32>,
+    refuses: Arc<AtomicBool>,
 }
 
-impl DiskLayer for FailsOnce {
+impl DiskLayer for Selective {
     fn below(&self) -> &dyn Disk {
         &self.disk
     }
 
     fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
-        // Count only writes with events. Zeros and records of subscriptions can be written at any time.
-        let has_events = data.windows(8).any(|bytes| bytes == b"xxxxxxxx");
-        // After the first failure, the journal frees space by deleting the file that it has prepared for the
-        // next segment. It then repeats the write, which has to fail too.
-        if has_events && matches!(self.left.fetch_sub(1, Ordering::SeqCst), 0 | 1) {
+        if self.refuses.load(Ordering::SeqCst) && data.chunks(1_000).any(|chunk| chunk == [b'y'; 1_000]) {
             return Err(io::Error::from_raw_os_error(NO_SPACE));
         }
         self.disk.write_at(file, offset, data)
@@ -142,34 +137,28 @@ fn stored_ids(running: &Running) -> Vec<String> {
 fn a_failed_batch_stores_only_its_first_events_and_can_be_sent_again() {
     const EVENTS: usize = 60;
     let ids: Vec<_> = (0..EVENTS).map(|n| n.to_string()).collect();
-    let data = "x".repeat(60_000);
-    let of = |id: &String| {
-        format!(r#"{{"specversion":"1.0","id":"{id}","source":"/s","type":"t","data":"{data}"}}"#)
-    };
-    let batch = format!("[{}]", ids.iter().map(of).collect::<Vec<_>>().join(","));
     let headers = ["Content-Type: application/cloudevents-batch+json"];
-    let mut refused = 0;
-    for fails_at in 1..8 {
-        let left = Arc::new(AtomicI32::new(-1));
-        let layer = {
-            let left = Arc::clone(&left);
-            |disk| FailsOnce { disk, left }
+    // The batch needs at least four commits. Each round lets another one fail.
+    for refused in [0, 25, 42, EVENTS - 1] {
+        let of = |id: usize| {
+            let data = if id == refused { "y" } else { "x" }.repeat(60_000);
+            format!(r#"{{"specversion":"1.0","id":"{id}","source":"/s","type":"t","data":"{data}"}}"#)
         };
-        let (ids, batch, refused) = (&ids, &batch, &mut refused);
+        let batch = format!("[{}]", (0..EVENTS).map(of).collect::<Vec<_>>().join(","));
+        let refuses = Arc::new(AtomicBool::new(true));
+        let layer = |disk| Selective { disk, refuses: Arc::clone(&refuses) };
+        let (ids, refuses) = (&ids, &refuses);
         with_disk(ServerSettings::default(), ConnectionLimits::default(), layer, |running| async move {
-            left.store(fails_at, Ordering::SeqCst);
             let status = running.send("POST", "/v1/events", &headers, batch.as_bytes()).await.status;
-            left.store(-1, Ordering::SeqCst);
+            refuses.store(false, Ordering::SeqCst);
             let first = stored_ids(&running);
-            assert_eq!(first, ids[..first.len()], "write {fails_at}: {status}");
-            *refused += usize::from(status == 507);
-            assert!(status == 507 || (status == 201 && first.len() == EVENTS), "{status}");
+            assert!(status == 507 && first.len() <= refused, "event {refused}: {status}, {first:?}");
+            assert_eq!(first, ids[..first.len()], "event {refused}");
             let again = running.send("POST", "/v1/events", &headers, batch.as_bytes()).await;
-            assert!(again.status < 300, "{again:?}");
-            assert_eq!(stored_ids(&running), *ids, "write {fails_at}");
+            assert_eq!(again.status, 201, "{again:?}");
+            assert_eq!(stored_ids(&running), *ids, "event {refused}");
         });
     }
-    assert!(refused > 0, "no write of a batch failed");
 }
 
 #[test]

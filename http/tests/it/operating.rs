@@ -6,7 +6,7 @@ use strandline::bus::SubscribeRequest;
 use strandline_http::client::ClientError;
 use strandline_http::{CompactRequest, ConnectionLimits, Guard, ServerSettings};
 
-use crate::server::{with, with_server};
+use crate::server::{until, with, with_server};
 
 #[test]
 fn an_operator_acknowledges_for_a_subscriber_that_is_not_connected() {
@@ -34,6 +34,7 @@ fn compact_reports_who_loses_events_before_and_after_it_drops_them() {
         let payload = vec![b'7'; 100_000];
         drop(running.bus.subscribe(SubscribeRequest::durable("billing").after(0)).unwrap());
         running.bus.publish_all([EventDraft::new("t", "s", &payload); 60]).unwrap();
+        let published = strandline::timestamp();
         let compact = |body: &'static str| running.send("POST", "/v1/compact", &[], body.as_bytes());
         compact("{}").await.refuses(400, "neither a size nor an age");
         compact(r#"{"max_size":5}"#).await.refuses(400, "less than 1048576");
@@ -47,6 +48,7 @@ fn compact_reports_who_loses_events_before_and_after_it_drops_them() {
         planned["dry_run"] = json!(false);
         assert_eq!(done, planned);
         assert_eq!(running.bus.events().first().get(), dropped + 1);
+        until("the events have an age", || strandline::timestamp() > published).await;
         let all = CompactRequest { max_age_ms: Some(0), ..CompactRequest::default() };
         let all = running.client().compact(&all).await.unwrap();
         assert!(all.retained <= 1 && all.dropped >= 59 - dropped, "{all:?}");

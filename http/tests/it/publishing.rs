@@ -5,7 +5,7 @@ use serde_json::json;
 use strandline_http::{ConnectionLimits, Guard, ServerSettings};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 
-use crate::server::{Answer, Running, with, with_server};
+use crate::server::{Answer, Running, while_time_passes, with, with_server, with_threads};
 
 const STRUCTURED: &str = "Content-Type: application/cloudevents+json";
 const BATCH: &str = "Content-Type: application/cloudevents-batch+json";
@@ -320,7 +320,7 @@ fn an_event_is_published_once_even_after_a_restart() {
 
 #[test]
 fn concurrent_publishes_of_an_event_get_the_same_number() {
-    with_server(|running| async move {
+    with_threads(|running| async move {
         let client = running.client();
         for round in 0..20 {
             let tasks: Vec<_> = (0..8)
@@ -356,7 +356,7 @@ fn a_body_that_is_slow_or_too_long_is_refused() {
             format!("{request}Transfer-Encoding: chunked\r\n\r\n3e9\r\n{}\r\n0\r\n\r\n", " ".repeat(1_001));
         running.raw(chunks).await.refuses(413, "1000 bytes");
         let waits = format!("{request}Content-Length: 10\r\n\r\n{{");
-        running.raw(waits).await.refuses(408, "too long to arrive");
+        while_time_passes(running.raw(waits)).await.refuses(408, "too long to arrive");
         assert_eq!(running.publish(&event("3")).await.status, 201);
     });
 }

@@ -1,14 +1,14 @@
 //! Subscribers of a bus that was restored from a backup, so that its numbers are used twice.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use strandline::EventDraft;
 use strandline_http::client::{Address, Client, Connect, Connecting, Received, SubscribeRequest, Subscriber};
+use strandline_testkit::PATIENCE;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
-use crate::server::{Running, with_server};
+use crate::server::{Running, with_server, with_threads};
 
 const PAGE: &str = "Accept: application/cloudevents-batch+json";
 
@@ -30,12 +30,12 @@ fn publish(server: &Running, count: usize) {
 /// Receives and acknowledges. Returns the number of the event, or the reason of the gap.
 async fn next(subscriber: &mut Subscriber) -> String {
     loop {
-        let (sequence, text) =
-            match tokio::time::timeout(Duration::from_secs(60), subscriber.recv()).await.unwrap().unwrap() {
-                Received::Event { sequence, .. } => (sequence, sequence.to_string()),
-                Received::Gap(gap) => (gap.resume_after, gap.reason.into()),
-                Received::AwaitingAck { .. } => continue,
-            };
+        let (sequence, text) = match tokio::time::timeout(PATIENCE, subscriber.recv()).await.unwrap().unwrap()
+        {
+            Received::Event { sequence, .. } => (sequence, sequence.to_string()),
+            Received::Gap(gap) => (gap.resume_after, gap.reason.into()),
+            Received::AwaitingAck { .. } => continue,
+        };
         subscriber.acknowledge(sequence).await.unwrap();
         return text;
     }
@@ -43,7 +43,7 @@ async fn next(subscriber: &mut Subscriber) -> String {
 
 #[test]
 fn subscribers_get_a_gap_after_a_restore_although_new_events_have_passed_them() {
-    with_server(|server| async move {
+    with_threads(|server| async move {
         let (backup, port) = (tempfile::tempdir().unwrap(), Port(Arc::new(server.address.port().into())));
         for name in ["rust", "plain", "auto"] {
             server.bus.subscribe(SubscribeRequest::durable(name)).unwrap();

@@ -3,35 +3,36 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use strandline::bus::{BusSettings, EventBus};
-use strandline::{Directory, Disk, StdDisk};
+use strandline::{Config, Directory, Disk, StdDisk};
 use strandline_http::client::Client;
 use strandline_http::{BusStopped, ConnectionLimits, Server, ServerSettings};
+use strandline_testkit::{PATIENCE, ReservedPort};
 use tempfile::TempDir;
 use tokio::io::AsyncBufReadExt as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
-
-/// The maximum time to wait before a test fails.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A running server, with its bus in a temporary directory.
 pub(crate) struct Running {
     pub(crate) root: Arc<TempDir>,
     pub(crate) bus: EventBus,
     pub(crate) address: SocketAddr,
+    /// No other test gets the address after this server has ended.
+    _port: ReservedPort,
     end: Option<oneshot::Sender<()>>,
     served: JoinHandle<Result<(), BusStopped>>,
 }
 
-/// Runs a test with a server that has default settings.
+/// Runs a test with a server that has default settings, and a [stopped clock](with_stopped_clock).
 pub(crate) fn with_server<T: Future<Output = ()>>(test: impl FnOnce(Running) -> T) {
     with(ServerSettings::default(), ConnectionLimits::default(), test);
 }
@@ -51,12 +52,52 @@ pub(crate) fn with_disk<D: Disk, T: Future<Output = ()>>(
     layer: impl FnOnce(StdDisk) -> D,
     test: impl FnOnce(Running) -> T,
 ) {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(async {
-        let root = Arc::new(TempDir::new().unwrap());
-        test(Running::begin(root, settings, limits, layer).await).await;
-    });
+    with_stopped_clock(async { test(Running::begin(new_root(), settings, limits, layer).await).await });
+}
+
+/// Like [`with_server`], but with two threads and the real clock, which a client needs to reconnect.
+pub(crate) fn with_threads<T: Future<Output = ()>>(test: impl FnOnce(Running) -> T) {
+    let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    runtime.block_on(async { test(Running::patient(new_root()).await).await });
     runtime.shutdown_timeout(PATIENCE);
+}
+
+/// Runs a test in which no timer of a server or a client expires, except in [`while_time_passes`].
+pub(crate) fn with_stopped_clock(test: impl Future<Output = ()>) {
+    let runtime = Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    // Without a blocking task, a paused clock would jump ahead whenever the test waits for a socket or the disk.
+    let (_running, ended) = mpsc::channel::<()>();
+    runtime.spawn_blocking(move || ended.recv_timeout(PATIENCE));
+    runtime.block_on(test);
+}
+
+/// Advances a stopped clock in small steps until `future` completes.
+pub(crate) async fn while_time_passes<T>(future: impl Future<Output = T>) -> T {
+    let passes = async {
+        loop {
+            pause().await;
+            tokio::time::advance(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::select! { biased; result = future => result, never = passes => never }
+}
+
+/// Works like [`strandline_testkit::wait_until`], but lets other tasks run.
+pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
+        pause().await;
+    }
+}
+
+/// Waits for a moment, even if the clock is stopped.
+async fn pause() {
+    spawn_blocking(|| std::thread::sleep(Duration::from_millis(1))).await.unwrap();
+}
+
+fn new_root() -> Arc<TempDir> {
+    Arc::new(TempDir::new().unwrap())
 }
 
 impl Running {
@@ -70,11 +111,17 @@ impl Running {
         let root = Arc::clone(&self.root);
         self.end().await;
         change(root.path());
-        Self::begin(root, ServerSettings::default(), ConnectionLimits::default(), |disk| disk).await
+        Self::patient(root).await
     }
-}
 
-impl Running {
+    /// Starts a server that waits for slow clients.
+    async fn patient(root: Arc<TempDir>) -> Self {
+        let settings = ServerSettings { body_timeout: PATIENCE, ..ServerSettings::default() };
+        let limits =
+            ConnectionLimits { head_timeout: PATIENCE, write_timeout: PATIENCE, ..Default::default() };
+        Self::begin(root, settings, limits, |disk| disk).await
+    }
+
     async fn begin<D: Disk>(
         root: Arc<TempDir>,
         settings: ServerSettings,
@@ -82,15 +129,19 @@ impl Running {
         layer: impl FnOnce(StdDisk) -> D,
     ) -> Self {
         let directory = Directory::open_through(root.path(), layer).unwrap();
-        let (bus, report) = EventBus::open_with(&directory, BusSettings::default()).unwrap();
+        // Zeros would be written in the background, so the size of the directory could change at any time.
+        let events = Config { preallocate_bytes: 0, ..Config::default() };
+        let bus_settings = BusSettings { events, ..BusSettings::default() };
+        let (bus, report) = EventBus::open_with(&directory, bus_settings).unwrap();
         let settings = ServerSettings { opened: Some(report), ..settings };
         let server = Server::new(bus.clone(), settings).await.unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
+        let port = ReservedPort::take();
+        let address = port.address();
+        let listener = TcpListener::bind(address).await.unwrap();
         let (end, ended) = oneshot::channel::<()>();
         let served =
             tokio::spawn(async move { server.serve(listener, limits, async { _ = ended.await }).await });
-        Self { root, bus, address, end: Some(end), served }
+        Self { root, bus, address, _port: port, end: Some(end), served }
     }
 
     /// Ends the server, then its bus.
@@ -98,12 +149,12 @@ impl Running {
         _ = self.end.take().unwrap().send(());
         timeout(PATIENCE, &mut self.served).await.unwrap().unwrap().unwrap();
         let bus = self.bus;
-        tokio::task::spawn_blocking(move || bus.close().unwrap()).await.unwrap();
+        spawn_blocking(move || bus.close().unwrap()).await.unwrap();
     }
 
     /// Waits until the server ends by itself. Returns the reason.
     pub(crate) async fn stopped(&mut self) -> BusStopped {
-        timeout(PATIENCE, &mut self.served).await.unwrap().unwrap().unwrap_err()
+        while_time_passes(timeout(PATIENCE, &mut self.served)).await.unwrap().unwrap().unwrap_err()
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -229,14 +280,17 @@ impl Frames {
     }
 
     /// Returns the next message without its empty line, or `None` at the end. Messages can span several HTTP
-    /// chunks.
+    /// chunks. Skips heartbeats.
     pub(crate) async fn next(&mut self) -> Option<String> {
         loop {
             if let Some(end) = self.text.windows(2).position(|two| two == b"\n\n") {
-                let frame = self.text.drain(..end + 2).collect();
-                return Some(String::from_utf8(frame).unwrap().trim_end().to_string());
+                let frame: Vec<u8> = self.text.drain(..end + 2).collect();
+                if frame != b":\n\n" {
+                    return Some(String::from_utf8(frame).unwrap().trim_end().to_string());
+                }
+            } else {
+                timeout(PATIENCE, self.read_chunk()).await.unwrap()?;
             }
-            timeout(PATIENCE, self.read_chunk()).await.unwrap()?;
         }
     }
 

@@ -11,6 +11,8 @@ use strandline_http::client::{Client, ClientError};
 use strandline_http::{Backend, ConnectionLimits, JournalStatus, Server, ServerSettings};
 use tokio::net::TcpListener;
 
+use crate::server::with_stopped_clock;
+
 #[derive(Clone)]
 struct Wrapper(EventBus);
 
@@ -56,19 +58,22 @@ impl Backend for Wrapper {
     }
 }
 
-#[tokio::test]
-async fn a_backend_without_batches_refuses_them() {
-    let root = tempfile::tempdir().unwrap();
-    let server =
-        Server::on(Wrapper(EventBus::open(root.path()).unwrap()), ServerSettings::default()).await.unwrap();
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = Client::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
-    tokio::spawn(
-        async move { server.serve(listener, ConnectionLimits::default(), std::future::pending()).await },
-    );
-    let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
-    let refused = client.publish_atomic(&[1, 2].map(event)).await.unwrap_err();
-    assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
-    assert!(refused.to_string().contains("implement `Backend::publish_atomic`"), "{refused}");
-    assert_eq!(client.publish(&event(2)).await.unwrap(), 1);
+#[test]
+fn a_backend_without_batches_refuses_them() {
+    with_stopped_clock(async {
+        let root = tempfile::tempdir().unwrap();
+        let server = Server::on(Wrapper(EventBus::open(root.path()).unwrap()), ServerSettings::default())
+            .await
+            .unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        tokio::spawn(async move {
+            server.serve(listener, ConnectionLimits::default(), std::future::pending()).await
+        });
+        let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
+        let refused = client.publish_atomic(&[1, 2].map(event)).await.unwrap_err();
+        assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
+        assert!(refused.to_string().contains("implement `Backend::publish_atomic`"), "{refused}");
+        assert_eq!(client.publish(&event(2)).await.unwrap(), 1);
+    });
 }

@@ -6,15 +6,12 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::Duration;
 
 use serde_json::{Value, json};
+use strandline_testkit::PATIENCE;
 use tempfile::TempDir;
 
 use crate::server::Running;
-
-/// The maximum time to wait before a test fails.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A browser that shows the page of a server.
 pub(crate) struct Page {

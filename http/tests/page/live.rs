@@ -276,7 +276,7 @@ fn a_subscription_is_removed_after_a_confirmation() {
         assert_eq!(page.evaluate("document.activeElement.id"), "subscriptions-title");
         // When other rows change, the focus stays where it is.
         running.subscribe("berths");
-        page.wait_for("document.querySelectorAll('#subscriptions button').length === 2");
+        page.wait_for("document.querySelector('[aria-label=\"Remove berths\"]') !== null");
         page.evaluate("document.querySelector('[aria-label=\"Remove berths\"]').focus()");
         running.bus.remove("tides").unwrap();
         page.wait_for("document.querySelectorAll('#subscriptions button').length === 1");
@@ -309,7 +309,10 @@ fn the_page_asks_for_a_token_and_sends_it_with_every_request() {
 #[test]
 fn segments_are_shown_as_retained_pinned_or_expired() {
     let retention = Retention { bytes_max: 1 << 20, compact_above: 200 << 10, ..Retention::default() };
-    let running = Running::with(BusSettings::with_retention(retention), Guard::default());
+    let mut settings = BusSettings::with_retention(retention);
+    // A spare file would appear in the background, and retention would drop more events for it.
+    settings.events.preallocate_bytes = 0;
+    let running = Running::with(settings, Guard::default());
     let payload = format!("\"{}\"", "x".repeat(30 << 10));
     let publish = |running: &Running, events: u32| {
         (0..events).for_each(|_| _ = running.publish("t", &payload));
@@ -326,14 +329,18 @@ fn segments_are_shown_as_retained_pinned_or_expired() {
         running.bus.remove("ledger").unwrap();
         page.wait_for("document.querySelectorAll('#strip .pinned').length === 0");
         publish(&running, 20);
+        running.bus.compact().unwrap();
         page.wait_for("document.querySelectorAll('#strip .expired').length > 0");
-        let segments = page.texts("#segment-list li");
+        // One call reads both lists, because the page could refresh them between two calls.
+        let both = page.evaluate(
+            "[[...document.querySelectorAll('#segment-list li')].map((item) => item.textContent),
+              [...document.querySelectorAll('#strip > *')].map((block) => block.title)]",
+        );
+        let [segments, blocks]: [Vec<String>; 2] = serde_json::from_value(both).unwrap();
         let gone = segments.iter().take_while(|segment| segment.ends_with(", expired")).count();
         assert!(gone > 0 && segments[0].starts_with("events 1 to "), "{segments:?}");
         assert!(segments[gone..].iter().all(|segment| segment.ends_with(", retained")), "{segments:?}");
-        let blocks =
-            page.evaluate("[...document.querySelectorAll('#strip > *')].map((block) => block.title)");
-        assert_eq!(blocks, serde_json::json!(segments));
+        assert_eq!(blocks, segments);
         // The stream starts with the oldest retained event, so there is no gap.
         page.show_all_events();
         page.wait_for("document.querySelector('#events .seq')?.textContent === '25'");
