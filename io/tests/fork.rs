@@ -24,6 +24,7 @@ use strandline::{
     AppendError, Condition, Config, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft, Events,
     Poisoned, ReadUpTo, Seq, StdDisk, Ticket,
 };
+use strandline_testkit::{PATIENCE, wait_until};
 
 #[test]
 fn a_forked_process_gets_errors_whether_or_not_locks_were_held() {
@@ -41,7 +42,7 @@ fn event() -> EventDraft<'static> {
 fn in_child<T>(inherited: T, child: impl FnOnce(T)) -> T {
     let Fork::Parent(id) = fork::fork().unwrap() else {
         thread::spawn(|| {
-            thread::sleep(Duration::from_secs(60));
+            thread::sleep(PATIENCE);
             std::process::exit(2);
         });
         std::process::exit(catch_unwind(AssertUnwindSafe(|| child(inherited))).is_err().into());
@@ -227,9 +228,9 @@ fn use_a_session() {
         |wait| session.read(|_| wait()).unwrap(),
         || {
             let tickets = [b"a", b"b"].map(|command| session.submit(command).unwrap());
-            while session.durable_end(SessionJournal::Input) <= tickets[1].command() {
-                thread::yield_now();
-            }
+            wait_until("both are durable", || {
+                session.durable_end(SessionJournal::Input) > tickets[1].command()
+            });
             in_child(tickets, |[waited, polled]| {
                 refused(waited.wait());
                 refused(block_on(polled));

@@ -6,24 +6,24 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{Config, Directory, EventDraft, RecordJournal, Seq};
+use strandline_testkit::wait_until;
 
 /// Few enough for a limit of 1,024 open files. `STRANDLINE_IDLE_JOURNALS` sets another number.
 const JOURNALS: usize = 100;
 
+/// Returns the number of threads. A listing of them could skip some while others end.
 fn threads() -> usize {
-    std::fs::read_dir("/proc/self/task").unwrap().count()
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    status.lines().find_map(|line| line.strip_prefix("Threads:")).unwrap().trim().parse().unwrap()
 }
 
 fn settle_at(count: usize, after: &str) {
     let (start, before) = (Instant::now(), threads());
-    while threads() != count {
-        assert!(start.elapsed() < Duration::from_secs(120), "{} threads after {after}", threads());
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_until(&format!("{count} threads are left after {after}"), || threads() == count);
     println!("after {after}: from {before} to {count} threads in {:?}", start.elapsed());
 }
 
@@ -72,8 +72,9 @@ fn check_journals(count: usize) {
     for journal in &journals {
         drop(journal.append_nowait(b"does not wait").unwrap());
     }
+    // Before this, the number of threads can be low because they have not started yet.
+    wait_until("all are durable", || journals.iter().all(|journal| journal.durable_end() == Seq::new(2)));
     settle_at(before + 1, "append_nowait");
-    assert!(journals.iter().all(|journal| journal.durable_end() == Seq::new(2)));
     drop(journals);
     settle_at(before, "closing");
 }

@@ -197,7 +197,10 @@ fn appends_wait_for_room() {
     let (large, other) = (draft(&[0; 100]), Filter::all().source("other"));
     let (batch, unchanged) = ([large; 2], Condition::unchanged(other, Seq::ZERO));
     disk.hold_syncs();
-    let mut accepted = 0u64;
+    // A record frees its room when it is written, so the room is filled only after that.
+    drop(journal.append_nowait(large).unwrap());
+    disk.wait_for_held_sync();
+    let mut accepted = 1u64;
     while journal.append_nowait(large).is_ok() {
         accepted += 1;
     }

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use strandline_testkit::{PATIENCE, wait_until};
+
 use super::tests::{draft, open, open_with, receive};
 use super::*;
 use crate::AppendError;
@@ -18,7 +20,7 @@ fn a_bus_stops_if_its_subscriptions_cannot_be_recorded() {
     let mut waiting = bus.subscribe(SubscribeRequest::default()).unwrap();
     disk.inject("sync subscriptions", Fault::Error(EIO), 1);
     assert!(bus.subscribe(SubscribeRequest::durable("context")).is_err());
-    assert!(matches!(waiting.recv(Some(Duration::from_secs(10))).unwrap(), Received::Closed));
+    assert!(matches!(waiting.recv(Some(PATIENCE)).unwrap(), Received::Closed));
     let stopped = bus.stopped().unwrap();
     assert!(stopped.to_string().contains("its journal `subscriptions` stopped"), "{stopped}");
     assert!(matches!(bus.publish(draft(b"y")), Err(AppendError::Poisoned(Poisoned::Subscriptions(_)))));
@@ -140,9 +142,9 @@ fn acknowledged_events_are_dropped_without_another_publish() {
     receive(&mut context);
     assert_eq!(bus.events().first(), Seq::new(1));
     context.acknowledge(Seq::new(500)).unwrap();
-    while bus.events().view().bytes() > 1 << 20 {
-        std::thread::yield_now();
-    }
+    wait_until("the events are dropped", || bus.events().view().bytes() <= 1 << 20);
+    // After the close, no further trim can come between the two numbers.
+    bus.close().unwrap();
     assert_eq!(bus.dropped_events(TrimReason::Unneeded), bus.events().first().get() - 1);
 }
 
@@ -174,8 +176,13 @@ fn a_corrupt_event_becomes_a_gap() {
 #[test]
 fn a_forked_process_cannot_use_the_bus() {
     let disk = TestDisk::new();
-    let bus = open(&disk);
+    let bus = open_with(&disk, BusSettings::keep_all());
     bus.publish(draft(b"x")).unwrap();
+    // A forked process has none of the threads of its parent.
+    wait_until("the threads retire", || {
+        let state = bus.events().shared().lock();
+        state.housekeeping.is_retired && state.retention.resume.is_some()
+    });
     let process = &bus.events().shared().process.id;
     let ours = process.swap(1, std::sync::atomic::Ordering::Relaxed);
     let refused = bus.publish(draft(b"y")).unwrap_err();

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 
+use strandline_testkit::{directory_bytes, wait_until};
+
 use super::lifecycle::SubscriptionState;
 use super::*;
 use crate::disk::test_disk::TestDisk;
@@ -24,10 +26,10 @@ pub(super) fn draft(payload: &[u8]) -> EventDraft<'_> {
     EventDraft::new("type", "source", payload)
 }
 
-/// Returns the size of all files. Files that are removed meanwhile do not count.
-fn bytes(disk: &TestDisk) -> u64 {
-    let files = std::fs::read_dir(disk.path()).unwrap();
-    files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.len()).sum()
+#[track_caller]
+fn assert_within_a_mebibyte(disk: &TestDisk) {
+    let bytes = directory_bytes(disk.path());
+    assert!(bytes <= 1 << 20, "{bytes} bytes");
 }
 
 /// Returns a disk with the same files.
@@ -95,9 +97,7 @@ fn every_change_wakes_a_waiting_subscriber() {
         assert!(matches!(context.recv(None).unwrap(), Received::Ended));
     });
     bus.publish(draft(b"x")).unwrap();
-    while bus.subscriptions()[0].delivered != Seq::new(1) {
-        thread::yield_now();
-    }
+    wait_until("the event is delivered", || bus.subscriptions()[0].delivered == Seq::new(1));
     let mut again = bus.subscribe(SubscribeRequest::durable("context")).unwrap();
     waiter.join().unwrap();
     assert_eq!(receive(&mut again).0, [1]);
@@ -111,9 +111,7 @@ fn every_change_wakes_a_waiting_subscriber() {
         assert!(matches!(again.recv(None).unwrap(), Received::Closed));
     });
     bus.acknowledge(AckRequest { connection, sequence: Seq::new(1) }).unwrap();
-    while bus.subscriptions()[0].delivered != Seq::new(2) {
-        thread::yield_now();
-    }
+    wait_until("the event is delivered", || bus.subscriptions()[0].delivered == Seq::new(2));
     bus.close().unwrap();
     waiter.join().unwrap();
     assert!(matches!(bus.publish(draft(b"z")), Err(AppendError::Closed)));
@@ -136,7 +134,8 @@ fn a_new_event_wakes_a_task() {
     let mut context = Context::from_waker(&waker);
     assert!(live.poll_recv(&mut context).is_pending());
     bus.publish(draft(b"x")).unwrap();
-    assert!(woken.0.load(Ordering::SeqCst));
+    // Another thread may have led the commit.
+    wait_until("the task is woken", || woken.0.load(Ordering::SeqCst));
     assert!(matches!(live.poll_recv(&mut context), Poll::Ready(Ok(Received::Events(_)))));
 }
 
@@ -150,17 +149,12 @@ fn a_fast_publisher_stays_within_the_limit_and_a_slow_subscriber_gets_a_gap() {
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                for _ in 0..1_000 {
-                    bus.publish(draft(&payload)).unwrap();
+                for _ in 0..250 {
+                    (0..4).for_each(|_| _ = bus.publish(draft(&payload)).unwrap());
+                    assert_within_a_mebibyte(&disk);
                 }
             });
         }
-        scope.spawn(|| {
-            while bus.events().durable_end() <= Seq::new(4_000) {
-                assert!(bytes(&disk) <= 1 << 20, "{} bytes", bytes(&disk));
-                thread::yield_now();
-            }
-        });
     });
     assert!(bus.events().first() > Seq::new(3_000), "old events were dropped");
     let Received::Gap(gap) = slow.recv(None).unwrap() else { panic!("expected a gap") };
@@ -214,7 +208,7 @@ fn a_bus_above_its_size_limit_opens_only_if_events_may_be_dropped() {
     let bus = open_with(&disk, BusSettings { may_drop_at_open: true, ..settings });
     assert!(bus.events().first() > Seq::new(1));
     assert_eq!(bus.publish(draft(b"x")).unwrap(), Seq::new(31), "the numbers continue");
-    assert!(bytes(&disk) <= 1 << 20, "{} bytes", bytes(&disk));
+    assert_within_a_mebibyte(&disk);
 }
 
 #[test]

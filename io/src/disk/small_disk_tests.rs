@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::sync::Mutex;
-use std::thread;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use strandline_core::Config;
+use strandline_testkit::wait_until;
 
 use crate::disk::test_disk::ENOSPC;
 use crate::disk::{Access, Disk, DiskFile};
@@ -19,16 +19,17 @@ use crate::{AppendError, Directory, DiskLayer, RecordJournal, StdDisk};
 const BLOCK: u64 = 64 * 1024;
 const BLOCKS: usize = 16;
 
-/// A small disk on which writes of records are slow, so that preallocated zeros take the free blocks first.
 struct SmallDisk {
     disk: StdDisk,
     /// Each block in use: the inode of its file, and the block's index in the file.
     taken: Mutex<BTreeSet<(u64, u64)>>,
+    /// Whether the next long write of records waits until preallocated zeros have taken all free blocks.
+    awaits_zeros: AtomicBool,
 }
 
 impl SmallDisk {
-    fn new(disk: StdDisk) -> Self {
-        Self { disk, taken: Mutex::default() }
+    fn new(disk: StdDisk, awaits_zeros: bool) -> Self {
+        Self { disk, taken: Mutex::default(), awaits_zeros: awaits_zeros.into() }
     }
 }
 
@@ -39,8 +40,9 @@ impl DiskLayer for SmallDisk {
 
     /// Writes at most one block.
     fn write_at(&self, file: &DiskFile, offset: u64, data: &[u8]) -> io::Result<usize> {
-        if data.iter().any(|byte| *byte != 0) {
-            thread::sleep(Duration::from_millis(30));
+        let is_long_record = data.len() as u64 > BLOCK && data.iter().any(|byte| *byte != 0);
+        if is_long_record && self.awaits_zeros.swap(false, Ordering::SeqCst) {
+            wait_until("zeros fill the disk", || self.taken.lock().unwrap().len() == BLOCKS);
         }
         let block = (identity_of(file.get::<File>())?.inode, offset / BLOCK);
         let mut taken = self.taken.lock().unwrap();
@@ -73,12 +75,11 @@ fn preallocation_does_not_take_the_space_of_a_record() {
         .0
         .append(b"1")
         .unwrap();
-    let directory = Directory::open_through(root.path(), SmallDisk::new).unwrap();
+    let directory = Directory::open_through(root.path(), |disk| SmallDisk::new(disk, true)).unwrap();
     let (journal, _) = RecordJournal::open_with(&directory, "a", Config::default()).unwrap();
     // Zeros fill the disk while the record is written. The journal must remove them to make room for the
     // record.
-    journal.append(&[1; 200_000]).unwrap();
-    journal.append(&[1; 200_000]).unwrap();
+    journal.append(&[1; 500_000]).unwrap();
     assert_eq!(journal.append(&[1; 800_000]), Err(AppendError::NoSpace));
     journal.append(&[1; 400_000]).unwrap();
 }
@@ -86,7 +87,7 @@ fn preallocation_does_not_take_the_space_of_a_record() {
 #[test]
 fn a_spare_segment_does_not_take_the_space_of_a_record() {
     let root = tempfile::tempdir().unwrap();
-    let directory = Directory::open_through(root.path(), SmallDisk::new).unwrap();
+    let directory = Directory::open_through(root.path(), |disk| SmallDisk::new(disk, false)).unwrap();
     let config = Config { preallocate_bytes: 0, ..Config::default() };
     let (journal, _) = RecordJournal::open_with(&directory, "a", config).unwrap();
     journal.shared().performer.prepare_spare(800_000).unwrap();

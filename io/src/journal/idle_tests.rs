@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Waker};
-use std::thread;
 
 use strandline_core::{Config, EventDraft, RecordFraming, ScanOptions, Seq, SyncPolicy};
+use strandline_testkit::wait_until;
 
 use crate::bus::{BusSettings, EventBus, Retention, SubscribeRequest};
 use crate::disk::test_disk::{EIO, Fault, TestDisk};
@@ -22,15 +22,9 @@ fn small() -> Config {
     Config { segment_bytes: 16 * 1024, preallocate_bytes: 4 * 1024, idle_mark_ms: 1, ..Config::default() }
 }
 
-fn wait_until(is_done: impl Fn() -> bool) {
-    while !is_done() {
-        thread::yield_now();
-    }
-}
-
 fn open_retired(disk: &TestDisk, name: &str, config: Config) -> RecordJournal {
     let (journal, _) = RecordJournal::open_with(&Directory::on(disk.clone()), name, config).unwrap();
-    wait_until(|| journal.is_retired());
+    wait_until("the thread retires", || journal.is_retired());
     journal
 }
 
@@ -41,7 +35,7 @@ fn a_retired_journal_commits_syncs_and_marks() {
         let journal = open_retired(&disk, name, Config { sync: SyncPolicy::Interval { ms: 300 }, ..small() });
         for end in [1, 2] {
             drop(journal.append_nowait(b"wakes it").unwrap());
-            wait_until(|| journal.is_retired());
+            wait_until("the thread retires", || journal.is_retired());
             assert_eq!(journal.durable_end(), Seq::new(end));
             let found =
                 inspect::<RecordFraming>(disk.path(), journal.name(), ScanOptions::default()).unwrap();
@@ -58,10 +52,10 @@ fn a_journal_retires_only_after_a_failed_removal_was_retried() {
         for _ in 0..40 {
             journal.append(&[7; 1_000]).unwrap();
         }
-        wait_until(|| journal.is_retired());
+        wait_until("the thread retires", || journal.is_retired());
         disk.inject(&format!("remove {name}-0"), Fault::Error(EIO), 1);
         journal.trim_to(Seq::new(30)).unwrap();
-        wait_until(|| journal.is_retired());
+        wait_until("the thread retires", || journal.is_retired());
         assert!(!disk.names().contains(&format!("{name}-00000000000000000000.seg")));
     }
 }
@@ -72,7 +66,7 @@ fn closing_a_retired_journal_writes_the_manifest_and_releases_everything() {
         let disk = TestDisk::new();
         let journal = open_retired(&disk, name, small());
         journal.append(b"one").unwrap();
-        wait_until(|| journal.is_retired());
+        wait_until("the thread retires", || journal.is_retired());
         journal.close().unwrap();
         assert_eq!(Arc::strong_count(journal.shared()), 1);
         let manifest = crate::store::files::manifest::manifest_of(&disk, journal.name()).unwrap();
@@ -90,7 +84,7 @@ fn a_slow_disk_delays_no_other_journal() {
         disk.wait_for_held_sync();
     }
     drop(journals[0].append_nowait(b"passes").unwrap());
-    wait_until(|| journals[0].durable_end() == Seq::new(1));
+    wait_until("the record is durable", || journals[0].durable_end() == Seq::new(1));
     disks.iter().for_each(TestDisk::release_syncs);
 }
 
@@ -114,10 +108,10 @@ fn the_standby_thread_survives_the_panic_of_a_disk() {
     let [failing, other] = disks.each_ref().map(|disk| open_retired(disk, THREADLESS, small()));
     disks[0].inject("sync", Fault::Panic, 1);
     drop(failing.append_nowait(b"lost").unwrap());
-    wait_until(|| failing.poisoned().is_some());
+    wait_until("the journal stops", || failing.poisoned().is_some());
     assert_eq!(failing.close(), Err(Poisoned::Panicked));
     drop(other.append_nowait(b"stored").unwrap());
-    wait_until(|| other.durable_end() == Seq::new(1));
+    wait_until("the record is durable", || other.durable_end() == Seq::new(1));
 }
 
 #[test]
@@ -131,7 +125,7 @@ fn a_waker_on_the_standby_thread_can_close_another_journal() {
     assert!(ticket.poll(&mut Context::from_waker(&waker)).is_pending());
     disks[0].release_syncs();
     is_woken.recv().unwrap();
-    wait_until(|| shared.lock().closed);
+    wait_until("the journal is closed", || shared.lock().closed);
 }
 
 #[test]
@@ -144,12 +138,12 @@ fn a_retired_bus_makes_room_and_closes() {
             EventBus::open_with(&Directory::open(root.path().join(name)).unwrap(), settings).unwrap();
         let _subscriber = bus.subscribe(SubscribeRequest::durable("a")).unwrap();
         let is_retired = || bus.events().shared().lock().retention.resume.is_some();
-        wait_until(is_retired);
+        wait_until("the thread retires", is_retired);
         for _ in 0..40 {
             bus.publish(EventDraft::new("type", "source", &vec![7; 60_000])).unwrap();
         }
         assert!(bus.events().first() > Seq::new(1));
-        wait_until(is_retired);
+        wait_until("the thread retires", is_retired);
         bus.close().unwrap();
     }
 }

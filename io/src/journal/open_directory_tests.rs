@@ -5,21 +5,25 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use strandline_core::{Config, IoCause, JournalName, RecordFraming, ScanOptions, Seq};
+use strandline_testkit::wait_until;
 
+use crate::journal::shared::Parked;
 use crate::{AppendError, Directory, Disk as _, Journal, OpenError, Poisoned, StdDisk, inspect};
 
 fn open(path: &Path) -> Result<Journal<RecordFraming>, OpenError> {
-    // The segments are small, so that the journal gets several files. Idle marks are late, so that they
-    // change no file during a test.
+    // The segments are small, so that the journal gets several files. There are no idle marks, which
+    // would change a file during a test.
     let config =
-        Config { segment_bytes: 4096, preallocate_bytes: 2048, idle_mark_ms: 60_000, ..Config::default() };
+        Config { segment_bytes: 4096, preallocate_bytes: 2048, idle_mark_ms: u64::MAX, ..Config::default() };
     Ok(Journal::open_with(&Directory::open(path).unwrap(), "a", config)?.0)
 }
 
+/// Appends records, and waits for the zeros that the journal preallocates after them.
 fn append(journal: &Journal<RecordFraming>, count: u64) {
     for _ in 0..count {
         journal.append(&[7; 500]).unwrap();
     }
+    wait_until("the housekeeping is done", || journal.shared().lock().parked != Parked::No);
 }
 
 fn records(path: &Path) -> u64 {
@@ -169,9 +173,7 @@ fn a_removal_in_a_deleted_directory_stops_the_writer() {
     append(&journal, 20);
     delete(&path);
     journal.trim_to(Seq::new(15)).unwrap();
-    while journal.poisoned().is_none() {
-        std::thread::yield_now();
-    }
+    wait_until("the journal stops", || journal.poisoned().is_some());
     assert_eq!(stopped(&journal).0, IoCause::DirectoryRemoved);
 }
 

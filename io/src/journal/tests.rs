@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use strandline_core::{Config, IoOperation, ReadError, ReadUpTo, RecordFraming, Seq, SyncPolicy};
+use strandline_testkit::wait_until;
 
 use crate::disk::test_disk::{EIO, EMFILE, ENOSPC, Fault, TestDisk};
 use crate::{
@@ -18,13 +19,13 @@ use crate::{
 
 type TestJournal = Journal<RecordFraming>;
 
-/// Returns settings with small segments, so that tests fill them quickly. An idle journal writes its mark
-/// late, so that the mark does not affect the tests.
+/// Returns settings with small segments, so that tests fill them quickly. An idle journal writes no mark,
+/// which could come between any two steps of a test.
 fn small() -> Config {
     Config {
         segment_bytes: 16 * 1024,
         preallocate_bytes: 4 * 1024,
-        idle_mark_ms: 60_000,
+        idle_mark_ms: u64::MAX,
         ..Config::default()
     }
 }
@@ -92,6 +93,8 @@ fn threads_share_commits_and_each_record_is_stored_once() {
     let disk = TestDisk::new();
     let journal = open_with(&disk, Config { segment_bytes: 64 * 1024, ..small() });
     let syncs_before = disk.syncs();
+    // The threads might never overlap, so the first sync waits until each of them has appended.
+    disk.hold_syncs();
     let appended: Vec<(Seq, String)> = thread::scope(|scope| {
         let threads: Vec<_> = (0..THREADS)
             .map(|thread| {
@@ -107,6 +110,8 @@ fn threads_share_commits_and_each_record_is_stored_once() {
                 })
             })
             .collect();
+        wait_until("each thread has appended", || journal.next_seq() == Seq::new(THREADS));
+        disk.release_syncs();
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
     let syncs = disk.syncs() - syncs_before;
@@ -115,7 +120,13 @@ fn threads_share_commits_and_each_record_is_stored_once() {
     assert_eq!(expected.len() as u64, THREADS * EACH);
     assert_eq!(expected.keys().copied().max(), Some(THREADS * EACH - 1), "no number is missing");
     assert_eq!(read_all(&journal), expected);
-    assert!((syncs as u64) < THREADS * EACH, "{syncs} syncs");
+    let commits = journal.commit_counts().commits;
+    assert!(
+        commits <= THREADS * (EACH - 1) + 2,
+        "the first records need two commits, but all took {commits}"
+    );
+    // A new segment needs a few syncs too.
+    assert!(syncs as u64 <= commits + 8 * journal.view().segments().len() as u64, "{syncs} syncs");
     journal.close().unwrap();
     assert_eq!(read_all(&open(&disk)), expected);
 }
@@ -389,7 +400,7 @@ fn a_segment_removed_during_a_read_is_reported_as_trimmed() {
 
 #[test]
 fn a_flush_makes_records_durable_under_weaker_policies() {
-    for sync in [SyncPolicy::Never, SyncPolicy::Interval { ms: 60_000 }] {
+    for sync in [SyncPolicy::Never, SyncPolicy::Interval { ms: u64::MAX }] {
         let disk = TestDisk::new();
         let journal = open_with(&disk, Config { sync, ..small() });
         let syncs = disk.syncs();
@@ -423,9 +434,7 @@ fn housekeeping_syncs_at_intervals_and_writes_idle_marks() {
             crate::inspect::<RecordFraming>(disk.path(), journal.name(), Default::default()).unwrap();
         inspection.report.proven_end
     };
-    while proven() < Seq::new(1) {
-        thread::yield_now();
-    }
+    wait_until("a mark proves the record", || proven() >= Seq::new(1));
     assert!(journal.durable_end() >= Seq::new(1));
 }
 
@@ -462,15 +471,11 @@ fn an_idle_journal_sleeps_until_the_next_append() {
     let journal = open_with(&disk, Config { idle_mark_ms: 1, ..small() });
     for _ in 0..3 {
         journal.append(b"busy").unwrap();
-        while !journal.is_asleep() {
-            thread::yield_now();
-        }
+        wait_until("the thread sleeps", || journal.is_asleep());
     }
     assert!(journal.is_asleep());
     drop(journal.append_nowait(b"wakes it").unwrap());
-    while journal.durable_end() < Seq::new(4) {
-        thread::yield_now();
-    }
+    wait_until("the record is durable", || journal.durable_end() >= Seq::new(4));
     assert_eq!(journal.durable_end(), Seq::new(4));
 }
 
@@ -492,22 +497,23 @@ fn a_waker_can_drop_the_last_journal_handle() {
     let disk = TestDisk::new();
     let directory = Directory::on(disk.clone());
     let (journal, _) = RecordJournal::open_with(&directory, "a", small()).unwrap();
+    disk.hold_syncs();
     let mut ticket = pin!(journal.append_nowait(b"from a task").unwrap());
     let (woken, is_woken) = mpsc::channel();
-    disk.hold_syncs();
     let waker = Waker::from(Arc::new(DropsTheHandle(woken, std::sync::Mutex::new(Some(journal)))));
     assert!(ticket.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     drop(waker);
     disk.release_syncs();
     is_woken.recv().unwrap();
     assert_eq!(ticket.try_wait(), Some(Ok(Seq::ZERO)));
-    let reopened = loop {
-        match RecordJournal::open_with(&directory, "a", small()) {
-            Err(OpenError::AlreadyOpen(_)) => thread::yield_now(),
-            other => break other.unwrap(),
+    wait_until("the journal is closed", || match RecordJournal::open_with(&directory, "a", small()) {
+        Err(OpenError::AlreadyOpen(_)) => false,
+        reopened => {
+            let (_, report) = reopened.unwrap();
+            assert_eq!((report.end, report.unproven()), (Seq::new(1), 0));
+            true
         }
-    };
-    assert_eq!((reopened.1.end, reopened.1.unproven()), (Seq::new(1), 0));
+    });
 }
 
 struct Unpark(thread::Thread);
@@ -549,9 +555,9 @@ fn a_failed_removal_is_retried() {
     }
     disk.inject("remove a-0", Fault::Error(EIO), 2);
     journal.trim_to(Seq::new(30)).unwrap();
-    while disk.names().contains(&"a-00000000000000000000.seg".to_string()) {
-        thread::yield_now();
-    }
+    wait_until("the segment is removed", || {
+        !disk.names().contains(&"a-00000000000000000000.seg".to_string())
+    });
     assert_eq!(journal.append(b"later"), Ok(Seq::new(40)));
 }
 
@@ -566,9 +572,7 @@ fn a_background_failure_reaches_waiting_threads() {
     }
     let (watched, failing) = (journal.clone(), disk.clone());
     disk.before_next("remove a-", move || {
-        while !watched.close_waits_for_background() {
-            thread::yield_now();
-        }
+        wait_until("the close waits", || watched.close_waits_for_background());
         failing.inject("sync_directory", Fault::Error(EIO), 1);
     });
     journal.trim_to(Seq::new(20)).unwrap();
@@ -583,9 +587,7 @@ fn a_close_returns_even_if_its_sync_fails() {
     let disk = TestDisk::new();
     let journal = open_with(&disk, Config { idle_mark_ms: 1, ..small() });
     journal.append(b"one").unwrap();
-    while !journal.is_asleep() {
-        thread::yield_now();
-    }
+    wait_until("the thread sleeps", || journal.is_asleep());
     disk.inject("sync", Fault::Error(EIO), 1);
     assert!(matches!(journal.close(), Err(Poisoned::Disk(_))));
 }

@@ -3,7 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
-use std::time::Duration;
+use strandline_testkit::wait_until;
 
 use super::*;
 use crate::disk::test_disk::TestDisk;
@@ -81,24 +81,18 @@ fn submit<const VERSION: u8>(
     tickets.into_iter().for_each(|ticket| drop(ticket.wait().unwrap()));
 }
 
-/// Waits until the snapshots meet a condition.
-fn wait_for<const VERSION: u8>(
-    session: &Session<Sum<VERSION>>,
-    condition: impl Fn(&Snapshots) -> bool,
-) -> Snapshots {
-    for _ in 0..5_000 {
-        let snapshots = session.snapshots();
-        if condition(&snapshots) {
-            return snapshots;
-        }
-        std::thread::sleep(Duration::from_millis(2));
+/// Submits a command a multiple of 50 times, and waits for the snapshots in between. So the snapshots are at
+/// multiples of 100 on every machine, and no commit is longer than a segment.
+fn submit_with_snapshots(session: &Session<Sum<CORRECTED>>, command: &'static str, times: usize) {
+    for _ in 0..times / 50 {
+        submit(session, [command; 50]);
+        let answered = session.durable_end(SessionJournal::Input).previous().get();
+        wait_until("the snapshots have caught up", || {
+            let snapshots = session.snapshots();
+            assert_eq!(snapshots.failed, None);
+            snapshots.newest.map_or(0, Seq::get) + 200 > answered
+        });
     }
-    panic!("still {:?} after 10 s", session.snapshots());
-}
-
-/// Waits until the newest snapshot contains this command.
-fn wait_for_snapshot<const VERSION: u8>(session: &Session<Sum<VERSION>>, command: u64) {
-    wait_for(session, |snapshots| snapshots.newest >= Some(Seq::new(command)));
 }
 
 #[test]
@@ -162,8 +156,7 @@ fn a_read_sees_all_answered_commands_and_reports_a_stop() {
 fn a_session_continues_from_its_snapshot_after_the_old_commands_were_trimmed() {
     let disk = TestDisk::new();
     let session = begin::<CORRECTED>(&disk, with_snapshots());
-    submit(&session, std::iter::repeat_n("ten bytes!", 950));
-    wait_for_snapshot(&session, 751);
+    submit_with_snapshots(&session, "ten bytes!", 950);
     session.trim(Seq::new(500)).unwrap();
     session.close().unwrap();
     let newest = session.snapshots().newest.unwrap().get();
@@ -176,8 +169,7 @@ fn a_session_continues_from_its_snapshot_after_the_old_commands_were_trimmed() {
         (Some(Seq::new(newest)), 950 - newest, 950)
     );
     assert_eq!(session.read(|engine| engine.0).unwrap(), 9_500);
-    submit(&session, std::iter::repeat_n("ten bytes!", 250));
-    wait_for_snapshot(&session, 1_001);
+    submit_with_snapshots(&session, "ten bytes!", 250);
     drop(session);
 
     disk.names()
@@ -194,8 +186,7 @@ fn the_whole_history_of_a_trimmed_session_can_be_checked_with_its_archive() {
     let mut settings = with_snapshots();
     (settings.input.keeps_old, settings.events.keeps_old) = (true, true);
     let session = begin::<CORRECTED>(&disk, settings);
-    submit(&session, std::iter::repeat_n("ten bytes!", 950));
-    wait_for_snapshot(&session, 751);
+    submit_with_snapshots(&session, "ten bytes!", 950);
     let check = || replay_check::<Sum<CORRECTED>>(disk.path(), |_, _| {}).unwrap();
     let whole = check();
     assert_eq!((whole.after, whole.commands, whole.events), (Seq::ZERO, 950, 950));
@@ -234,8 +225,8 @@ fn an_engine_that_saves_an_incomplete_state_gets_no_snapshot_and_continues() {
     let disk = TestDisk::new();
     let session = begin::<FORGETS>(&disk, with_snapshots());
     submit(&session, std::iter::repeat_n("aa", 250));
-    let snapshots = wait_for(&session, |snapshots| snapshots.failed.is_some());
-    assert_eq!(snapshots.newest, None);
+    wait_until("a snapshot fails", || session.snapshots().failed.is_some());
+    assert_eq!(session.snapshots().newest, None);
     submit(&session, ["aa"]);
     session.trim(Seq::LAST).unwrap();
     assert_eq!(
@@ -249,8 +240,7 @@ fn an_engine_that_saves_an_incomplete_state_gets_no_snapshot_and_continues() {
 fn a_version_that_cannot_restore_the_snapshot_starts_with_the_setup_and_trims_nothing() {
     let disk = TestDisk::new();
     let session = begin::<CORRECTED>(&disk, with_snapshots());
-    submit(&session, std::iter::repeat_n("aa", 400));
-    wait_for_snapshot(&session, 201);
+    submit_with_snapshots(&session, "aa", 400);
     drop(session);
     let (session, resumed) = open::<NO_RESTORE>(&disk, settings()).unwrap();
     assert_eq!((resumed.snapshot, resumed.commands), (None, 400));

@@ -2,9 +2,12 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 use std::task::{Context, Poll, Waker};
 use std::thread;
+
+use strandline_testkit::wait_until;
 
 use super::*;
 use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};
@@ -40,8 +43,10 @@ impl Engine for Adder {
 
 type Adding = Session<Adder>;
 
+/// Returns settings without idle marks, which could take a fault or a hook that is meant for a commit.
 fn settings() -> SessionSettings {
-    let small = || Config { segment_bytes: 4_096, preallocate_bytes: 0, ..Config::default() };
+    let small =
+        || Config { segment_bytes: 4_096, preallocate_bytes: 0, idle_mark_ms: u64::MAX, ..Config::default() };
     SessionSettings { input: small(), events: small(), ..SessionSettings::default() }
 }
 
@@ -388,9 +393,7 @@ fn a_waker_can_drop_the_last_session_handle() {
         assert_eq!(ticket.wait().unwrap().command, Seq::new(1), "a submitted command is answered");
         // Another thread completes the close.
         let directory = Directory::on(disk.clone());
-        while Adding::open(&directory, settings()).is_err() {
-            thread::yield_now();
-        }
+        wait_until("the session is closed", || Adding::open(&directory, settings()).is_ok());
     }
 }
 
@@ -441,20 +444,27 @@ fn a_replay_check_succeeds_while_the_session_runs() {
     let root = tempfile::tempdir().unwrap();
     let directory = Directory::open(root.path()).unwrap();
     let session = Session::<Adder>::create_new(&directory, b"0", settings()).unwrap();
-    let writer = {
-        let session = session.clone();
-        thread::spawn(move || {
-            for n in 0..300 {
+    let answered = AtomicU64::new(0);
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            for n in 1..=300 {
                 session.submit(format!("{n}").as_bytes()).unwrap().wait().unwrap();
+                answered.store(n, Ordering::SeqCst);
             }
-        })
-    };
-    let mut checks = 0;
-    while checks == 0 || !writer.is_finished() {
-        replay_check::<Adder>(root.path(), |_, _| {}).unwrap();
-        checks += 1;
-    }
-    writer.join().unwrap();
+        });
+        // A check waits only for a limited time for the events of the commands that it has found.
+        let let_session_answer = |_, _| {
+            let next = answered.load(Ordering::SeqCst) + 1;
+            wait_until("a command is answered", || {
+                answered.load(Ordering::SeqCst) >= next || writer.is_finished()
+            });
+        };
+        let mut checks = 0;
+        while checks == 0 || !writer.is_finished() {
+            replay_check::<Adder>(root.path(), let_session_answer).unwrap();
+            checks += 1;
+        }
+    });
     session.close().unwrap();
     assert_eq!(replay_check::<Adder>(root.path(), |_, _| {}).unwrap().commands, 300);
 }

@@ -5,6 +5,8 @@
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
+use strandline_testkit::wait_until;
+
 use super::*;
 use crate::Config;
 use crate::disk::test_disk::{EMFILE, ENOSPC, Fault, TestDisk};
@@ -53,7 +55,13 @@ impl<const BUILD: u8> Engine for Bank<BUILD> {
 }
 
 fn settings(snapshot_every: Option<u64>) -> SessionSettings {
-    let small = || Config { segment_bytes: 600, preallocate_bytes: 0, keeps_old: true, ..Config::default() };
+    let small = || Config {
+        segment_bytes: 600,
+        preallocate_bytes: 0,
+        keeps_old: true,
+        idle_mark_ms: u64::MAX,
+        ..Config::default()
+    };
     SessionSettings { input: small(), events: small(), snapshot_every, ..SessionSettings::default() }
 }
 
@@ -65,12 +73,9 @@ fn submit<E: Engine>(session: &Session<E>, command: &[u8], times: usize) {
     (0..times).for_each(|_| drop(session.submit(command).unwrap().wait().unwrap()));
 }
 
+#[track_caller]
 fn wait_for<E: Engine>(session: &Session<E>, condition: impl Fn(&Snapshots) -> bool) {
-    let is_met = (0..10_000).any(|_| {
-        std::thread::sleep(Duration::from_millis(2));
-        condition(&session.snapshots())
-    });
-    assert!(is_met, "still {:?}", session.snapshots());
+    wait_until("the snapshots are as expected", || condition(&session.snapshots()));
 }
 
 /// Records `first` and 29 more commands, and waits for a snapshot.

@@ -68,7 +68,10 @@ fn loading_100_events_among_a_million_reads_at_most_ten_times_their_bytes() {
     let (directory, reads) = counting(&TestDisk::new());
     let retention = Retention { bytes_max: 1 << 30, compact_above: 1 << 29, ..Retention::default() };
     let (bus, _) = EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap();
-    bus.publish_all(drafts(1_000_000, 10_000)).unwrap();
+    // Only whole commits stay in memory, so the last events must not share a large one.
+    let mut events = drafts(1_000_000, 10_000);
+    bus.publish_all(events.by_ref().take(995_000)).unwrap();
+    bus.publish_all(events).unwrap();
     let expected: Vec<u64> = (1..=100).map(|n| n * 10_000).collect();
     let check = |events: usize, what: &str| {
         let (_, bytes) = reads();

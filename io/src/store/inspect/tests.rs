@@ -22,7 +22,7 @@ fn small() -> Config {
     Config {
         segment_bytes: 16 * 1024,
         preallocate_bytes: 4 * 1024,
-        idle_mark_ms: 60_000,
+        idle_mark_ms: u64::MAX,
         ..Config::default()
     }
 }

@@ -6,6 +6,7 @@ use strandline_core::{
     Config, EventDraft, EventFraming, JournalName, RecordFraming, ScanOptions, SegmentId, Seq, Timestamp,
     Verify,
 };
+use strandline_testkit::wait_until;
 
 use crate::{Directory, EventJournal, Journal, ReadStep, RecordJournal, Target, VerifyingReader};
 
@@ -72,6 +73,9 @@ fn a_reader_finds_all_events_since_a_time_and_reads_little_more() {
     journal.trim_to(Seq::new(700)).unwrap();
     journal.flush().unwrap();
     journal.append(EventDraft::new("t", "s", b"").at(time(5_001))).unwrap();
+    wait_until("the trimmed segment is removed", || {
+        journal.view().segments().all(|it| it.end() > Seq::new(700))
+    });
     let retained = || (700..=5_001).map(|n| (Seq::new(n), time(n)));
     for ms in (0..51_000).step_by(997).chain([i64::MIN, i64::MAX, 50_010, 50_011]) {
         let since = Timestamp::from_millis(ms);
