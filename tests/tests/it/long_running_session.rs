@@ -13,6 +13,8 @@ use strandline::session::{
 use strandline::{Config, Directory, Engine, Events, Seq};
 use strandline_tests::accounts::{Accounts, Transfer};
 
+use crate::snapshots::wait_for_snapshots;
+
 type Engine1 = Accounts<1>;
 
 /// The environment variable with the directory in which [`recorder`] records a session.
@@ -55,12 +57,7 @@ fn recorder() {
     let setup = variable("STRANDLINE_YEARS_ACCOUNTS", 1_000).to_string();
     let session = Session::<Engine1>::create_new(&directory, setup.as_bytes(), settings()).unwrap();
     submit(&session, 1..=commands());
-    // The session makes about ten snapshots while it runs these commands. Wait until one contains eight
-    // tenths of them.
-    while session.snapshots().newest < Some(Seq::new(commands() / 10 * 8)) {
-        assert_eq!(session.snapshots().failed, None);
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_for_snapshots(&session, commands() / 10, commands());
     session.trim(Seq::new(u64::MAX)).unwrap();
     println!("recorded");
     submit(&session, commands() + 1..);
@@ -76,6 +73,7 @@ fn record_and_kill(directory: &Path) {
         .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().contains("recorded")));
+    // Any moment will do, but a kill amid commands tests more.
     std::thread::sleep(Duration::from_millis(20));
     child.kill().unwrap();
     child.wait().unwrap();
@@ -203,10 +201,7 @@ fn compare_begins_with_the_snapshot_of_a_trimmed_session() {
     };
     let session = Session::<Engine1>::create_new(&directory, b"1000", settings(Some(1_000))).unwrap();
     submit(&session, 1..=155_000);
-    while session.snapshots().newest < Some(Seq::new(150_000)) {
-        assert_eq!(session.snapshots().failed, None);
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_for_snapshots(&session, 1_000, 155_000);
     session.trim(Seq::new(u64::MAX)).unwrap();
     session.close().unwrap();
     drop(session);

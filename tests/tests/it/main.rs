@@ -16,3 +16,4 @@ mod replaced_directory;
 mod restored;
 mod session_claims;
 mod session_repairs;
+mod snapshots;

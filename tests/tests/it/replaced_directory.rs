@@ -12,6 +12,7 @@ use strandline::{
     AppendError, Config, Directory, Journal, JournalName, OpenError, Poisoned, ReadStep, ReadUpTo, Reader,
     RecordFraming, ScanOptions, Seq, inspect,
 };
+use strandline_testkit::wait_until;
 use tempfile::TempDir;
 
 const RUNS: u64 = 12;
@@ -116,6 +117,14 @@ impl Run {
         self.journal.trim_to(Seq::new(self.random.random_range(first..=end))).unwrap();
     }
 
+    /// Waits until the trimmed segments are gone. A copy or a scan could otherwise find only some of them.
+    fn wait_for_removals(&self) {
+        let first = self.journal.first();
+        wait_until("the trimmed segments are removed", || {
+            self.journal.view().segments().all(|segment| segment.end() > first || segment.id().0 == first)
+        });
+    }
+
     fn new_name(&mut self) -> PathBuf {
         self.names += 1;
         self.root.path().join(format!("directory-{}", self.names))
@@ -140,6 +149,7 @@ impl Run {
 
     /// Copies the directory with hard links, and appends to the copy. The original must not change.
     fn link(&mut self) {
+        self.wait_for_removals();
         let copy = self.new_name();
         fs::create_dir(&copy).unwrap();
         for name in files(&self.held).into_keys() {
@@ -162,6 +172,7 @@ impl Run {
 
     /// Compares the directory with the acknowledged records, and checks that no other directory has changed.
     fn check(&self) {
+        self.wait_for_removals();
         let name = JournalName::parse("a").unwrap();
         let found = inspect::<RecordFraming>(&self.held, &name, ScanOptions::default()).unwrap();
         assert_eq!(found.report.end.get(), self.acknowledged.len() as u64, "{}", found.report.verdict);

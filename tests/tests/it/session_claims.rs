@@ -4,11 +4,12 @@
 mod engine;
 
 use std::process::Command;
-use std::time::Duration;
 
 use strandline::session::{Session, SessionSettings};
 use strandline::{Directory, Seq};
 use tempfile::TempDir;
+
+use crate::snapshots::wait_for_snapshots;
 
 const FEES: &str = env!("CARGO_BIN_EXE_strandline-fees");
 
@@ -19,10 +20,12 @@ fn record(fee: fn(u64) -> u8, trims: bool) -> TempDir {
     (settings.input.segment_bytes, settings.events.preallocate_bytes) = (4_096, 0);
     let session =
         Session::<engine::Fees>::create_new(&Directory::open(root.path()).unwrap(), b"", settings).unwrap();
-    (1..=1_000).for_each(|seq| drop(session.submit(&[fee(seq)]).unwrap()));
-    while session.snapshots().newest <= Some(Seq::new(800)) {
-        assert_eq!(session.snapshots().failed, None);
-        std::thread::sleep(Duration::from_millis(2));
+    for seq in 1..=1_000 {
+        let ticket = session.submit(&[fee(seq)]).unwrap();
+        if seq % 100 == 0 {
+            ticket.wait().unwrap();
+            wait_for_snapshots(&session, 100, seq);
+        }
     }
     if trims {
         session.trim(Seq::LAST).unwrap();

@@ -3,12 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 use strandline::session::{Resumed, Session, SessionSettings, replay_check, replay_check_with_archive};
 use strandline::{BackupError, Config, Directory, Engine, Events, Seq, backup_directory};
 use tempfile::TempDir;
+
+use crate::snapshots::wait_for_snapshots;
 
 /// Counts its commands, and emits the count.
 struct Counter(u64);
@@ -50,11 +51,9 @@ fn work(path: &Path, segment_bytes: u64) {
     let directory = Directory::open(path).unwrap();
     let (session, _) =
         Session::<Counter>::open_or_create_with(&directory, b"", settings(segment_bytes)).unwrap();
-    let before = session.read(|counter| counter.0).unwrap();
-    (0..550).for_each(|_| drop(session.submit(b"a command").unwrap().wait().unwrap()));
-    while session.snapshots().newest < Some(Seq::new(before + 350)) {
-        assert_eq!(session.snapshots().failed, None);
-        std::thread::sleep(Duration::from_millis(2));
+    for _ in 0..550 {
+        let answer = session.submit(b"a command").unwrap().wait().unwrap();
+        wait_for_snapshots(&session, 100, answer.command.get());
     }
     session.trim(Seq::LAST).unwrap();
     session.close().unwrap();

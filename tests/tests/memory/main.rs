@@ -3,16 +3,17 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dhat::{HeapStats, Profiler};
 use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBus, Received, Retention, SubscribeRequest};
 use strandline::core::JournalName;
 use strandline::session::{EVENTS, FIRST_EVENT, INPUT, Setup, replay_check};
 use strandline::{
-    Config, Directory, Engine, EventDraft, EventJournal, Events, ReadStep, ReadUpTo, RecordFraming,
-    RecordJournal, Seq, inspect,
+    Config, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft, EventJournal, Events, ReadStep,
+    ReadUpTo, RecordFraming, RecordJournal, Seq, StdDisk, inspect,
 };
+use strandline_testkit::wait_until;
 use tempfile::TempDir;
 
 #[global_allocator]
@@ -58,16 +59,33 @@ fn recorded(root: &TempDir) {
     journal.close().unwrap();
 }
 
+/// A disk whose syncs wait for a lock.
+struct Gated(StdDisk, Arc<Mutex<()>>);
+
+impl DiskLayer for Gated {
+    fn below(&self) -> &dyn Disk {
+        &self.0
+    }
+
+    fn sync(&self, file: &DiskFile) -> std::io::Result<()> {
+        drop(self.1.lock());
+        self.0.sync(file)
+    }
+}
+
 #[test]
 fn appending_allocates_per_commit_and_not_per_record() {
     let counting = Counting::start();
-    let root = TempDir::new().unwrap();
-    let directory = Directory::open(root.path()).unwrap();
+    let (root, gate) = (TempDir::new().unwrap(), Arc::new(Mutex::new(())));
+    let directory = Directory::open_through(root.path(), |disk| Gated(disk, Arc::clone(&gate))).unwrap();
     let (journal, _) = RecordJournal::open_with(&directory, "records", quiet()).unwrap();
     let (allocations, ()) = counting.allocations(|| {
+        // Otherwise, a slow thread or a fast disk would make many small commits.
+        let held_syncs = gate.lock().unwrap();
         for _ in 0..RECORDS {
             drop(journal.append_nowait(&[7; 200]).unwrap());
         }
+        drop(held_syncs);
         journal.flush().unwrap();
     });
     assert!(allocations < FEW, "{allocations} allocations for {RECORDS} records");
@@ -149,6 +167,12 @@ fn missed_events_do_not_increase_the_memory_of_a_bus() {
     for peak in &mut peaks {
         for _ in 0..10 {
             publish(&bus, 3_000);
+            // A segment takes memory until it is removed in the background.
+            bus.compact().unwrap();
+            wait_until("the dropped segments are removed", || {
+                let view = bus.events().view();
+                view.segments().next().is_some_and(|oldest| oldest.end() > view.first())
+            });
             *peak = HeapStats::get().curr_bytes.max(*peak);
         }
     }

@@ -69,10 +69,10 @@ fn fault_129_a_killed_writer_leaves_no_lock() {
     let path = root.path().join("journal");
     let mut writer = child(name, &path).spawn().unwrap();
     let ready = root.path().join("journal.ready");
-    while !ready.exists() {
+    strandline_testkit::wait_until("the child has appended", || {
         assert!(writer.try_wait().unwrap().is_none(), "the child process ended");
-        std::thread::sleep(std::time::Duration::from_millis(5));
-    }
+        ready.exists()
+    });
     assert!(matches!(Directory::open(&path), Err(DirectoryError::Locked { .. })));
     writer.kill().unwrap();
     writer.wait().unwrap();

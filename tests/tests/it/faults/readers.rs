@@ -8,6 +8,7 @@ use std::path::Path;
 use strandline::core::{Config, RecordFraming, Refusal, Verdict, verdict::Diagnosis};
 use strandline::{Directory, JournalName, ReadUpTo, RecordJournal, ScanOptions, Seq, inspect};
 use strandline_sim::disk::Survivors;
+use strandline_testkit::wait_until;
 
 use super::lab::{JOURNAL, Lab, config, file};
 
@@ -22,7 +23,6 @@ fn fault_168_a_copy_of_a_live_directory_opens_to_a_prefix_or_is_refused() {
     let directory = Directory::open(&live).unwrap();
     let settings = Config { segment_bytes: 20_000, preallocate_bytes: 4_096, ..Config::default() };
     let (journal, _) = RecordJournal::open_with(&directory, JOURNAL, settings).unwrap();
-    let mut opened = 0;
     std::thread::scope(|scope| {
         let writer = journal.clone();
         scope.spawn(move || {
@@ -30,7 +30,8 @@ fn fault_168_a_copy_of_a_live_directory_opens_to_a_prefix_or_is_refused() {
                 writer.append(&n.to_le_bytes().repeat(20)).unwrap();
             }
         });
-        for round in 0..10 {
+        for round in 0..=10 {
+            wait_until("the writer has appended more", || journal.durable_end() >= Seq::new(round * 200));
             let copy = root.path().join(format!("copy-{round}"));
             fs::create_dir(&copy).unwrap();
             for entry in fs::read_dir(&live).unwrap() {
@@ -39,13 +40,14 @@ fn fault_168_a_copy_of_a_live_directory_opens_to_a_prefix_or_is_refused() {
                 let _ = fs::copy(entry.path(), copy.join(entry.file_name()));
             }
             let Ok(directory) = Directory::open(&copy) else { panic!("cannot open the copy") };
-            if let Ok((copied, report)) = RecordJournal::open_with(&directory, JOURNAL, Config::default()) {
-                opened += 1;
-                assert_prefix(copied.reader(Seq::ZERO, ReadUpTo::Durable), report.end);
+            match RecordJournal::open_with(&directory, JOURNAL, Config::default()) {
+                Ok((copied, report)) => {
+                    assert_prefix(copied.reader(Seq::ZERO, ReadUpTo::Durable), report.end)
+                }
+                Err(error) => assert!(round < 10, "the copy after the last append must open: {error}"),
             }
         }
     });
-    assert!(opened > 0, "at least one copy must open");
     journal.close().unwrap();
 }
 

@@ -2,46 +2,68 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use strandline::bus::{BusSettings, EventBus, Received, Retention, SubscribeRequest};
+use strandline::bus::{BusSettings, EventBus, Received, Retention, SubscribeRequest, Subscriber};
 use strandline::{Directory, EventDraft, Seq, backup_directory, restore_directory};
+use strandline_testkit::wait_until;
 
 /// Returns the number of backups: `STRANDLINE_BACKUPS`, or 20.
 fn backups() -> u64 {
     std::env::var("STRANDLINE_BACKUPS").map_or(20, |count| count.parse().unwrap())
 }
 
+const EVENT: [u8; 700] = [b'1'; 700];
+/// The number of events in each commit of the load.
+const COMMIT: usize = 8;
+
+/// Opens a bus that drops old events with almost every new segment, although a subscription needs them.
 fn open(path: &Path) -> EventBus {
-    let retention = Retention { bytes_max: 2 << 20, compact_above: 1 << 20, age_ms_max: Some(200) };
+    let retention = Retention { bytes_max: 2 << 20, compact_above: 1 << 20, age_ms_max: Some(1) };
     let directory = Directory::open(path).unwrap();
     EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap().0
 }
 
-/// Publishes and acknowledges until `is_over`. Stores the last durable acknowledgement in `acknowledged`.
-fn load(bus: &EventBus, acknowledged: &AtomicU64, is_over: &AtomicBool) {
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            let payload = [b'1'; 700];
-            while !is_over.load(Ordering::Relaxed) {
-                bus.publish_all([EventDraft::new("t", "s", &payload); 8]).unwrap();
-            }
-        });
-        let mut billing = bus.subscribe(SubscribeRequest::durable("billing")).unwrap();
-        while !is_over.load(Ordering::Relaxed) {
-            let sequence = match billing.recv(Some(Duration::from_millis(10))).unwrap() {
-                Received::Events(batch) => batch.end().previous(),
-                Received::Gap(gap) => gap.resume_after,
-                Received::AwaitingAck { sequence } => sequence,
-                _ => continue,
-            };
-            billing.acknowledge(sequence).unwrap();
-            acknowledged.store(sequence.get(), Ordering::SeqCst);
-        }
-    });
+fn publish(bus: &EventBus, events: usize) -> Seq {
+    bus.publish_all(std::iter::repeat_n(EventDraft::new("t", "s", &EVENT), events)).unwrap().unwrap()
+}
+
+/// A publisher, and a subscriber that follows it closely, but never acknowledges the newest event.
+struct Load {
+    billing: Subscriber,
+    /// The end of the events that `billing` has received.
+    received: Seq,
+    /// The last durable acknowledgement.
+    acknowledged: AtomicU64,
+}
+
+impl Load {
+    /// Publishes and acknowledges while `action` runs, but at most `commits` times.
+    fn during<T>(&mut self, bus: &EventBus, commits: usize, action: impl FnOnce(&AtomicU64) -> T) -> T {
+        let Self { billing, received, acknowledged } = self;
+        let (is_over, (sender, published)) = (&AtomicBool::new(false), sync_channel(4));
+        thread::scope(|scope| {
+            let rounds = (0..commits).take_while(|_| !is_over.load(Ordering::Relaxed));
+            scope.spawn(move || rounds.for_each(|_| sender.send(publish(bus, COMMIT)).unwrap()));
+            scope.spawn(|| {
+                for last in published {
+                    while *received <= last {
+                        let next = billing.recv(None).unwrap();
+                        let Received::Events(batch) = next else { panic!("{next:?} instead of {received}") };
+                        *received = batch.end();
+                    }
+                    billing.acknowledge(last.previous()).unwrap();
+                    acknowledged.store(last.previous().get(), Ordering::SeqCst);
+                }
+            });
+            let _stop = Stop(is_over);
+            action(acknowledged)
+        })
+    }
 }
 
 /// Ends the load when this guard is dropped, even if a check panics.
@@ -85,36 +107,41 @@ fn check(bus: &EventBus, name: &str, acknowledged: u64, published: u64) -> (u64,
 fn every_backup_under_load_restores_a_complete_bus() {
     let root = tempfile::tempdir().unwrap();
     let [live, copy] = ["live", "copy"].map(|name| root.path().join(name));
-    let (acknowledged, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let bus = open(&live);
+    // `archive` never acknowledges anything, and loses its first events before the first backup.
     drop(bus.subscribe(SubscribeRequest::durable("archive")).unwrap());
+    while bus.events().first() == Seq::new(1) {
+        publish(&bus, 5 * COMMIT);
+    }
+    let billing = bus.subscribe(SubscribeRequest::durable("billing")).unwrap();
+    let mut load = Load { billing, received: bus.events().durable_end(), acknowledged: AtomicU64::new(0) };
     let mut random = StdRng::seed_from_u64(1);
     let (mut events, mut gaps) = (0, 0);
-    thread::scope(|scope| {
-        scope.spawn(|| load(&bus, &acknowledged, &is_over));
-        let _stop = Stop(&is_over);
-        for round in 0..backups() {
-            thread::sleep(Duration::from_micros(random.random_range(0..30_000)));
-            let before = acknowledged.load(Ordering::SeqCst);
-            let published = bus.events().durable_end().previous().get();
-            // Every second backup goes to the same directory as the previous one, so it copies only changed
-            // segments.
-            if round % 2 == 0 {
-                let _ = std::fs::remove_dir_all(&copy);
-            }
-            backup_directory(&live, &copy).unwrap();
-            let restored = root.path().join(format!("restored-{round}"));
-            restore_directory(&copy, &restored, None::<Seq>).unwrap();
-            let copy = open(&restored);
-            // `archive` has never acknowledged anything.
-            for (name, before) in [("billing", before), ("archive", 0)] {
-                let found = check(&copy, name, before, published);
-                (events, gaps) = (events + found.0, gaps + found.1);
-            }
-            copy.close().unwrap();
-            std::fs::remove_dir_all(&restored).unwrap();
+    for round in 0..backups() {
+        // Every second backup goes to the same directory as the previous one, so it copies only changed
+        // segments.
+        if round % 2 == 0 {
+            let _ = std::fs::remove_dir_all(&copy);
         }
-    });
+        // In some rounds, the load ends before `billing` of the backup can miss more events than a replay has.
+        let commits = if round % 5 == 0 { 40 } else { usize::MAX };
+        let start = Seq::new(bus.events().durable_end().get() + random.random_range(1..200));
+        let (acknowledged, published) = load.during(&bus, commits, |acknowledged| {
+            wait_until("the load runs", || bus.events().durable_end() >= start);
+            let before = (acknowledged.load(Ordering::SeqCst), bus.events().durable_end().previous().get());
+            backup_directory(&live, &copy).unwrap();
+            before
+        });
+        let restored = root.path().join(format!("restored-{round}"));
+        restore_directory(&copy, &restored, None::<Seq>).unwrap();
+        let copy = open(&restored);
+        for (name, before) in [("billing", acknowledged), ("archive", 0)] {
+            let found = check(&copy, name, before, published);
+            (events, gaps) = (events + found.0, gaps + found.1);
+        }
+        copy.close().unwrap();
+        std::fs::remove_dir_all(&restored).unwrap();
+    }
     assert!(events > 0 && gaps > 0, "{events} events, {gaps} gaps");
     println!("{} backups restored: {events} events and {gaps} gaps delivered, none missing", backups());
 }

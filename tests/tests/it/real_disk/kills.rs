@@ -1,7 +1,7 @@
 //! A writer that is killed at random moments loses no acknowledged record.
 
 use std::collections::BTreeMap;
-use std::io::Read;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
@@ -27,25 +27,40 @@ struct Tally {
     torn_tails: u64,
 }
 
-/// Runs the writer for `millis` milliseconds and kills it. Returns the acknowledgements that it printed.
-fn run_and_kill(directory: &Path, process: u64, millis: u64) -> Vec<(u64, String)> {
+/// The moment of a kill. The pause only varies the step at which the kill finds the writer.
+#[derive(Clone, Copy)]
+struct Moment {
+    acknowledgements: usize,
+    pause: Duration,
+}
+
+impl Moment {
+    /// Chooses a moment. Every fourth kill is aimed at the start of the writer, when it recovers the journal.
+    fn choose(process: u64, random: &mut u64) -> Self {
+        let (acknowledgements, micros) =
+            if process % 4 == 3 { (0, 20_000) } else { (1 + next_random(random) % 200, 2_000) };
+        let pause = Duration::from_micros(next_random(random) % micros);
+        Self { acknowledgements: usize::try_from(acknowledgements).unwrap(), pause }
+    }
+}
+
+/// Runs the writer and kills it. Returns the acknowledgements that it printed.
+fn run_and_kill(directory: &Path, process: u64, moment: Moment) -> Vec<(u64, String)> {
     let mut child = Command::new(PROGRAM)
         .arg(directory)
         .args([&process.to_string(), "run", &THREADS.to_string()])
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut stdout = child.stdout.take().unwrap();
-    let reader = thread::spawn(move || {
-        let mut output = String::new();
-        stdout.read_to_string(&mut output).unwrap();
-        output
-    });
-    thread::sleep(Duration::from_millis(millis));
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    let mut printed = lines.map(|line| acknowledgement(&line).expect(&line));
+    let mut acknowledged: Vec<_> = printed.by_ref().take(moment.acknowledgements).collect();
+    assert_eq!(acknowledged.len(), moment.acknowledgements, "the writer ended by itself");
+    thread::sleep(moment.pause);
     child.kill().unwrap();
     child.wait().unwrap();
-    let output = reader.join().unwrap();
-    output.lines().map(|line| acknowledgement(line).expect(line)).collect()
+    acknowledged.extend(printed);
+    acknowledged
 }
 
 /// Checks the records that this process added. All acknowledged records must exist, and there must be no
@@ -77,8 +92,8 @@ fn check_added(added: &Records, process: u64, acknowledged: &[(u64, String)]) {
     }
 }
 
-fn round(directory: &Path, process: u64, millis: u64, before: &mut Records, tally: &mut Tally) {
-    let acknowledged = run_and_kill(directory, process, millis);
+fn round(directory: &Path, process: u64, moment: Moment, before: &mut Records, tally: &mut Tally) {
+    let acknowledged = run_and_kill(directory, process, moment);
     if !exists(directory) {
         // The writer was killed before it created a segment.
         assert_eq!((acknowledged.len(), before.len()), (0, 0));
@@ -126,8 +141,7 @@ fn a_killed_writer_loses_nothing_acknowledged() {
             root = tempfile::tempdir().unwrap();
             before.clear();
         }
-        let millis = next_random(&mut random) % 80;
-        round(root.path(), process, millis, &mut before, &mut tally);
+        round(root.path(), process, Moment::choose(process, &mut random), &mut before, &mut tally);
     }
     let Tally { acknowledged, recovered, unproven, torn_tails } = tally;
     println!(
