@@ -299,7 +299,10 @@ mod tests {
         let _held = Directory::open(root.path()).unwrap();
         strandline_testkit::assert_one_test_passes(
             std::process::Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "disk::directory::tests::another_process_cannot_open_a_locked_directory"])
+                .args([
+                    "--exact",
+                    "store::files::directory::tests::another_process_cannot_open_a_locked_directory",
+                ])
                 .env(CHILD, root.path()),
         );
         assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1, "only the lock file remains");
