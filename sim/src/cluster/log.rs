@@ -30,6 +30,12 @@ impl State {
     fn last(&self) -> usize {
         self.trimmed + self.records.len()
     }
+
+    fn get(&self, position: Seq) -> Option<(Seq, Bytes)> {
+        let index = usize::try_from(position.get()).unwrap_or(usize::MAX).max(self.trimmed + 1);
+        let record = self.records.get(index - self.trimmed - 1)?;
+        Some((Seq::new(index as u64), record.clone()))
+    }
 }
 
 impl ModelLog {
@@ -52,10 +58,7 @@ impl ModelLog {
     /// Returns a record, or the first later one if it was removed. Returns `None` if there is no such record.
     #[must_use]
     pub fn get(&self, position: Seq) -> Option<(Seq, Bytes)> {
-        let state = self.lock();
-        let index = usize::try_from(position.get()).unwrap_or(usize::MAX).max(state.trimmed + 1);
-        let record = state.records.get(index - state.trimmed - 1)?;
-        Some((Seq::new(index as u64), record.clone()))
+        self.lock().get(position)
     }
 
     /// Returns the number of the last record.
@@ -137,16 +140,18 @@ pub struct ModelReader {
 impl LogReader for ModelReader {
     async fn next(&mut self) -> Result<(Seq, Bytes), LogUnavailable> {
         poll_fn(|context| {
-            if self.log.is_down() {
+            // An append between the read and the start of the wait would wake no reader.
+            let mut state = self.log.lock();
+            if state.is_down {
                 return Poll::Ready(Err(LogUnavailable("the log is down".into())));
             }
-            match self.log.get(self.next) {
+            match state.get(self.next) {
                 Some((position, record)) => {
                     self.next = position.next();
                     Poll::Ready(Ok((position, record)))
                 }
                 None => {
-                    self.log.lock().waiting.push(context.waker().clone());
+                    state.waiting.push(context.waker().clone());
                     Poll::Pending
                 }
             }
