@@ -176,7 +176,7 @@ fn inject(fault: u64, nodes: &mut Nodes, servers: &mut Servers) -> &'static str 
 
 /// Waits until all nodes have executed the same commands.
 fn wait_for_all(nodes: &mut Nodes) -> Vec<Status> {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + strandline_testkit::PATIENCE;
     loop {
         nodes.restart_ended();
         let statuses = nodes.statuses();

@@ -17,7 +17,7 @@ use strandline::session::{Session, SessionSettings};
 use strandline::{Directory, Engine, EventDraft, Events, Seq};
 use strandline_cluster::nats::{NatsSettings, connect, connect_options};
 use strandline_http::client::{Client, Received, SubscribeRequest};
-use strandline_testkit::{Servers, need};
+use strandline_testkit::{PATIENCE, Servers, need, wait_until};
 use tempfile::TempDir;
 
 /// Emits each command as an event.
@@ -102,10 +102,7 @@ fn a_relay_copies_each_event_once_and_continues_where_it_ended() {
     let arguments = ["relay", directory.to_str().unwrap(), "--to", &addresses, "--stream", "orders"];
     let mut following = strandline(&arguments).stderr(Stdio::null()).spawn().unwrap();
     (2_501..=2_600).for_each(|n| _ = publish(n));
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while messages(&servers, "orders").len() == 2_500 {
-        assert!(Instant::now() < deadline, "no new event is copied");
-    }
+    wait_until("a new event is copied", || messages(&servers, "orders").len() > 2_500);
     following.kill().unwrap();
     following.wait().unwrap();
     publish(2_601);
@@ -160,7 +157,7 @@ fn the_events_of_a_session_are_copied_and_its_cluster_is_shown() {
         session.submit(b"sell").unwrap().wait().unwrap();
     }
     let addresses = servers.addresses();
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         let shown = strandline(&["cluster", "status", "shop", "--servers", &addresses]).output().unwrap();
         let text = String::from_utf8(shown.stdout).unwrap();
@@ -267,19 +264,17 @@ fn a_subscriber_of_a_bus_continues_on_another_node_after_a_kill() {
     servers.restart(0);
     let (_restarted, a) = serve(&root.path().join("a"), &servers, "a");
     assert_eq!(runtime.block_on(a.publish(&event(22))).unwrap(), 22);
-    let shown =
-        strandline(&["cluster", "status", "bus", "--servers", &servers.addresses()]).output().unwrap();
-    let shown = String::from_utf8(shown.stdout).unwrap();
-    assert!(shown.lines().filter(|line| line.contains("peer")).count() == 2, "{shown}");
+    // The command listens only briefly to the nodes.
+    wait_until("the status shows both nodes", || {
+        let shown = strandline(&["cluster", "status", "bus", "--servers", &servers.addresses()]).output();
+        String::from_utf8(shown.unwrap().stdout).unwrap().lines().filter(|it| it.contains("peer")).count()
+            == 2
+    });
 
     // A node ends although no server answers.
     (0..3).for_each(|server| servers.kill(server));
     std::thread::sleep(Duration::from_secs(2));
     let terminated = strandline_testkit::signal("-TERM", other.0.id());
     assert!(terminated);
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while other.0.try_wait().unwrap().is_none() {
-        assert!(Instant::now() < deadline, "the node does not end");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait_until("the node ends", || other.0.try_wait().unwrap().is_some());
 }

@@ -27,16 +27,6 @@ impl Drop for Serving {
     }
 }
 
-/// Waits for a condition. The limit only ends a test that has failed.
-#[track_caller]
-fn eventually(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    while !condition() {
-        assert!(Instant::now() < deadline, "the condition never holds");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
 fn event(id: &str) -> String {
     format!(r#"{{"specversion":"1.0","id":"{id}","source":"/shop","type":"order"}}"#)
 }
@@ -46,7 +36,7 @@ impl Serving {
     fn request(&self, line: &str, accept: &str, body: &str) -> String {
         let (mut stream, mut answer) =
             (TcpStream::connect(&self.url["http://".len()..]).unwrap(), String::new());
-        stream.set_read_timeout(Some(Duration::from_secs(90))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let head = "Host: localhost\r\nConnection: close\r\nContent-Type: application/cloudevents+json";
         write!(
             stream,
@@ -137,7 +127,7 @@ impl Site {
     fn delete_stream(&self, name: &str) {
         let (runtime, addresses) = (tokio::runtime::Runtime::new().unwrap(), self.servers.addresses());
         // The servers ignore the request while they elect a leader.
-        eventually(|| {
+        wait_until("the stream is deleted", || {
             runtime.block_on(async {
                 let client = async_nats::connect(addresses.split(',').next().unwrap()).await.unwrap();
                 jetstream::new(client)
@@ -184,20 +174,22 @@ fn an_existing_bus_joins_goes_back_to_one_machine_and_returns() {
     for refused in refusals.into_iter().chain([site.serve("a", "").err(), site.try_join("a", "typo").err()]) {
         assert!(refused.as_ref().unwrap().contains("running (b)"), "{refused:?}");
     }
-    eventually(|| site.status().is_err_and(|problems| problems.contains("--nodes")));
+    wait_until("the status reports a missing node", || {
+        site.status().is_err_and(|problems| problems.contains("--nodes"))
+    });
     assert!(b.get("/metrics").contains("strandline_cluster_nodes_missing 1"));
     drop(b);
 
     site.run("subscriptions a --remove old", "").unwrap();
     let a = site.serve("a", "").unwrap();
-    eventually(|| site.log("a").contains("continues alone from number 3"));
+    wait_until("the node continues alone", || site.log("a").contains("continues alone from number 3"));
     assert_eq!(site.publish(&a, "3"), 3);
     assert_eq!(site.receive(&a, "--durable new --after 0 --limit 1"), "1");
     drop(a);
     let [_a, b] = ["a", "b"].map(|node| site.join(node));
     assert_eq!(site.receive(&b, "--durable new --limit 2"), "23");
     assert!(!b.get("/v1/subscriptions").contains("old"));
-    eventually(|| site.status().is_ok());
+    wait_until("the cluster is healthy", || site.status().is_ok());
 }
 
 #[test]
@@ -223,7 +215,7 @@ fn the_events_of_a_node_with_another_history_are_saved() {
     }
     site.copy("b", "c");
     let alone = site.serve("c", "").unwrap();
-    eventually(|| site.log("c").contains("comes from a node of a cluster"));
+    wait_until("the node warns", || site.log("c").contains("comes from a node of a cluster"));
     drop(alone);
     assert_eq!(site.receive(&site.join("c"), "--after 0 --limit 4"), "12xy");
 }
@@ -256,12 +248,12 @@ fn the_nodes_continue_after_a_replaced_server_and_a_deleted_stream() {
     site.publish(&a, "1");
     site.servers.replace(0);
     assert_eq!(site.publish(&b, "2"), 2);
-    eventually(|| site.status().is_ok());
+    wait_until("the cluster is healthy", || site.status().is_ok());
     drop(b);
     site.publish(&a, "3");
     assert_eq!(site.receive(&a, "--durable billing --after 0 --limit 1"), "1");
     site.delete_stream("bus");
-    eventually(|| {
+    wait_until("all reports ask for a restart", || {
         [a.get("/readyz"), site.log("a"), site.status().unwrap_err()]
             .iter()
             .all(|text| text.contains("restart one node"))
@@ -288,7 +280,7 @@ fn a_node_without_a_quorum_says_so_and_invents_no_gap() {
         child: site.command(&format!("serve b --listen {address} --node b {flags}")).spawn().unwrap(),
         url: format!("http://{address}"),
     };
-    eventually(|| TcpStream::connect(address).is_ok());
+    wait_until("the node listens", || TcpStream::connect(address).is_ok());
     std::thread::scope(|scope| {
         let requests = [
             scope.spawn(|| a.request("POST /v1/events", "*/*", &event("2"))),
@@ -309,7 +301,7 @@ fn a_node_without_a_quorum_says_so_and_invents_no_gap() {
     assert!(a.get("/metrics").contains("strandline_cluster_condition{condition=\"log_unavailable\"} 1"));
     assert!(site.log("a").contains("log_unavailable") && site.status().is_err());
     site.servers.restart(0);
-    eventually(|| a.get("/readyz").starts_with("200"));
+    wait_until("the node is ready", || a.get("/readyz").starts_with("200"));
     assert_eq!([site.publish(&a, "2"), site.publish(&a, "3")], [2, 3]);
 }
 
@@ -323,7 +315,7 @@ fn a_node_with_a_full_disk_says_so_and_continues_when_it_has_space() {
     };
     limit("10000");
     site.run(&format!("pub {}", a.url), &format!("\"{}\"\n", "x".repeat(2_000)).repeat(60)).unwrap();
-    eventually(|| {
+    wait_until("all reports name the full disk", || {
         [b.get("/readyz"), site.log("b"), format!("{:?}", site.status().err())]
             .iter()
             .all(|text| text.contains("free some space"))
@@ -331,7 +323,7 @@ fn a_node_with_a_full_disk_says_so_and_continues_when_it_has_space() {
     assert!(b.request("POST /v1/events", "*/*", &event("1")).starts_with("507"));
     assert!(!b.get("/metrics").contains("strandline_cluster_lag_events 0"));
     limit("unlimited");
-    eventually(|| site.status().is_ok());
+    wait_until("the cluster is healthy", || site.status().is_ok());
     assert_eq!(site.publish(&b, "1"), 61);
 }
 
@@ -348,7 +340,7 @@ fn an_existing_session_joins_goes_back_to_one_machine_and_returns() {
     let [a, b] = ["a", "b"].map(|node| site.join_session(node).unwrap());
     assert_eq!([submit(&b), submit(&a)].map(|event| first.until(event)), [1, 2]);
     drop((a, b));
-    eventually(|| site.session_alone("a").is_ok());
+    wait_until("the session opens alone", || site.session_alone("a").is_ok());
     assert_eq!(first.until(submit(&site.session_alone("a").unwrap())), 3);
     let [a, b] = ["a", "b"].map(|node| site.join_session(node).unwrap());
     assert_eq!([submit(&b), submit(&a)].map(|event| first.until(event)), [4, 5]);

@@ -6,7 +6,7 @@ use async_nats::jetstream::{self, stream::Config};
 use strandline::Seq;
 use strandline_cluster::core::{Checked, Condition, Health, Role, Status};
 use strandline_cluster::nats::{NatsSettings, connect_options, open};
-use strandline_testkit::{Servers, need};
+use strandline_testkit::{PATIENCE, Servers, need};
 use tokio::sync::watch;
 
 use crate::strandline;
@@ -37,7 +37,7 @@ async fn start(servers: &Servers) -> (jetstream::Context, watch::Sender<Health>)
 /// Waits until the command has this exit code, and prints all `parts`.
 #[track_caller]
 fn expect(servers: &Servers, flags: &[&str], code: i32, parts: &[&str]) {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         let output = strandline(&["cluster", "status", "shop", "--servers", &servers.addresses()])
             .args(flags)

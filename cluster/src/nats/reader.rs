@@ -64,7 +64,7 @@ impl LogReader for JetStreamReader {
 #[cfg(test)]
 mod tests {
     use strandline_core::cluster::{RecordId, SharedLog as _};
-    use strandline_testkit::{Servers, need};
+    use strandline_testkit::{PATIENCE, Servers, need};
 
     use super::*;
     use crate::nats::{NatsSettings, connect_options, open};
@@ -85,8 +85,7 @@ mod tests {
             consumer.received -= 1;
             reader.consumer = Some(consumer);
             let read = loop {
-                if let Ok(read) = tokio::time::timeout(Duration::from_secs(20), reader.next()).await.unwrap()
-                {
+                if let Ok(read) = tokio::time::timeout(PATIENCE, reader.next()).await.unwrap() {
                     break read;
                 }
             };

@@ -3,14 +3,14 @@
 mod atomic;
 mod operating;
 
-use std::time::Duration;
-
 use strandline::bus::{EventBus, SubscribeRequest};
 use strandline::{EventDraft, ReadStep, ReadUpTo, Seq};
+use strandline_cluster::core::Condition;
 use strandline_cluster::{Cluster, EventTicket, ReplicatedBus};
 use strandline_http::client::{Client, Received, Subscriber};
 use strandline_http::{ConnectionLimits, Server, ServerSettings};
 use strandline_sim::cluster::ModelLog;
+use strandline_testkit::{PATIENCE, wait_until};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -30,10 +30,15 @@ impl Nodes {
         Self { log: ModelLog::default(), network: MemoryNetwork::default(), directories }
     }
 
+    /// Opens a node, and waits until it is ready or has stopped. `Cluster::bus` waits only for a limited time.
     fn try_open(&self, node: usize) -> Result<ReplicatedBus, String> {
         let cluster = Cluster::new(&format!("node {node}"), self.log.clone(), self.network.clone()).unwrap();
         let bus = EventBus::open(self.directories[node].path()).unwrap();
-        cluster.bus(bus).map_err(|error| error.to_string())
+        let bus = cluster.bus(bus).map_err(|error| error.to_string())?;
+        wait_until("the node has joined", || {
+            matches!(bus.health().condition, Condition::Ready | Condition::Stopped)
+        });
+        Ok(bus)
     }
 
     fn open(&self, node: usize) -> ReplicatedBus {
@@ -53,7 +58,7 @@ fn publish(bus: &ReplicatedBus, id: &str) -> EventTicket {
 fn events(bus: &ReplicatedBus, count: usize) -> Vec<(u64, i64, String)> {
     let (mut reader, mut events) = (bus.local().events().reader(Seq::new(1), ReadUpTo::Durable), Vec::new());
     while events.len() < count {
-        match reader.next_batch(Some(Duration::from_secs(30))).unwrap() {
+        match reader.next_batch(Some(PATIENCE)).unwrap() {
             ReadStep::Records(batch) => events.extend(batch.records().map(|event| {
                 let payload = String::from_utf8_lossy(event.payload).into_owned();
                 (event.seq.get(), event.timestamp.as_millis(), payload)
@@ -148,14 +153,12 @@ fn a_subscriber_continues_on_another_node() {
 
         // Both nodes keep the events that the subscriber needs, because both know its position.
         for bus in [&a, &b] {
-            while bus.local().subscriptions()[0].acknowledged < Seq::new(5) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            wait_until("the node has the position", || {
+                bus.local().subscriptions()[0].acknowledged.get() == 5
+            });
         }
         strandline_http::Backend::remove(&a, "billing").await.unwrap();
-        while b.local().find("billing").is_some() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait_until("node b has the removal", || b.local().find("billing").is_none());
     });
 }
 
@@ -164,8 +167,11 @@ fn a_node_that_was_away_gets_the_missing_events() {
     let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
     drop(nodes.open(1));
     let a = nodes.open(0);
-    let tickets: Vec<_> = (0..5_000).map(|id| publish(&a, &id.to_string())).collect();
-    tickets.into_iter().for_each(|ticket| _ = runtime.block_on(ticket).unwrap());
+    // A ticket expires, so it must not wait behind thousands of others.
+    for first in (0..5_000).step_by(250) {
+        let tickets: Vec<_> = (first..first + 250).map(|id| publish(&a, &id.to_string())).collect();
+        tickets.into_iter().for_each(|ticket| _ = runtime.block_on(ticket).unwrap());
+    }
     let b = nodes.open(1);
     assert_eq!(events(&b, 5_000), events(&a, 5_000));
 }
@@ -178,7 +184,9 @@ fn events_that_the_log_has_lost_are_appended_again() {
     let before = events(&b, 20);
     nodes.log.set_down(true);
     nodes.log.lose_after(Seq::new(5));
-    std::thread::sleep(Duration::from_millis(300));
+    wait_until("both nodes notice the outage", || {
+        [&a, &b].iter().all(|bus| bus.health().condition == Condition::LogUnavailable)
+    });
     nodes.log.set_down(false);
     assert_eq!(runtime.block_on(publish(&b, "21")), Ok(Seq::new(21)));
     assert_eq!(events(&a, 21)[..20], before);
@@ -274,9 +282,7 @@ fn a_node_that_ran_alone_shares_its_events_and_subscriptions() {
         let id = bus.local().find("new")?;
         bus.local().subscription(id).map(|subscription| subscription.acknowledged)
     };
-    while position(&b) != Some(Seq::new(2)) {
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_until("node b has the subscription", || position(&b) == Some(Seq::new(2)));
 
     // Two buses that never shared a log have different events, even if both have the same number of them.
     let nodes = Nodes::new(2);

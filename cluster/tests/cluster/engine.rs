@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use strandline::{Engine, Events, Seq};
-use strandline_cluster::core::{AppendFailure, LogUnavailable, RecordId, SharedLog};
+use strandline_cluster::core::{AppendFailure, Health, LogUnavailable, RecordId, SharedLog, Status};
 use strandline_cluster::{Network, Receiver};
 use strandline_sim::cluster::ModelLog;
 use tokio::sync::broadcast;
@@ -32,11 +32,23 @@ impl Engine for Tally {
 
 /// A network of nodes in one process.
 #[derive(Clone)]
-pub(crate) struct MemoryNetwork(pub(crate) broadcast::Sender<Bytes>);
+pub(crate) struct MemoryNetwork {
+    messages: broadcast::Sender<Bytes>,
+    /// A delayed message that each new receiver gets first.
+    delayed: Option<Bytes>,
+}
+
+impl MemoryNetwork {
+    /// Returns the network for a node that gets this report of another one as soon as it starts. A node
+    /// listens only briefly before it begins an empty log, and the other one may not run during that time.
+    pub(crate) fn with_report(&self, status: &Status, health: &Health) -> Self {
+        Self { delayed: Some(health.encode_after(status)), ..self.clone() }
+    }
+}
 
 impl Default for MemoryNetwork {
     fn default() -> Self {
-        Self(broadcast::channel(10_000).0)
+        Self { messages: broadcast::channel(10_000).0, delayed: None }
     }
 }
 
@@ -45,18 +57,21 @@ impl Network for MemoryNetwork {
 
     async fn send(&self, message: Bytes) {
         // There may be no other node yet.
-        let _ = self.0.send(message);
+        let _ = self.messages.send(message);
     }
 
     async fn receive(&self) -> MemoryReceiver {
-        MemoryReceiver(self.0.subscribe())
+        MemoryReceiver(self.messages.subscribe(), self.delayed.clone())
     }
 }
 
-pub(crate) struct MemoryReceiver(broadcast::Receiver<Bytes>);
+pub(crate) struct MemoryReceiver(broadcast::Receiver<Bytes>, Option<Bytes>);
 
 impl Receiver for MemoryReceiver {
     async fn next(&mut self) -> Bytes {
+        if let Some(delayed) = self.1.take() {
+            return delayed;
+        }
         loop {
             if let Ok(message) = self.0.recv().await {
                 return message;

@@ -7,7 +7,7 @@ mod safety;
 mod storage;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use async_nats::jetstream::stream;
 use strandline::session::replay_check;
@@ -41,12 +41,8 @@ async fn jetstream_fulfils_the_contract() {
         discard: stream::DiscardPolicy::New,
         ..stream::Config::default()
     };
-    let (context, mut attempts) = (async_nats::jetstream::new(client), 0);
-    while let Err(error) = context.create_stream(config.clone()).await {
-        attempts += 1;
-        assert!(attempts < 100, "the servers do not become ready: {error}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let context = async_nats::jetstream::new(client);
+    fixture::until(async || context.create_stream(config.clone()).await.ok()).await;
     let settings = settings(&servers);
     let (log, _) = nats::open(&servers.addresses(), connect_options(), "contract", &settings).await.unwrap();
     contract::check(log.clone()).await;

@@ -8,6 +8,7 @@ use strandline::{Directory, Seq};
 use strandline_cluster::core::{LogRecord, Numbered, RecordId, SharedLog, checksum};
 use strandline_cluster::{Cluster, ReplicatedSession, SubmitError};
 use strandline_sim::cluster::ModelLog;
+use strandline_testkit::wait_until;
 use tempfile::TempDir;
 
 use crate::engine::{Counting, MemoryNetwork, Tally};
@@ -30,10 +31,10 @@ pub(crate) fn digest(directory: &TempDir) -> (u64, [u8; 32]) {
 /// Waits until a node has executed as many commands as another node.
 pub(crate) fn wait_for(behind: &ReplicatedSession<Tally>, ahead: &ReplicatedSession<Tally>) {
     let end = |session: &ReplicatedSession<Tally>| session.local().durable_end(SessionJournal::Events);
-    while end(behind) < end(ahead) {
+    wait_until("the node has caught up", || {
         assert_eq!(behind.stopped(), None);
-        std::thread::sleep(std::time::Duration::from_millis(5));
-    }
+        end(behind) >= end(ahead)
+    });
 }
 
 #[test]
@@ -161,25 +162,16 @@ fn a_node_finds_its_last_command_behind_many_elections_with_few_records() {
     assert_eq!(answer.command.get(), 2);
 }
 
-/// Waits for a condition. The limit only ends a test that has failed.
-#[track_caller]
-pub(crate) fn until(mut condition: impl FnMut() -> bool) {
-    let holds = |_| {
-        std::thread::sleep(std::time::Duration::from_millis(5));
-        condition()
-    };
-    assert!((0..12_000).any(holds), "the condition never holds");
-}
-
 #[test]
 fn an_empty_node_does_not_begin_a_deleted_log_while_another_has_commands() {
     let (log, network) = (ModelLog::default(), MemoryNetwork::default());
     let directories = ["a", "b"].map(|_| TempDir::new().unwrap());
-    let clusters = ["a", "b"].map(|node| Cluster::new(node, log.clone(), network.clone()).unwrap());
-    let a = open(&clusters[0], &directories[0]);
+    let a = open(&Cluster::new("a", log.clone(), network.clone()).unwrap(), &directories[0]);
     a.submit_as("shop", 1, b"buy").unwrap().wait().unwrap();
+    wait_until("node a reports its command", || a.status().is_some_and(|it| it.journal_end == Seq::new(2)));
     log.delete();
-    let b = open(&clusters[1], &directories[1]);
+    let network = network.with_report(&a.status().unwrap(), &a.health());
+    let b = open(&Cluster::new("b", log, network).unwrap(), &directories[1]);
     for (session, number) in [(&b, 2), (&a, 3)] {
         let answer = session.submit_as("shop", number, b"buy").unwrap().wait().unwrap();
         assert_eq!(u64::from(answer.events.get(0).unwrap()[0]), number);

@@ -149,15 +149,13 @@ fn batches_are_refused_while_an_older_node_reports() {
         let older = Status { node: "node 1".into(), instance: 1, ..a.status().unwrap() };
         nodes.network.send(older.encode()).await;
         // A node counts as missing only after it was heard.
-        while a.health().missing.is_empty() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        wait_until("the older node is missing", || !a.health().missing.is_empty());
         let error = serve(&a).await.publish_atomic(&["1", "2"].map(event)).await.unwrap_err();
         assert!(matches!(error, ClientError::Refused { status, .. } if status == 501), "{error}");
         assert_eq!(batch(&a, "1", Some(0)).await, Err(AppendError::Unsupported.into()));
         assert_eq!(publish(&a, "1").await, Ok(Seq::new(1)));
     });
     let b = nodes.open(1);
-    crate::nodes::until(|| runtime.block_on(batch(&a, "2 3", Some(1))) == Ok(2..4));
+    wait_until("batches are accepted", || runtime.block_on(batch(&a, "2 3", Some(1))) == Ok(2..4));
     assert_eq!(batch_starts(&b, 3), [1, 2, 2]);
 }

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use strandline::bus::{Filter, GapReason};
-use strandline_cluster::core::{Condition, EventBlock, LogRecord, RecordId, SubscriptionChange, checksum};
+use strandline_cluster::core::{EventBlock, LogRecord, RecordId, SubscriptionChange, checksum};
 use strandline_http::Backend;
 
 use super::*;
 use crate::engine::Counting;
-use crate::nodes::until;
 
 /// Returns the subscriptions of a node, after it has read the whole log.
 async fn positions(bus: &ReplicatedBus) -> String {
@@ -109,7 +108,7 @@ async fn each_change_without_the_cluster_is_shared_once() {
     alone.subscribe(SubscribeRequest::durable("reset").after(2)).unwrap();
     alone.subscribe(SubscribeRequest::durable("filtered").filter(Filter::all().source("/x"))).unwrap();
     // The notes of these changes have to survive a snapshot of the subscriptions.
-    until(|| {
+    wait_until("a snapshot replaces the first segment", || {
         alone
             .subscribe(SubscribeRequest::durable("brief").filter(Filter::all().source(&"x".repeat(8_000))))
             .unwrap();
@@ -149,7 +148,7 @@ async fn a_waiting_acknowledgement_does_not_reach_a_new_subscription_of_the_same
     nodes.log.set_down(true);
     let (refused, ()) = tokio::join!(a.force_acknowledge("billing", Seq::new(3)), async {
         tokio::task::yield_now().await;
-        until(|| a.health().condition == Condition::LogUnavailable);
+        wait_until("the node notices the outage", || a.health().condition == Condition::LogUnavailable);
         nodes.append(&[SubscriptionChange::Removed { name: "billing".into() }]);
         nodes.append(&[SubscriptionChange::Subscribed {
             name: "billing".into(),
@@ -165,7 +164,7 @@ async fn a_waiting_acknowledgement_does_not_reach_a_new_subscription_of_the_same
 
 #[tokio::test]
 async fn a_node_that_missed_changes_before_the_log_was_deleted_takes_those_of_the_others() {
-    let nodes = Nodes::new(2);
+    let mut nodes = Nodes::new(2);
     let [a, b] = [0, 1].map(|node| nodes.open(node));
     publish_all(&a, 1..=5).await;
     create(&b, "billing", 5).await;
@@ -176,6 +175,7 @@ async fn a_node_that_missed_changes_before_the_log_was_deleted_takes_those_of_th
     drop(a);
     let a = nodes.open(0);
     nodes.log.delete();
+    nodes.network = nodes.network.with_report(&a.status().unwrap(), &a.health());
     let b = nodes.open(1);
     publish_all(&b, 8..=8).await;
     assert_eq!([positions(&b).await, positions(&a).await], ["billing=1"; 2]);
@@ -238,7 +238,7 @@ async fn a_node_that_lost_its_subscriptions_gets_them_from_the_others() {
     nodes.log.trim(nodes.log.end());
     a.local().events().backup(nodes.directories[1].path()).unwrap();
     let b = nodes.open(1);
-    until(|| b.find("billing").is_some());
+    wait_until("node b has the subscription", || b.find("billing").is_some());
     assert_eq!(positions(&b).await, "billing=0");
 }
 
@@ -420,7 +420,7 @@ async fn a_node_that_is_too_small_for_an_event_names_its_limit() {
     let directory = strandline::Directory::open(nodes.directories[1].path()).unwrap();
     let (small, _) = EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap();
     let b = Cluster::new("b", nodes.log.clone(), nodes.network.clone()).unwrap().bus(small).unwrap();
-    until(|| b.stopped().is_some());
+    wait_until("node b stops", || b.stopped().is_some());
     assert!(b.stopped().unwrap().contains("--max-size"));
 }
 

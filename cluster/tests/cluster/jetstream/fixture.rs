@@ -80,7 +80,7 @@ pub(super) async fn until<T>(mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(40), repeated).await.unwrap()
+    tokio::time::timeout(strandline_testkit::PATIENCE, repeated).await.unwrap()
 }
 
 #[track_caller]

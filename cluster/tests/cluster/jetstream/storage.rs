@@ -6,11 +6,11 @@ use serde_json::json;
 use strandline::Seq;
 use strandline_cluster::core::{Checked, Condition, LogRecord, Role, SharedLog as _, Status};
 use strandline_cluster::nats::{self, connect_options};
-use strandline_testkit::need;
+use strandline_testkit::{need, wait_until};
 use tempfile::TempDir;
 
 use super::fixture::{Fixture, assert_has};
-use crate::nodes::{open, until};
+use crate::nodes::open;
 
 const SMALL: (&str, &str) = ("always", "always, max_file_store: 16MB");
 
@@ -73,11 +73,15 @@ fn all_nodes_of_a_session_report_a_full_stream_and_continue_when_it_is_larger() 
     runtime.block_on(it.set("max_bytes", 1_200_000.into()));
     sessions[1].submit(&vec![1; 800_000]).unwrap().wait().unwrap();
     let waiting = sessions[1].submit(&vec![2; 800_000]).unwrap();
-    until(|| sessions.iter().all(|session| session.health().condition == Condition::LogRefuses));
+    wait_until("the log refuses", || {
+        sessions.iter().all(|session| session.health().condition == Condition::LogRefuses)
+    });
     for health in sessions.iter().map(|session| session.health()) {
         assert_has(health.reason, "strandline cluster trim orders");
     }
     runtime.block_on(it.set("max_bytes", 8_000_000.into()));
     assert_eq!(waiting.wait().unwrap().command.get(), 2);
-    until(|| sessions.iter().all(|session| session.health().condition == Condition::Ready));
+    wait_until("the nodes are ready", || {
+        sessions.iter().all(|session| session.health().condition == Condition::Ready)
+    });
 }
