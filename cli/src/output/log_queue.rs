@@ -124,7 +124,7 @@ mod tests {
     }
 
     fn next(lines: &Receiver<String>) -> String {
-        lines.recv_timeout(Duration::from_secs(60)).unwrap_or_default()
+        lines.recv_timeout(strandline_testkit::PATIENCE).unwrap_or_default()
     }
 
     #[test]

@@ -70,9 +70,9 @@ fn forward(mut input: impl Read, chunks: &SyncSender<io::Result<Vec<u8>>>) {
 mod tests {
     use std::io::Write as _;
 
-    use super::*;
+    use strandline_testkit::PATIENCE;
 
-    const LONG: Duration = Duration::from_secs(60);
+    use super::*;
 
     #[test]
     fn a_pipe_is_ready_only_with_bytes_or_at_its_end() {
@@ -80,13 +80,13 @@ mod tests {
         let (mut pipe, mut buffer) = (ThreadedPipe::start(reads).unwrap(), [0; 2]);
         assert!(!pipe.is_ready(Duration::from_millis(5)));
         writes.write_all(b"123").unwrap();
-        assert!(pipe.is_ready(LONG));
+        assert!(pipe.is_ready(PATIENCE));
         assert_eq!((pipe.read(&mut buffer).unwrap(), &buffer), (2, b"12"));
         assert!(pipe.is_ready(Duration::ZERO));
         assert_eq!((pipe.read(&mut buffer).unwrap(), buffer[0]), (1, b'3'));
         assert!(!pipe.is_ready(Duration::from_millis(5)));
         drop(writes);
-        assert!(pipe.is_ready(LONG));
+        assert!(pipe.is_ready(PATIENCE));
         assert_eq!(pipe.read(&mut buffer).unwrap(), 0);
     }
 

@@ -7,6 +7,11 @@ use std::path::Path;
 
 use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, RecordJournal, SyncPolicy};
 
+use crate::program::{NO_IDLE_MARK, segments_of};
+
+/// The length of the header, the type and the source of a sample event, in bytes.
+const EVENT_OVERHEAD: usize = 51;
+
 /// The files of a directory by name.
 pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
@@ -26,7 +31,7 @@ impl Random {
     }
 }
 
-/// Writes a journal of about 64 KiB in five segments.
+/// Writes a journal of about 64 KiB in five or more segments. A seed always gives the same commits.
 pub(crate) fn sample(kind: FramingKind, seed: u64) -> Files {
     let root = tempfile::tempdir().unwrap();
     let mut random = Random(seed);
@@ -36,28 +41,41 @@ pub(crate) fn sample(kind: FramingKind, seed: u64) -> Files {
             random.bytes(len)
         })
         .collect();
+    // The journal would divide a longer append into commits as its threads happen to run.
+    let mut len = 0;
+    let commits = payloads.chunk_by(|payload, next| {
+        len += EVENT_OVERHEAD + payload.len();
+        let fits = len + EVENT_OVERHEAD + next.len() <= 950;
+        len *= usize::from(fits);
+        fits
+    });
     let config = Config {
         segment_bytes: 11 << 10,
         commit_bytes_max: 1 << 10,
         preallocate_bytes: 0,
         sync: SyncPolicy::Never,
+        idle_mark_ms: NO_IDLE_MARK,
         ..Config::default()
     };
     let directory = Directory::open(root.path()).unwrap();
     match kind {
         FramingKind::Event => {
             let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
-            let drafts = payloads.iter().map(|payload| EventDraft::new("order.placed", "/shop", payload));
-            journal.append_all(drafts).unwrap();
+            for commit in commits {
+                let drafts = commit.iter().map(|payload| EventDraft::new("order.placed", "/shop", payload));
+                journal.append_all(drafts).unwrap();
+            }
             journal.close().unwrap();
         }
         FramingKind::Record => {
             let (journal, _) = RecordJournal::open_with(&directory, "records", config).unwrap();
-            journal.append_all(payloads.iter().map(|payload| &payload[..])).unwrap();
+            for commit in commits {
+                journal.append_all(commit.iter().map(Vec::as_slice)).unwrap();
+            }
             journal.close().unwrap();
         }
     }
-    let files = crate::program::segments_of(root.path());
+    let files = segments_of(root.path());
     assert!(files.len() >= 5, "{}", files.len());
     files
 }

@@ -160,7 +160,8 @@ fn records_around_an_unreadable_block_are_found() {
     let disk = Arc::new(BadSector(StdDisk::open(&place.journal).unwrap()));
     let salvage = JournalSalvage::new(disk, &JournalName::parse("event-journal").unwrap()).unwrap();
     let problems = salvage.examine().unwrap();
-    assert_eq!(problems.len(), salvage.files().len());
+    // The seventh segment ends before the block.
+    assert_eq!((problems.len(), salvage.files().len()), (6, 7));
     for problem in problems {
         assert_eq!((problem.cause.label(), problem.offset), ("unreadable_disk", 4_096));
         let lost = problem.lost.start.until(problem.lost.end);

@@ -5,7 +5,7 @@ use std::fs;
 use strandline::Directory;
 use strandline::bus::{BusSettings, EventBus, Retention};
 
-use crate::program::Place;
+use crate::program::{Place, let_events_age};
 
 fn remove_oldest(place: &Place) {
     fs::remove_file(place.path(place.segments().keys().next().unwrap())).unwrap();
@@ -25,6 +25,7 @@ fn missing_events_count_as_trimmed_only_if_a_later_event_is_dropped() {
         assert!(!place.run("compact", &flags).err.contains("as dropped too"));
         assert_eq!((place.run("doctor", &[]).code, back_up(&place)), (1, 1));
     }
+    let_events_age();
     assert!(
         place.run("compact", &["--max-age", "0ms", "--dry-run"]).err.contains("would count as dropped too")
     );

@@ -222,7 +222,8 @@ fn an_endless_compressed_line_is_refused_in_little_memory() {
         let script = "ulimit -v 262144 2>/dev/null; { cat start; while cat more; do :; done; } 2>/dev/null | \"$0\" \"$1\" journal";
         let mut shell = Command::new("sh");
         shell.current_dir(place.sibling("")).args(["-c", script, env!("CARGO_BIN_EXE_strandline"), command]);
-        feed(&mut shell, b"").fails(1, &["longer than"]);
+        // Otherwise, glibc reserves 64 MiB of the address space for each thread that happens to allocate first.
+        feed(shell.env("MALLOC_ARENA_MAX", "1"), b"").fails(1, &["longer than"]);
     }
 }
 

@@ -4,7 +4,8 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+
+use strandline_testkit::{PATIENCE, wait_until};
 
 use crate::program::{Place, Running, feed, program};
 
@@ -20,8 +21,8 @@ struct Attacked {
 impl Attacked {
     fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(&self.listen).unwrap();
-        stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        stream.set_write_timeout(Some(Duration::from_secs(30))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_write_timeout(Some(PATIENCE)).unwrap();
         stream
     }
 
@@ -96,7 +97,9 @@ fn connect_repeatedly(attacked: &Attacked) {
     for _ in 0..connects {
         drop(attacked.connect());
     }
-    assert!(attacked.answer(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n").contains(" 200 "));
+    // The closed connections count towards the limit of the server until it has noticed their end.
+    let health = || attacked.answer(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    wait_until("the server is healthy", || health().contains(" 200 "));
 }
 
 fn refuses_long_bodies(attacked: &Attacked) {

@@ -5,9 +5,9 @@ use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Stdio;
 use std::thread;
-use std::time::Duration;
 
 use serde_json::{Value, json};
+use strandline_testkit::{PATIENCE, wait_until};
 
 use crate::program::{Place, Running, feed, program, set_mode};
 
@@ -210,6 +210,10 @@ fn a_terminated_server_closes_its_journals() {
 fn a_server_whose_journal_stopped_reports_why_and_exits_with_an_error() {
     let place = Place::new();
     let (server, address) = serve(&place, "127.0.0.1:0", &[]);
+    // A new bus soon writes a mark for its subscriptions. That write must not be the one that fails.
+    wait_until("the server has written all marks", || {
+        place.run("verify", &["--json"]).json().iter().filter(|journal| journal["unproven"] == 0).count() == 2
+    });
     // Without its files, the journal stops when it writes the next event.
     fs::remove_dir_all(&place.journal).unwrap();
     let mut publisher = TcpStream::connect(address.strip_prefix("http://").unwrap()).unwrap();
@@ -232,7 +236,7 @@ fn a_server_runs_while_its_output_is_on_a_full_disk() {
     let mut server = program("serve");
     server.arg(&place.journal).arg("--unix").arg(&socket).stdout(full());
     let server = Running::start_with_stderr(&mut server, full());
-    // `pub` retries until the server listens.
+    wait_until("the server listens", || place.path("server.json").exists());
     let published = feed(program("pub").arg(format!("unix:{}", socket.display())), event(1).as_bytes());
     assert_eq!(published.code, 0, "{published:?}");
     assert_eq!(server.terminate().0, 0);
@@ -255,7 +259,7 @@ fn a_server_publishes_while_its_log_is_a_full_pipe() {
     let body = "1".repeat(50_000);
     for n in 0..200 {
         let mut publisher = TcpStream::connect(address).unwrap();
-        publisher.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        publisher.set_read_timeout(Some(PATIENCE)).unwrap();
         let head = "POST /v1/events?type=t&source=s HTTP/1.1\r\nHost: localhost\r\nConnection: close";
         write!(publisher, "{head}\r\nContent-Type: application/json\r\nContent-Length: 50000\r\n\r\n{body}")
             .unwrap();

@@ -1,15 +1,23 @@
 //! Directories that have lost files, and their backups.
 
 use std::fs;
-use std::time::Duration;
 
 use strandline::bus::{EventBus, GapReason, Received, SubscribeRequest};
+use strandline_testkit::PATIENCE;
 
 use crate::program::{Place, Ran, feed, files_of, program, segments_of};
 
 fn record(place: &Place, key: &str, count: usize) {
     let lines: String = (0..count).map(|n| format!("{{\"{key}\":{n}}}\n")).collect();
     place.feed("record", &["--segment-size", "4KiB"], lines.as_bytes()).succeeds();
+}
+
+/// Returns a journal of 400 events in seven segments.
+fn old_journal() -> Place {
+    let (place, payloads) = (Place::new(), (0..400).map(|n| format!("{{\"old\":{n}}}")));
+    place.append_commits(4 << 10, payloads.collect::<Vec<_>>().chunks(22));
+    assert_eq!(place.segments().len(), 7);
+    place
 }
 
 fn back_up(place: &Place) -> Ran {
@@ -22,8 +30,7 @@ fn in_backup(place: &Place) -> usize {
 
 /// Returns a journal of 400 events with a backup, and the names of its segments.
 fn backed_up() -> (Place, Vec<String>) {
-    let place = Place::new();
-    record(&place, "old", 400);
+    let place = old_journal();
     back_up(&place).succeeds();
     let names = place.segments().into_keys().collect();
     (place, names)
@@ -258,8 +265,7 @@ fn the_intact_beginning_of_a_damaged_backup_can_be_restored() {
 /// Returns a journal of 400 events whose trimmed segments were put back, with the older manifest or without
 /// any.
 fn put_back(has_manifest: bool) -> Place {
-    let place = Place::new();
-    record(&place, "old", 400);
+    let place = old_journal();
     let before = place.files();
     trim(&place.journal, 301);
     fs::remove_file(place.path("event-journal.manifest")).unwrap();
@@ -368,7 +374,7 @@ fn compacting_a_journal_keeps_the_evidence_of_a_loss() {
 fn gap_of_subscriber(bus: &EventBus) -> Option<(u64, GapReason)> {
     bus.publish(strandline::EventDraft::new("t", "s", b"1")).unwrap();
     let mut subscriber = bus.subscribe(SubscribeRequest::durable("x")).unwrap();
-    match subscriber.recv(Some(Duration::from_secs(60))).unwrap() {
+    match subscriber.recv(Some(PATIENCE)).unwrap() {
         Received::Gap(gap) => {
             subscriber.acknowledge(gap.resume_after).unwrap();
             Some((gap.from.get(), gap.reason))

@@ -1,7 +1,8 @@
 //! Slow input is stored when it pauses, and SIGTERM ends commands without a loss of what they have read.
 
 use std::process::{Command, ExitStatus, Stdio};
-use std::time::Duration;
+
+use strandline_testkit::wait_until;
 
 use crate::http::serve;
 use crate::program::{Place, Running, program};
@@ -18,13 +19,7 @@ fn is_terminated(status: ExitStatus) -> bool {
 
 /// Waits until a journal has this number of events.
 fn wait_for(place: &Place, count: usize) {
-    for _ in 0..3_000 {
-        if place.run("cat", &[]).lines().len() == count {
-            return;
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    panic!("the journal does not get {count} events");
+    wait_until(&format!("the journal has {count} events"), || place.run("cat", &[]).lines().len() == count);
 }
 
 #[test]
@@ -47,17 +42,23 @@ fn a_signal_stores_the_whole_lines_and_names_the_first_other_one() {
         let server = (command == "pub").then(|| serve(&place, "127.0.0.1:0", &[]));
         let target =
             server.as_ref().map_or(place.journal.display().to_string(), |(_, address)| address.clone());
-        let mut running = Running::start(program(command).arg(target));
-        // `pub` waits only briefly for an answer after a signal.
-        let (early, late) = if command == "pub" { ("1\n2\n", "34") } else { ("1\n", "2\n34") };
-        running.write(early);
-        wait_for(&place, early.lines().count());
+        let mut running = Running::start(program(command).arg(target).args(server.as_ref().map(|_| "--ack")));
+        let late = if command == "pub" {
+            // `pub` waits only briefly for an answer after a signal, so it must have all answers.
+            running.write("1\n2\n");
+            assert_eq!([running.line(), running.line()], ["1", "2"]);
+            "34"
+        } else {
+            running.write("1\n");
+            wait_for(&place, 1);
+            "2\n34"
+        };
         // The signal overtakes this text, which ends in the middle of a number.
-        assert!(strandline_testkit::signal("-STOP", running.id()));
+        running.suspend();
         running.write(late);
         assert!(["-TERM", "-CONT"].iter().all(|signal| strandline_testkit::signal(signal, running.id())));
-        // The reading thread of `record` could see the end of the input before another one handles the signal.
-        let _open = (command == "record").then(|| running.take_stdin());
+        // The reading thread could see the end of the input before another one handles the signal.
+        let _open = running.take_stdin();
         let (status, _, err) = running.wait();
         assert!(is_terminated(status), "{command}: {status}: {err}");
         assert!(err.contains("line 3 is the first") && err.contains("`--from-line 3`"), "{command}: {err}");

@@ -241,7 +241,10 @@ fn a_follower_of_a_deleted_directory_reports_the_deletion() {
     place.record("1\n");
     let tail = Running::start(program("tail").arg(&place.journal).arg("-f"));
     assert_eq!(sequence(&tail.line()), 1);
+    // The follower must not see the empty directory that exists for a moment.
+    tail.suspend();
     std::fs::remove_dir_all(&place.journal).unwrap();
+    assert!(strandline_testkit::signal("-CONT", tail.id()));
     let (code, _, err) = tail.finish();
     assert!(code > 0 && err.contains("deleted") && !err.contains("permissions"), "{err}");
 }

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::Duration;
 
 use serde_json::Value;
 use strandline::{Config, Directory, EventDraft, EventJournal};
+use strandline_testkit::{PATIENCE, wait_until};
 use tempfile::TempDir;
 
-/// The maximum time to wait for a line.
-const LINE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A value of `idle_mark_ms` with which a journal writes no mark by itself.
+pub(crate) const NO_IDLE_MARK: u64 = 24 * 3_600_000;
 
 /// A temporary directory, and the path of a journal's directory in it.
 pub(crate) struct Place {
@@ -56,15 +56,25 @@ impl Place {
         assert_eq!((ran.code, &*ran.err), (0, ""), "{ran:?}");
     }
 
-    /// Appends events to small segments. An idle journal would add marks, which take up space, so this
-    /// prevents them. The segments of every run then contain the same events.
+    /// Appends events to small segments, each event in a commit of its own.
     pub(crate) fn append(&self, segment_bytes: u64, payloads: impl IntoIterator<Item = String>) {
-        let idle_mark_ms = 3_600_000;
+        self.append_commits(segment_bytes, payloads.into_iter().map(|payload| [payload]));
+    }
+
+    /// Appends these commits to small segments. The segments of every run contain the same events. With
+    /// `record`, they would depend on how many lines arrive during a commit, and on idle marks.
+    pub(crate) fn append_commits(
+        &self,
+        segment_bytes: u64,
+        commits: impl IntoIterator<Item = impl AsRef<[String]>>,
+    ) {
+        let idle_mark_ms = NO_IDLE_MARK;
         let config = Config { segment_bytes, preallocate_bytes: 0, idle_mark_ms, ..Config::default() };
         let directory = Directory::open(&self.journal).unwrap();
         let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
-        for payload in payloads {
-            journal.append(EventDraft::new("event", "stdin", payload.as_bytes())).unwrap();
+        for commit in commits {
+            let payloads = commit.as_ref().iter().map(String::as_bytes);
+            journal.append_all(payloads.map(|payload| EventDraft::new("event", "stdin", payload))).unwrap();
         }
         journal.close().unwrap();
     }
@@ -97,6 +107,12 @@ pub(crate) fn files_of(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 
 pub(crate) fn segments_of(directory: &Path) -> BTreeMap<String, Vec<u8>> {
     files_of(directory).into_iter().filter(|(name, _)| name.ends_with(".seg")).collect()
+}
+
+/// Blocks until all existing events are older than `--max-age 0ms`.
+pub(crate) fn let_events_age() {
+    let now = strandline::timestamp();
+    wait_until("the clock advances", || strandline::timestamp() > now);
 }
 
 /// Sets the permission bits of a file. Windows has none.
@@ -217,7 +233,17 @@ impl Running {
 
     /// Returns the next line of standard output.
     pub(crate) fn line(&self) -> String {
-        self.lines.recv_timeout(LINE_TIMEOUT).unwrap()
+        self.lines.recv_timeout(PATIENCE).unwrap()
+    }
+
+    /// Stops the program until it gets SIGCONT. Only on Linux does this wait until all threads have stopped.
+    pub(crate) fn suspend(&self) {
+        assert!(strandline_testkit::signal("-STOP", self.id()));
+        let runs = |thread: fs::DirEntry| {
+            fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| !stat.contains(") T "))
+        };
+        let threads = || fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten().flatten();
+        wait_until("the program has stopped", || !threads().any(runs));
     }
 
     /// Kills the program with SIGKILL, and returns the lines that were not read yet.

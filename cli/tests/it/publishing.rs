@@ -100,10 +100,16 @@ fn kills_of_the_server_between_and_inside_batches_double_no_line() {
     let place = Place::new();
     let port = strandline_testkit::ReservedPort::take();
     let (mut server, address) = serve(&place, &port.to_string(), &[]);
-    let publisher = Running::start(publisher(&place, &address, &numbers(20_000)).arg("--ack"));
+    let mut publisher = Running::start(program("pub").arg(&address).arg("--ack"));
     for number in 1..=20_000 {
+        // Each part of the input gets one kill, at a different line. So `pub` cannot finish before the kills,
+        // and no request uses up its attempts on several of them.
+        if number % 3_000 == 1 {
+            let part = (number..=20_000).take(3_000);
+            publisher.write(&part.map(|n| format!("{n}\n")).collect::<String>());
+        }
         assert_eq!(publisher.line(), number.to_string());
-        if number % 3_000 == 0 {
+        if number % 3_250 == 1 {
             server.kill();
             (server, _) = serve(&place, &port.to_string(), &[]);
         }

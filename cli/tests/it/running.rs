@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use strandline::Directory;
 
-use crate::program::{Place, Running, feed, program, set_mode};
+use crate::program::{Place, Running, feed, let_events_age, program, set_mode};
 
 /// Starts a server with 10 events and the subscription `late`, which has acknowledged 2 of them.
 fn serve_events(place: &Place, flags: &[&str], client: &[&str]) -> (Running, String) {
@@ -36,6 +36,7 @@ fn commands_change_the_bus_of_a_running_server() {
         "{\"name\":\"late\",\"acknowledged\":6,\"pointer\":6,\"skipped\":4}\n"
     );
     assert_eq!(subscriptions(&place)[0]["acknowledged"], 6);
+    let_events_age();
     let done = place.run("compact", &["--max-age", "0ms", "--json"]).succeeds().json().remove(0);
     assert_eq!(done["losses"], json!([{"name": "late", "events": 4}]), "{done}");
     assert_eq!((&done["dropped"], &done["events"]), (&json!(10), &json!({"before": 10, "after": 0})));

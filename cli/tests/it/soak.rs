@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use strandline_testkit::{PATIENCE, wait_until};
 
 use crate::program::{Place, Running, program};
 
@@ -72,8 +73,8 @@ impl Client {
         self.random % end
     }
 
-    /// Processes events until the one numbered `end`.
-    fn run(mut self, end: &AtomicU64) -> Counts {
+    /// Processes events until the one numbered `end`. Adds itself to `started` at its first event.
+    fn run(mut self, started: &AtomicU64, end: &AtomicU64) -> Counts {
         let is_done = |client: &Self| client.processed >= end.load(Ordering::SeqCst);
         while !is_done(&self) {
             self.counts.connects += 1;
@@ -85,7 +86,9 @@ impl Client {
             while left > 0 && !is_done(&self) {
                 left -= 1;
                 let Some(message) = next_message(&mut stream) else { break };
+                let had_none = self.counts.events == 0;
                 self.take(&message, &mut connection);
+                started.fetch_add(u64::from(had_none && self.counts.events > 0), Ordering::SeqCst);
                 if self.below(3_000) == 0 {
                     // The client stops reading for a while.
                     thread::sleep(Duration::from_millis(self.below(8_000)));
@@ -109,7 +112,7 @@ impl Client {
         let id = self.last_id.filter(|id| self.kind != Kind::Explicit || *id == 0);
         let header = id.map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
         let mut stream = TcpStream::connect(&self.listen).ok()?;
-        stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
         write!(stream, "GET /v1/events{query} HTTP/1.0\r\nHost: localhost\r\n{header}\r\n").ok()?;
         let mut stream = BufReader::new(stream);
         let mut line = String::new();
@@ -218,13 +221,16 @@ fn many_clients_miss_no_event_and_the_memory_of_the_server_stays_constant() {
     let flags = ["--listen", "127.0.0.1:0", "--max-size", "16MiB"];
     let server = Running::start(program("serve").arg(&place.journal).args(flags));
     let listen = server.line().strip_prefix("listening on http://").unwrap().to_string();
-    let end = AtomicU64::new(u64::MAX);
+    let (started, end) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
     let counts = thread::scope(|scope| {
         let clients: Vec<_> = (0..setting("STRANDLINE_SOAK_CLIENTS", 6))
             .map(|number| Client::new(number, &listen))
-            .map(|client| scope.spawn(|| client.run(&end)))
+            .map(|client| scope.spawn(|| client.run(&started, &end)))
             .collect();
-        let (begun, mut last, mut memory) = (Instant::now(), 0, Vec::new());
+        // A client that connected only after more events could get nothing but gaps.
+        let mut last = publish(&listen, 0);
+        wait_until("every client has an event", || started.load(Ordering::SeqCst) == clients.len() as u64);
+        let (begun, mut memory) = (Instant::now(), Vec::new());
         while begun.elapsed() < Duration::from_secs(seconds) {
             last = publish(&listen, last);
             // Only Linux has /proc.

@@ -5,12 +5,14 @@ use strandline::bus::{BusSettings, EventBus, Filter, Received, Retention, Subscr
 use strandline::{Directory, EventDraft};
 use strandline_core::Seq;
 
-use crate::program::{Place, feed, program};
+use crate::program::{NO_IDLE_MARK, Place, feed, let_events_age, program};
 
+/// Opens a bus whose newest events get no mark while it is idle.
 fn open(path: &Path, bytes_max: u64) -> EventBus {
     let retention = Retention { age_ms_max: None, compact_above: bytes_max, bytes_max };
-    let directory = Directory::open(path).unwrap();
-    EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap().0
+    let mut settings = BusSettings::with_retention(retention);
+    settings.events.idle_mark_ms = NO_IDLE_MARK;
+    EventBus::open_with(&Directory::open(path).unwrap(), settings).unwrap().0
 }
 
 fn draft(payload: &[u8]) -> EventDraft<'_> {
@@ -278,7 +280,7 @@ fn compact_drops_old_events_and_refuses_invalid_limits() {
     place.run("compact", &["--max-size", "100KiB"]).fails(2, &["at least 1048576"]);
     let kept = place.run("compact", &["--max-age", "1h", "--json"]).succeeds().json().remove(0);
     assert_eq!((&kept["dropped"], &kept["losses"]), (&json!(0), &json!([])));
-    // Starting the program takes more than a millisecond, so every event is older than 0 ms.
+    let_events_age();
     let all = place.run("compact", &["--max-age", "0ms", "--json"]).succeeds().json().remove(0);
     assert_eq!((&all["dropped"], &all["first"]), (&json!(10), &json!(11)), "{all}");
     assert_eq!(all["losses"], json!([{"name": "context", "events": 7}]));
@@ -299,6 +301,7 @@ fn a_size_limit_keeps_the_newest_segment_and_creates_no_subscriptions() {
         assert_eq!(names(), before);
     }
     assert_eq!(place.verdict()["count"], 3_000);
+    let_events_age();
     let dropped = place.run("compact", &["--max-age", "0ms", "--json"]).succeeds().json().remove(0);
     assert_eq!((&dropped["dropped"], &dropped["first"]), (&json!(3_000), &json!(3_001)));
     assert_eq!(names(), ["event-journal-00000000000000003001.seg"]);

@@ -36,6 +36,8 @@ fn reports_and_json_cannot_control_a_terminal() {
     ] {
         let mut terminal = Command::new(&script);
         terminal.args(["-qc", &format!("\"$S\" {command}"), "/dev/null"]).env("SHELL", "/bin/sh");
+        // On another terminal, a slow command would draw a progress bar with control characters.
+        terminal.env("TERM", "dumb");
         let ran = feed(terminal.env("S", program("").get_program()).env("D", &place.journal), b"");
         assert!(!ran.text().contains(CONTROLS), "{command}: {ran:?}");
         assert!(ran.text().contains("202e") || command.starts_with("backup"), "{command}: {ran:?}");

@@ -8,14 +8,11 @@ mod program;
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::thread::sleep;
-use std::time::Duration;
 
 use program::{Place, Ran, Running, feed, program, set_mode};
-use strandline_testkit::{ReservedPort, need};
+use strandline_testkit::{ReservedPort, need, wait_until};
 
 const TOKEN: &str = "0123456789abcdef";
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// A server, and nginx in front of it with a certificate for `localhost` from the authority `ca.pem`.
 struct Site {
@@ -81,10 +78,10 @@ fn start_nginx(program: &Path, folder: &Path, port: u16, upstream: &str) -> Chil
     fs::write(folder.join("nginx.conf"), configuration(port, upstream)).unwrap();
     let mut nginx =
         Command::new(program).args(["-e", "errors", "-c", "nginx.conf", "-p"]).arg(folder).spawn().unwrap();
-    while !folder.join("pid").exists() {
+    wait_until("nginx listens", || {
         assert!(nginx.try_wait().unwrap().is_none(), "{:?}", fs::read_to_string(folder.join("errors")));
-        sleep(PAUSE);
-    }
+        folder.join("pid").exists()
+    });
     nginx
 }
 
@@ -114,13 +111,9 @@ impl Site {
     /// Waits until nginx has given this answer.
     fn wait_for_answer(&self, method: &str, status: &str) {
         let log = || fs::read_to_string(self.place.sibling("log")).unwrap();
-        for _ in 0..6_000 {
-            if log().lines().any(|line| line.contains(method) && line.contains(&format!("\" {status} "))) {
-                return;
-            }
-            sleep(PAUSE);
-        }
-        panic!("{}", log());
+        wait_until(&format!("nginx answers {method} with {status}"), || {
+            log().lines().any(|line| line.contains(method) && line.contains(&format!("\" {status} ")))
+        });
     }
 }
 
