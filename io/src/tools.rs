@@ -22,5 +22,6 @@ pub use crate::store::files::side_files::side_files;
 pub use crate::store::inspect::as_opened::as_opened;
 pub use crate::store::inspect::list;
 pub use crate::store::inspect::positions::{Positions, read_positions, read_subscriptions};
+pub use crate::store::inspect::session_start::lost_start;
 pub use crate::store::inspect::survey::{faults_after, faults_of, kind_of, known_journals};
 pub use crate::store::open::{Opened, accept_faults, open_journal};

@@ -99,6 +99,24 @@ impl OpenRequest {
     }
 }
 
+/// Returns the first record of the journal `input` that a start with this snapshot needs.
+fn first_command(snapshot: Option<&Snapshot>) -> Seq {
+    snapshot.map_or(SETUP, |snapshot| snapshot.position.command.next())
+}
+
+impl StoredState {
+    /// Predicts why a salvaged session with this state has no start. `input_first` is its oldest command, and
+    /// `is_lost` returns whether the salvage replaces a command. With `None`, opening can still need a skip or
+    /// new events.
+    pub fn lost_start(&self, input_first: Seq, is_lost: impl FnOnce(Seq) -> bool) -> Option<&'static str> {
+        match first_command(self.newest()) {
+            needed if needed < input_first => Some("no remaining snapshot replaces the oldest commands"),
+            SETUP if is_lost(SETUP) => Some("no snapshot replaces the lost setup"),
+            _ => None,
+        }
+    }
+}
+
 /// Decides where a session starts. Call its functions in the order in which they are declared.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
@@ -186,7 +204,7 @@ impl Opening {
     }
 
     fn commands(&self) -> Range<Seq> {
-        self.snapshot().map_or(SETUP, |snapshot| snapshot.position.command.next())..self.input_end
+        first_command(self.snapshot())..self.input_end
     }
 
     /// Checks the command to skip. Returns records for the journal `state`, which must be durable before the

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
 use strandline::tools::{
-    CopyKind, CopyOutcome, CopyRequest, Destination, SalvageNote, SalvageSource, known_journals,
+    CopyKind, CopyOutcome, CopyRequest, Destination, SalvageNote, SalvageSource, known_journals, lost_start,
 };
-use strandline::{Access, Disk, DiskFile, DiskLayer};
+use strandline::{Access, Disk, DiskFile, DiskLayer, JournalSalvage};
 use strandline_core::Seq;
 use strandline_core::copy::names;
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
@@ -22,6 +22,17 @@ fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: Arc<dyn Disk>) -> Checked<Copy
     let mut request = CopyRequest::new(kind);
     request.waits_for_writer = false;
     request.run(from, &Destination::on(to, "live")).map_err(text)
+}
+
+/// Compares what `doctor` predicts about the start of a salvaged session with the error of opening it.
+fn check_prediction(lost_start: Option<&str>, error: Option<&String>) -> Checked {
+    // Such a session has a start, and opens once the operator skips commands or rebuilds events.
+    let has_remedy =
+        |error: &String| error.contains("SessionSettings::skip") || error.contains("rebuild_events");
+    if lost_start.is_none() == error.is_none_or(has_remedy) {
+        return Ok(());
+    }
+    Err(format!("D6: `doctor` predicts the error {lost_start:?}, but opening gives {error:?}"))
 }
 
 /// A backup whose disk cannot read some files for a while.
@@ -215,7 +226,12 @@ impl World<'_> {
             return Err(format!("D6: the salvage does not state that record {seq} is lost: {own:?}"));
         }
         let has_said_so = self.scenario.session.is_some() && !(faults.is_empty() && own.is_complete());
-        if let Err(why) = self.start(&salvaged) {
+        let started = self.start(&salvaged);
+        // `doctor` predicts nothing if all files of the commands are gone.
+        if JournalSalvage::new(Arc::clone(&from), &files::name(INPUT)).is_ok() {
+            check_prediction(lost_start(&from, &files::faults(&self.live)?), started.as_ref().err())?;
+        }
+        if let Err(why) = started {
             return if has_said_so {
                 Ok(false)
             } else {

@@ -9,7 +9,7 @@
 //! | D3 | a destination is untouched, complete or refused; success means durable, and that the copy opens |
 //! | D4 | a durable subscriber gets each event or a gap, also when numbers were used twice |
 //! | D5 | a search by time or number equals a full scan |
-//! | D6 | each way out works, and loses only what it has stated |
+//! | D6 | each way out works, and loses only what it has stated; `doctor` predicts whether a salvaged session has a start |
 
 mod accidents;
 mod copies;

@@ -117,7 +117,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     let is_sound = document.journals.iter().all(|diagnosis| diagnosis.problems.is_empty());
     if !is_sound {
-        session::correct_ways(&flags.directory, &disk, &mut document.journals);
+        session::correct_ways(&flags.directory, &disk, &faults, &mut document.journals);
     }
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
     outcome.once_printed(print_report(&document, flags.json, |out| {

@@ -5,28 +5,32 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline::session::with_archive;
-use strandline::tools::manifest_of;
-use strandline::{Disk, JournalSalvage, Salvaged, ScanOptions, Target, inspect_on};
+use strandline::tools::{lost_start, manifest_of};
+use strandline::{Disk, ScanOptions, Target, inspect_on};
 use strandline_core::copy::names;
-use strandline_core::directory::{EVENTS, INPUT, STATE};
-use strandline_core::session::{FIRST_EVENT, StoredState};
+use strandline_core::directory::{EVENTS, Fault, INPUT, STATE};
+use strandline_core::session::FIRST_EVENT;
 use strandline_core::{JournalName, RecordFraming, Seq, Verdict};
 
 use super::Diagnosis;
 use super::ways_out::{WayOut, salvage_command};
-use crate::outcome::Failure;
 
 /// The cause of a problem that only consists in records that the start of the session lacks.
 const INCOMPLETE: &str = "session_incomplete";
 
 /// Says so if a salvage of the session would not open, and adds the way that starts with the setup.
-pub(super) fn correct_ways(directory: &Path, disk: &Arc<dyn Disk>, journals: &mut [Diagnosis]) {
+pub(super) fn correct_ways(
+    directory: &Path,
+    disk: &Arc<dyn Disk>,
+    faults: &[Fault],
+    journals: &mut [Diagnosis],
+) {
     let is_session = manifest_of(&**disk, &name(INPUT)).is_some_and(|manifest| manifest.is_session)
         || journals.iter().any(|journal| journal.name == STATE);
     if !is_session {
         return;
     }
-    let (why, salvage) = (lost_start(disk, journals), salvage_command(directory));
+    let (why, salvage) = (lost_start(disk, faults), salvage_command(directory));
     let has_kept = disk.list().is_ok_and(|files| files.iter().any(|file| file.name.ends_with(names::OLD)));
     let from_setup = (why.is_some() || has_kept).then(|| from_setup(disk, journals)).flatten();
     for journal in journals.iter_mut().filter(|journal| [INPUT, EVENTS, STATE].contains(&&*journal.name)) {
@@ -42,63 +46,6 @@ pub(super) fn correct_ways(directory: &Path, disk: &Arc<dyn Disk>, journals: &mu
 
 fn name(journal: &str) -> JournalName {
     JournalName::parse(journal).expect("the name is valid")
-}
-
-/// Returns why the valid records give the session no start. `None` if they do, or cannot be read.
-fn lost_start(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<&'static str> {
-    let has_state = journals.iter().any(|journal| journal.name == STATE);
-    let stored = if has_state { salvaged_state(disk).unwrap_or_default() } else { StoredState::default() };
-    let needed = stored.newest().map_or(Seq::ZERO, |snapshot| snapshot.position.command.next());
-    // A salvage copies the trimmed records that a file still has, and the session can start with them.
-    if needed < oldest_file(disk, INPUT)? {
-        return Some("no remaining snapshot replaces the oldest commands");
-    }
-    let mut problems = journals.iter().filter(|it| it.name == INPUT).flat_map(|input| &input.problems);
-    let lacks_setup = problems
-        .any(|problem| !problem.is_correctable && problem.affected.as_ref().is_some_and(|it| it.first == 0));
-    (lacks_setup && needed == Seq::ZERO).then_some("no snapshot replaces the lost setup")
-}
-
-/// Returns the first record of a journal's oldest file.
-fn oldest_file(disk: &Arc<dyn Disk>, journal: &str) -> Option<Seq> {
-    Some(JournalSalvage::new(Arc::clone(disk), &name(journal)).ok()?.files().first()?.first())
-}
-
-/// Returns the first record of a journal that was not trimmed, even if the journal is corrupt.
-fn first_retained(disk: &Arc<dyn Disk>, journal: &str) -> Option<Seq> {
-    let name = name(journal);
-    let found =
-        inspect_on::<RecordFraming>(Arc::clone(disk), Target::Journal(name.clone()), ScanOptions::default());
-    if let Some(found) = found.ok().filter(|found| !matches!(found.report.verdict, Verdict::Refused(_))) {
-        return Some(found.report.first);
-    }
-    let oldest = oldest_file(disk, journal)?;
-    // Files that were put back undo their trim.
-    let manifest = manifest_of(&**disk, &name).filter(|manifest| manifest.oldest <= oldest);
-    Some(manifest.map_or(oldest, |manifest| manifest.trimmed.max(oldest)))
-}
-
-/// Reads the journal `state` as a salvage would write it.
-fn salvaged_state(disk: &Arc<dyn Disk>) -> Option<StoredState> {
-    let salvage = JournalSalvage::new(Arc::clone(disk), &name(STATE)).ok()?;
-    let (mut stored, mut next) = (StoredState::default(), first_retained(disk, STATE)?);
-    for file in salvage.files() {
-        let read = salvage.read::<RecordFraming, Failure>(file, |found| {
-            if let Salvaged::Record(record) = found
-                && record.seq >= next
-            {
-                // One empty record at each end of a hole spoils the same snapshots as the whole hole.
-                for lost in [next, record.seq.previous()].into_iter().filter(|_| next < record.seq) {
-                    let _ = stored.add::<()>(lost, &[]);
-                }
-                let _ = stored.add::<()>(record.seq, record.payload);
-                next = record.seq.next();
-            }
-            Ok(())
-        });
-        read.ok()?;
-    }
-    Some(stored)
 }
 
 /// Returns the way that applies all commands again, if the directory or an archive can have them.

@@ -12,6 +12,7 @@ pub(crate) mod positions;
 mod positions_tests;
 pub(crate) mod salvage;
 pub(crate) mod segment_reader;
+pub(crate) mod session_start;
 pub(crate) mod step;
 pub(crate) mod survey;
 #[cfg(test)]
