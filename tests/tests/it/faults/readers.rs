@@ -42,7 +42,7 @@ fn fault_168_a_copy_of_a_live_directory_opens_to_a_prefix_or_is_refused() {
             let Ok(directory) = Directory::open(&copy) else { panic!("cannot open the copy") };
             match RecordJournal::open_with(&directory, JOURNAL, Config::default()) {
                 Ok((copied, report)) => {
-                    assert_prefix(copied.reader(Seq::ZERO, ReadUpTo::Durable), report.end)
+                    assert_prefix(copied.reader(Seq::ZERO, ReadUpTo::Durable), report.end);
                 }
                 Err(error) => assert!(round < 10, "the copy after the last append must open: {error}"),
             }
