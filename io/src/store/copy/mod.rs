@@ -10,4 +10,4 @@ mod read_back;
 mod reading_tests;
 pub(crate) mod salvage;
 pub(crate) mod split;
-mod stage;
+pub(crate) mod stage;

@@ -49,7 +49,7 @@ pub(super) fn copy_file(
 }
 
 /// Returns the lengths of a journal's trimmed segments that were kept.
-pub(super) fn kept_files(
+pub(crate) fn kept_files(
     disk: &dyn Disk,
     name: &JournalName,
 ) -> Result<BTreeMap<SegmentId, u64>, ListingError> {

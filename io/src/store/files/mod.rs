@@ -5,6 +5,8 @@ pub(crate) mod extra_files;
 pub(crate) mod listing;
 pub(crate) mod manifest;
 pub(crate) mod membership;
+#[cfg(test)]
+mod name_tests;
 pub(crate) mod perform;
 #[cfg(test)]
 mod perform_tests;
