@@ -121,6 +121,8 @@ pub use config::{Config, LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX, RecoveryPolicy, Syn
 pub use cursor::{Cursor, CursorStep, ReadError, ReadUpTo};
 pub use effect::{Answer, Completion, Effect, EffectId, ReadRequest};
 pub use failure::{IoCause, IoFailure, IoOperation, Shortage};
+#[doc(hidden)]
+pub use files::names;
 pub use files::{FileKind, InvalidName, JournalName, Listing, SegmentFile};
 pub use filter::Filter;
 #[doc(hidden)]

@@ -20,7 +20,7 @@ use crate::outcome::Failure;
 use crate::platform::{OwnerProof, identity, read_own};
 
 /// The name of the file with the server's address. No file of a journal can have this name.
-const FILE: &str = "server.json";
+const FILE: &str = strandline_core::names::SERVER;
 /// The maximum number of bytes to read from [`FILE`].
 const FILE_BYTES_MAX: u64 = 64 << 10;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use strandline::bus::{EventBus, Received, SubscribeRequest, Subscriber};
 use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, Seq};
-use strandline_core::copy::{Switch, names};
+use strandline_core::copy::Switch;
+use strandline_core::names::{self, FileName};
 
 use crate::corrupt::{Fault, Files, Random, frames, sample, write};
 use crate::program::{Place, Ran, feed, files_of, program};
@@ -362,7 +363,7 @@ fn a_corrupt_kept_segment_is_copied_and_reported() {
 fn interrupt(directory: &Path, renamed: usize) {
     let mut switch = Switch::default();
     for (index, name) in files_of(directory).into_keys().filter(|name| names::is_ours(name)).enumerate() {
-        let staged = format!("{name}{}", names::STAGED);
+        let staged = FileName::Staged(&name).to_string();
         if index >= renamed {
             fs::rename(directory.join(&name), directory.join(&staged)).unwrap();
         }

@@ -38,7 +38,7 @@ pub struct Membership {
 
 impl Membership {
     /// The name of the file.
-    pub const FILE: &str = "cluster-membership";
+    pub const FILE: &str = crate::names::MEMBERSHIP;
 
     /// Returns the membership of a node that has joined a cluster.
     #[must_use]

@@ -18,6 +18,6 @@ pub use plan::{CopyPlan, NotRetained, blocking_fault, end_of, source_faults};
 pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};
 pub use salvaged_record::Copied;
 pub use split::{Split, SplitWriter};
-pub use switch::{Switch, names};
+pub use switch::Switch;
 pub use unchanged::ComparedFile;
 pub use whole_batches::WholeBatches;

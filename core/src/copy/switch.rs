@@ -7,74 +7,7 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-use crate::FileKind;
-
-/// The names of the files of a copy.
-pub mod names {
-    use alloc::format;
-    use alloc::string::String;
-
-    use crate::cluster::Membership;
-    use crate::directory::Manifest;
-    use crate::{FileKind, JournalName};
-
-    /// The marker of a directory that a copy has begun to fill.
-    pub const FILLING: &str = "copy-incomplete";
-    /// The stored [`Switch`](super::Switch).
-    pub const SWITCH: &str = "copy-switch";
-    /// The marker that a release without switches leaves if it is interrupted while it renames.
-    pub const INTERRUPTED: &str = "backup-incomplete";
-    /// The path from which a backup was made.
-    pub const SOURCE: &str = "backup-source";
-    /// The suffix of a file before the switch.
-    pub const STAGED: &str = ".copying";
-    /// The suffix of a trimmed segment that is kept.
-    pub const OLD: &str = ".old";
-    /// The suffix of a segment of an earlier backup whose trim nothing proves.
-    pub const UNPROVEN: &str = ".unproven";
-
-    const REMOVED: &str = ".strandline-removed-";
-
-    /// Returns a name that a file gets when it is removed while it may be open. No journal has such a file.
-    #[must_use]
-    pub fn removed_name(number: u64) -> String {
-        format!("{REMOVED}{number:016x}")
-    }
-
-    /// Whether this is exactly a [`removed_name`]. The name is the proof that the file may be deleted.
-    #[must_use]
-    pub fn is_removed_name(name: &str) -> bool {
-        let number = name.strip_prefix(REMOVED).and_then(|digits| u64::from_str_radix(digits, 16).ok());
-        number.is_some_and(|number| removed_name(number) == name)
-    }
-
-    /// Whether this is the name of a manifest, a kept segment or a file of the whole directory, but with upper case.
-    /// Other programs have manifests too, so only the files of existing journals count.
-    #[must_use]
-    pub fn has_wrong_case(name: &str, exists: impl FnOnce(&JournalName) -> bool) -> bool {
-        const OF_DIRECTORY: [&str; 6] =
-            [FILLING, SWITCH, INTERRUPTED, Membership::FILE, ".lock", "event-journal.bin"];
-        let lower = name.to_ascii_lowercase();
-        let journal = || match lower.strip_suffix(OLD).map(FileKind::of) {
-            Some(FileKind::Segment { journal, .. }) => Some(journal),
-            _ => Manifest::journal_of(&lower),
-        };
-        lower != name
-            && (OF_DIRECTORY.contains(&&*lower) || journal().is_some_and(|journal| exists(&journal)))
-    }
-
-    /// Whether a copy can write a file with this name. No copy changes any other file.
-    #[must_use]
-    pub fn is_ours(name: &str) -> bool {
-        let name = name.strip_suffix(STAGED).unwrap_or(name);
-        let temporary = name.rsplit_once(".new-").filter(|(_, n)| n.parse::<u64>().is_ok());
-        let name = temporary.map_or(name, |(name, _)| name);
-        let segment = name.strip_suffix(OLD).or(name.strip_suffix(UNPROVEN)).unwrap_or(name);
-        matches!(FileKind::of(segment), FileKind::Segment { .. })
-            || Manifest::journal_of(name).is_some()
-            || [FILLING, SWITCH, INTERRUPTED, SOURCE].contains(&name)
-    }
-}
+use crate::names::{self, FileName};
 
 const HEADER: &str = "strandline switch 1\n";
 
@@ -111,7 +44,8 @@ impl Switch {
     #[must_use]
     pub fn may_be_repeated<'a>(&self, mut files: impl Iterator<Item = &'a str>) -> bool {
         self.name_after(names::FILLING).is_none()
-            && !files.any(|file| file.strip_suffix(names::STAGED).unwrap_or(file) == names::SOURCE)
+            && !files
+                .any(|file| file == names::SOURCE || FileName::of(file) == FileName::Staged(names::SOURCE))
     }
 
     /// Returns a switch that changes no journal, and only states that no program has used the directory.
@@ -123,8 +57,8 @@ impl Switch {
     /// Makes this switch replace an unused copy. It removes the segments among `files` that get no new
     /// contents.
     pub fn replace_unused<'a>(&mut self, files: impl Iterator<Item = &'a str>) {
-        for file in files.filter(|file| matches!(FileKind::of(file), FileKind::Segment { .. })) {
-            if !self.changes.contains_key(&format!("{file}{}", names::STAGED)) {
+        for file in files.filter(|file| matches!(FileName::of(file), FileName::Segment(..))) {
+            if !self.changes.contains_key(&FileName::Staged(file).to_string()) {
                 self.add(file.to_string(), None);
             }
         }
@@ -132,8 +66,8 @@ impl Switch {
     }
 
     fn is_valid(&self) -> bool {
-        let is_final = |to: &str| names::is_ours(to) && !self.changes.contains_key(to);
-        self.changes().all(|(file, to)| names::is_ours(file) && to.is_none_or(is_final))
+        let is_final = |to: &str| FileName::of(to).is_copied() && !self.changes.contains_key(to);
+        self.changes().all(|(file, to)| FileName::of(file).is_copied() && to.is_none_or(is_final))
     }
 
     /// Returns the bytes to store.

@@ -1,19 +1,18 @@
 //! The manifest of a journal: the facts that its segments cannot show. `core/FORMAT.md` describes the bytes.
 
-use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::BufMut as _;
 
 use super::BusLimits;
+use crate::names::FileName;
 use crate::sbe::{Fields, SbeError};
 use crate::{History, HistoryId, JournalName, SegmentId, Seq, Timestamp};
 
 const MAGIC: [u8; 4] = *b"SLMF";
 const VERSION: u16 = 1;
-const SUFFIX: &str = ".manifest";
 /// The stored value of a number that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -89,13 +88,7 @@ impl Manifest {
     /// Returns the name of a journal's manifest.
     #[must_use]
     pub fn file_name(journal: &JournalName) -> String {
-        format!("{journal}{SUFFIX}")
-    }
-
-    /// Returns the journal whose manifest has this name.
-    #[must_use]
-    pub fn journal_of(file: &str) -> Option<JournalName> {
-        JournalName::parse(file.strip_suffix(SUFFIX)?).ok()
+        FileName::Manifest(journal.clone()).to_string()
     }
 
     /// Whether a search for the events since this time may rely on the times of marks.

@@ -1,5 +1,7 @@
 //! The files of a journal: their names, and the list of them in a directory.
 
+pub mod names;
+
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;

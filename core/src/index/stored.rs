@@ -1,8 +1,7 @@
 //! The side files of a sealed segment, and the format of the one that has its index. They hold only what can
 //! be derived from the segment. So they are written in place, and a file that is torn or stale is built again.
 
-use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -11,7 +10,8 @@ use bytes::Bytes;
 use super::batches::Batches;
 use super::numbers::{Fields, Parts};
 use super::{EventIndex, SegmentView, View};
-use crate::{FileKind, Framing, JournalName, SegmentId, Seq};
+use crate::names::FileName;
+use crate::{Framing, JournalName, SegmentId, Seq};
 
 /// The magic and the version of an index.
 const INDEX: u64 = u64::from_le_bytes(*b"SLIX\x01\0\0\0");
@@ -33,23 +33,7 @@ impl SideFile {
     /// Returns the name of the file.
     #[must_use]
     pub fn name(self, journal: &JournalName, segment: SegmentId) -> String {
-        format!("{}{}", journal.segment_file(segment), self.suffix())
-    }
-
-    /// Parses the name of a file. Returns `None` if it is not a side file of this journal.
-    #[must_use]
-    pub fn parse(file: &str, journal: &JournalName) -> Option<(SegmentId, Self)> {
-        Self::ALL.into_iter().find_map(|kind| match FileKind::of(file.strip_suffix(kind.suffix())?) {
-            FileKind::Segment { journal: of, segment } if of == *journal => Some((segment, kind)),
-            _ => None,
-        })
-    }
-
-    const fn suffix(self) -> &'static str {
-        match self {
-            Self::Index => ".index",
-            Self::Identities => ".ids",
-        }
+        FileName::Side(journal.clone(), segment, self).to_string()
     }
 }
 

@@ -10,7 +10,7 @@
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use strandline_core::copy::names::{is_removed_name, removed_name};
+use strandline_core::names::{FileName, is_removed_name};
 
 /// The number of times that a blocked call is repeated. The pauses add up to 1.4 seconds.
 const RETRIES: u32 = 10;
@@ -63,7 +63,7 @@ pub fn patiently<T>(names: &impl SharedNames, mut call: impl FnMut() -> io::Resu
 /// # Errors
 /// Returns the system's error if the file still has its name.
 pub fn remove_aside(names: &impl SharedNames, name: &str) -> io::Result<()> {
-    let aside = removed_name(names.new_number());
+    let aside = FileName::Removed(names.new_number()).to_string();
     match patiently(names, || names.rename_once(name, &aside)) {
         // If this fails, the file only takes space until the next sweep.
         Ok(()) => patiently(names, || names.delete_once(&aside)).or(Ok(())),

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use strandline_core::copy::names::is_removed_name;
+use strandline_core::names::is_removed_name;
 
 use crate::disk::sharing::{patiently, sweep};
 use crate::disk::{Access, Disk, DiskFile, Entry, Named, steady};

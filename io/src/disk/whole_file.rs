@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
+use strandline_core::names::FileName;
 use strandline_core::{IoFailure, IoOperation};
 
 use crate::disk::failure::failed;
@@ -63,7 +64,7 @@ pub(crate) fn replace_open(
     bytes: &[u8],
     open: &mut Option<DiskFile>,
 ) -> Result<(), IoFailure> {
-    let temporary = format!("{name}.new-0");
+    let temporary = FileName::Temporary(name, 0).to_string();
     let file = create_anew(disk, &temporary)?;
     let placed = write_synced(disk, &file, 0, bytes).and_then(|()| {
         let was_open = open.take().is_some();

@@ -16,6 +16,3 @@ pub(crate) use system::{
     Folder, IN_USE, Lock, OUT_OF_FILES, create_directory, identity_of, quoted, read_at, rename_directory,
     start_storing, write_at,
 };
-
-/// The name of the file that a writer locks.
-const LOCK_FILE: &str = ".lock";

@@ -4,13 +4,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::FileKind;
+use strandline_core::names::FileName;
 
 use crate::disk::layer::DiskLayer;
 use crate::disk::std_disk::StdDisk;
 use crate::disk::{Access, Disk, DiskFile, Entry};
 use crate::session::{EVENTS, INPUT};
-use crate::store::files::perform::OLD;
 
 /// Shows the files of two directories as one. Trimmed segments appear without their suffix `.old`, like other
 /// segments.
@@ -46,25 +45,26 @@ impl DiskLayer for Archive {
     }
 
     fn real_name(&self, name: &str) -> String {
-        if self.session.open(name, Access::Read).is_ok() { name.to_string() } else { format!("{name}{OLD}") }
+        if self.session.open(name, Access::Read).is_ok() { name.to_string() } else { kept(name) }
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut entries = self.session.list()?;
         // Ignore the journal `state` of the archive. If the archive is a backup, its snapshots are older than
         // those of the session.
-        let is_history =
-            |entry: &Entry| match FileKind::of(entry.name.strip_suffix(OLD).unwrap_or(&entry.name)) {
-                FileKind::Segment { journal, .. } => [INPUT, EVENTS].contains(&journal.as_str()),
-                _ => false,
-            };
+        let is_history = |entry: &Entry| match FileName::of(&entry.name) {
+            FileName::Segment(journal, _) | FileName::Kept(journal, _) => {
+                [INPUT, EVENTS].contains(&journal.as_str())
+            }
+            _ => false,
+        };
         entries.extend(self.archive.list()?.into_iter().filter(is_history));
         // A segment can exist with and without `.old`, for example after a power loss undid its trim. List it
         // once.
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         for entry in &mut entries {
-            if let Some(name) = entry.name.strip_suffix(OLD) {
-                entry.name = name.to_string();
+            if let FileName::Kept(journal, segment) = FileName::of(&entry.name) {
+                entry.name = journal.segment_file(segment);
             }
         }
         entries.dedup_by(|a, b| a.name == b.name);
@@ -72,7 +72,7 @@ impl DiskLayer for Archive {
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
-        let old = format!("{name}{OLD}");
+        let old = kept(name);
         let places =
             [(&self.session, name), (&self.archive, name), (&self.session, &old), (&self.archive, &old)];
         let mut missing = io::Error::from(io::ErrorKind::NotFound);
@@ -83,5 +83,13 @@ impl DiskLayer for Archive {
             }
         }
         Err(missing)
+    }
+}
+
+/// Returns the name under which a segment is kept. Other files have no second name.
+fn kept(name: &str) -> String {
+    match FileName::of(name) {
+        FileName::Segment(journal, segment) => FileName::Kept(journal, segment).to_string(),
+        _ => name.to_string(),
     }
 }

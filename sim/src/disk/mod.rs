@@ -53,7 +53,7 @@ mod tests;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use strandline::core::copy::names::is_removed_name;
+use strandline::core::names::is_removed_name;
 use strandline::tools::{SharedNames as _, patiently, remove_aside};
 use strandline::{Access, Disk, DiskFile, Entry, Named};
 

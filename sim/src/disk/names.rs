@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use strandline::core::copy::names::is_removed_name;
+use strandline::core::names::is_removed_name;
 use strandline::tools::SharedNames;
 use strandline::{Access, DiskFile};
 

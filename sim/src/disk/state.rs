@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use strandline::Entry;
-use strandline::core::copy::names::is_removed_name;
+use strandline::core::names::is_removed_name;
 
 use super::Survivors;
 use super::directory::{Directory, Inode};

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use strandline::tools::accept_faults;
-use strandline_core::copy::names;
 use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, STATE, SUBSCRIPTIONS};
+use strandline_core::names;
 use strandline_core::{
     EventDraft, EventFraming, FileKind, Framing as _, Mark, RecordFraming, SegmentId, Seq, Timestamp,
 };

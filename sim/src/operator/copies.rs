@@ -10,8 +10,8 @@ use strandline::tools::{
 };
 use strandline::{Access, Disk, DiskFile, DiskLayer, JournalSalvage};
 use strandline_core::Seq;
-use strandline_core::copy::names;
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
+use strandline_core::names;
 
 use super::files::{self, Records, shared, text};
 use super::work::{Run, SEGMENT_BYTES};
@@ -157,8 +157,8 @@ impl World<'_> {
         let keeps_old =
             keeps_old(EVENT_JOURNAL).or(keeps_old(INPUT)).is_some_and(|manifest| manifest.keeps_old);
         let may_leave = |seq, payload: &[u8]| {
-            let is_set_aside = files::is_in_file(state, names::UNPROVEN, payload)
-                || files::is_in_file(state, names::SWITCH, names::UNPROVEN.as_bytes());
+            let is_set_aside = files::is_in_file(state, ".unproven", payload)
+                || files::is_in_file(state, names::SWITCH, b".unproven");
             is_set_aside
                 || is_trimmed(seq, payload) && (!keeps_old || files::is_in_file(state, ".seg", payload))
         };

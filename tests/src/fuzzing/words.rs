@@ -1,5 +1,6 @@
 //! Parses short texts from users and other programs: sizes, durations, names and scripts.
 
+use strandline::core::names::FileName;
 use strandline::core::{FileKind, JournalName, SegmentId};
 use strandline::{Disk as _, files_of};
 use strandline_cli::input::units::{parse_duration, parse_size};
@@ -90,6 +91,9 @@ fn names(text: &str) {
 /// Checks that only the exact file name of a segment is accepted as a segment.
 fn files(text: &str) {
     let kind = FileKind::of(text);
+    let printed = FileName::of(text).to_string();
+    assert_eq!(FileName::of(&printed), FileName::of(text), "{text:?} is printed as {printed:?}");
+    assert_eq!(matches!(FileName::of(text), FileName::Segment(..)), matches!(kind, FileKind::Segment { .. }));
     if let FileKind::Segment { journal, segment } = &kind {
         assert_eq!(journal.segment_file(*segment), text);
         assert!(*segment < SegmentId(u64::MAX.into()), "no record can have this number");

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use strandline::session::with_archive;
 use strandline::tools::{lost_start, manifest_of};
 use strandline::{Disk, ScanOptions, Target, inspect_on};
-use strandline_core::copy::names;
 use strandline_core::directory::{EVENTS, Fault, INPUT, STATE};
+use strandline_core::names::FileName;
 use strandline_core::session::FIRST_EVENT;
 use strandline_core::{JournalName, RecordFraming, Seq, Verdict};
 
@@ -31,7 +31,9 @@ pub(super) fn correct_ways(
         return;
     }
     let (why, salvage) = (lost_start(disk, faults), salvage_command(directory));
-    let has_kept = disk.list().is_ok_and(|files| files.iter().any(|file| file.name.ends_with(names::OLD)));
+    let has_kept = disk
+        .list()
+        .is_ok_and(|files| files.iter().any(|file| matches!(FileName::of(&file.name), FileName::Kept(..))));
     let from_setup = (why.is_some() || has_kept).then(|| from_setup(disk, journals)).flatten();
     for journal in journals.iter_mut().filter(|journal| [INPUT, EVENTS, STATE].contains(&&*journal.name)) {
         if let Some((way, why)) = journal.ways_out.iter_mut().find(|way| way.action == salvage).zip(why) {

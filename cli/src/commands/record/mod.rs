@@ -16,6 +16,7 @@ use acknowledge::Acknowledger;
 use clap::Args;
 use ingest::{Ingest, Ingested};
 use strandline::{EventJournal, InspectError, Journal};
+use strandline_core::names::{FileName, TornCopy};
 use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, SyncPolicy, Verdict};
 
 use crate::input::event_lines::Defaults;
@@ -209,8 +210,9 @@ fn open(
 
 fn report_recovery(name: &JournalName, report: &Report) {
     if let Verdict::TornTail(cut) = &report.verdict {
+        let copy = TornCopy { segment: cut.segment, offset: cut.offset, k: 0 };
         let copy = match report.repair.set_aside {
-            true => format!("a copy is kept in {}.torn-{}", name.segment_file(cut.segment), cut.offset),
+            true => format!("a copy is kept in {}", FileName::Torn(name.clone(), copy)),
             false => "no copy is kept".to_string(),
         };
         warn(format_args!("journal {name}: recovered: {cut}; {copy}"));

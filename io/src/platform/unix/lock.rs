@@ -8,10 +8,10 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
 use rustix::fs::{FlockOperation, OFlags, fcntl_lock};
 use rustix::io::Errno;
+use strandline_core::names::LOCK;
 
 use crate::disk::Disk as _;
 use crate::disk::std_disk::StdDisk;
-use crate::platform::LOCK_FILE;
 use crate::platform::lock_retry::take_soon;
 
 #[derive(Debug)]
@@ -69,8 +69,8 @@ impl Lock {
         let mut lock = Self { directory, file: None, process: std::process::id() };
         // It usually exists already. After any other failure, there is no file that another writer has
         // locked.
-        let _ = disk.create(LOCK_FILE);
-        let file = match disk.folder.open_file(LOCK_FILE, OFlags::RDWR) {
+        let _ = disk.create(LOCK);
+        let file = match disk.folder.open_file(LOCK, OFlags::RDWR) {
             Ok(file) => file,
             Err(error)
                 if matches!(
@@ -79,7 +79,7 @@ impl Lock {
                 ) =>
             {
                 tracing::warn!(
-                    "{LOCK_FILE} cannot be opened: {error}; the lock excludes only writers on this machine"
+                    "{LOCK} cannot be opened: {error}; the lock excludes only writers on this machine"
                 );
                 return Ok(lock);
             }
@@ -95,8 +95,8 @@ impl Lock {
         let is_own = has_number && stored == own;
         // A copy that was made with hard links must not share the lock of its original. The original keeps the
         // file, because a writer on another machine may have locked it.
-        let opened = match !is_own && disk.look_up(LOCK_FILE, &file)?.is_some_and(|named| named.is_linked) {
-            true => disk.remove(LOCK_FILE).and_then(|()| disk.create(LOCK_FILE))?,
+        let opened = match !is_own && disk.look_up(LOCK, &file)?.is_some_and(|named| named.is_linked) {
+            true => disk.remove(LOCK).and_then(|()| disk.create(LOCK))?,
             false => file,
         };
         let file = opened.get::<File>().try_clone()?;
@@ -112,7 +112,7 @@ impl Lock {
             }
             Err(TryLockError::WouldBlock) => return Err(ErrorKind::WouldBlock.into()),
             Err(error) => tracing::warn!(
-                "{LOCK_FILE} cannot be locked: {error}; the lock excludes only writers on this machine"
+                "{LOCK} cannot be locked: {error}; the lock excludes only writers on this machine"
             ),
         }
         Ok(lock)

@@ -8,6 +8,7 @@ use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::windows::fs::OpenOptionsExt as _;
 
+use strandline_core::names::LOCK;
 use windows_sys::Win32::Storage::FileSystem::FILE_SHARE_READ;
 
 use super::{identity_of, is_in_use};
@@ -15,7 +16,6 @@ use crate::disk::Disk as _;
 use crate::disk::sharing::patiently;
 use crate::disk::std_disk::StdDisk;
 use crate::disk::whole_file::if_found;
-use crate::platform::LOCK_FILE;
 use crate::platform::lock_retry::{ASKED_TRIES, LOCK_PAUSE, take_soon};
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Lock {
         if identity_of(&file)?.links > 1 {
             share_bytes(&file)?;
             drop(Self { file });
-            if_found(disk.remove(LOCK_FILE)).map_err(as_locked)?;
+            if_found(disk.remove(LOCK)).map_err(as_locked)?;
             file = open_alone(disk)?;
         }
         for _ in 0..ASKED_TRIES {
@@ -66,7 +66,7 @@ impl Lock {
     }
 
     pub(crate) fn is_taken(disk: &StdDisk) -> io::Result<bool> {
-        let opened = patiently(&disk.folder, || File::open(disk.folder.path_of(LOCK_FILE)));
+        let opened = patiently(&disk.folder, || File::open(disk.folder.path_of(LOCK)));
         let Some(file) = if_found(opened)? else { return Ok(false) };
         match file.try_lock_shared() {
             Ok(()) => Ok(false),
@@ -87,7 +87,7 @@ fn share_bytes(file: &File) -> io::Result<()> {
 fn open_alone(disk: &StdDisk) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false).share_mode(FILE_SHARE_READ);
-    options.open(disk.folder.path_of(LOCK_FILE)).map_err(as_locked)
+    options.open(disk.folder.path_of(LOCK)).map_err(as_locked)
 }
 
 fn as_locked(error: io::Error) -> io::Error {

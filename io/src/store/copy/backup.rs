@@ -7,9 +7,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, end_of, names, source_faults};
+use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, end_of, source_faults};
 use strandline_core::directory::{Fault, Survey};
-use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict};
+use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict, names};
 
 use crate::disk::Disk;
 use crate::store::copy::alongside::Alongside;
@@ -162,13 +162,20 @@ impl CopyRequest {
             return Err(BackupError::Exists { path: to.path.clone(), journal: journal.clone() });
         }
         let (mut tries, mut changes) = (1, 0);
+        let state = || {
+            let entries = crate::store::files::listing::entries(&**from).unwrap_or_default();
+            (
+                Vec::from_iter(entries.iter().map(|entry| entry.name.clone())),
+                Vec::from_iter(manifests(&**from, entries)),
+            )
+        };
         let staged = loop {
-            let before = manifests(&**from);
+            let before = state();
             let error = match self.stage(from, to, &found.journals) {
                 Err(error) if error.may_pass() => error,
                 staged => break staged,
             };
-            if changes < CHANGES_MAX && manifests(&**from) != before {
+            if changes < CHANGES_MAX && state() != before {
                 changes += 1;
             } else if self.waits_for_writer && tries < TRIES {
                 tries += 1;

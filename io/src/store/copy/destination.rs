@@ -5,8 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use strandline_core::copy::{Switch, names};
+use strandline_core::copy::Switch;
 use strandline_core::directory::EVENT_JOURNAL;
+use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation, JournalName};
 
 use crate::disk::Disk;
@@ -14,7 +15,6 @@ use crate::disk::failure::failed;
 use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::disk::whole_file::sync_directory;
 use crate::store::copy::error::BackupError;
-use crate::store::files::extra_files::is_temporary_of;
 use crate::store::files::listing::{entries, journals_in, unnumbered_file};
 use crate::store::files::switch::{Staging, finish_switch, finish_unused, pending_switch};
 
@@ -128,8 +128,8 @@ impl Destination {
     /// Adds the new files to a switch, and the removal of everything that interrupted copies have left.
     pub(super) fn complete(&self, switch: &mut Switch, journals: &[JournalName]) -> Result<(), BackupError> {
         for entry in entries(&*self.disk).map_err(self.failed())? {
-            let is_temporary = journals.iter().any(|journal| is_temporary_of(&entry.name, journal));
-            if is_temporary && names::is_ours(&entry.name)
+            let file = FileName::of(&entry.name);
+            if journals.iter().any(|journal| file.is_temporary_of(journal)) && file.is_copied()
                 || [names::FILLING, names::INTERRUPTED].contains(&&*entry.name)
             {
                 switch.add(entry.name, None);

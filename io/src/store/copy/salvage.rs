@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, WholeBatches, names, salvage_order};
+use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, WholeBatches, salvage_order};
 use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Manifest, STATE, Survey};
+use strandline_core::names::FileName;
 use strandline_core::session::Setup;
 use strandline_core::{
     Config, CorrectedBit, EventFraming, FramingKind, InvalidRange, IoFailure, JournalName, ReadUpTo,
@@ -271,7 +272,7 @@ impl<'a, F: Copied> Writer<'a, F> {
     fn copy_kept(&mut self) -> Result<(), BackupError> {
         let disk = &self.source.disk;
         for (&segment, &len) in &self.kept {
-            let kept = format!("{}{}", self.name.segment_file(segment), names::OLD);
+            let kept = FileName::Kept(self.name.clone(), segment).to_string();
             copy_file((&**disk, &kept, len), &[], &self.to.staging())
                 .map_err(|failure| BackupError::Copy { segment, failure })?;
             let found =

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch, names};
+use strandline_core::copy::{Conflict, Copied, CopyPlan, Earlier, Fate, KeptFile, Switch};
 use strandline_core::directory::{Manifest, Survey};
-use strandline_core::{FileKind, IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
+use strandline_core::names::{self, FileName};
+use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
 
 use crate::disk::failure::failed;
 use crate::disk::transfer::write_all;
@@ -54,8 +55,8 @@ pub(crate) fn kept_files(
     name: &JournalName,
 ) -> Result<BTreeMap<SegmentId, u64>, ListingError> {
     let files = entries(disk)?.into_iter().filter(|entry| entry.is_file);
-    let kept = files.filter_map(|entry| match FileKind::of(entry.name.strip_suffix(names::OLD)?) {
-        FileKind::Segment { journal, segment } if journal == *name => Some((segment, entry.len)),
+    let kept = files.filter_map(|entry| match FileName::of(&entry.name) {
+        FileName::Kept(journal, segment) if journal == *name => Some((segment, entry.len)),
         _ => None,
     });
     Ok(kept.collect())
@@ -156,7 +157,7 @@ impl Stage<'_> {
         for (id, len) in kept_files(&**from, name)? {
             let (segment, not_copied) =
                 (name.segment_file(id), |failure| BackupError::Copy { segment: id, failure });
-            let kept = format!("{segment}{}", names::OLD);
+            let kept = FileName::Kept(name.clone(), id).to_string();
             if !leaving.contains_key(&id) && is_equal((&**from, &kept, len), to).map_err(not_copied)? {
                 continue;
             }
@@ -193,7 +194,8 @@ impl Stage<'_> {
     fn add_leaving(&mut self, name: &JournalName, leaving: BTreeMap<SegmentId, Fate>) {
         for (id, fate) in leaving {
             let file = name.segment_file(id);
-            let [old, unproven] = [names::OLD, names::UNPROVEN].map(|suffix| format!("{file}{suffix}"));
+            let [old, unproven] =
+                [FileName::Kept(name.clone(), id), FileName::Unproven(&file)].map(|it| it.to_string());
             let to = match fate {
                 Fate::Remove => None,
                 Fate::Archive if matches!(read_whole(&*self.to.disk, &old, 0), Ok(None)) => Some(old),

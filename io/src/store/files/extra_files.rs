@@ -2,37 +2,20 @@
 //!
 //! A torn tail is an incomplete write that a crash left at the end of a segment. Recovery copies these bytes
 //! before it truncates them, because in rare cases they are corrupt records. The copy is small and allows a
-//! user to examine them. Only the newest copies are retained, so that repeated power losses do not fill the
-//! disk.
+//! user to examine them.
 //!
-//! Each file is written with a temporary name, and gets its final name after it is complete and synced:
-//!
-//! | file | name | temporary name |
-//! |---|---|---|
-//! | segment | `{name}-{first_seq:020}.seg` | `{segment}.new-{n}` |
-//! | trimmed segment, if kept | `{segment}.old` | none, because the segment is renamed |
-//! | copy of a torn tail | `{segment}.torn-{offset}`, `.torn-{offset}.{k}` | the same with `.new-{n}` |
-//! | spare segment | none until it becomes a segment | `{name}.spare.new-{n}` |
-//!
-//! The number `{n}` makes each temporary name unique. The number `{k}` distinguishes copies with the same
-//! offset. A spare segment is a file of zeros that is prepared in advance.
-//!
-//! A temporary name never ends in `.seg`, so the file is not mistaken for a segment. It contains the
-//! journal's name, so that other journals in the directory do not remove the file.
+//! Each file is written with a temporary name, and gets its final name after it is complete and synced.
 
 use std::io::ErrorKind;
 
-use strandline_core::directory::Manifest;
-use strandline_core::{FileKind, IoCause, IoFailure, IoOperation, JournalName, ReadRequest, SegmentId};
+use strandline_core::names::{FileName, TornCopy};
+use strandline_core::{IoCause, IoFailure, IoOperation, ReadRequest, SegmentId};
 
 use crate::disk::failure::failed;
 use crate::disk::transfer::{read_full, write_all};
 use crate::disk::{Access, Disk, DiskFile, Entry};
-use crate::store::files::perform::{OLD, Performer};
+use crate::store::files::perform::Performer;
 use crate::sync::atomic::{AtomicU64, Ordering};
-
-const TEMPORARY: &str = ".new-";
-const TORN: &str = ".torn-";
 
 /// Generates the temporary names of one journal.
 #[derive(Debug, Default)]
@@ -46,7 +29,7 @@ impl Temporaries {
     pub(crate) fn create(&self, disk: &dyn Disk, target: &str) -> Result<(String, DiskFile), IoFailure> {
         loop {
             let n = self.next.fetch_add(1, Ordering::Relaxed);
-            let name = format!("{target}{TEMPORARY}{n}");
+            let name = FileName::Temporary(target, n).to_string();
             match disk.create(&name) {
                 Ok(file) => return Ok((name, file)),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
@@ -55,72 +38,6 @@ impl Temporaries {
         }
     }
 }
-
-/// Returns whether this is a trimmed segment that was kept, of any journal.
-pub(crate) fn is_old(file: &str) -> bool {
-    file.strip_suffix(OLD).is_some_and(|name| matches!(FileKind::of(name), FileKind::Segment { .. }))
-}
-
-/// Returns the name from which the temporary names of spare segments are derived.
-pub(crate) fn spare_target(journal: &JournalName) -> String {
-    format!("{journal}.spare")
-}
-
-/// The copy of a torn tail, as its file name describes it. The derived order is from old to new. A journal
-/// only grows, so a later torn tail has a higher segment, offset or `k`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TornCopy {
-    pub(crate) segment: SegmentId,
-    /// The offset at which the tail began.
-    pub(crate) offset: u64,
-    /// Distinguishes copies with the same segment and offset: 0 for the first one, 1 for the next.
-    pub(crate) k: u64,
-}
-
-impl TornCopy {
-    pub(crate) fn file(&self, journal: &JournalName) -> String {
-        let Self { segment, offset, k } = *self;
-        let segment_file = journal.segment_file(segment);
-        match k {
-            0 => format!("{segment_file}{TORN}{offset}"),
-            _ => format!("{segment_file}{TORN}{offset}.{k}"),
-        }
-    }
-
-    /// Parses a file name. Returns `None` if it does not name a copy of this journal.
-    pub(crate) fn parse(file: &str, journal: &JournalName) -> Option<Self> {
-        let (segment_file, place) = file.rsplit_once(TORN)?;
-        let (offset, k) = place.split_once('.').unwrap_or((place, "0"));
-        let segment = segment_of(segment_file, journal)?;
-        Some(Self { segment, offset: number(offset)?, k: number(k)? })
-    }
-}
-
-/// Whether `file` is a temporary file of this journal.
-pub(crate) fn is_temporary_of(file: &str, journal: &JournalName) -> bool {
-    let Some((target, n)) = file.rsplit_once(TEMPORARY) else { return false };
-    let is_target = target == spare_target(journal)
-        || target == Manifest::file_name(journal)
-        || segment_of(target, journal).is_some()
-        || TornCopy::parse(target, journal).is_some();
-    is_target && number(n).is_some()
-}
-
-fn segment_of(file: &str, journal: &JournalName) -> Option<SegmentId> {
-    match FileKind::of(file) {
-        FileKind::Segment { journal: of, segment } if of == *journal => Some(segment),
-        _ => None,
-    }
-}
-
-fn number(digits: &str) -> Option<u64> {
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
-}
-
-/// The maximum number of copies of torn tails that a journal retains.
-const COPIES_MAX: u32 = 8;
-/// The maximum total size of these copies, in bytes. The newest copy is retained even if it is larger.
-const COPIES_BYTES_MAX: u64 = 1024 * 1024;
 
 /// A range of a file.
 struct FileRange<'a> {
@@ -139,14 +56,14 @@ impl Performer {
         let copies = self.torn_copies()?;
         let mut next = TornCopy { segment, offset, k: 0 };
         for (copy, _) in copies.iter().filter(|(copy, _)| (copy.segment, copy.offset) == (segment, offset)) {
-            let name = copy.file(&self.journal);
+            let name = self.torn_file(*copy);
             let existing = self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open))?;
             if self.is_copy(&range, &existing)? {
                 return self.sync_directory();
             }
             next.k = copy.k + 1;
         }
-        let name = next.file(&self.journal);
+        let name = self.torn_file(next);
         self.place_copy(&self.copy_range(&range, &name)?, &name)?;
         self.remove_older_copies(&copies, len);
         Ok(())
@@ -157,10 +74,17 @@ impl Performer {
         self.copies_removed.load(Ordering::Relaxed)
     }
 
+    fn torn_file(&self, copy: TornCopy) -> String {
+        FileName::Torn(self.journal.clone(), copy).to_string()
+    }
+
     /// Lists the existing copies, oldest first, with their lengths in bytes.
     fn torn_copies(&self) -> Result<Vec<(TornCopy, u64)>, IoFailure> {
         let entries = self.disk.list().map_err(failed(IoOperation::List))?;
-        let copy = |entry: &Entry| Some((TornCopy::parse(&entry.name, &self.journal)?, entry.len));
+        let copy = |entry: &Entry| match FileName::of(&entry.name) {
+            FileName::Torn(journal, copy) if journal == self.journal => Some((copy, entry.len)),
+            _ => None,
+        };
         let mut copies: Vec<_> = entries.iter().filter(|entry| entry.is_file).filter_map(copy).collect();
         copies.sort_unstable();
         Ok(copies)
@@ -169,12 +93,8 @@ impl Performer {
     /// Removes the oldest copies to make room for a new one of `len` bytes. A failure is harmless, because
     /// the next call tries again.
     fn remove_older_copies(&self, copies: &[(TornCopy, u64)], len: u64) {
-        let (mut count, mut bytes) = (1, len);
-        for (copy, len) in copies.iter().rev() {
-            count += 1;
-            bytes = bytes.saturating_add(*len);
-            let superfluous = count > COPIES_MAX || bytes > COPIES_BYTES_MAX;
-            if superfluous && self.disk.remove(&copy.file(&self.journal)).is_ok() {
+        for copy in TornCopy::superfluous(copies, len) {
+            if self.disk.remove(&self.torn_file(copy)).is_ok() {
                 self.copies_removed.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -251,52 +171,5 @@ impl Performer {
             done += len as u64;
         }
         Ok(true)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use strandline_core::Seq;
-
-    use super::*;
-
-    #[test]
-    fn only_temporary_names_of_the_same_journal_match() {
-        let journal = JournalName::parse("a").unwrap();
-        let segment = "a-00000000000000000007.seg";
-        for ours in [
-            format!("{segment}.new-0"),
-            format!("{segment}.torn-40.new-12"),
-            format!("{segment}.torn-40.2.new-12"),
-            "a.spare.new-3".to_string(),
-        ] {
-            assert!(is_temporary_of(&ours, &journal), "{ours}");
-            assert_eq!(FileKind::of(&ours), FileKind::Other, "{ours} is not a segment");
-        }
-        for foreign in [
-            segment.to_string(),
-            format!("{segment}.new-"),
-            format!("{segment}.new-+1"),
-            format!("{segment}.torn-40"),
-            "b-00000000000000000007.seg.new-0".to_string(),
-            "a.spare-00000000000000000007.seg.new-0".to_string(),
-            "a-7.seg.new-0".to_string(),
-            "notes.new-1".to_string(),
-        ] {
-            assert!(!is_temporary_of(&foreign, &journal), "{foreign}");
-        }
-    }
-
-    #[test]
-    fn names_of_torn_copies_can_be_parsed() {
-        let journal = JournalName::parse("a").unwrap();
-        let copy = |segment, offset, k| TornCopy { segment: SegmentId(Seq::new(segment)), offset, k };
-        let by_age = [copy(7, 40, 0), copy(7, 40, 3), copy(7, 100, 0), copy(12, 8, 0)];
-        assert!(by_age.is_sorted());
-        for copy in by_age {
-            assert_eq!(TornCopy::parse(&copy.file(&journal), &journal), Some(copy));
-        }
-        assert_eq!(by_age[1].file(&journal), "a-00000000000000000007.seg.torn-40.3");
-        assert_eq!(TornCopy::parse("b-00000000000000000007.seg.torn-40", &journal), None);
     }
 }

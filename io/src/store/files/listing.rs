@@ -6,15 +6,13 @@
 use std::cell::LazyCell;
 use std::fmt;
 
-use strandline_core::copy::names;
-use strandline_core::side::SideFile;
+use strandline_core::names::{self, FileName, Role};
 use strandline_core::{
     EventFraming, FileKind, Framing, IoFailure, IoOperation, JournalName, Listing, SegmentFile,
 };
 
 use crate::disk::failure::failed;
 use crate::disk::{Disk, Entry};
-use crate::store::files::extra_files::{TornCopy, is_old, is_temporary_of};
 
 /// The files of one journal in its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +33,7 @@ pub struct JournalFiles {
 
 /// Returns the name of the single file that a journal consisted of before there were segments.
 pub(crate) fn unnumbered_file(journal: &JournalName) -> String {
-    format!("{journal}.bin")
+    FileName::Unnumbered(journal.clone()).to_string()
 }
 
 /// An ignored entry of the directory that the user may want to check.
@@ -151,16 +149,9 @@ fn check_finished(entries: &[Entry]) -> Result<(), ListingError> {
     if is_unfinished { Err(ListingError::Unfinished) } else { Ok(()) }
 }
 
-/// Names in upper case count too, so that the caller refuses such a journal and does not overlook it.
 pub(crate) fn journals_in(entries: &[Entry]) -> Vec<JournalName> {
-    let mut names: Vec<_> = entries
-        .iter()
-        .filter(|entry| entry.is_file)
-        .filter_map(|entry| match FileKind::of(&entry.name.to_ascii_lowercase()) {
-            FileKind::Segment { journal, .. } => Some(journal),
-            FileKind::NearSegment | FileKind::Other => None,
-        })
-        .collect();
+    let files = entries.iter().filter(|entry| entry.is_file);
+    let mut names: Vec<_> = files.filter_map(|entry| names::journal_of_segment(&entry.name)).collect();
     names.sort();
     names.dedup();
     names
@@ -217,33 +208,18 @@ fn classify(entries: Vec<Entry>, journal: &JournalName) -> Result<JournalFiles, 
     let mut segments = Vec::new();
     let mut warnings = Vec::new();
     let (mut other_bytes, mut torn_bytes, mut has_unnumbered) = (0, 0, false);
-    let unnumbered = unnumbered_file(journal);
     for Entry { name, len, is_file } in entries {
-        match (FileKind::of(&name), is_file) {
-            (FileKind::Segment { journal: of, segment }, true) if of == *journal => {
-                segments.push(SegmentFile { id: segment, len });
+        match (Role::of(&name, journal), is_file) {
+            (Role::Segment(id), true) => segments.push(SegmentFile { id, len }),
+            (Role::Doubtful, true) => {
+                return Err(ListingError::Doubtful { journal: journal.clone(), file: name });
             }
-            (FileKind::Segment { journal: of, .. }, false) if of == *journal => {
-                warnings.push(ListingWarning::NotAFile { name });
-            }
-            (FileKind::Segment { .. }, _) => {} // a segment of another journal
-            _ if FileKind::is_doubtful(&name, journal) => {
-                if is_file {
-                    return Err(ListingError::Doubtful { journal: journal.clone(), file: name });
-                }
-                warnings.push(ListingWarning::NotAFile { name });
-            }
-            (_, true) if name == unnumbered => has_unnumbered = true,
-            (_, true) if TornCopy::parse(&name, journal).is_some() => torn_bytes += len,
-            // Kept segments do not count, because the user moves or deletes them.
-            (_, true)
-                if is_old(&name) || name.ends_with(names::STAGED) || name.ends_with(names::UNPROVEN) => {}
-            (_, true) if SideFile::parse(&name, journal).is_some() => {}
-            (_, true) if is_temporary_of(&name, journal) => other_bytes += len,
-            (_, true) if begins_like_a_segment(&name, journal) => {
-                warnings.push(ListingWarning::Unknown { name });
-            }
-            _ => {}
+            (Role::Segment(_) | Role::Doubtful, false) => warnings.push(ListingWarning::NotAFile { name }),
+            (Role::Ignored, _) | (_, false) => {}
+            (Role::Unnumbered, true) => has_unnumbered = true,
+            (Role::Torn, true) => torn_bytes += len,
+            (Role::Temporary, true) => other_bytes += len,
+            (Role::Unknown, true) => warnings.push(ListingWarning::Unknown { name }),
         }
     }
     Ok(JournalFiles {
@@ -260,13 +236,6 @@ pub(crate) fn entries(disk: &dyn Disk) -> Result<Vec<Entry>, IoFailure> {
     let mut entries = disk.list().map_err(failed(IoOperation::List))?;
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(entries)
-}
-
-/// Whether the name is `{journal}-{digits}.seg` with a suffix, such as `.bak`, `.repair` or `.swp`.
-fn begins_like_a_segment(file: &str, journal: &JournalName) -> bool {
-    let rest = file.strip_prefix(journal.as_str()).and_then(|rest| rest.strip_prefix('-'));
-    rest.and_then(|rest| rest.split_once(".seg"))
-        .is_some_and(|(digits, _)| digits.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::copy::names;
+use strandline_core::names::FileName;
 use strandline_core::{Effect, JournalName, Listing};
 
 use crate::disk::Disk;
@@ -137,8 +137,8 @@ fn answers(name: &str) -> String {
         JournalSalvage::new(Arc::clone(&disk), &journal).is_ok().then_some("salvaged"),
         (!kept_files(&*disk, &journal).unwrap().is_empty()).then_some("kept"),
         (!side_files(&*disk, &journal).is_empty()).then_some("side"),
-        names::is_ours(name).then_some("copied"),
-        names::is_removed_name(name).then_some("swept"),
+        FileName::of(name).is_copied().then_some("copied"),
+        matches!(FileName::of(name), FileName::Removed(_)).then_some("swept"),
         is_removed_by_opening().then_some("removed"),
     ];
     Vec::from_iter(listed.into_iter().chain(others.into_iter().flatten())).join(" ")
@@ -147,6 +147,9 @@ fn answers(name: &str) -> String {
 #[test]
 fn every_name_keeps_its_meaning() {
     for (name, expected) in NAMES {
-        assert_eq!(answers(&name.replace('#', "00000000000000000007")), *expected, "{name}");
+        let name = name.replace('#', "00000000000000000007");
+        assert_eq!(answers(&name), *expected, "{name}");
+        let printed = name.replace(".torn-040", ".torn-40").replace(".new-007", ".new-7");
+        assert_eq!(FileName::of(&name).to_string(), printed);
     }
 }

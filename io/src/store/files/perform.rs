@@ -7,19 +7,18 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, PoisonError};
 
 use strandline_core::directory::Keeper;
+use strandline_core::names::FileName;
 use strandline_core::{Effect, IoCause, IoFailure, IoOperation, JournalName, ReadRequest, SegmentId};
 
 use crate::disk::failure::failed;
 use crate::disk::transfer::{read_full, write_all, write_zeros};
 use crate::disk::{Access, Disk, DiskFile, Named};
-use crate::store::files::extra_files::{Temporaries, is_temporary_of};
+use crate::store::files::extra_files::Temporaries;
 use crate::store::files::manifest::{OpenManifest, unless_short};
 use crate::store::files::side_files::SideFiles;
 use crate::store::files::spare::Spare;
 use crate::sync::atomic::AtomicU32;
 use crate::sync::{Mutex, MutexGuard};
-
-pub(crate) use strandline_core::copy::names::OLD;
 
 /// Performs the effects of one journal on a disk.
 ///
@@ -276,7 +275,7 @@ impl Performer {
         self.files().forget(segment);
         self.remove_side_files(segment);
         let name = self.journal.segment_file(segment);
-        let removed = if keep { self.keep_old(&name) } else { self.disk.remove(&name) };
+        let removed = if keep { self.keep_old(segment, &name) } else { self.disk.remove(&name) };
         match removed.map_err(failed(IoOperation::Remove)) {
             // A missing file counts as removed, but only a sync makes its removal durable.
             Err(failure) if failure.cause != IoCause::NotFound => Err(failure),
@@ -285,8 +284,8 @@ impl Performer {
     }
 
     /// Renames a trimmed segment. Never replaces an earlier file.
-    fn keep_old(&self, name: &str) -> io::Result<()> {
-        let old = format!("{name}{OLD}");
+    fn keep_old(&self, segment: SegmentId, name: &str) -> io::Result<()> {
+        let old = FileName::Kept(self.journal.clone(), segment).to_string();
         match self.disk.open(&old, Access::Read) {
             // The segment was copied back from that file.
             Ok(kept) if self.is_whole_copy(&self.disk.open(name, Access::Read)?, &kept) => {
@@ -309,7 +308,7 @@ impl Performer {
         let entries = self.disk.list().unwrap_or_default();
         self.find_side_files(&entries);
         for entry in entries {
-            if entry.is_file && is_temporary_of(&entry.name, &self.journal) {
+            if entry.is_file && FileName::of(&entry.name).is_temporary_of(&self.journal) {
                 self.remove_leftover(&entry.name);
             }
         }

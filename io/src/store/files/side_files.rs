@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
 
+use strandline_core::names::FileName;
 use strandline_core::side::{SideFile, StoredIndex};
 use strandline_core::{FileKind, IoFailure, IoOperation, JournalName, SegmentId};
 
@@ -35,8 +36,8 @@ pub fn side_files(disk: &dyn Disk, journal: &JournalName) -> Vec<(SegmentId, Sid
 }
 
 fn parse(entry: &Entry, journal: &JournalName) -> Option<(SegmentId, SideFile, u64)> {
-    let (segment, kind) = SideFile::parse(&entry.name, journal).filter(|_| entry.is_file)?;
-    Some((segment, kind, entry.len))
+    let FileName::Side(of, segment, kind) = FileName::of(&entry.name) else { return None };
+    (entry.is_file && of == *journal).then_some((segment, kind, entry.len))
 }
 
 impl Performer {

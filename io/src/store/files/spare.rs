@@ -6,12 +6,12 @@
 
 use std::sync::PoisonError;
 
+use strandline_core::names::FileName;
 use strandline_core::{IoFailure, IoOperation};
 
 use crate::disk::DiskFile;
 use crate::disk::failure::failed;
 use crate::disk::transfer::write_zeros;
-use crate::store::files::extra_files::spare_target;
 use crate::store::files::perform::Performer;
 use crate::sync::MutexGuard;
 
@@ -35,7 +35,8 @@ impl Performer {
             return Ok(());
         }
         let disk = &*self.disk;
-        let (name, file) = self.temporaries.create(disk, &spare_target(&self.journal))?;
+        let (name, file) =
+            self.temporaries.create(disk, &FileName::Spare(self.journal.clone()).to_string())?;
         let filled = write_zeros(disk, &file, 0, len)
             .map_err(failed(IoOperation::Write))
             .and_then(|()| disk.sync(&file).map_err(failed(IoOperation::Sync)));

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use strandline_core::copy::{Switch, names};
+use strandline_core::copy::Switch;
+use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation};
 
 use crate::disk::failure::failed;
@@ -58,7 +59,7 @@ fn apply(disk: &dyn Disk, switch: &Switch) -> Result<(), IoFailure> {
 pub(crate) struct Staging(pub(crate) Arc<dyn Disk>);
 
 fn staged(name: &str) -> String {
-    format!("{name}{}", names::STAGED)
+    FileName::Staged(name).to_string()
 }
 
 impl Staging {
@@ -100,10 +101,13 @@ impl DiskLayer for Staging {
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        let ours = self.0.list()?.into_iter().filter(|entry| entry.is_file && names::is_ours(&entry.name));
-        let unstaged =
-            |entry: Entry| Some(Entry { name: entry.name.strip_suffix(names::STAGED)?.into(), ..entry });
-        Ok(ours.filter_map(unstaged).collect())
+        let unstaged = |entry: Entry| match FileName::of(&entry.name) {
+            file @ FileName::Staged(name) if entry.is_file && file.is_copied() => {
+                Some(Entry { name: name.into(), ..entry })
+            }
+            _ => None,
+        };
+        Ok(self.0.list()?.into_iter().filter_map(unstaged).collect())
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {

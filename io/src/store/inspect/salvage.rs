@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use strandline_core::copy::first_of_version_1;
+use strandline_core::names::may_belong_to;
 use strandline_core::{
     CorrectedBit, EventFraming, FileKind, Framing, FramingKind, InvalidRange, IoCause, IoFailure,
     IoOperation, JournalName, RecordFraming, SalvageStep, SalvagedSegment, SegmentFile, SegmentId,
@@ -277,19 +278,6 @@ fn open(disk: &dyn Disk, name: &str) -> Result<DiskFile, InspectError> {
                 return opened
                     .map_err(|error| InspectError::Io { path: name.into(), failure: failure(error) });
             }
-        }
-    }
-}
-
-/// Whether the name is that of a segment of this journal, even if it has a wrong number of digits or upper case.
-fn may_belong_to(name: &str, journal: &JournalName) -> bool {
-    let name = &name.to_ascii_lowercase();
-    match FileKind::of(name) {
-        FileKind::Segment { journal: of, .. } => of == *journal,
-        FileKind::NearSegment | FileKind::Other => {
-            let rest = name.strip_prefix(journal.as_str()).and_then(|rest| rest.strip_prefix('-'));
-            let digits = rest.and_then(|rest| rest.strip_suffix(".seg"));
-            digits.is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))
         }
     }
 }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use strandline_core::directory::{
     EVENT_JOURNAL, Fault, Manifest, References, Survey, judge, partners, reading_order,
 };
+use strandline_core::names::FileName;
 use strandline_core::{
     EventFraming, Framing, FramingKind, IoFailure, JournalName, ReadError, ReadUpTo, RecordFraming, Refusal,
     ScanOptions, Verdict, Verify,
 };
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Entry};
 use crate::store::files::listing::{ListingError, entries, files_of, journals};
 use crate::store::files::manifest::{manifest_of, read_manifest};
 use crate::store::inspect::segment_reader::Target;
@@ -29,11 +30,8 @@ pub(crate) enum Scanned {
 /// Returns a [`ListingError`] if the directory cannot be listed.
 pub fn known_journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
     let mut names = journals(disk)?;
-    let with_manifest = entries(disk)?.into_iter().filter(|entry| entry.is_file);
-    let with_manifest = with_manifest.filter_map(|entry| Manifest::journal_of(&entry.name));
     names.extend(
-        with_manifest
-            .filter(|name| manifest_of(disk, name).is_some_and(|manifest| manifest.newest.is_some())),
+        manifests(disk, entries(disk)?).filter_map(|(name, manifest)| manifest?.newest.and(Some(name))),
     );
     names.sort();
     names.dedup();
@@ -134,14 +132,15 @@ pub(crate) fn survey_all(
     Ok(all)
 }
 
-/// Returns the manifests of a directory. They change whenever a writer adds or removes a segment.
-pub(crate) fn manifests(disk: &dyn Disk) -> Vec<(String, Option<Manifest>)> {
-    let manifest = |name: &str| manifest_of(disk, &Manifest::journal_of(name)?);
-    entries(disk)
-        .unwrap_or_default()
-        .into_iter()
-        .map(|entry| (entry.name.clone(), manifest(&entry.name)))
-        .collect()
+/// Returns the journals that have a manifest among these entries, and each manifest that is valid.
+pub(crate) fn manifests(
+    disk: &dyn Disk,
+    entries: Vec<Entry>,
+) -> impl Iterator<Item = (JournalName, Option<Manifest>)> {
+    entries.into_iter().filter(|entry| entry.is_file).filter_map(|entry| match FileName::of(&entry.name) {
+        FileName::Manifest(journal) => Some((journal.clone(), manifest_of(disk, &journal))),
+        _ => None,
+    })
 }
 
 /// Judges a directory as a whole. It reads only the ends of older segments. While a writer runs, the journals
