@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::framing::Batch;
 use crate::framing::{Frame, Front, front};
 use crate::index::SegmentView;
-use crate::{Framing, IoFailure, Layout, ReadRequest, SegmentId, Seq, View};
+use crate::{Framing, IoCause, IoFailure, Layout, ReadRequest, SegmentId, Seq, View};
 
 /// How far a cursor reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -305,6 +305,20 @@ impl<F: Framing> Cursor<F> {
             return Err(ReadError::Shrank { segment, end: offset + bytes.len() as u64, expected });
         }
         Ok(())
+    }
+
+    /// Ignores a failed read if a trim has removed its segment meanwhile. `view` must be from after the read. The
+    /// next poll reports the trim.
+    #[doc(hidden)]
+    pub fn unless_trimmed(&self, read: Result<(), ReadError>, view: &View<F>) -> Result<(), ReadError> {
+        match read {
+            Err(ReadError::Failed { failure, .. })
+                if failure.cause == IoCause::NotFound && view.first() > self.next =>
+            {
+                Ok(())
+            }
+            read => read,
+        }
     }
 
     fn request_read(&mut self, segment: &SegmentView, limit: Seq) -> ReadRequest {

@@ -1,5 +1,5 @@
-//! The parts that the command line and the simulator share with this crate. They work on any disk, without
-//! threads, and their results depend only on their arguments. Programs do not need them.
+//! The parts that the command line and the simulator share with this crate. They work on any disk, leave
+//! no thread running, and their results depend only on their arguments. Programs do not need them.
 
 pub use strandline_core::directory::LimitsFrom;
 
@@ -22,6 +22,7 @@ pub use crate::store::files::side_files::side_files;
 pub use crate::store::inspect::as_opened::as_opened;
 pub use crate::store::inspect::list;
 pub use crate::store::inspect::positions::{Positions, read_positions, read_subscriptions};
+pub use crate::store::inspect::reread::reread;
 pub use crate::store::inspect::session_start::lost_start;
 pub use crate::store::inspect::survey::{faults_after, faults_of, kind_of, known_journals};
 pub use crate::store::open::{Opened, accept_faults, open_journal};

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use strandline::Directory;
 use strandline::bus::{BusConfig, BusOpenError, BusSettings, SubscriptionStatus};
-use strandline::tools::{LimitsFrom, faults_of, read_subscriptions};
+use strandline::tools::{LimitsFrom, faults_of, read_subscriptions, reread};
 use strandline::{Inspection, OpenError, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
 use strandline_core::{
-    EventFraming, Framing, Listing, Monotonic, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, Seq,
-    Timestamp, Verdict, View,
+    EventFraming, Framing, Listing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Timestamp,
+    Verdict, View,
 };
 
 use crate::input::source::Source;
@@ -226,22 +226,13 @@ impl Records {
             return Ok(Self { restore: Restore::new(), end: Seq::ZERO, torn_tail: None });
         };
         // A running bus replaces these segments often, so one can be gone between the scan and the read.
-        let mut read = Self::read_once(source)?;
-        for _ in 1..TRIES {
-            if read.is_err() {
-                read = Self::read_once(source)?;
-            }
-        }
-        read.map_err(|error| Failure::problem(error).context(source.name().to_string()))
-    }
-
-    fn read_once(source: &Source) -> Result<Result<Self, ReadError>, Failure> {
-        let inspection = source.inspect::<RecordFraming>(RecoveryPolicy::Standard)?;
-        let (end, torn_tail) = (inspection.report.end, describe_torn_tail(source, &inspection)?);
-        match read_subscriptions(inspection.reader(inspection.view.first(), ReadUpTo::Written)) {
-            Ok(restore) => Ok(Ok(Self { restore: restore.map_err(Failure::problem)?, end, torn_tail })),
-            Err(error) => Ok(Err(error)),
-        }
+        reread(source.disk(), || {
+            let inspection = source.inspect::<RecordFraming>(RecoveryPolicy::Standard)?;
+            let (end, torn_tail) = (inspection.report.end, describe_torn_tail(source, &inspection)?);
+            let restore = read_subscriptions(inspection.reader(inspection.view.first(), ReadUpTo::Written))
+                .map_err(|error| Failure::problem(error).context(source.name().to_string()))?;
+            Ok(Self { restore: restore.map_err(Failure::problem)?, end, torn_tail })
+        })
     }
 }
 

@@ -191,6 +191,10 @@ impl Source {
         manifest_of(&*self.disk, name)
     }
 
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
     /// The name of the journal or of the file.
     pub(crate) fn name(&self) -> &str {
         match &self.target {

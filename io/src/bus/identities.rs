@@ -16,7 +16,7 @@ use super::EventBus;
 use super::indexes::{RunningJournal, ask, store};
 use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile};
-use crate::store::inspect::segment_reader::{SegmentReader, Target};
+use crate::store::inspect::segment_reader::SegmentReader;
 use crate::sync::{Mutex, MutexGuard};
 
 /// Events that could not be read are tried again after this many renewals.
@@ -213,14 +213,13 @@ impl Identities {
         let (performer, id) = (journal.performer(), segment.events.segment());
         let view = ask(journal, |core| core.view().segments().find(|view| view.id() == id).cloned());
         let mut builder = IdentityBuilder::new(view, segment.events, self.identify);
-        let mut files =
-            SegmentReader::new(Arc::clone(performer.disk()), Target::Journal(performer.journal().clone()));
-        let mut buffer = Vec::new();
+        let mut files = SegmentReader::of(performer);
         while let Some(request) = builder.next_read() {
-            buffer.resize(request.len, 0);
-            // A read that fails only once must not cost the identities of its events.
-            let len = files.read(request, &mut buffer).or_else(|_| files.read(request, &mut buffer));
-            builder.handle_read(len.map(|len| buffer.get(..len).unwrap_or_default()))?;
+            builder.handle_read(match files.peek(request) {
+                // A read that fails only once must not cost the identities of its events.
+                Err(_) => files.peek(request),
+                read => read,
+            })?;
         }
         let table = builder.finish();
         if table.has_skipped() && segment.events.end() > ask(journal, |core| core.view().first()) {

@@ -17,7 +17,7 @@ use crate::clock::timestamp;
 use crate::journal::changes::Observed;
 use crate::journal::read::background_read::{Answer, BackgroundRead};
 use crate::journal::read::reader::forked;
-use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
+use crate::store::inspect::segment_reader::SegmentReader;
 use crate::sync::Instant;
 
 /// The result of [`Subscriber::recv`].
@@ -51,7 +51,6 @@ pub struct Subscriber {
     inner: Arc<Inner>,
     connection: ConnectionId,
     files: SegmentReader,
-    buffer: ReadBuffer,
     background: BackgroundRead,
     /// The number in the last [`Received::AwaitingAck`], until something else is received.
     awaiting: Option<Seq>,
@@ -80,13 +79,10 @@ impl Subscriber {
         let connection = inner
             .events
             .with_view(|events| state.core.subscribe_in(timestamp(), request, followed, events))?;
-        let performer = &inner.events.shared().performer;
-        let target = Target::Journal(performer.journal().clone());
         Ok(Self {
             inner: Arc::clone(inner),
             connection,
-            files: SegmentReader::new(Arc::clone(performer.disk()), target),
-            buffer: ReadBuffer::default(),
+            files: SegmentReader::of(&inner.events.shared().performer),
             background: BackgroundRead::default(),
             awaiting: None,
         })
@@ -116,7 +112,7 @@ impl Subscriber {
             match self.step() {
                 SubscriberStep::Received(received) => return Ok(received),
                 SubscriberStep::Read(request) => {
-                    let answer = self.buffer.fill(request.len, |buffer| self.files.read(request, buffer));
+                    let answer = self.files.read(request);
                     // An open file would keep a deleted segment on disk while this subscriber is idle.
                     self.files.close_files();
                     self.handle_read(request, answer)?;
@@ -150,13 +146,13 @@ impl Subscriber {
     pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Result<Received, ReadError>> {
         self.check_process()?;
         loop {
-            if let Some((request, answer)) = ready!(self.background.poll_take(context, &mut self.buffer)) {
+            if let Some((request, answer)) = ready!(self.background.poll_take(context, &mut self.files)) {
                 self.handle_read(request, answer)?;
             }
             match self.step() {
                 SubscriberStep::Received(received) => return Poll::Ready(Ok(received)),
                 SubscriberStep::Read(request) => {
-                    self.background.start(self.inner.events.shared(), request, &mut self.buffer);
+                    self.background.start(&self.inner.events.shared().workers, request, &mut self.files);
                 }
                 SubscriberStep::Wait(seen) => ready!(self.poll_change(seen, context)),
             }
@@ -228,7 +224,7 @@ impl Subscriber {
         match &delivery {
             Delivery::Read(_) => {}
             Delivery::Events(batch) if batch.end() < seen.durable_end() => {}
-            _ => self.buffer = ReadBuffer::default(),
+            _ => self.files.release(),
         }
         let received = match delivery {
             Delivery::Read(request) => return SubscriberStep::Read(request),

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use strandline_core::{Framing, IoFailure, ReadRequest};
+use strandline_core::{IoFailure, ReadRequest};
 
-use crate::journal::shared::Shared;
-use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
-use crate::threads::workers::Job;
+use crate::store::inspect::segment_reader::SegmentReader;
+use crate::threads::workers::{Job, Workers};
 
 /// The result of a read.
 pub(crate) type Answer = Result<Bytes, IoFailure>;
@@ -21,40 +20,34 @@ pub(crate) type Answer = Result<Bytes, IoFailure>;
 /// [discard](Self::discard) this read before each such poll.
 #[derive(Default)]
 pub(crate) struct BackgroundRead {
-    job: Option<(ReadRequest, Job<(ReadBuffer, Answer)>)>,
+    job: Option<(ReadRequest, Job<(SegmentReader, Answer)>)>,
 }
 
 impl BackgroundRead {
-    /// Starts a read, and lends it the `buffer`. The worker also opens and closes the file, because both can
-    /// wait for the disk.
-    pub(crate) fn start<F: Framing>(
-        &mut self,
-        journal: &Shared<F>,
-        request: ReadRequest,
-        buffer: &mut ReadBuffer,
-    ) {
-        let target = Target::Journal(journal.performer.journal().clone());
-        let mut files = SegmentReader::new(Arc::clone(journal.performer.disk()), target);
-        let mut buffer = std::mem::take(buffer);
-        let job = journal.workers.run(move || {
-            let answer = buffer.fill(request.len, |buffer| files.read(request, buffer));
-            (buffer, answer)
+    /// Starts a read, and lends it the `files`. The worker also opens and closes the file, because both can wait
+    /// for the disk.
+    pub(crate) fn start(&mut self, workers: &Arc<Workers>, request: ReadRequest, files: &mut SegmentReader) {
+        let mut files = files.take();
+        let job = workers.run(move || {
+            let answer = files.read(request);
+            files.close_files();
+            (files, answer)
         });
         self.job = Some((request, job));
     }
 
-    /// Takes the result of the read, and returns the `buffer`. The result is `None` if no read was started.
+    /// Takes the result of the read, and returns the `files`. The result is `None` if no read was started.
     pub(crate) fn poll_take(
         &mut self,
         context: &mut Context<'_>,
-        buffer: &mut ReadBuffer,
+        files: &mut SegmentReader,
     ) -> Poll<Option<(ReadRequest, Answer)>> {
         // If the read has panicked, so does the poll. The next call must not wait for the same job.
         let Some((request, mut job)) = self.job.take() else { return Poll::Ready(None) };
         let polled = Pin::new(&mut job).poll(context);
         self.job = polled.is_pending().then_some((request, job));
         let (lent, answer) = ready!(polled);
-        *buffer = lent;
+        *files = lent;
         Poll::Ready(Some((request, answer)))
     }
 

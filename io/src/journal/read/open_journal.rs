@@ -8,19 +8,18 @@ use strandline_core::{Framing, IoFailure, ReadError, ReadRequest, Seq, View};
 
 use crate::journal::read::reader::forked;
 use crate::journal::shared::Shared;
-use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
+use crate::store::inspect::segment_reader::SegmentReader;
 
 /// The view and the files of a journal. This does not keep the journal open for writing.
 pub(crate) struct OpenJournalFiles<F: Framing> {
     pub(crate) shared: Arc<Shared<F>>,
     /// `None` before the first read, because events in memory need no files.
     files: Option<SegmentReader>,
-    buffer: ReadBuffer,
 }
 
 impl<F: Framing> OpenJournalFiles<F> {
     pub(crate) fn new(shared: Arc<Shared<F>>) -> Self {
-        Self { shared, files: None, buffer: ReadBuffer::default() }
+        Self { shared, files: None }
     }
 
     /// Calls `look` with the view, under the journal's lock. Fails in a forked process, whose view is stale.
@@ -31,18 +30,7 @@ impl<F: Framing> OpenJournalFiles<F> {
 
     /// Returns the requested bytes, or fewer at the end of the file. Call this without the journal's lock.
     pub(crate) fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure> {
-        let performer = &self.shared.performer;
-        let files = self.files.get_or_insert_with(|| {
-            SegmentReader::new(Arc::clone(performer.disk()), Target::Journal(performer.journal().clone()))
-        });
-        if request.len > ReadRequest::LEN_MAX / 2 {
-            return self.buffer.fill(request.len, |buffer| files.read(request, buffer));
-        }
-        // An event that the caller keeps would keep the whole shared buffer.
-        let mut bytes = vec![0; request.len];
-        let len = files.read(request, &mut bytes)?;
-        bytes.truncate(len);
-        Ok(bytes.into())
+        self.files.get_or_insert_with(|| SegmentReader::of(&self.shared.performer)).read(request)
     }
 }
 

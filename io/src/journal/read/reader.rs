@@ -8,13 +8,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use strandline_core::{
-    Cursor, CursorStep, Framing, IoCause, IoFailure, IoOperation, ReadError, ReadRequest, ReadUpTo,
-    SegmentId, Seq,
+    Cursor, CursorStep, Framing, IoCause, IoFailure, IoOperation, ReadError, ReadUpTo, SegmentId, Seq,
 };
 
 use crate::journal::read::background_read::BackgroundRead;
 use crate::journal::shared::{Shared, State};
-use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
+use crate::store::inspect::segment_reader::SegmentReader;
 use crate::store::inspect::step::ReadStep;
 use crate::sync::{Instant, MutexGuard};
 
@@ -43,16 +42,13 @@ pub struct Reader<F: Framing> {
     shared: Arc<Shared<F>>,
     cursor: Cursor<F>,
     files: SegmentReader,
-    buffer: ReadBuffer,
     background: BackgroundRead,
 }
 
 impl<F: Framing> Reader<F> {
     pub(crate) fn new(shared: Arc<Shared<F>>, from: Seq, until: ReadUpTo) -> Self {
-        let target = Target::Journal(shared.performer.journal().clone());
-        let files = SegmentReader::new(Arc::clone(shared.performer.disk()), target);
-        let (buffer, background) = Default::default();
-        Self { shared, cursor: Cursor::new(from, until), files, buffer, background }
+        let files = SegmentReader::of(&shared.performer);
+        Self { shared, cursor: Cursor::new(from, until), files, background: BackgroundRead::default() }
     }
 
     /// Returns the next available records. If there are none, blocks until there are new ones or `timeout`
@@ -70,9 +66,9 @@ impl<F: Framing> Reader<F> {
             match self.cursor.poll(state.view()) {
                 CursorStep::Read(request) => {
                     drop(state);
-                    let read = self.read(request);
+                    let read = self.cursor.handle_read(self.files.read(request));
                     state = shared.lock();
-                    self.unless_trimmed(read, &state)?;
+                    self.cursor.unless_trimmed(read, state.view())?;
                 }
                 CursorStep::CaughtUp if state.is_over() => return Ok(ReadStep::Closed),
                 CursorStep::CaughtUp => match shared.wait_for_progress(state, deadline) {
@@ -106,14 +102,14 @@ impl<F: Framing> Reader<F> {
     pub fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<ReadStep<F>, ReadError>> {
         self.check_process()?;
         loop {
-            let answer = ready!(self.background.poll_take(context, &mut self.buffer));
+            let answer = ready!(self.background.poll_take(context, &mut self.files));
             let read = answer.map_or(Ok(()), |(_, answer)| self.cursor.handle_read(answer));
             let mut state = self.shared.lock();
-            self.unless_trimmed(read, &state)?;
+            self.cursor.unless_trimmed(read, state.view())?;
             let step = match self.cursor.poll(state.view()) {
                 CursorStep::Read(request) => {
                     drop(state);
-                    self.background.start(&self.shared, request, &mut self.buffer);
+                    self.background.start(&self.shared.workers, request, &mut self.files);
                     continue;
                 }
                 CursorStep::CaughtUp if state.is_over() => ReadStep::Closed,
@@ -137,25 +133,6 @@ impl<F: Framing> Reader<F> {
 
     fn check_process(&self) -> Result<(), ReadError> {
         self.shared.process.check().map_err(|_| forked(self.next_seq()))
-    }
-
-    /// Ignores a read error if a trim removed the segment during the read. The next poll of the cursor
-    /// reports the trim.
-    fn unless_trimmed(&self, read: Result<(), ReadError>, state: &State<F>) -> Result<(), ReadError> {
-        match read {
-            Err(ReadError::Failed { failure, .. })
-                if failure.cause == IoCause::NotFound && state.view().first() > self.cursor.next_seq() =>
-            {
-                Ok(())
-            }
-            read => read,
-        }
-    }
-
-    fn read(&mut self, request: ReadRequest) -> Result<(), ReadError> {
-        let files = &mut self.files;
-        let answer = self.buffer.fill(request.len, |buffer| files.read(request, buffer));
-        self.cursor.handle_read(answer)
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::{
-    Batch, Cursor, CursorStep, Event, EventFraming, Framing, IoCause, ReadError, ReadUpTo, RecordFraming,
-    Seq, Timestamp, View,
+    Batch, Cursor, CursorStep, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq,
+    Timestamp,
 };
 
 use crate::journal::Journal;
@@ -173,20 +173,14 @@ impl<F: Framing> RecordIter<F> {
                 CursorStep::Records(batch) => self.batch = Some(batch),
                 CursorStep::Read(request) => {
                     let read = self.cursor.handle_read(self.files.read(request));
-                    if let Some(error) = read.err().filter(|error| !self.is_trim(error)) {
-                        return Err(error);
+                    if read.is_err() {
+                        self.files.with_view(|view| self.cursor.unless_trimmed(read, view))??;
                     }
                 }
                 CursorStep::Trimmed { .. } => {}
                 CursorStep::CaughtUp | CursorStep::PastEnd { .. } => return Ok(None),
             }
         }
-    }
-
-    /// Whether a read failed because a trim removed its segment.
-    fn is_trim(&self, error: &ReadError) -> bool {
-        matches!(error, ReadError::Failed { failure, .. } if failure.cause == IoCause::NotFound)
-            && self.files.with_view(View::first).is_ok_and(|first| first > self.cursor.next_seq())
     }
 }
 

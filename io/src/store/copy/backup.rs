@@ -18,11 +18,9 @@ use crate::store::copy::error::BackupError;
 use crate::store::copy::read_back::{Written, verify};
 use crate::store::copy::stage::Stage;
 use crate::store::inspect::as_opened::as_opened;
-use crate::store::inspect::survey::{Scanned, known_journals, manifests, survey_all};
+use crate::store::inspect::reread::{ATTEMPTS_MAX, reread};
+use crate::store::inspect::survey::{Scanned, known_journals, survey_all};
 use crate::store::inspect::{Inspection, PAUSE, TRIES, open_directory};
-
-/// The maximum number of times that a copy starts again because a writer has added or removed segments.
-const CHANGES_MAX: usize = 100;
 
 /// The result of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,29 +159,20 @@ impl CopyRequest {
         if let Some(journal) = found.journals.first().filter(|_| is_restore && !found.was_interrupted) {
             return Err(BackupError::Exists { path: to.path.clone(), journal: journal.clone() });
         }
-        let (mut tries, mut changes) = (1, 0);
-        let state = || {
-            let entries = crate::store::files::listing::entries(&**from).unwrap_or_default();
-            (
-                Vec::from_iter(entries.iter().map(|entry| entry.name.clone())),
-                Vec::from_iter(manifests(&**from, entries)),
-            )
-        };
-        let staged = loop {
-            let before = state();
-            let error = match self.stage(from, to, &found.journals) {
-                Err(error) if error.may_pass() => error,
-                staged => break staged,
-            };
-            if changes < CHANGES_MAX && state() != before {
-                changes += 1;
-            } else if self.waits_for_writer && tries < TRIES {
-                tries += 1;
+        let mut attempts = 0;
+        let staged = reread(&**from, || {
+            attempts += 1;
+            if attempts > 1 && self.waits_for_writer {
                 std::thread::sleep(PAUSE);
-            } else {
-                break Err(if changes == CHANGES_MAX { error.or_overtaken(&to.path) } else { error });
             }
-        };
+            match self.stage(from, to, &found.journals) {
+                Err(error) if error.may_pass() => Err(error),
+                staged => Ok(staged),
+            }
+        });
+        let staged = staged.unwrap_or_else(|error| {
+            Err(if attempts == ATTEMPTS_MAX { error.or_overtaken(&to.path) } else { error })
+        });
         let commit =
             |(switch, outcome)| to.staging().commit(&switch).map(|()| outcome).map_err(BackupError::Name);
         staged.and_then(commit).inspect_err(|_| to.abandon(&found, is_restore))

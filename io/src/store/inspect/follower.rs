@@ -124,7 +124,7 @@ impl<F: Framing> Follower<F> {
         loop {
             let polled = self.core.poll(&mut self.files);
             // An open file would keep a removed segment on disk.
-            self.files.reader.close_files();
+            self.files.reader.release();
             match polled.map_err(|obstacle| self.explain(obstacle))? {
                 FollowStep::Records(batch) => {
                     self.pause = PAUSE_MIN;
@@ -214,9 +214,6 @@ impl Files for FollowedFiles {
     }
 
     fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure> {
-        let mut bytes = vec![0; request.len];
-        let len = self.reader.read(request, &mut bytes)?;
-        bytes.truncate(len);
-        Ok(bytes.into())
+        self.reader.read(request)
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod offline;
 pub(crate) mod positions;
 #[cfg(test)]
 mod positions_tests;
+pub(crate) mod reread;
 pub(crate) mod salvage;
 pub(crate) mod segment_reader;
 pub(crate) mod session_start;
@@ -38,6 +39,7 @@ use crate::disk::{Disk, Entry};
 use crate::store::files::listing::{ListingError, ListingWarning, files_of};
 use crate::store::files::manifest::{manifest_of, read_manifest};
 use crate::store::inspect::as_opened::open_to_read;
+use crate::store::inspect::reread::reread;
 use crate::store::inspect::segment_reader::{SegmentReader, Target};
 
 /// The maximum number of scans. A torn tail consists of invalid bytes at the end of the journal. If it
@@ -200,34 +202,28 @@ pub fn detect_file(path: impl AsRef<Path>) -> Result<Option<FramingKind>, Inspec
 }
 
 pub(crate) fn detect_on(disk: Arc<dyn Disk>, target: Target) -> Result<Option<FramingKind>, InspectError> {
-    let mut tries = TRIES;
-    loop {
-        let (listing, _) = list(&*disk, &target)?;
-        let mut segments: Vec<_> = match listing {
-            Listing::Segments(files) => files.iter().map(|file| file.id).collect(),
-            Listing::Bare { .. } => vec![Listing::BARE],
-        };
-        segments.sort_unstable();
-        let mut files = SegmentReader::new(Arc::clone(&disk), target.clone());
-        let mut unreadable = None;
-        for segment in segments {
-            let mut magic = [0; 4];
-            match files.read(ReadRequest { segment, offset: 0, len: magic.len() }, &mut magic) {
-                Ok(n) => match magic.get(..n).and_then(FramingKind::detect) {
-                    None => {}
-                    found => return Ok(found),
-                },
-                Err(failure) => unreadable = unreadable.or(Some(failure)),
-            }
-        }
-        tries -= 1;
-        match unreadable {
-            None => return Ok(None),
-            // Retention may have removed the segments since they were listed, so list the files again.
-            Some(failure) if failure.cause == IoCause::NotFound && tries > 0 => {}
-            Some(failure) => return Err(InspectError::Io { path: target.path(), failure }),
+    reread(&*disk, || match detect_once(&disk, &target) {
+        // Retention may have removed the segments since they were listed.
+        Err(error @ InspectError::Io { failure, .. }) if failure.cause == IoCause::NotFound => Err(error),
+        detected => Ok(detected),
+    })?
+}
+
+fn detect_once(disk: &Arc<dyn Disk>, target: &Target) -> Result<Option<FramingKind>, InspectError> {
+    let mut segments: Vec<_> = match list(&**disk, target)?.0 {
+        Listing::Segments(files) => files.iter().map(|file| file.id).collect(),
+        Listing::Bare { .. } => vec![Listing::BARE],
+    };
+    segments.sort_unstable();
+    let (mut files, mut unreadable) = (SegmentReader::new(Arc::clone(disk), target.clone()), None);
+    for segment in segments {
+        match files.peek(ReadRequest { segment, offset: 0, len: 4 }).map(FramingKind::detect) {
+            Ok(None) => {}
+            Ok(found) => return Ok(found),
+            Err(failure) => unreadable = unreadable.or(Some(failure)),
         }
     }
+    unreadable.map_or(Ok(None), |failure| Err(InspectError::Io { path: target.path(), failure }))
 }
 
 /// The result of one scan of the whole journal.
@@ -246,15 +242,13 @@ struct Scanner {
     /// The maximum number of scans. 1 if no writer is active.
     tries: usize,
     reader: SegmentReader,
-    /// A buffer for all reads, so that memory use does not depend on the size of the journal.
-    buffer: Vec<u8>,
 }
 
 impl Scanner {
     fn new(disk: Arc<dyn Disk>, target: Target, options: ScanOptions, tries: usize) -> Self {
         let reader = SegmentReader::new(Arc::clone(&disk), target.clone());
         let options = ScanOptions { has_writer: tries > 1, ..options };
-        Self { disk, target, options, tries, reader, buffer: Vec::new() }
+        Self { disk, target, options, tries, reader }
     }
 
     fn settle<F: Framing>(mut self, first: ScanResult<F>) -> Result<Inspection<F>, InspectError> {
@@ -284,13 +278,7 @@ impl Scanner {
         let mut step = Scan::<F>::start(listing, self.options);
         loop {
             step = match step {
-                ScanStep::Read(request, scan) => {
-                    if self.buffer.len() < request.len {
-                        self.buffer = vec![0; request.len];
-                    }
-                    let read = self.reader.read(request, &mut self.buffer);
-                    scan.resume(read.map(|len| self.buffer.get(..len).unwrap_or_default()))
-                }
+                ScanStep::Read(request, scan) => scan.resume(self.reader.peek(request)),
                 ScanStep::Done(mut view, mut report) => {
                     if let Some(survey) = &mut survey {
                         survey.add_scan(&mut view, &mut report, self.options.verify);

@@ -6,7 +6,7 @@ use strandline_core::{Cursor, CursorStep, Framing, JournalName, ReadError, ReadU
 
 use crate::disk::Disk;
 use crate::store::inspect::Inspection;
-use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
+use crate::store::inspect::segment_reader::{SegmentReader, Target};
 use crate::store::inspect::step::ReadStep;
 
 /// Reads the records that an [`Inspection`] found, in order. It does not see records that were appended
@@ -35,7 +35,6 @@ pub struct OfflineReader<F: Framing> {
     view: View<F>,
     cursor: Cursor<F>,
     files: SegmentReader,
-    buffer: ReadBuffer,
 }
 
 impl<F: Framing> Inspection<F> {
@@ -47,7 +46,6 @@ impl<F: Framing> Inspection<F> {
             view: self.view.clone(),
             cursor: Cursor::new(from, until),
             files: SegmentReader::new(Arc::clone(&self.disk), self.target.clone()),
-            buffer: ReadBuffer::default(),
         }
     }
 }
@@ -56,12 +54,7 @@ impl<F: Framing> OfflineReader<F> {
     /// Returns a reader for all records of a view, from the record `from` on.
     pub(crate) fn of(disk: &Arc<dyn Disk>, journal: &JournalName, view: &View<F>, from: Seq) -> Self {
         let files = SegmentReader::new(Arc::clone(disk), Target::Journal(journal.clone()));
-        Self {
-            view: view.clone(),
-            cursor: Cursor::new(from, ReadUpTo::Written),
-            files,
-            buffer: ReadBuffer::default(),
-        }
+        Self { view: view.clone(), cursor: Cursor::new(from, ReadUpTo::Written), files }
     }
 
     /// Returns the next records, or [`ReadStep::Closed`] after the last one. Never returns
@@ -72,11 +65,7 @@ impl<F: Framing> OfflineReader<F> {
     pub fn next_batch(&mut self) -> Result<ReadStep<F>, ReadError> {
         loop {
             match self.cursor.poll(&self.view) {
-                CursorStep::Read(request) => {
-                    let files = &mut self.files;
-                    let answer = self.buffer.fill(request.len, |buffer| files.read(request, buffer));
-                    self.cursor.handle_read(answer)?;
-                }
+                CursorStep::Read(request) => self.cursor.handle_read(self.files.read(request))?,
                 CursorStep::Records(batch) => return Ok(ReadStep::Records(batch)),
                 CursorStep::Trimmed { first } => return Ok(ReadStep::Trimmed { first }),
                 CursorStep::CaughtUp | CursorStep::PastEnd { .. } => return Ok(ReadStep::Closed),

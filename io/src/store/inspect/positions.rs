@@ -8,12 +8,10 @@ use strandline_core::{FramingKind, JournalName, ReadError, RecordFraming, Seq};
 
 use super::InspectError;
 use super::offline::OfflineReader;
+use super::reread::reread;
 use super::salvage::{JournalSalvage, Salvaged};
 use super::step::ReadStep;
 use crate::disk::Disk;
-
-/// A running bus can replace a segment after it was listed.
-const TRIES: usize = 5;
 
 /// Each durable subscription, and the first event that its subscriber still needs.
 pub type Positions = Vec<(String, Seq)>;
@@ -39,12 +37,12 @@ pub fn read_subscriptions(
 /// # Errors
 /// Returns an [`InspectError`] if a file cannot be opened.
 pub fn read_positions(disk: &Arc<dyn Disk>) -> Result<Positions, InspectError> {
-    (1..TRIES).find_map(|_| read_once(disk).ok()).map_or_else(|| read_once(disk), Ok)
+    reread(&**disk, || read_once(disk))
 }
 
 fn read_once(disk: &Arc<dyn Disk>) -> Result<Positions, InspectError> {
     let name = JournalName::parse(SUBSCRIPTIONS).expect("the name is valid");
-    let salvage = match JournalSalvage::new(Arc::clone(disk), &name) {
+    let salvage = match JournalSalvage::identify_files(Arc::clone(disk), &name) {
         Ok(salvage) if salvage.kind() == FramingKind::Record => salvage,
         Ok(_) | Err(InspectError::NoJournal(_)) => return Ok(Vec::new()),
         Err(error) => return Err(error),

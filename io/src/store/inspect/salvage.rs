@@ -16,7 +16,8 @@ use crate::disk::failure::failed;
 use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile, Entry};
 use crate::store::files::listing::ListingError;
-use crate::store::inspect::{InspectError, TRIES};
+use crate::store::inspect::InspectError;
+use crate::store::inspect::reread::reread;
 
 /// The number of bytes that are read from each file to identify it.
 const HEAD_BYTES: usize = 4096;
@@ -91,12 +92,10 @@ impl JournalSalvage {
     /// # Errors
     /// Returns an [`InspectError`] if there is no file of this journal, or one cannot be opened.
     pub fn new(disk: Arc<dyn Disk>, journal: &JournalName) -> Result<Self, InspectError> {
-        // An active writer may replace a segment between the listing and a read.
-        let once = || Self::identify_files(Arc::clone(&disk), journal);
-        (1..TRIES).find_map(|_| once().ok()).map_or_else(once, Ok)
+        reread(&*disk, || Self::identify_files(Arc::clone(&disk), journal))
     }
 
-    fn identify_files(disk: Arc<dyn Disk>, journal: &JournalName) -> Result<Self, InspectError> {
+    pub(super) fn identify_files(disk: Arc<dyn Disk>, journal: &JournalName) -> Result<Self, InspectError> {
         let heads = heads(&*disk, journal)?;
         if heads.is_empty() {
             return Err(InspectError::NoJournal(journal.clone()));

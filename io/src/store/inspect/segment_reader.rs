@@ -8,7 +8,10 @@ use strandline_core::{IoFailure, IoOperation, JournalName, ReadRequest};
 use crate::disk::failure::failed;
 use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk};
-use crate::store::files::perform::{OpenFile, OpenFiles};
+use crate::store::files::perform::{OpenFile, OpenFiles, Performer};
+
+/// A read up to this length gets a buffer of its own size.
+const SHORT_LEN: usize = ReadRequest::LEN_MAX / 2;
 
 /// The files to read: the segments of a journal, or a single file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,17 +29,36 @@ pub(crate) struct SegmentReader {
     disk: Arc<dyn Disk>,
     target: Target,
     files: OpenFiles,
+    /// The buffer of the last read, and another one for the time in which a batch still refers to the first.
+    buffers: [Bytes; 2],
 }
 
 impl SegmentReader {
-    pub(crate) const fn new(disk: Arc<dyn Disk>, target: Target) -> Self {
-        Self { disk, target, files: OpenFiles::new() }
+    pub(crate) fn new(disk: Arc<dyn Disk>, target: Target) -> Self {
+        Self { disk, target, files: OpenFiles::new(), buffers: Default::default() }
     }
 
-    /// Reads the requested bytes into `buffer`. Returns their number, which is smaller than requested only at
-    /// the end of the file.
-    pub(crate) fn read(&mut self, request: ReadRequest, buffer: &mut [u8]) -> Result<usize, IoFailure> {
-        let segment = request.segment;
+    /// Returns a reader of the performer's journal.
+    pub(crate) fn of(performer: &Performer) -> Self {
+        Self::new(Arc::clone(performer.disk()), Target::Journal(performer.journal().clone()))
+    }
+
+    /// Returns the requested bytes, or fewer at the end of the file.
+    pub(crate) fn read(&mut self, request: ReadRequest) -> Result<Bytes, IoFailure> {
+        let len = self.peek(request)?.len();
+        let [buffer, _] = &mut self.buffers;
+        Ok(match request.len {
+            // An event that the caller keeps would keep the whole buffer.
+            ..=SHORT_LEN => Bytes::copy_from_slice(&buffer[..len]),
+            // The buffer of a long frame can take 16 MiB.
+            _ if buffer.len() > ReadRequest::LEN_MAX => std::mem::take(buffer).slice(..len),
+            _ => buffer.slice(..len),
+        })
+    }
+
+    /// Works like [`read`](Self::read) for a caller that does not keep the bytes. It keeps any buffer.
+    pub(crate) fn peek(&mut self, request: ReadRequest) -> Result<&[u8], IoFailure> {
+        let ReadRequest { segment, offset, len } = request;
         let open = match self.files.find(segment, Access::Read) {
             Some(open) => open,
             None => {
@@ -49,42 +71,32 @@ impl SegmentReader {
                 self.files.insert(OpenFile { segment, access, name, file })
             }
         };
-        let len = request.len.min(buffer.len());
-        let (buffer, _) = buffer.split_at_mut(len);
-        read_full(&*self.disk, &open.file, request.offset, buffer).map_err(failed(IoOperation::Read))
+        let [last, other] = &mut self.buffers;
+        if !last.is_unique() {
+            std::mem::swap(last, other);
+        }
+        let mut buffer = match std::mem::take(last).try_into_mut() {
+            Ok(buffer) if buffer.len() >= len => buffer,
+            _ => BytesMut::zeroed(if len > SHORT_LEN { len.max(ReadRequest::LEN_MAX) } else { len }),
+        };
+        let read = read_full(&*self.disk, &open.file, offset, &mut buffer[..len]);
+        *last = buffer.freeze();
+        Ok(&last[..read.map_err(failed(IoOperation::Read))?])
     }
 
     /// Closes all files. The next read opens them again by name, in case they were replaced.
     pub(crate) fn close_files(&mut self) {
         self.files = OpenFiles::new();
     }
-}
 
-/// A read buffer that is reused once no batch refers to it.
-#[derive(Default)]
-pub(crate) struct ReadBuffer {
-    last: Bytes,
-}
+    /// Leaves this reader without files and buffers, and returns a reader that has them.
+    pub(crate) fn take(&mut self) -> Self {
+        let empty = Self::new(Arc::clone(&self.disk), self.target.clone());
+        std::mem::replace(self, empty)
+    }
 
-impl ReadBuffer {
-    /// Calls `read` with a buffer of `len` bytes. Returns the bytes that were read.
-    pub(crate) fn fill(
-        &mut self,
-        len: usize,
-        read: impl FnOnce(&mut [u8]) -> Result<usize, IoFailure>,
-    ) -> Result<Bytes, IoFailure> {
-        let mut buffer = match std::mem::take(&mut self.last).try_into_mut() {
-            Ok(buffer) if buffer.len() >= len => buffer,
-            // A batch still uses the last buffer, or a long frame does not fit into it.
-            _ => BytesMut::zeroed(len.max(ReadRequest::LEN_MAX)),
-        };
-        let n = read(buffer.get_mut(..len).unwrap_or_default())?;
-        let whole = buffer.freeze();
-        let filled = whole.slice(..n.min(len));
-        // Do not keep the larger buffer of a long frame, because it can take 16 MiB.
-        if whole.len() == ReadRequest::LEN_MAX {
-            self.last = whole;
-        }
-        Ok(filled)
+    /// Closes all files and frees the buffers, because the reader may be idle for long.
+    pub(crate) fn release(&mut self) {
+        (self.files, self.buffers) = (OpenFiles::new(), Default::default());
     }
 }

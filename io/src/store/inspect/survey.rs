@@ -14,9 +14,10 @@ use strandline_core::{
 use crate::disk::{Disk, Entry};
 use crate::store::files::listing::{ListingError, entries, files_of, journals};
 use crate::store::files::manifest::{manifest_of, read_manifest};
+use crate::store::inspect::reread::reread;
 use crate::store::inspect::segment_reader::Target;
 use crate::store::inspect::step::ReadStep;
-use crate::store::inspect::{InspectError, Inspection, TRIES, detect_on, inspect_within};
+use crate::store::inspect::{InspectError, Inspection, detect_once, inspect_within};
 
 /// The inspection of a journal with any framing.
 pub(crate) enum Scanned {
@@ -41,7 +42,12 @@ pub fn known_journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError>
 
 /// Returns the framing of a journal, even if its files are empty or missing.
 pub fn kind_of(disk: &Arc<dyn Disk>, name: &JournalName) -> Result<FramingKind, InspectError> {
-    let detected = match detect_on(Arc::clone(disk), Target::Journal(name.clone())) {
+    reread(&**disk, || kind_now(disk, name))
+}
+
+/// Works like [`kind_of`] in one attempt, for a caller that has no writer or repeats the whole survey.
+fn kind_now(disk: &Arc<dyn Disk>, name: &JournalName) -> Result<FramingKind, InspectError> {
+    let detected = match detect_once(disk, &Target::Journal(name.clone())) {
         Err(InspectError::NoJournal(_)) => None,
         detected => detected?,
     };
@@ -71,7 +77,7 @@ pub(crate) fn survey(
         return Ok((listed, None));
     }
     let target = Target::Journal(name.clone());
-    if kind_of(disk, name)? == FramingKind::Event {
+    if kind_now(disk, name)? == FramingKind::Event {
         let mut inspection = inspect_within(Arc::clone(disk), target, options, tries)?;
         return Ok((inspection.survey.take().unwrap_or(listed), Some(Scanned::Events(inspection))));
     }
@@ -155,12 +161,11 @@ pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
         // The caller reports a journal whose files are unclear.
         names.retain(|name| !matches!(files_of(&**disk, name), Err(ListingError::Doubtful { .. })));
         let all = survey_all(disk, &names, options, 1)?;
-        Ok(judge(&all.iter().map(|(survey, _)| survey).collect::<Vec<_>>()))
+        Ok::<_, InspectError>(judge(&all.iter().map(|(survey, _)| survey).collect::<Vec<_>>()))
     };
-    let settled = || (1..TRIES * TRIES).find_map(|_| find().ok()).map_or_else(find, Ok::<_, InspectError>);
-    let mut faults = settled()?;
+    let mut faults = reread(&**disk, find)?;
     if !faults.is_empty() {
-        let again = settled()?;
+        let again = reread(&**disk, find)?;
         faults.retain(|fault| again.contains(fault));
     }
     Ok(faults)

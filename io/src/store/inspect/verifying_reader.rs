@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use strandline_core::{
-    EventFraming, Framing, IoCause, Listing, ReadRequest, Refusal, Scan, ScanOptions, ScanStep, SegmentId,
-    Seq, StartPoint, Timestamp, Verdict, Verify,
+    EventFraming, Framing, IoCause, Listing, Refusal, Scan, ScanOptions, ScanStep, SegmentId, Seq,
+    StartPoint, Timestamp, Verdict, Verify,
 };
 
 use crate::disk::Disk;
 use crate::store::files::listing::ListingWarning;
 use crate::store::files::manifest::manifest_of;
-use crate::store::inspect::segment_reader::{ReadBuffer, SegmentReader, Target};
+use crate::store::inspect::segment_reader::{SegmentReader, Target};
 use crate::store::inspect::step::ReadStep;
 use crate::store::inspect::{InspectError, Inspection, TRIES, list, settle};
 
@@ -53,7 +53,6 @@ pub struct VerifyingReader<F: Framing> {
     target: Target,
     options: ScanOptions,
     files: SegmentReader,
-    buffer: ReadBuffer,
     warnings: Vec<ListingWarning>,
     /// The first needed record.
     first: Seq,
@@ -88,7 +87,6 @@ impl<F: Framing> VerifyingReader<F> {
             target,
             options: ScanOptions { verify: Verify::All, has_writer: true, ..options },
             files,
-            buffer: ReadBuffer::default(),
             warnings: Vec::new(),
             first: from.unwrap_or_default(),
             since,
@@ -118,8 +116,7 @@ impl<F: Framing> VerifyingReader<F> {
         let from = if self.options.index_events.is_some() { self.first } else { self.next };
         let manifest =
             if let Target::Journal(name) = &self.target { manifest_of(&*self.disk, name) } else { None };
-        let Self { files, buffer, .. } = self;
-        let mut read = |request: ReadRequest| buffer.fill(request.len, |buffer| files.read(request, buffer));
+        let mut read = |request| self.files.read(request);
         let start = StartPoint::find_with::<F>(manifest.as_ref(), &listing, (from, self.since), &mut read);
         // Events start with 1, so a reader at 0 has missed no record.
         self.trimmed = (start.from() > self.next.max(F::FIRST_SEQ)).then_some(start.from());
@@ -148,9 +145,7 @@ impl<F: Framing> VerifyingReader<F> {
                     return ReadStep::Closed;
                 }
             };
-            let files = &mut self.files;
-            let answer = self.buffer.fill(request.len, |buffer| files.read(request, buffer));
-            let (step, batch) = scan.resume_with_records(answer);
+            let (step, batch) = scan.resume_with_records(self.files.read(request));
             self.step = Some(step);
             let batch = batch.map(|batch| batch.since(self.next)).filter(|batch| !batch.is_empty());
             if let Some(batch) = batch {

@@ -6,7 +6,7 @@ use std::thread;
 use strandline_core::{Ahead, Framing, Scan};
 
 use crate::store::files::perform::Performer;
-use crate::store::inspect::segment_reader::{SegmentReader, Target};
+use crate::store::inspect::segment_reader::SegmentReader;
 
 /// A smaller journal is verified in less time than it takes to start threads.
 const BYTES_MIN: u64 = 4 << 20;
@@ -24,13 +24,10 @@ pub(super) fn verify_ahead<F: Framing>(performer: &Performer, scan: &mut Scan<F>
     let shared = Mutex::new((waiting.into_iter(), scan));
     let lock = || shared.lock().unwrap_or_else(PoisonError::into_inner);
     let work = || {
-        let target = Target::Journal(performer.journal().clone());
-        let (mut files, mut buffer) = (SegmentReader::new(performer.disk().clone(), target), Vec::new());
+        let mut files = SegmentReader::of(performer);
         while let Some(mut ahead) = { lock().0.next() } {
             while let Some(request) = ahead.next_read() {
-                buffer.resize(request.len.max(buffer.len()), 0);
-                let len = files.read(request, &mut buffer).unwrap_or(0);
-                ahead.handle_read(buffer.get(..len).unwrap_or_default());
+                ahead.handle_read(files.peek(request).unwrap_or_default());
             }
             files.close_files();
             lock().1.add_ahead(ahead);
