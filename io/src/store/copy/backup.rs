@@ -15,6 +15,7 @@ use crate::disk::Disk;
 use crate::store::copy::alongside::Alongside;
 use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
+use crate::store::copy::held::Held;
 use crate::store::copy::read_back::{Written, verify};
 use crate::store::copy::stage::Stage;
 use crate::store::inspect::as_opened::as_opened;
@@ -165,7 +166,9 @@ impl CopyRequest {
             if attempts > 1 && self.waits_for_writer {
                 std::thread::sleep(PAUSE);
             }
-            match self.stage(from, to, &found.journals) {
+            // Open files cost descriptors and keep trimmed bytes on disk, so the first attempt holds none.
+            let from = if attempts > 1 { Arc::new(Held::new(Arc::clone(from))) } else { Arc::clone(from) };
+            match self.stage(&from, to, &found.journals) {
                 Err(error) if error.may_pass() => Err(error),
                 staged => Ok(staged),
             }

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 mod compare;
 pub(crate) mod destination;
 pub(crate) mod error;
+mod held;
 mod read_back;
 #[cfg(test)]
 mod reading_tests;

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{fs, io};
 
-use strandline_core::{Config, EventDraft};
+use strandline_core::{Config, EventDraft, EventFraming, Framing as _};
+use strandline_testkit::wait_until;
 
-use crate::bus::{BusSettings, EventBus, SubscribeRequest};
+use crate::bus::{BusSettings, EventBus, Retention, SubscribeRequest};
 use crate::disk::whole_file::read_whole;
 use crate::store::copy::alongside::Alongside;
 use crate::store::copy::backup::{CopyKind, CopyRequest};
 use crate::store::copy::destination::Destination;
-use crate::{BackupError, Directory, Disk, DiskFile, DiskLayer, RecordJournal, StdDisk};
+use crate::{BackupError, Directory, Disk, DiskFile, DiskLayer, RecordJournal, StdDisk, restore_directory};
 
 /// A bound for the reads of manifests, and of the first and last mark of each file.
 const SMALL_READS: u64 = 4_096;
@@ -271,4 +272,55 @@ fn a_backup_that_the_trims_always_overtake_names_this_cause_and_changes_nothing(
         Vec::from_iter(segments(&sides.copy, "a").iter().map(|path| fs::read(path).unwrap())),
         [before]
     );
+}
+
+/// A disk on which a bus replaces all its events during each read of an event segment's beginning.
+struct Busy(StdDisk, EventBus);
+
+impl DiskLayer for Busy {
+    fn below(&self) -> &dyn Disk {
+        &self.0
+    }
+
+    fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.0.read_at(file, offset, buffer)?;
+        if offset == 0 && buffer[..read].starts_with(&EventFraming::MAGIC) {
+            let listed = segments(&self.0.location().unwrap(), "event");
+            let end = self.1.events().durable_end();
+            for _ in 0..4 {
+                self.1.publish(EventDraft::new("type", "source", &vec![7; 70_000])).unwrap();
+            }
+            self.1.events().trim_to(end).unwrap();
+            wait_until("the segments are removed", || listed.iter().all(|path| !path.exists()));
+        }
+        Ok(read)
+    }
+}
+
+#[test]
+fn a_backup_finishes_although_all_segments_are_trimmed_during_each_read() {
+    let sides = Sides::new();
+    // This limit gives each event its own segment, and drops nothing.
+    let settings = BusSettings::with_retention(Retention {
+        bytes_max: 2 << 20,
+        compact_above: 2 << 20,
+        age_ms_max: None,
+    });
+    let (bus, _) = EventBus::open_with(&Directory::open(&sides.live).unwrap(), settings).unwrap();
+    drop(bus.subscribe(SubscribeRequest::durable("a")).unwrap());
+    bus.publish(EventDraft::new("type", "source", &vec![7; 70_000])).unwrap();
+    let from: Arc<dyn Disk> = Arc::new(Busy(StdDisk::open(&sides.live).unwrap(), bus.clone()));
+    // The second backup updates the first.
+    for _ in 0..2 {
+        let published = bus.events().durable_end();
+        let to = Destination::on(Arc::new(StdDisk::create(&sides.copy).unwrap()), "live");
+        let outcome = CopyRequest::new(CopyKind::Backup).run(&from, &to).unwrap();
+        assert_eq!(outcome.faults, []);
+        let restored = Sides::new();
+        restore_directory(&sides.copy, &restored.live, None).unwrap();
+        let copy = EventBus::open(&restored.live).unwrap();
+        assert!(copy.events().durable_end() >= published);
+        assert!(copy.events().durable_end() <= bus.events().first(), "the original has trimmed all of them");
+        assert_eq!(copy.events().events(..).map(Result::unwrap).count(), 4);
+    }
 }
