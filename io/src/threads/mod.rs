@@ -1,4 +1,16 @@
-//! Starts and ends the threads of the library.
+//! The threads that journals share. The library has these kinds, whose names begin with `strandline-`:
+//!
+//! | name | work | runs | started by |
+//! |---|---|---|---|
+//! | the journal's | commits and removals that no caller waits for | while it has work | [`shifts`] |
+//! | `bus` | retention, and recording subscriptions | while it has work | [`shifts`], `bus/open.rs` |
+//! | `standby` | starts those two, or does their work | one for all journals, one for all buses | [`standby`] |
+//! | `worker` | waits for the disk on behalf of async tasks | while it has work | [`workers`] |
+//! | `verify` | verifies segments in parallel | while a large journal opens | `store/open/verify_ahead.rs` |
+//! | `engine` | executes commands | while a session is open | `session/open.rs` |
+//! | `snapshots` | makes snapshots | while a session is open | `session/open.rs` |
+//! | `digest` | hashes events | during a check of a session | `session/check/digest.rs` |
+//! | `close` | closes a bus or session | if its own thread drops the last handle | `bus/`, `session/` |
 
 pub(crate) mod fork;
 pub(crate) mod shifts;
