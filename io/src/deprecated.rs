@@ -1,4 +1,4 @@
-//! The names of 249e39d that have other names now. `docs/upgrading.md` lists those that no alias can keep.
+//! The names of 249e39d that have other names now. `docs/upgrading-from-249e39d.md` lists those without an alias.
 #![allow(deprecated, reason = "old names refer to each other")]
 #![allow(non_upper_case_globals, reason = "the constants stand for variants")]
 

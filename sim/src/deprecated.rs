@@ -1,4 +1,4 @@
-//! The names of 249e39d that have other names now. `docs/upgrading.md` lists those that no alias can keep.
+//! The names of 249e39d that have other names now. `docs/upgrading-from-249e39d.md` lists those without an alias.
 
 use strandline_core::{CommitId, Seq};
 

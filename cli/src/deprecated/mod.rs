@@ -1,5 +1,5 @@
-//! Released names that have other names now, or that no command uses. `docs/upgrading.md` lists those that no
-//! alias can keep.
+//! Released names that have other names now, or that no command uses. `docs/upgrading-from-249e39d.md` lists
+//! those without an alias.
 #![allow(deprecated, reason = "old names refer to each other")]
 
 pub(crate) mod event_reader;
