@@ -8,6 +8,7 @@ mod every_bit;
 mod every_bit_of_a_directory;
 mod faults;
 mod large_journal;
+mod layers;
 mod limits;
 mod long_running_session;
 mod long_session;
