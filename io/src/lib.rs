@@ -42,11 +42,9 @@
 //! | sync, trim old records, close | [`Journal::flush`], [`Journal::trim_to`], [`Journal::close`] |
 //! | change settings | the fields of [`Config`] |
 //! | read while the same process writes | [`Journal::events`], [`Journal::records`], [`Journal::reader`] |
-//! | read a closed journal, or one that another process writes | [`inspect()`], [`inspect_file`], [`inspect_at_rest`], [`Inspection::reader`] |
 //! | wait for the records of another process | [`Follower`] |
 //! | wait for another writer, or test without files | [`Directory::open_waiting`], [`Directory::in_memory`] |
-//! | copy journals while they are open | [`Journal::backup`], or [`backup_directory`] from another process |
-//! | read the valid records of a corrupt journal | [`JournalSalvage`] |
+//! | back up, verify or salvage a directory | [`Journal::backup`], and the module [`maintenance`] |
 //!
 //! The module [`core`](mod@core) decides what to write, sync and deliver, without access to files, threads or
 //! clocks. A [`Performer`] turns the effects that the core requests into calls to a [`Disk`]. The crash
@@ -76,6 +74,7 @@ mod clock;
 mod deprecated;
 pub mod disk;
 mod journal;
+pub mod maintenance;
 mod platform;
 mod poisoned;
 pub mod session;
@@ -91,10 +90,7 @@ mod threads;
 pub mod tools;
 
 pub use clock::{random_seed, timestamp};
-pub use disk::failure::io_failure;
-pub use disk::layer::DiskLayer;
-pub use disk::std_disk::{DirectoryLock, StdDisk};
-pub use disk::{Access, Disk, DiskFile, Entry, Named};
+pub use disk::*;
 pub use journal::append_all::AppendAllError;
 pub use journal::commit::CommitCounts;
 pub use journal::error::{AppendError, FlushError};
@@ -103,34 +99,17 @@ pub use journal::read::record_iter::{OwnedEvent, RecordIter};
 pub use journal::read::selection::Selection;
 pub use journal::ticket::Ticket;
 pub use journal::{EventJournal, Journal, RecordJournal};
+pub use maintenance::*;
 pub use poisoned::Poisoned;
-pub use store::copy::backup::{BackupReport, JournalBackup, backup_directory, restore_directory};
-pub use store::copy::error::BackupError;
-pub use store::files::directory::{AlreadyOpen, Directory, DirectoryError};
-pub use store::files::listing::{
-    JournalFiles, ListingError, ListingWarning, files_of, files_to_write, journals,
-};
-pub use store::files::perform::Performer;
-pub use store::inspect::as_opened::open_to_read;
-pub use store::inspect::examine::{Evidence, Problem};
+pub use store::files::directory::Directory;
 pub use store::inspect::follower::{FollowError, Follower};
-pub use store::inspect::offline::OfflineReader;
-pub use store::inspect::salvage::{JournalSalvage, SalvageFile, Salvaged};
-pub use store::inspect::segment_reader::Target;
 pub use store::inspect::step::ReadStep;
-pub use store::inspect::verifying_reader::VerifyingReader;
-pub use store::inspect::{
-    InspectError, Inspection, detect, detect_file, inspect, inspect_at_rest, inspect_file, inspect_on,
-};
 pub use store::open::error::OpenError;
-pub use store::open::recovery::recover;
 // Types of the core, so that a program needs only this crate.
 pub use strandline_core::{
     Batch, Condition, Config, DraftError, Engine, Event, EventDraft, EventFraming, Events, Filter, Framing,
-    FramingKind, InvalidName, IoCause, IoFailure, IoOperation, JournalName, Listing, OpaqueRecord, Part,
-    Poison, Proof, ReadError, ReadUpTo, RecordFraming, RecoveryError, RecoveryPolicy, Refusal, Repair,
-    Report, ScanOptions, SegmentId, SegmentReport, SegmentView, Seq, Shortage, SyncPolicy, Timestamp,
-    TornTail, Unmet, Verdict, Verify, View,
+    JournalName, OpaqueRecord, Part, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, Report, Seq,
+    SyncPolicy, Timestamp, Unmet, Verify,
 };
 
 /// The state machines. This crate also re-exports their most important types at its root.

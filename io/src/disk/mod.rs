@@ -1,7 +1,7 @@
 //! The interface between a journal and a file system: one directory, and the few operations that a journal
-//! needs.
+//! needs. The crate's root has these names too.
 //!
-//! [`StdDisk`](crate::StdDisk) is the real file system. The simulator has its own disk. The same conformance
+//! [`StdDisk`] is the real file system. The simulator has its own disk. The same conformance
 //! test runs on both, so that results from the simulated disk are valid for the real one.
 
 mod backlog;
@@ -25,6 +25,20 @@ use std::any::Any;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
+
+pub use strandline_core::{
+    InvalidName, IoCause, IoFailure, IoOperation, Listing, Poison, SegmentId, Shortage,
+};
+
+pub use self::failure::io_failure;
+pub use self::layer::DiskLayer;
+pub use self::std_disk::{DirectoryLock, StdDisk};
+pub use crate::store::files::directory::{AlreadyOpen, DirectoryError};
+pub use crate::store::files::listing::{
+    JournalFiles, ListingError, ListingWarning, files_of, files_to_write, journals,
+};
+pub use crate::store::files::perform::Performer;
+pub use crate::store::open::recovery::recover;
 
 /// One directory of files. Several threads may call the operations at the same time.
 ///
