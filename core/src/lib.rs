@@ -19,6 +19,7 @@
 //!
 //! | folder | contents |
 //! |---|---|
+//! | `files/` | the names of all files, and their part in a journal |
 //! | `framing/` | encodes and decodes records, events and marks |
 //! | `recovery/` | opens a journal after a crash; `scan/` reads its files and judges the first invalid byte, `salvage/` finds the valid records after it |
 //! | `journal/` | appends, commits, rotates, rolls back and closes |
