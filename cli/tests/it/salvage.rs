@@ -362,7 +362,9 @@ fn a_corrupt_kept_segment_is_copied_and_reported() {
 /// Puts a complete copy into the state that a kill leaves after `renamed` renames of its switch.
 fn interrupt(directory: &Path, renamed: usize) {
     let mut switch = Switch::default();
-    for (index, name) in files_of(directory).into_keys().filter(|name| names::is_ours(name)).enumerate() {
+    for (index, name) in
+        files_of(directory).into_keys().filter(|name| FileName::of(name).is_copied()).enumerate()
+    {
         let staged = FileName::Staged(&name).to_string();
         if index >= renamed {
             fs::rename(directory.join(&name), directory.join(&staged)).unwrap();
