@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use strandline_core::names::FileName;
 
 use crate::disk::layer::DiskLayer;
+use crate::disk::whole_file::if_found;
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
 
-/// The number of oldest segments that a listing opens for each journal. Trims reach the others later, and a
-/// process can open only a limited number of files.
-const HELD_MAX: usize = 128;
+/// The number of oldest segments that a listing opens for each journal. Trims reach the others later.
+const OLDEST_MAX: usize = 64;
+/// The number of open files after all listings. macOS allows a process 256 by default.
+const HELD_MAX: usize = 160;
 
 /// A directory for reading, whose listed segments stay readable after their removal.
 pub(super) struct Held {
@@ -40,12 +42,16 @@ impl DiskLayer for Held {
         for Entry { name, .. } in entries.iter().filter(|entry| entry.is_file) {
             let FileName::Segment(journal, _) = FileName::of(name) else { continue };
             let count = counts.entry(journal).and_modify(|count| *count += 1).or_insert(1);
-            // If a file cannot be opened, its reader gets the error.
-            if *count <= HELD_MAX
-                && !files.contains_key(name)
-                && let Ok(file) = self.disk.open(name, Access::Read)
-            {
-                files.insert(name.clone(), Arc::new(file));
+            if *count > OLDEST_MAX || files.len() == HELD_MAX || files.contains_key(name) {
+                continue;
+            }
+            match if_found(self.disk.open(name, Access::Read)) {
+                Ok(file) => files.extend(file.map(|file| (name.clone(), Arc::new(file)))),
+                // The process may have no descriptor left, and the copy and the writer need some.
+                Err(_) => {
+                    files.clear();
+                    break;
+                }
             }
         }
         Ok(entries)
@@ -69,5 +75,24 @@ impl DiskLayer for Held {
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.disk.read_at(file.get::<Arc<DiskFile>>(), offset, buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::memory::InMemory;
+
+    #[test]
+    fn only_a_limited_number_of_the_oldest_segments_stays_readable() {
+        let disk: Arc<dyn Disk> = Arc::new(InMemory::default());
+        let (held, name) = (Held::new(Arc::clone(&disk)), |n| format!("a-{n:020}.seg"));
+        for first in [0, 100, 200, 300] {
+            (first..first + 100).for_each(|n| drop(disk.create(&name(n)).unwrap()));
+            assert_eq!(Disk::list(&held).unwrap().len(), 100);
+            (first..first + 100).for_each(|n| disk.remove(&name(n)).unwrap());
+        }
+        let readable = (0..400).filter(|n| Disk::open(&held, &name(*n), Access::Read).is_ok());
+        assert_eq!(Vec::from_iter(readable), Vec::from_iter((0..64).chain(100..164).chain(200..232)));
     }
 }
