@@ -37,16 +37,19 @@ pub fn read_subscriptions(
 /// # Errors
 /// Returns an [`InspectError`] if a file cannot be opened.
 pub fn read_positions(disk: &Arc<dyn Disk>) -> Result<Positions, InspectError> {
-    reread(&**disk, || read_once(disk))
+    // The journal also seems to be missing if the bus replaces its only segment after the listing.
+    match reread(&**disk, || read_once(disk)) {
+        Err(InspectError::NoJournal(_)) => Ok(Vec::new()),
+        read => read,
+    }
 }
 
 fn read_once(disk: &Arc<dyn Disk>) -> Result<Positions, InspectError> {
     let name = JournalName::parse(SUBSCRIPTIONS).expect("the name is valid");
-    let salvage = match JournalSalvage::identify_files(Arc::clone(disk), &name) {
-        Ok(salvage) if salvage.kind() == FramingKind::Record => salvage,
-        Ok(_) | Err(InspectError::NoJournal(_)) => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
+    let salvage = JournalSalvage::identify_files(Arc::clone(disk), &name)?;
+    if salvage.kind() != FramingKind::Record {
+        return Ok(Vec::new());
+    }
     let mut restore = Restore::new();
     for file in salvage.files() {
         salvage.read::<RecordFraming, InspectError>(file, |found| {
