@@ -7,6 +7,18 @@
 #[cfg(any(test, strandline_shuttle))]
 pub(crate) const THREADLESS: &str = "threadless";
 
+/// Locks a mutex even if a thread has panicked with it. Its users never panic while its data is inconsistent.
+pub(crate) trait Locked<'a, Guard> {
+    fn locked(&'a self) -> Guard;
+}
+
+#[allow(unused_qualifications)] // With the model checker, these names differ from those of this module.
+impl<'a, T> Locked<'a, std::sync::MutexGuard<'a, T>> for std::sync::Mutex<T> {
+    fn locked(&'a self) -> std::sync::MutexGuard<'a, T> {
+        self.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+}
+
 #[cfg(not(strandline_shuttle))]
 mod native {
     pub(crate) use std::sync::{Condvar, Mutex, MutexGuard, atomic};

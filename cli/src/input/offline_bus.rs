@@ -10,8 +10,7 @@ use strandline::{Inspection, OpenError, open_to_read};
 use strandline_core::bus::{EventBus, Restore};
 use strandline_core::directory::{EVENT_JOURNAL, Fault, FaultKind, SUBSCRIPTIONS};
 use strandline_core::{
-    EventFraming, Framing, Listing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Timestamp,
-    Verdict, View,
+    EventFraming, Framing, Monotonic, ReadUpTo, RecordFraming, RecoveryPolicy, Seq, Timestamp, Verdict, View,
 };
 
 use crate::input::source::Source;
@@ -133,10 +132,7 @@ impl OfflineBus {
         let (mut bytes, mut other_bytes) = (0, 0);
         for source in [Some(events), records].into_iter().flatten() {
             let files = source.files()?;
-            let segments = match files.listing {
-                Listing::Segments(segments) => segments.iter().map(|segment| segment.len).sum(),
-                Listing::Bare { len } => len,
-            };
+            let segments = files.listing.bytes();
             bytes += segments
                 + files.other_bytes
                 + files.torn_bytes
@@ -231,8 +227,9 @@ impl Records {
             let (end, torn_tail) = (inspection.report.end, describe_torn_tail(source, &inspection)?);
             let restore = read_subscriptions(inspection.reader(inspection.view.first(), ReadUpTo::Written))
                 .map_err(|error| Failure::problem(error).context(source.name().to_string()))?;
-            Ok(Self { restore: restore.map_err(Failure::problem)?, end, torn_tail })
-        })
+            Ok::<_, Failure>(restore.map(|restore| Self { restore, end, torn_tail }))
+        })?
+        .map_err(Failure::problem)
     }
 }
 

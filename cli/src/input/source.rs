@@ -106,7 +106,7 @@ impl Source {
 
     /// Returns the journal of events of a bus.
     pub(crate) fn events(directory: &Path) -> Result<Self, Failure> {
-        let name = JournalName::parse(EVENT_JOURNAL).map_err(Failure::cannot_run)?;
+        let name = JournalName::own(EVENT_JOURNAL);
         Self::of_bus(directory, name.clone(), FramingKind::Event)?
             .ok_or_else(|| at(directory, InspectError::NoJournal(name)))
     }
@@ -268,11 +268,7 @@ impl Source {
     }
 
     fn inspect_with<F: Framing>(&self, options: ScanOptions) -> Result<Inspection<F>, Failure> {
-        let bytes = match self.files()?.listing {
-            Listing::Segments(segments) => segments.iter().map(|segment| segment.len).sum(),
-            Listing::Bare { len } => len,
-        };
-        self.disk.begin(bytes);
+        self.disk.begin(self.files()?.listing.bytes());
         let inspected = inspect_on::<F>(self.disk.clone(), self.target.clone(), options);
         self.disk.end();
         self.check(inspected)

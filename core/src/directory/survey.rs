@@ -149,7 +149,7 @@ impl Survey {
         listing: Listing,
         manifest: Option<Result<Manifest, ManifestError>>,
     ) -> Self {
-        Self { name, files: listing.into_ordered().0, manifest, extent: None, references: None }
+        Self { name, files: listing.files(), manifest, extent: None, references: None }
     }
 
     /// Takes the manifest as it is after the files were listed. A writer may have trimmed since the first one

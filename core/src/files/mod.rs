@@ -55,6 +55,12 @@ impl JournalName {
         }
     }
 
+    /// Returns one of the names that a bus or a session gives its journals, such as [`INPUT`].
+    #[doc(hidden)]
+    pub fn own(name: &str) -> Self {
+        Self::parse(name).expect("the name is valid")
+    }
+
     /// The name as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
@@ -154,22 +160,24 @@ impl Listing {
     pub const BARE: SegmentId = SegmentId(Seq::ZERO);
 
     /// The total size of all files.
-    pub(crate) fn bytes(&self) -> u64 {
-        match self {
-            Self::Segments(files) => files.iter().fold(0, |sum, file| sum.saturating_add(file.len)),
-            Self::Bare { len } => *len,
-        }
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        self.files().iter().fold(0, |sum, file| sum.saturating_add(file.len))
     }
 
     /// Returns the files in the order of their first sequence numbers.
-    pub(crate) fn into_ordered(self) -> (Vec<SegmentFile>, Naming) {
-        match self {
-            Self::Segments(mut files) => {
-                files.sort_by_key(|file| file.id);
-                (files, Naming::Numbered)
-            }
-            Self::Bare { len } => (Vec::from([SegmentFile { id: Self::BARE, len }]), Naming::Bare),
-        }
+    #[doc(hidden)]
+    pub fn files(&self) -> Vec<SegmentFile> {
+        let mut files = match *self {
+            Self::Segments(ref files) => files.clone(),
+            Self::Bare { len } => Vec::from([SegmentFile { id: Self::BARE, len }]),
+        };
+        files.sort_by_key(|file| file.id);
+        files
+    }
+
+    pub(crate) const fn naming(&self) -> Naming {
+        if matches!(self, Self::Bare { .. }) { Naming::Bare } else { Naming::Numbered }
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct Located {
 
 impl Listed {
     pub(super) fn new(listing: Listing, manifest: Option<Manifest>) -> Self {
-        let (segments, naming) = listing.into_ordered();
+        let (segments, naming) = (listing.files(), listing.naming());
         Self { segments, naming, manifest }
     }
 

@@ -36,15 +36,12 @@ impl<F: Framing> Recovery<F> {
         listing: Listing,
         answer: Answer<'_>,
     ) -> StepResult<F> {
-        let first = match &listing {
-            Listing::Segments(files) => files.iter().map(|file| file.id).min(),
-            Listing::Bare { .. } => Some(Listing::BARE),
-        };
-        let first_seq = self.config.first_seq.unwrap_or(F::FIRST_SEQ);
-        let first = first.unwrap_or(SegmentId(first_seq));
+        let (oldest, first_seq) =
+            (listing.files().first().copied(), self.config.first_seq.unwrap_or(F::FIRST_SEQ));
+        let first = oldest.map_or(SegmentId(first_seq), |file| file.id);
         check_done(answer, "sync the directory of", first)?;
         let options = ScanOptions::for_recovery(&self.config);
-        if matches!(&listing, Listing::Segments(files) if files.is_empty()) {
+        if oldest.is_none() {
             // A new journal starts with the configured sequence number.
             let (view, report) = (View::empty(first_seq), Report::empty(first_seq));
             self.stage = Stage::Taken;

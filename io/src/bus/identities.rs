@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use strandline_core::side::{
     Fingerprint, Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile,
@@ -17,7 +17,7 @@ use super::indexes::{RunningJournal, ask, store};
 use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile};
 use crate::store::inspect::segment_reader::SegmentReader;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Locked, Mutex};
 
 /// Events that could not be read are tried again after this many renewals.
 const RETRY_RENEWALS: u32 = 60;
@@ -55,10 +55,6 @@ impl Segment {
 
     fn may_have(&self, identity: &Identity) -> bool {
         self.filter.get().is_none_or(|filter| filter.may_have(identity))
-    }
-
-    fn table(&self) -> MutexGuard<'_, Option<IdentityTable>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Looks up identities in the file. Returns `None` if that is missing or corrupt.
@@ -151,7 +147,7 @@ impl Identities {
             segments.chain(core.view().segments().next_back().map(|last| last.id())).collect()
         });
         for segment in self.segments.iter().rev().filter(|it| unstored.contains(&it.events.segment())) {
-            let mut table = segment.table();
+            let mut table = segment.table.locked();
             let is_unread = segment.filter.get().is_none();
             if is_unread {
                 *table = Some(self.build(journal, segment)?);
@@ -191,7 +187,7 @@ impl Identities {
             if wanted.is_empty() {
                 continue;
             }
-            let mut table = segment.table();
+            let mut table = segment.table.locked();
             let read = if table.is_none() { segment.find_in_file(journal, &wanted, from) } else { None };
             let numbers = match (read, &*table) {
                 (Some(numbers), _) => numbers,

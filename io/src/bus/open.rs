@@ -16,7 +16,7 @@ use crate::poisoned::Poisoned;
 use crate::store::files::directory::Directory;
 use crate::store::files::listing::ListingError;
 use crate::store::open::error::OpenError;
-use crate::sync::{Mutex, thread};
+use crate::sync::{Locked, Mutex, thread};
 use crate::threads::shifts::{Duty, Shifts};
 use crate::threads::standby::{FOR_BUSES, Standby};
 
@@ -114,7 +114,7 @@ impl EventBus {
         let for_thread = Arc::clone(&inner);
         let thread = thread::spawn("strandline-bus".into(), move || for_thread.run());
         let thread = thread.map_err(BusOpenError::Thread)?;
-        *inner.retention_thread.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(thread);
+        *inner.retention_thread.locked() = Some(thread);
         let closer = Arc::new(Closer { inner: Arc::clone(&inner) });
         let report = BusReport { events: report, subscriptions };
         Ok((Self { inner, _closer: closer }, report))

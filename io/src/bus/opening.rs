@@ -46,8 +46,7 @@ pub fn open_bus(
     from: LimitsFrom,
     rules: SizeRules,
 ) -> Result<OpenedBus, BusOpenError> {
-    let [name, records_name] =
-        [EVENT_JOURNAL, SUBSCRIPTIONS].map(|name| JournalName::parse(name).expect("the name is valid"));
+    let [name, records_name] = [EVENT_JOURNAL, SUBSCRIPTIONS].map(JournalName::own);
     finish_switch(&**disk).map_err(OpenError::from)?;
     let mut manifests = Vec::new();
     for journal in [&name, &records_name] {

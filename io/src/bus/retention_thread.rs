@@ -3,10 +3,10 @@
 //! retires, and the next work starts a new one.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use strandline_core::bus::RetentionPlan;
-use strandline_core::{DiskUsage, JournalName, Listing, Monotonic, Seq};
+use strandline_core::{DiskUsage, JournalName, Monotonic, Seq};
 
 use super::open::SUBSCRIPTIONS;
 use super::{EventBusError, Inner};
@@ -16,7 +16,7 @@ use crate::journal::EVENT_JOURNAL;
 use crate::store::files::listing::files_of;
 #[cfg(test)]
 use crate::sync::THREADLESS;
-use crate::sync::thread;
+use crate::sync::{Locked, thread};
 use crate::threads::shifts::{Duty, Shifts};
 use crate::threads::standby::Turn;
 
@@ -182,7 +182,7 @@ impl Inner {
         let events = self.events.close();
         self.events.wake_retention();
         // A second caller of `close` also waits here for the end.
-        let mut thread = self.retention_thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thread = self.retention_thread.locked();
         if let Some(thread) = thread.take() {
             // If the thread panicked, the call of `end` below does its work.
             let _ = thread.join();
@@ -226,9 +226,7 @@ impl Inner {
 /// Returns the size of all files except event segments. Returns `None` if the directory cannot be listed.
 /// The caller can then use 0, because the limit of the event segments leaves room for the other files.
 pub fn other_bytes(disk: &dyn Disk) -> Option<u64> {
-    let files = |name: &str| files_of(disk, &JournalName::parse(name).ok()?).ok();
+    let files = |name| files_of(disk, &JournalName::own(name)).ok();
     let (events, records) = (files(EVENT_JOURNAL)?, files(SUBSCRIPTIONS)?);
-    let Listing::Segments(segments) = records.listing else { return None };
-    let records_bytes: u64 = segments.iter().map(|segment| segment.len).sum();
-    Some(events.other_bytes + records.other_bytes + records_bytes)
+    Some(events.other_bytes + records.other_bytes + records.listing.bytes())
 }

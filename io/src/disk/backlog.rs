@@ -2,7 +2,9 @@
 //! writer would then wait for all of it.
 
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
+
+use crate::sync::Locked;
 
 /// A bulk load writes at least this many bytes at once.
 const WRITE_BYTES_MIN: usize = 64 << 10;
@@ -20,7 +22,7 @@ impl Backlog {
         if data.len() < WRITE_BYTES_MIN || data.starts_with(&[0; 64]) {
             return None;
         }
-        let mut range = self.range();
+        let mut range = self.0.locked();
         let start = if range.end == offset { range.start } else { offset };
         *range = start..offset + data.len() as u64;
         (range.end - start >= STEP_BYTES).then(|| std::mem::take(&mut *range))
@@ -28,11 +30,7 @@ impl Backlog {
 
     /// Call this for each sync.
     pub(super) fn clear(&self) {
-        *self.range() = 0..0;
-    }
-
-    fn range(&self) -> MutexGuard<'_, Range<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.locked() = 0..0;
     }
 }
 

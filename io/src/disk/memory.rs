@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 // These locks are never held during another call, so the model checker need not know them.
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::disk::sparse::SparseBytes;
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
+use crate::sync::Locked;
 
 /// A directory in memory. Nothing in it is durable, and syncs do nothing.
 #[derive(Default)]
@@ -29,7 +30,7 @@ impl Contents {
     }
 
     pub(crate) fn bytes(&self) -> MutexGuard<'_, SparseBytes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.locked()
     }
 
     pub(crate) fn is(&self, other: &Self) -> bool {
@@ -43,7 +44,7 @@ impl Contents {
 
 impl InMemory {
     pub(crate) fn names(&self) -> MutexGuard<'_, BTreeMap<String, Contents>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.locked()
     }
 }
 

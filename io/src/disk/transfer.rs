@@ -2,6 +2,9 @@
 
 use std::io::{self, ErrorKind};
 
+use strandline_core::{IoCause, IoFailure, IoOperation, ReadRequest};
+
+use crate::disk::failure::failed;
 use crate::disk::{Disk, DiskFile};
 
 /// Zeros for preallocated space. This is zero-initialised memory, which costs nothing until it is used.
@@ -57,4 +60,44 @@ pub(crate) fn read_full(
         }
     }
     Ok(filled)
+}
+
+/// A range of a file, which is copied or compared in chunks.
+pub(crate) struct FileRange<'a> {
+    pub(crate) disk: &'a dyn Disk,
+    pub(crate) file: &'a DiskFile,
+    pub(crate) offset: u64,
+    pub(crate) len: u64,
+}
+
+impl FileRange<'_> {
+    /// Writes the range to the start of `copy`.
+    pub(crate) fn copy_to(&self, to: &dyn Disk, copy: &DiskFile) -> Result<(), IoFailure> {
+        let mut bytes = Vec::new();
+        (0..self.len).step_by(ReadRequest::LEN_MAX).try_for_each(|at| {
+            self.read(at, &mut bytes)?;
+            write_all(to, copy, at, &bytes).map_err(failed(IoOperation::Write))
+        })
+    }
+
+    /// Whether `copy` begins with the bytes of the range. The inner error is a failed read of `copy`.
+    pub(crate) fn is_in(&self, to: &dyn Disk, copy: &DiskFile) -> Result<io::Result<bool>, IoFailure> {
+        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        for at in (0..self.len).step_by(ReadRequest::LEN_MAX) {
+            self.read(at, &mut ours)?;
+            theirs.resize(ours.len(), 0);
+            match read_full(to, copy, at, &mut theirs).map(|read| theirs[..read] == ours) {
+                Ok(true) => {}
+                other => return Ok(other),
+            }
+        }
+        Ok(Ok(true))
+    }
+
+    fn read(&self, at: u64, chunk: &mut Vec<u8>) -> Result<(), IoFailure> {
+        chunk.resize(usize::try_from(self.len - at).unwrap_or(usize::MAX).min(ReadRequest::LEN_MAX), 0);
+        let read =
+            read_full(self.disk, self.file, self.offset + at, chunk).map_err(failed(IoOperation::Read))?;
+        if read < chunk.len() { Err(IoFailure::new(IoOperation::Read, IoCause::EndOfFile)) } else { Ok(()) }
+    }
 }

@@ -7,7 +7,7 @@ use strandline_core::{Framing, Monotonic, Seq, View};
 use crate::journal::Journal;
 use crate::journal::shared::{Resume, Shared, State};
 use crate::poisoned::Poisoned;
-use crate::sync::Instant;
+use crate::sync::{Instant, Locked};
 use crate::threads::shifts::IDLE;
 use crate::threads::standby::Turn;
 
@@ -144,7 +144,7 @@ impl<F: Framing> Journal<F> {
     /// Sets a function to call once if the journal stops after a failure.
     pub(crate) fn on_stop(&self, on_stop: impl FnOnce(Poisoned) + Send + 'static) {
         let shared = self.shared();
-        *shared.on_stop.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(on_stop));
+        *shared.on_stop.locked() = Some(Box::new(on_stop));
         // The journal may have stopped already.
         shared.report_stop();
     }
@@ -170,7 +170,7 @@ impl<F: Framing> Shared<F> {
     /// Calls the function that was set with [`Journal::on_stop`] if the journal stopped after a failure.
     pub(crate) fn report_stop(&self) {
         let Some(poisoned) = self.lock().poisoned() else { return };
-        let on_stop = self.on_stop.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let on_stop = self.on_stop.locked().take();
         if let Some(on_stop) = on_stop {
             on_stop(poisoned);
         }

@@ -23,7 +23,7 @@ use crate::journal::error::AppendError;
 use crate::journal::shared::{Parked, Shared, State, Wakes};
 use crate::poisoned::Poisoned;
 use crate::sync::atomic::{AtomicUsize, Ordering};
-use crate::sync::{Condvar, Mutex, MutexGuard, thread};
+use crate::sync::{Condvar, Locked, Mutex, MutexGuard, thread};
 use crate::threads::fork::Process;
 
 /// The outcome of a commit.
@@ -165,7 +165,7 @@ impl SharedOutcome {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.locked()
     }
 }
 

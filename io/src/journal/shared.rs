@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use strandline_core::{
@@ -19,7 +19,7 @@ use crate::store::files::directory::Lease;
 use crate::store::files::perform::Performer;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::thread::{self, ThreadId};
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Locked, Mutex, MutexGuard};
 use crate::threads::fork::{LastEnds, Process};
 use crate::threads::shifts::Shifts;
 use crate::threads::workers::Workers;
@@ -241,7 +241,7 @@ impl<F: Framing> Shared<F> {
     /// see [`yield_to_leader`](Self::yield_to_leader).
     pub(crate) fn lock_as_leader(&self) -> MutexGuard<'_, State<F>> {
         self.lock_wanted.store(true, Ordering::Relaxed);
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.locked();
         self.lock_wanted.store(false, Ordering::Relaxed);
         state
     }
@@ -265,7 +265,7 @@ impl<F: Framing> Shared<F> {
     /// Releases the right to write the journal, so that it can be opened again. No thread may write its files
     /// after this.
     pub(crate) fn end_lease(&self) {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.lease.locked().take();
     }
 
     /// Wakes the housekeeping thread if it sleeps, or starts one if it has retired.

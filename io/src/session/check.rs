@@ -23,13 +23,12 @@ use strandline_core::{
 
 pub use apply::{Applied, apply_commands, check_snapshot};
 
-use super::files::SessionFiles;
+use super::files::{SessionFiles, target};
 use super::{EVENTS, ExecutionError, INPUT, with_archive};
 use crate::disk::Disk;
 use crate::disk::std_disk::StdDisk;
 use crate::store::files::manifest::manifest_of;
 use crate::store::inspect::as_opened::{as_opened, open_to_read};
-use crate::store::inspect::segment_reader::Target;
 use crate::store::inspect::survey::faults_of;
 use crate::store::inspect::{
     InspectError, Inspection, TRIES, inspect_after, inspect_within, list, open_directory,
@@ -205,7 +204,7 @@ fn judged<T, X>(
         None => Ok(()),
     };
     refuse(|fault| fault.stops_session() && matches!(fault.kind, FaultKind::Manifest(_)))?;
-    let events = JournalName::parse(EVENTS)?;
+    let events = JournalName::own(EVENTS);
     let checked = check().map_err(|error| match (error, manifest_of(&**disk, &events)) {
         (ReplayCheckError::Check(CheckError::Execution(error)), Some(manifest)) => {
             error.with_lost_events(&manifest.lost).into()
@@ -299,7 +298,7 @@ fn check_both<E: Engine>(
     options: &CheckOptions,
     progress: impl FnMut(u64, u64),
 ) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
-    let (Ok((events, _)), Ok((input, _))) = (list(&**disk, &target(EVENTS)?), list(&**disk, &target(INPUT)?))
+    let (Ok((events, _)), Ok((input, _))) = (list(&**disk, &target(EVENTS)), list(&**disk, &target(INPUT)))
     else {
         return check_in_two_passes::<E>(disk, options, TRIES, progress);
     };
@@ -357,7 +356,7 @@ fn check_in_one_pass<E: Engine>(
     tries: usize,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
-    let mut files = SessionFiles::new(disk, target(INPUT)?, target(EVENTS)?);
+    let mut files = SessionFiles::new(disk);
     let mut panicked = None;
     loop {
         // If the engine panics, finish the scans before the panic continues. If they find corruption, the
@@ -402,7 +401,7 @@ fn scan_journal<X>(
     name: &str,
     tries: usize,
 ) -> Result<Inspection<RecordFraming>, ReplayCheckError<X>> {
-    Ok(inspect_within::<RecordFraming>(Arc::clone(disk), target(name)?, ScanOptions::default(), tries)?)
+    Ok(inspect_within::<RecordFraming>(Arc::clone(disk), target(name), ScanOptions::default(), tries)?)
 }
 
 /// Re-executes the session up to the ends that the scans found. `has_more` returns whether `input` has got
@@ -416,7 +415,7 @@ fn re_execute<E: Engine>(
     mut progress: impl FnMut(u64, u64),
 ) -> Result<(Checked, Coverage), ReplayCheckError<E::Error>> {
     let total = input.report.records().saturating_sub(1);
-    let mut files = SessionFiles::new(disk, input.target.clone(), events.target.clone());
+    let mut files = SessionFiles::new(disk);
     let [input, events] = [input, events].map(|found| found.view.clone().as_recovered().with_trimmed());
     let (origin, scope) = find_start(disk, options)?;
     let digest = DigestThread::after(&origin);
@@ -456,7 +455,7 @@ fn settle<X>(
         SessionJournal::Input => INPUT,
         SessionJournal::Events => EVENTS,
     };
-    let found = inspect_after(first, Arc::clone(disk), target(name)?, ScanOptions::default(), tries)?;
+    let found = inspect_after(first, Arc::clone(disk), target(name), ScanOptions::default(), tries)?;
     let found = require_readable(side, found)?;
     let is_unchanged = !found.in_flight && end == found.report.end && verdict == found.report.verdict;
     Ok((found, is_unchanged))
@@ -474,8 +473,4 @@ fn require_readable<X>(
         Verdict::Refused(_) => Err(ReplayCheckError::Corrupt { side, report: Box::new(found.report) }),
         Verdict::Sound | Verdict::TornTail(_) => Ok(found),
     }
-}
-
-fn target(name: &str) -> Result<Target, InvalidName> {
-    JournalName::parse(name).map(Target::Journal)
 }

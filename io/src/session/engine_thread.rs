@@ -10,9 +10,7 @@ use super::error::guard;
 use super::files::SessionFiles;
 use super::shared_engine::SharedEngine;
 use super::{Inner, SessionStopped};
-use crate::journal::Journal;
 use crate::journal::error::AppendError;
-use crate::store::inspect::segment_reader::Target;
 use crate::sync::Instant;
 
 /// Events are committed once they take this many bytes, even if more commands are waiting.
@@ -64,9 +62,7 @@ enum EngineStep {
 
 impl<E: Engine> EngineThread<E> {
     pub(super) fn new(inner: Arc<Inner>, origin: Origin<SharedEngine<E>>, skip: Option<Seq>) -> Self {
-        let target = |journal: &Journal<RecordFraming>| Target::Journal(journal.name().clone());
-        let disk = inner.input.shared().performer.disk();
-        let files = SessionFiles::new(disk, target(&inner.input), target(&inner.events));
+        let files = SessionFiles::new(inner.input.shared().performer.disk());
         Self {
             recorded: inner.events.view(),
             inner,

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::session::SessionJournal;
-use strandline_core::{IoFailure, ReadRequest};
+use strandline_core::{IoFailure, JournalName, ReadRequest};
 
+use super::{EVENTS, INPUT};
 use crate::disk::Disk;
 use crate::store::inspect::segment_reader::{SegmentReader, Target};
 
@@ -16,9 +17,9 @@ pub(super) struct SessionFiles {
 }
 
 impl SessionFiles {
-    pub(super) fn new(disk: &Arc<dyn Disk>, input: Target, events: Target) -> Self {
-        let files = |target| SegmentReader::new(Arc::clone(disk), target);
-        Self { input: files(input), events: files(events) }
+    pub(super) fn new(disk: &Arc<dyn Disk>) -> Self {
+        let files = |name| SegmentReader::new(Arc::clone(disk), target(name));
+        Self { input: files(INPUT), events: files(EVENTS) }
     }
 
     /// Reads the requested bytes of one journal.
@@ -28,4 +29,8 @@ impl SessionFiles {
             SessionJournal::Events => self.events.read(request),
         }
     }
+}
+
+pub(super) fn target(name: &str) -> Target {
+    Target::Journal(JournalName::own(name))
 }

@@ -54,7 +54,7 @@ use crate::journal::error::AppendError;
 use crate::journal::read::reader::Reader;
 use crate::poisoned::Poisoned;
 use crate::sync::thread::{self, JoinHandle, ThreadId};
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Locked, Mutex, MutexGuard};
 use shared_engine::SharedEngine;
 use state::State;
 use ticket::{Slot, Unanswered};
@@ -295,7 +295,7 @@ impl<E: Engine> Session<E> {
 
 impl Inner {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.locked()
     }
 
     /// Takes the lock, unless a forked process would have to wait for it.
@@ -308,7 +308,7 @@ impl Inner {
     }
 
     fn add_thread(&self, thread: JoinHandle<()>) {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+        self.threads.locked().push(thread);
     }
 
     fn submit(&self, command: &[u8], number: Option<Seq>) -> Result<SessionTicket, SubmitError> {
@@ -358,7 +358,7 @@ impl Inner {
         let input = self.input.close();
         {
             // A second caller of `close` also waits here until the threads have ended.
-            let mut threads = self.threads.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut threads = self.threads.locked();
             for thread in threads.drain(..) {
                 // Ignore a panic, because the thread has already recorded it.
                 let _ = thread.join();

@@ -206,7 +206,7 @@ pub fn withdraw_snapshot(directory: &Directory) -> Result<Option<Seq>, SessionOp
     let settings = SessionSettings::default();
     let request = request(directory, &settings)?;
     request.check_open(None)?;
-    let input = Target::Journal(JournalName::parse(INPUT).map_err(OpenError::from)?);
+    let input = Target::Journal(JournalName::own(INPUT));
     // Opening `input` could remove trimmed segments, because the session's own settings are unknown here.
     let found =
         inspect_within::<RecordFraming>(Arc::clone(directory.disk()), input, ScanOptions::default(), 1);

@@ -2,7 +2,7 @@
 
 use strandline_core::directory::{EVENTS, INPUT, STATE};
 use strandline_core::session::{OpenRequest, Provenance};
-use strandline_core::{JournalName, Listing, Seq};
+use strandline_core::{JournalName, Seq};
 
 use crate::disk::Disk;
 use crate::store::files::listing::{ListingError, files_of};
@@ -17,11 +17,7 @@ pub fn open_request(
     rebuild_events: bool,
     skip: Option<Seq>,
 ) -> Result<OpenRequest, ListingError> {
-    let exists = |name| {
-        let listing = files_of(disk, &JournalName::parse(name).expect("the name is valid"))?.listing;
-        let is_empty = matches!(listing, Listing::Segments(files) if files.iter().all(|file| file.len == 0));
-        Ok::<_, ListingError>(!is_empty)
-    };
+    let exists = |name| files_of(disk, &JournalName::own(name)).map(|files| files.listing.bytes() > 0);
     Ok(OpenRequest {
         has_input: exists(INPUT)?,
         has_events: exists(EVENTS)?,
@@ -37,7 +33,7 @@ pub fn open_request(
 /// # Errors
 /// Returns a [`ListingError`] if the manifest of the commands cannot be read.
 pub fn provenance(disk: &dyn Disk) -> Result<Provenance, ListingError> {
-    let manifest = read_manifest(disk, &JournalName::parse(INPUT).expect("the name is valid"))?;
+    let manifest = read_manifest(disk, &JournalName::own(INPUT))?;
     // A corrupt manifest keeps its journal closed.
     let manifest = manifest.and_then(Result::ok).unwrap_or_default();
     Ok(Provenance {

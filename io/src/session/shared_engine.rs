@@ -1,10 +1,10 @@
 //! An engine that the session's threads share, so that the state can be read while commands are applied.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use strandline_core::{Engine, Events, Part, Seq};
 
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Locked, Mutex, MutexGuard};
 
 /// A handle on an engine. It is an [`Engine`] itself, which forwards all calls.
 ///
@@ -34,7 +34,7 @@ impl<E> SharedEngine<E> {
     fn lock(&self) -> MutexGuard<'_, Held<E>> {
         // If the caller's function panics while it reads the engine, the engine is unchanged and can still be
         // used.
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.locked()
     }
 
     /// Passes the engine to `read`. Returns `None` if the engine has panicked.

@@ -13,7 +13,6 @@ use super::error::guard;
 use super::files::SessionFiles;
 use super::{Inner, SessionOpenError, SessionStopped};
 use crate::journal::error::AppendError;
-use crate::store::inspect::segment_reader::Target;
 
 /// The longest pause before a failed read or write is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -61,9 +60,7 @@ impl SnapshotThread<'_> {
             || inner.state.restore::<E>(opened.start.snapshot.as_ref(), &opened.start.skipped, false);
         let origin = self.retry(restore, |error| matches!(error, SessionOpenError::Read(_)))?;
         let mut maker = SnapshotMaker::new(self.every, setup, origin).with_test_until(opened.test_until);
-        let [input, events] =
-            [&inner.input, &inner.events].map(|journal| Target::Journal(journal.name().clone()));
-        let mut files = SessionFiles::new(inner.input.shared().performer.disk(), input, events);
+        let mut files = SessionFiles::new(inner.input.shared().performer.disk());
         let (mut input, mut events, mut answered) = (inner.input.view(), inner.events.view(), Seq::ZERO);
         while !inner.lock().closing {
             match maker.poll(&input, &events, answered)? {

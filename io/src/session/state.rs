@@ -1,7 +1,7 @@
 //! The journal `state` of a session: snapshots of the engine, and skipped commands.
 
 use std::ops::Range;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::session::{
@@ -15,7 +15,7 @@ use super::{STATE, SessionOpenError, SessionStopped};
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
 use crate::store::files::directory::Directory;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Locked, Mutex, MutexGuard};
 
 /// The journal `state`, and the position of the newest snapshot in it.
 #[derive(Default)]
@@ -71,12 +71,8 @@ impl State {
         Ok((Self { journal: Some(journal), ..Self::default() }, stored))
     }
 
-    fn status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn snapshots(&self) -> Snapshots {
-        let status = self.status();
+        let status = self.status.locked();
         let (newest, next_event) = status.limit.newest().unzip();
         Snapshots { newest, next_event: next_event.unwrap_or_default(), failed: status.failed.clone() }
     }
@@ -87,25 +83,25 @@ impl State {
     }
 
     pub(super) fn limit(&self) -> TrimLimit {
-        self.status().limit
+        self.status.locked().limit
     }
 
     pub(super) fn set_limit(&self, limit: TrimLimit) {
-        self.status().limit = limit;
+        self.status.locked().limit = limit;
     }
 
     /// Forbids all trims. Returns the record that withdraws the snapshot, if there is one.
     pub(super) fn withdraw(&self, answered: Seq) -> Option<Bytes> {
-        self.status().limit.withdraw(answered)
+        self.status.locked().limit.withdraw(answered)
     }
 
     pub(super) fn set_failed(&self, why: Option<&str>) {
-        self.status().failed = why.map(Arc::from);
+        self.status.locked().failed = why.map(Arc::from);
     }
 
     /// Appends a record and waits until it is durable.
     pub(super) fn append(&self, record: &[u8]) -> Result<Seq, AppendError> {
-        let mut is_full = self.is_full.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_full = self.is_full.locked();
         let appended =
             self.journal.as_ref().map_or(Err(AppendError::Closed), |journal| journal.append(record));
         *is_full = matches!(appended, Err(AppendError::NoSpace));
@@ -119,7 +115,7 @@ impl State {
 
     /// Waits for a running append. If the last one found no space, returns a guard that delays the next one.
     pub(super) fn pause_if_full(&self) -> Option<MutexGuard<'_, bool>> {
-        Some(self.is_full.lock().unwrap_or_else(PoisonError::into_inner)).filter(|is_full| **is_full)
+        Some(self.is_full.locked()).filter(|is_full| **is_full)
     }
 
     /// Records that no engine gets this command.

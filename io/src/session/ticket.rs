@@ -10,7 +10,7 @@ use strandline_core::{Events, RecordFraming, Seq};
 use super::{SessionStopped, SubmitError};
 use crate::journal::commit::SharedOutcome;
 use crate::journal::ticket::Ticket;
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Locked, Mutex};
 
 /// The result of a command. All of its events are durable.
 #[derive(Clone, Debug)]
@@ -59,18 +59,14 @@ pub(super) struct Unanswered {
 }
 
 impl Slot {
-    fn lock(&self) -> MutexGuard<'_, SlotState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the waker of the task that has waited for the outcome. Dropping it runs foreign code.
     pub(super) fn take_waker(&self) -> Option<Waker> {
-        self.lock().waker.take()
+        self.state.locked().waker.take()
     }
 
     /// Stores the outcome, unless there is one already. Returns the waker of the task that waits for it.
     pub(super) fn fill(&self, outcome: Result<Answer, SessionStopped>) -> Option<Waker> {
-        let mut state = self.lock();
+        let mut state = self.state.locked();
         if state.outcome.is_none() {
             state.outcome = Some(outcome);
         }

@@ -36,6 +36,12 @@ thread_local! {
     static NOW: Cell<u64> = const { Cell::new(0) };
 }
 
+impl<'a, T> super::Locked<'a, MutexGuard<'a, T>> for Mutex<T> {
+    fn locked(&'a self) -> MutexGuard<'a, T> {
+        self.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// A reading of the model's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instant(Duration);

@@ -5,13 +5,13 @@
 //! lock. Where that system call would cost too much, it takes the lock with [`Process::try_lock`], and checks
 //! before it waits.
 
+use std::sync::TryLockError;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{PoisonError, TryLockError};
 
 use strandline_core::{Framing, Listing, Scan, ScanOptions, ScanStep, Seq, View};
 
 use crate::poisoned::Poisoned;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Locked, Mutex, MutexGuard};
 
 /// The process in which the threads of a journal run.
 pub(crate) struct Process {
@@ -42,7 +42,7 @@ impl Process {
                 Err(TryLockError::WouldBlock) => self.check()?,
             }
         }
-        Ok(mutex.lock().unwrap_or_else(PoisonError::into_inner))
+        Ok(mutex.locked())
     }
 
     /// Works like [`try_lock`](Self::try_lock) for a caller that has ruled out a fork. If it has not, a panic

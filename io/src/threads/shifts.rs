@@ -1,11 +1,11 @@
 //! Threads that run only while they have work. A shift lasts from a wake-up until the thread retires or ends.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::sync::thread::{self, ThreadId};
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Locked, Mutex};
 use crate::threads::standby::{Standby, Turn};
 
 /// How long a thread waits for more work before it retires.
@@ -57,7 +57,7 @@ impl Shifts {
     /// processors of the caller. While the system refuses a thread, the standby thread does the work.
     pub(crate) fn start<D: Duty>(&self, duty: Arc<D>) {
         let Some(standby) = &self.standby else { return };
-        *self.running.lock() += 1;
+        *self.running.count.locked() += 1;
         let shift = Arc::new(Shift { duty, _counted: Counted(self.running()) });
         let mut progress = D::Progress::default();
         standby.take_over(move || match shift.start_thread() {
@@ -91,17 +91,13 @@ impl<D: Duty> Shift<D> {
 impl Running {
     /// Waits until no shift refers to the duty.
     pub(crate) fn await_none(&self) {
-        drop(self.changed.wait_while(self.lock(), |count| *count > 0));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, usize> {
-        self.count.lock().unwrap_or_else(PoisonError::into_inner)
+        drop(self.changed.wait_while(self.count.locked(), |count| *count > 0));
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        *self.0.lock() -= 1;
+        *self.0.count.locked() -= 1;
         self.0.changed.notify_all();
     }
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex as StdMutex, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::sync::thread::{self, ThreadId};
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Locked, Mutex};
 
 /// How long the thread sleeps when all its tasks wait.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -76,23 +76,19 @@ impl Standby {
 
     /// Calls `task` in turn with the other tasks, until it is done or panics.
     pub(crate) fn take_over(&self, task: impl FnMut() -> Turn + Send + 'static) {
-        self.inbox.lock().tasks.push(Box::new(task));
+        self.inbox.mail.locked().tasks.push(Box::new(task));
         self.inbox.changed.notify_one();
     }
 }
 
 impl Drop for Standby {
     fn drop(&mut self) {
-        self.inbox.lock().is_last = true;
+        self.inbox.mail.locked().is_last = true;
         self.inbox.changed.notify_one();
     }
 }
 
 impl Inbox {
-    fn lock(&self) -> MutexGuard<'_, Mail> {
-        self.mail.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn run(&self) {
         let mut tasks: Vec<Task> = Vec::new();
         loop {
@@ -103,7 +99,7 @@ impl Inbox {
                 has_worked |= turn == Turn::Worked;
                 turn != Turn::Done
             });
-            let mut mail = self.lock();
+            let mut mail = self.mail.locked();
             if tasks.is_empty() {
                 let waited = self.changed.wait_while(mail, |mail| mail.tasks.is_empty() && !mail.is_last);
                 mail = waited.unwrap_or_else(PoisonError::into_inner);

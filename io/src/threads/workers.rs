@@ -12,7 +12,7 @@ use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use crate::sync::{Condvar, Mutex, MutexGuard, thread};
+use crate::sync::{Condvar, Locked, Mutex, thread};
 
 /// The most workers of one journal. This also limits the reads in progress, each of which can need 16 MiB.
 const THREADS_MAX: usize = 4;
@@ -48,17 +48,13 @@ struct Progress<T> {
     waker: Option<Waker>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns work for a worker, and the job that gets its result.
 fn with_job<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> (Work, Job<T>) {
     let progress = Arc::new(Mutex::new(Progress { result: None, waker: None }));
     let job = Job { progress: Arc::clone(&progress) };
     let work = Box::new(move || {
         let result = catch_unwind(AssertUnwindSafe(work));
-        let mut progress = lock(&progress);
+        let mut progress = progress.locked();
         progress.result = Some(result);
         let waker = progress.waker.take();
         drop(progress);
@@ -85,7 +81,7 @@ impl Workers {
         self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Job<T> {
-        let ((work, job), mut queue) = (with_job(work), lock(&self.queue));
+        let ((work, job), mut queue) = (with_job(work), self.queue.locked());
         let needs_worker = queue.in_turn.is_none();
         queue.in_turn.get_or_insert_default().push_back(work);
         drop(queue);
@@ -101,13 +97,13 @@ impl Workers {
     }
 
     fn next_in_turn(&self) -> Option<Work> {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.locked();
         queue.in_turn.take_if(|waiting| waiting.is_empty());
         queue.in_turn.as_mut()?.pop_front()
     }
 
     fn push(self: &Arc<Self>, work: Work) {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.locked();
         queue.waiting.push_back(work);
         if queue.waiting.len() <= queue.idle {
             self.has_work.notify_one();
@@ -126,7 +122,7 @@ impl Workers {
     }
 
     fn work(&self) {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.locked();
         loop {
             queue.idle += 1;
             let waited = self.has_work.wait_timeout_while(queue, IDLE, |queue| queue.waiting.is_empty());
@@ -136,7 +132,7 @@ impl Workers {
             drop(queue);
             // A waker is foreign code and may panic. The panic hook reports that.
             let _ = catch_unwind(AssertUnwindSafe(work));
-            queue = lock(&self.queue);
+            queue = self.queue.locked();
         }
         queue.threads -= 1;
     }
@@ -148,7 +144,7 @@ impl<T> Future for Job<T> {
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         // Declared before the lock, so that the old waker is dropped without it.
         let _replaced;
-        let mut progress = lock(&self.progress);
+        let mut progress = self.progress.locked();
         let Some(result) = progress.result.take() else {
             _replaced = progress.waker.replace(context.waker().clone());
             return Poll::Pending;

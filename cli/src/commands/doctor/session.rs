@@ -25,7 +25,8 @@ pub(super) fn correct_ways(
     faults: &[Fault],
     journals: &mut [Diagnosis],
 ) {
-    let is_session = manifest_of(&**disk, &name(INPUT)).is_some_and(|manifest| manifest.is_session)
+    let is_session = manifest_of(&**disk, &JournalName::own(INPUT))
+        .is_some_and(|manifest| manifest.is_session)
         || journals.iter().any(|journal| journal.name == STATE);
     if !is_session {
         return;
@@ -46,20 +47,17 @@ pub(super) fn correct_ways(
     }
 }
 
-fn name(journal: &str) -> JournalName {
-    JournalName::parse(journal).expect("the name is valid")
-}
-
 /// Returns the way that applies all commands again, if the directory or an archive can have them.
 fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
     let is_intact = |journal: &str| {
         let mut problems = journals.iter().filter(|it| it.name == journal).flat_map(|it| &it.problems);
         problems.all(|problem| problem.cause == INCOMPLETE)
-            && manifest_of(&**disk, &name(journal)).is_none_or(|manifest| manifest.lost.is_empty())
+            && manifest_of(&**disk, &JournalName::own(journal))
+                .is_none_or(|manifest| manifest.lost.is_empty())
     };
     let is_whole = |journal: &str, first: Seq| {
         let (all, target) =
-            (with_archive(Arc::clone(disk), Arc::clone(disk)), Target::Journal(name(journal)));
+            (with_archive(Arc::clone(disk), Arc::clone(disk)), Target::Journal(JournalName::own(journal)));
         inspect_on::<RecordFraming>(all, target, ScanOptions::default()).is_ok_and(|found| {
             !matches!(found.report.verdict, Verdict::Refused(_)) && found.view.with_trimmed().first() <= first
         })
@@ -68,7 +66,7 @@ fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
     let (action, loses) = if !is_intact(INPUT) {
         return None;
     } else if !is_whole(INPUT, Seq::ZERO) {
-        manifest_of(&**disk, &name(INPUT)).filter(|manifest| manifest.keeps_old)?;
+        manifest_of(&**disk, &JournalName::own(INPUT)).filter(|manifest| manifest.keeps_old)?;
         ("if an archive has all files *.seg.old, copy them back and run `doctor` again", "nothing")
     } else if is_intact(EVENTS) && is_whole(EVENTS, FIRST_EVENT) {
         ("move the files state* away, rename any *.seg.old to *.seg, and start the session", loses)

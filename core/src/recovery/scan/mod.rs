@@ -175,7 +175,7 @@ impl<F: Framing> Scan<F> {
     /// Starts to read the files of a journal. A journal without files is sound and empty.
     #[must_use]
     pub fn start(listing: Listing, options: ScanOptions) -> ScanStep<F> {
-        let (files, naming) = listing.into_ordered();
+        let (files, naming) = (listing.files(), listing.naming());
         let start = files.first().map_or(Seq::ZERO, |file| file.id.0);
         let scan = Box::new(Self {
             options,

@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::windows::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use winapi_util::file::information;
 use windows_sys::Win32::Storage::FileSystem::{
@@ -17,6 +17,7 @@ use crate::disk::sharing::{SharedNames, patiently, remove_aside};
 use crate::disk::std_disk::{Identity, Links};
 use crate::disk::whole_file::if_found;
 use crate::disk::{Access, Entry};
+use crate::sync::Locked;
 
 #[derive(Debug)]
 pub(crate) struct Folder {
@@ -123,7 +124,7 @@ impl Folder {
             }
             _ => error,
         })?;
-        self.renamed().insert(to.into());
+        self.renamed.locked().insert(to.into());
         Ok(())
     }
 
@@ -138,7 +139,7 @@ impl Folder {
     /// Flushing the directory is documented to be enough. But NTFS also keeps a name in the file's own record, so
     /// this flushes the renamed files too. It holds their lock, so that no other sync returns before that.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        let mut renamed = self.renamed();
+        let mut renamed = self.renamed.locked();
         for name in &*renamed {
             // A file that is gone needs no flush, and a read-only one allows none.
             let is_writable =
@@ -149,10 +150,6 @@ impl Folder {
         }
         renamed.clear();
         patiently(self, || open_directory(&self.path, Access::ReadWrite))?.sync_all()
-    }
-
-    fn renamed(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.renamed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

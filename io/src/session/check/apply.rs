@@ -78,7 +78,7 @@ fn check_recorded_events<E: Engine>(
     disk: &Arc<dyn Disk>,
     audit: &Audit<E>,
 ) -> Result<(), ReplayCheckError<E::Error>> {
-    let mut reader = match VerifyingReader::<RecordFraming>::start_whole(Arc::clone(disk), target(EVENTS)?) {
+    let mut reader = match VerifyingReader::<RecordFraming>::start_whole(Arc::clone(disk), target(EVENTS)) {
         Err(InspectError::NoJournal(_)) => return Ok(()),
         reader => reader?,
     };
@@ -129,7 +129,7 @@ fn apply_from<E: Engine>(
         let command = if seq == Seq::ZERO { &[][..] } else { command };
         Ok::<_, ReplayCheckError<E::Error>>(visit(&Applied { seq, command, events: &events, engine }))
     };
-    let input = target(INPUT)?;
+    let input = target(INPUT);
     let mut reader = match from {
         Seq::ZERO => VerifyingReader::<RecordFraming>::start_whole(disk, input)?,
         _ => VerifyingReader::start(disk, input, ScanOptions::default(), Some(from), None)?,

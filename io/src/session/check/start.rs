@@ -7,9 +7,7 @@ use std::sync::Arc;
 use strandline_core::session::{
     Audit, CheckError, CheckScope, FIRST_EVENT, Origin, Position, Provenance, Restorer, Snapshot, StoredState,
 };
-use strandline_core::{
-    Batch, Engine, JournalName, Listing, RecordFraming, ScanOptions, SegmentId, Seq, Verdict,
-};
+use strandline_core::{Batch, Engine, JournalName, RecordFraming, ScanOptions, SegmentId, Seq, Verdict};
 
 use super::{CheckOptions, ReplayCheckError, scan_journal, target};
 use crate::disk::Disk;
@@ -107,7 +105,7 @@ fn restore<E: Engine>(
 /// journals completely.
 fn is_trimmed(disk: &Arc<dyn Disk>) -> bool {
     // A segment of the archive looks like one that was put back, but the session does not have it.
-    let setup = JournalName::parse(INPUT).expect("the name is valid").segment_file(SegmentId(Seq::ZERO));
+    let setup = JournalName::own(INPUT).segment_file(SegmentId(Seq::ZERO));
     if disk.real_name(&setup) != setup {
         return true;
     }
@@ -119,12 +117,9 @@ fn is_trimmed(disk: &Arc<dyn Disk>) -> bool {
 /// Returns whether the files contain the session from its beginning.
 fn is_whole(disk: &Arc<dyn Disk>) -> bool {
     [(INPUT, Seq::ZERO), (EVENTS, FIRST_EVENT)].into_iter().all(|(name, first)| {
-        let files = target(name).ok().and_then(|name| list(&**disk, &name).ok());
-        match files {
-            Some((Listing::Segments(files), _)) => files.iter().any(|file| file.id.0 <= first),
-            // The check itself reports missing files.
-            _ => true,
-        }
+        // The check itself reports missing files.
+        let Ok((listing, _)) = list(&**disk, &target(name)) else { return true };
+        listing.files().iter().any(|file| file.id.0 <= first)
     })
 }
 
@@ -137,7 +132,7 @@ fn read_state<X>(
 ) -> Result<(), ReplayCheckError<X>> {
     let (disk, options) = (Arc::clone(disk), ScanOptions::default());
     let mut reader =
-        match VerifyingReader::<RecordFraming>::start(disk, target(STATE)?, options, Some(from), None) {
+        match VerifyingReader::<RecordFraming>::start(disk, target(STATE), options, Some(from), None) {
             Err(InspectError::NoJournal(_)) => return Ok(()),
             reader => reader?,
         };

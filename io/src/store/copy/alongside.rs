@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use strandline_core::FileKind;
 
 use crate::disk::layer::DiskLayer;
 use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile, Named};
+use crate::sync::Locked;
 
 /// The original, for reading. Each read of a segment also reads the backup's file with the same name.
 pub(super) struct Alongside {
@@ -35,10 +36,6 @@ struct Pair {
     last: Mutex<(u64, Vec<u8>)>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Alongside {
     pub(super) fn new(from: Arc<dyn Disk>, to: Arc<dyn Disk>) -> Self {
         Self { from, to, matches: Mutex::default() }
@@ -46,12 +43,12 @@ impl Alongside {
 
     /// Returns the number of bytes at the start of the backup's file that equal all that was read there.
     pub(super) fn equal_bytes(&self, name: &str) -> u64 {
-        lock(&self.matches).get(name).map_or(0, |found| found.compared.min(found.differs))
+        self.matches.locked().get(name).map_or(0, |found| found.compared.min(found.differs))
     }
 
     /// Compares `ours` with the backup's bytes at this offset. Leaves the equal ones in `theirs`.
     fn compare(&self, pair: &Pair, offset: u64, ours: &[u8], theirs: &mut Vec<u8>) {
-        let mut matches = lock(&self.matches);
+        let mut matches = self.matches.locked();
         let found = matches.entry(pair.name.clone()).or_insert(Match { compared: 0, differs: u64::MAX });
         let wanted = usize::try_from(found.differs.saturating_sub(offset)).unwrap_or(usize::MAX);
         theirs.resize(ours.len().min(wanted), 0);
@@ -92,7 +89,7 @@ impl DiskLayer for Alongside {
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let pair = file.get::<Pair>();
-        let (start, equal) = &mut *lock(&pair.last);
+        let (start, equal) = &mut *pair.last.locked();
         let skip = offset.checked_sub(*start).and_then(|skip| usize::try_from(skip).ok());
         if let Some(mut known) = skip.and_then(|skip| equal.get(skip..)).filter(|known| !known.is_empty()) {
             return io::Read::read(&mut known, buffer);

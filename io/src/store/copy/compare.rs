@@ -4,12 +4,10 @@
 use std::collections::VecDeque;
 
 use strandline_core::copy::{ComparedFile, Copied, CopyPlan, EarlierFile, head_salt};
-use strandline_core::{
-    Framing, IoCause, IoFailure, IoOperation, ReadError, ReadRequest, ReadUpTo, SegmentFile, Seq,
-};
+use strandline_core::{Framing, IoFailure, IoOperation, ReadError, ReadUpTo, SegmentFile, Seq};
 
 use crate::disk::failure::failed;
-use crate::disk::transfer::read_full;
+use crate::disk::transfer::{FileRange, read_full};
 use crate::disk::whole_file::read_whole;
 use crate::disk::{Access, Disk};
 use crate::store::copy::error::BackupError;
@@ -18,35 +16,12 @@ use crate::store::inspect::offline::OfflineReader;
 use crate::store::inspect::salvage::{Salvaged, read_segment};
 use crate::store::inspect::step::ReadStep;
 
-/// Calls `visit` with each chunk of the first `len` bytes of a file, and its offset. Returns false as soon as
-/// `visit` does.
-pub(super) fn each_chunk(
-    (disk, name, len): (&dyn Disk, &str, u64),
-    mut visit: impl FnMut(u64, &[u8]) -> Result<bool, IoFailure>,
-) -> Result<bool, IoFailure> {
-    let file = disk.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
-    let mut buffer = Vec::new();
-    for offset in (0..len).step_by(ReadRequest::LEN_MAX) {
-        buffer.resize(usize::try_from(len - offset).unwrap_or(usize::MAX).min(ReadRequest::LEN_MAX), 0);
-        if read_full(disk, &file, offset, &mut buffer).map_err(failed(IoOperation::Read))? < buffer.len() {
-            return Err(IoFailure::new(IoOperation::Read, IoCause::EndOfFile));
-        }
-        if !visit(offset, &buffer)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
 /// Whether `to` has a readable file with the same name, which consists of the first `len` bytes of this one.
 pub(super) fn is_equal((from, name, len): (&dyn Disk, &str, u64), to: &dyn Disk) -> Result<bool, IoFailure> {
     let copy = to.open(name, Access::Read).ok().filter(|copy| to.len(copy).is_ok_and(|found| found == len));
     let Some(copy) = copy else { return Ok(false) };
-    let mut theirs = Vec::new();
-    each_chunk((from, name, len), |offset, ours| {
-        theirs.resize(ours.len(), 0);
-        Ok(read_full(to, &copy, offset, &mut theirs).is_ok_and(|read| read == ours.len()) && theirs == ours)
-    })
+    let file = &from.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
+    Ok(FileRange { disk: from, file, offset: 0, len }.is_in(to, &copy)?.unwrap_or(false))
 }
 
 /// Returns the salt of a segment, if its first mark is readable and valid.

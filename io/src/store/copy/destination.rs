@@ -106,7 +106,7 @@ impl Destination {
         self.disk.sweep();
         let entries = entries(&*self.disk).map_err(self.failed())?;
         let has = |name: &str| entries.iter().any(|entry| entry.name == name);
-        let journal = JournalName::parse(EVENT_JOURNAL).expect("the name is valid");
+        let journal = JournalName::own(EVENT_JOURNAL);
         if has(&unnumbered_file(&journal)) {
             return Err(BackupError::Exists { path: self.path.clone(), journal });
         }

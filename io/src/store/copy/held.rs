@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use strandline_core::names::FileName;
 
 use crate::disk::layer::DiskLayer;
 use crate::disk::whole_file::if_found;
 use crate::disk::{Access, Disk, DiskFile, Entry, Named};
+use crate::sync::Locked;
 
 /// The number of oldest segments that a listing opens for each journal. Trims reach the others later.
 const OLDEST_MAX: usize = 64;
@@ -25,10 +26,6 @@ impl Held {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
         Self { disk, files: Mutex::default() }
     }
-
-    fn files(&self) -> MutexGuard<'_, BTreeMap<String, Arc<DiskFile>>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl DiskLayer for Held {
@@ -37,7 +34,7 @@ impl DiskLayer for Held {
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        let (mut entries, mut counts, mut files) = (self.disk.list()?, BTreeMap::new(), self.files());
+        let (mut entries, mut counts, mut files) = (self.disk.list()?, BTreeMap::new(), self.files.locked());
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         for Entry { name, .. } in entries.iter().filter(|entry| entry.is_file) {
             let FileName::Segment(journal, _) = FileName::of(name) else { continue };
@@ -60,7 +57,12 @@ impl DiskLayer for Held {
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
         // The name comes first, because a writer may have replaced the file.
         let file = self.disk.open(name, access).map(Arc::new).or_else(|error| {
-            self.files().get(name).filter(|_| error.kind() == ErrorKind::NotFound).cloned().ok_or(error)
+            self.files
+                .locked()
+                .get(name)
+                .filter(|_| error.kind() == ErrorKind::NotFound)
+                .cloned()
+                .ok_or(error)
         });
         file.map(DiskFile::new)
     }

@@ -149,8 +149,7 @@ impl SalvageSource {
 
 /// Returns the surveys of the journals `input` and `state`, if they belong to a session.
 fn session_in(disk: &Arc<dyn Disk>) -> Result<Vec<Survey>, InspectError> {
-    let read =
-        |name| survey(disk, &JournalName::parse(name).expect("the name is valid"), ScanOptions::default(), 1);
+    let read = |name| survey(disk, &JournalName::own(name), ScanOptions::default(), 1);
     let ((input, Some(Scanned::Records(commands))), (state, _)) = (read(INPUT)?, read(STATE)?) else {
         return Ok(Vec::new());
     };

@@ -49,7 +49,7 @@ pub(crate) fn split_segments(
 /// # Errors
 /// Returns an [`OpenError`] if the journal is refused or the disk fails. It then still has all its events.
 pub fn free_trimmed(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), OpenError> {
-    let name = JournalName::parse(EVENT_JOURNAL)?;
+    let name = JournalName::own(EVENT_JOURNAL);
     let config = Config { index_events: true, preallocate_bytes: 0, ..config.clone() };
     let open =
         || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Lasting, true));

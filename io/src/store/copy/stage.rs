@@ -10,12 +10,12 @@ use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation, JournalName, ScanOptions, SegmentFile, SegmentId};
 
 use crate::disk::failure::failed;
-use crate::disk::transfer::write_all;
+use crate::disk::transfer::FileRange;
 use crate::disk::whole_file::{create_anew, read_whole, write_synced};
 use crate::disk::{Access, Disk};
 use crate::store::copy::alongside::Alongside;
 use crate::store::copy::backup::BackupReport;
-use crate::store::copy::compare::{compare_records, each_chunk, is_equal, recognise};
+use crate::store::copy::compare::{compare_records, is_equal, recognise};
 use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
 use crate::store::files::listing::{ListingError, entries, files_of_backup};
@@ -43,9 +43,8 @@ pub(super) fn copy_file(
     to: &dyn Disk,
 ) -> Result<u64, IoFailure> {
     let copy = create_anew(to, name)?;
-    let write =
-        |offset, bytes: &[u8]| write_all(to, &copy, offset, bytes).map_err(failed(IoOperation::Write));
-    each_chunk((from, name, len), |offset, bytes| write(offset, bytes).map(|()| true))?;
+    let file = &from.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
+    FileRange { disk: from, file, offset: 0, len }.copy_to(to, &copy)?;
     write_synced(to, &copy, len, end).map(|()| len + end.len() as u64)
 }
 

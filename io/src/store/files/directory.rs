@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use strandline_core::JournalName;
@@ -14,7 +14,7 @@ use crate::disk::memory::InMemory;
 use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::store::files::listing::{ListingError, journals};
 use crate::store::files::switch::finish_switch;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Locked, Mutex};
 
 /// The pause between two attempts of [`Directory::open_waiting`].
 const WAIT_PAUSE: Duration = Duration::from_millis(25);
@@ -184,7 +184,7 @@ impl Directory {
 
     /// Reserves a journal's name until the lease is dropped.
     pub(crate) fn lease(&self, journal: &JournalName) -> Result<Lease, AlreadyOpen> {
-        if self.shared.open().insert(journal.clone()) {
+        if self.shared.open.locked().insert(journal.clone()) {
             Ok(Lease { directory: Arc::clone(&self.shared), journal: journal.clone() })
         } else {
             Err(AlreadyOpen(journal.clone()))
@@ -205,15 +205,9 @@ impl DirectoryError {
     }
 }
 
-impl Shared {
-    fn open(&self) -> MutexGuard<'_, BTreeSet<JournalName>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl fmt::Debug for Directory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Directory").field("open", &*self.shared.open()).finish_non_exhaustive()
+        f.debug_struct("Directory").field("open", &*self.shared.open.locked()).finish_non_exhaustive()
     }
 }
 
@@ -225,7 +219,7 @@ pub(crate) struct Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.directory.open().remove(&self.journal);
+        self.directory.open.locked().remove(&self.journal);
     }
 }
 

@@ -9,10 +9,10 @@
 use std::io::ErrorKind;
 
 use strandline_core::names::{FileName, TornCopy};
-use strandline_core::{IoCause, IoFailure, IoOperation, ReadRequest, SegmentId};
+use strandline_core::{IoFailure, IoOperation, SegmentId};
 
 use crate::disk::failure::failed;
-use crate::disk::transfer::{read_full, write_all};
+use crate::disk::transfer::FileRange;
 use crate::disk::{Access, Disk, DiskFile, Entry};
 use crate::store::files::perform::Performer;
 use crate::sync::atomic::{AtomicU64, Ordering};
@@ -39,20 +39,13 @@ impl Temporaries {
     }
 }
 
-/// A range of a file.
-struct FileRange<'a> {
-    file: &'a DiskFile,
-    offset: u64,
-    len: u64,
-}
-
 impl Performer {
     /// Copies bytes of a segment into a separate file, before recovery truncates them. If a crash prevents
     /// the truncation, the next recovery requests the same copy again. So an identical copy is reused. A copy
     /// with other bytes comes from an earlier torn tail at the same offset, and is retained.
     pub(crate) fn set_aside(&self, segment: SegmentId, offset: u64, len: u64) -> Result<(), IoFailure> {
         let open = self.open(segment, Access::Read)?;
-        let range = FileRange { file: &open.file, offset, len };
+        let range = FileRange { disk: &*self.disk, file: &open.file, offset, len };
         let copies = self.torn_copies()?;
         let mut next = TornCopy { segment, offset, k: 0 };
         for (copy, _) in copies.iter().filter(|(copy, _)| (copy.segment, copy.offset) == (segment, offset)) {
@@ -102,8 +95,7 @@ impl Performer {
 
     /// Replaces `file`, which has this name, with a copy.
     pub(crate) fn replace_by_copy(&self, file: DiskFile, name: &str) -> Result<(), IoFailure> {
-        let len = self.disk.len(&file).map_err(failed(IoOperation::Read))?;
-        let temporary = self.copy_range(&FileRange { file: &file, offset: 0, len }, name)?;
+        let temporary = self.copy_range(&self.whole(&file)?, name)?;
         // Windows does not replace an open file.
         drop(file);
         self.place_copy(&temporary, name)
@@ -112,12 +104,9 @@ impl Performer {
     /// Makes a durable copy under a temporary name for `name`, and returns that name.
     fn copy_range(&self, range: &FileRange<'_>, name: &str) -> Result<String, IoFailure> {
         let (temporary, copy) = self.temporaries.create(&*self.disk, name)?;
-        self.for_each_chunk(range, |offset, bytes| {
-            write_all(&*self.disk, &copy, offset, bytes).map_err(failed(IoOperation::Write))?;
-            Ok(true)
-        })
-        .and_then(|_| self.disk.sync(&copy).map_err(failed(IoOperation::Sync)))
-        .inspect_err(|_| self.remove_leftover(&temporary))?;
+        let copied = range.copy_to(&*self.disk, &copy);
+        let synced = copied.and_then(|()| self.disk.sync(&copy).map_err(failed(IoOperation::Sync)));
+        synced.inspect_err(|_| self.remove_leftover(&temporary))?;
         Ok(temporary)
     }
 
@@ -129,47 +118,16 @@ impl Performer {
 
     /// Whether two files are readable and have the same bytes.
     pub(crate) fn is_whole_copy(&self, file: &DiskFile, copy: &DiskFile) -> bool {
-        self.disk
-            .len(file)
-            .is_ok_and(|len| self.is_copy(&FileRange { file, offset: 0, len }, copy) == Ok(true))
+        self.whole(file).and_then(|whole| self.is_copy(&whole, copy)) == Ok(true)
     }
 
     fn is_copy(&self, range: &FileRange<'_>, copy: &DiskFile) -> Result<bool, IoFailure> {
-        let reading = IoOperation::Read;
-        if self.disk.len(copy).map_err(failed(reading))? != range.len {
-            return Ok(false);
-        }
-        let mut theirs = Vec::new();
-        self.for_each_chunk(range, |offset, ours| {
-            theirs.resize(ours.len(), 0);
-            let n = read_full(&*self.disk, copy, offset, &mut theirs).map_err(failed(reading))?;
-            Ok(theirs.get(..n) == Some(ours))
-        })
+        Ok(self.whole(copy)?.len == range.len
+            && range.is_in(&*self.disk, copy)?.map_err(failed(IoOperation::Read))?)
     }
 
-    /// Calls `visit` with each chunk of the range and its offset within the range, in order. Stops when
-    /// `visit` returns false.
-    fn for_each_chunk(
-        &self,
-        range: &FileRange<'_>,
-        mut visit: impl FnMut(u64, &[u8]) -> Result<bool, IoFailure>,
-    ) -> Result<bool, IoFailure> {
-        let chunk = usize::try_from(range.len).unwrap_or(usize::MAX).min(ReadRequest::LEN_MAX);
-        let mut buffer = vec![0; chunk];
-        let mut done = 0;
-        while done < range.len {
-            let len = usize::try_from(range.len - done).unwrap_or(usize::MAX).min(chunk);
-            let (piece, _) = buffer.split_at_mut(len);
-            let n = read_full(&*self.disk, range.file, range.offset + done, piece)
-                .map_err(failed(IoOperation::Read))?;
-            if n < len {
-                return Err(IoFailure::new(IoOperation::Read, IoCause::EndOfFile));
-            }
-            if !visit(done, piece)? {
-                return Ok(false);
-            }
-            done += len as u64;
-        }
-        Ok(true)
+    fn whole<'a>(&'a self, file: &'a DiskFile) -> Result<FileRange<'a>, IoFailure> {
+        let len = self.disk.len(file).map_err(failed(IoOperation::Read))?;
+        Ok(FileRange { disk: &*self.disk, file, offset: 0, len })
     }
 }

@@ -169,7 +169,7 @@ pub fn files_to_write<F: Framing>(
     let mut files = files_of(disk, journal)?;
     // Only journals of events were once a single file.
     files.has_unnumbered &= F::MAGIC == EventFraming::MAGIC;
-    if files.has_unnumbered && !matches!(&files.listing, Listing::Segments(segments) if segments.is_empty()) {
+    if files.has_unnumbered && !files.listing.files().is_empty() {
         // It is unclear whether the numbered segments or this file contain the newest events.
         return Err(ListingError::Doubtful { journal: journal.clone(), file: unnumbered_file(journal) });
     }

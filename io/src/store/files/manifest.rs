@@ -1,14 +1,12 @@
 //! Reads the manifest of a journal, and performs the writes that keep it current.
 
-use std::sync::PoisonError;
-
 use strandline_core::directory::{Keeper, Manifest, ManifestError, ManifestFile};
 use strandline_core::{Framing, IoCause, IoFailure, JournalName, View};
 
 use crate::disk::whole_file::{read_whole, replace_open, write_synced};
 use crate::disk::{Access, Disk, DiskFile};
 use crate::store::files::perform::Performer;
-use crate::sync::MutexGuard;
+use crate::sync::Locked;
 
 /// The manifest of an open journal.
 pub(crate) struct OpenManifest {
@@ -55,13 +53,13 @@ impl Performer {
         // A file that cannot be opened for writing is replaced.
         let name = Manifest::file_name(&self.journal);
         let file = keeper.stored().and_then(|_| self.disk.open(&name, Access::ReadWrite).ok());
-        *self.open_manifest() = Some(OpenManifest { keeper, file });
+        *self.manifest.locked() = Some(OpenManifest { keeper, file });
         self.note(|_| {})
     }
 
     /// Changes the manifest, and blocks until the change is durable.
     pub fn note(&self, change: impl FnOnce(&mut Keeper)) -> Result<(), IoFailure> {
-        let mut open = self.open_manifest();
+        let mut open = self.manifest.locked();
         let Some(OpenManifest { keeper, file }) = &mut *open else { return Ok(()) };
         change(keeper);
         let (disk, name) = (&*self.disk, Manifest::file_name(&self.journal));
@@ -93,16 +91,12 @@ impl Performer {
 
     /// Returns the manifest as it is stored.
     pub fn stored_manifest(&self) -> Option<Manifest> {
-        self.open_manifest().as_ref()?.keeper.stored().cloned()
+        self.manifest.locked().as_ref()?.keeper.stored().cloned()
     }
 
     /// Ends all changes of the manifest and the side files, because another writer may open the journal next.
     pub(crate) fn release_manifest(&self) {
         self.close_side_files();
-        *self.open_manifest() = None;
-    }
-
-    fn open_manifest(&self) -> MutexGuard<'_, Option<OpenManifest>> {
-        self.manifest.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.manifest.locked() = None;
     }
 }

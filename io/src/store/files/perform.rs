@@ -4,7 +4,7 @@
 //! it tests the order that real journals use.
 
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use strandline_core::directory::Keeper;
 use strandline_core::names::FileName;
@@ -18,7 +18,7 @@ use crate::store::files::manifest::{OpenManifest, unless_short};
 use crate::store::files::side_files::SideFiles;
 use crate::store::files::spare::Spare;
 use crate::sync::atomic::AtomicU32;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{Locked, Mutex};
 
 /// Performs the effects of one journal on a disk.
 ///
@@ -125,13 +125,13 @@ impl Performer {
 
     /// Closes all files. They are opened again when needed.
     pub fn close_files(&self) {
-        *self.files() = OpenFiles::new();
+        *self.files.locked() = OpenFiles::new();
     }
 
     /// Opens the segment's file. If the file is shared through a hard or symbolic link, this replaces it with
     /// a copy before it is written. Otherwise, the write would also change the journal that shares the file.
     pub(crate) fn open(&self, segment: SegmentId, access: Access) -> Result<Arc<OpenFile>, IoFailure> {
-        let mut files = self.files();
+        let mut files = self.files.locked();
         if let Some(open) = files.find(segment, access) {
             return Ok(open);
         }
@@ -195,13 +195,13 @@ impl Performer {
             return Err(failure);
         }
         // The file now has its final name, so it must not be removed after a later failure.
-        self.files().insert(OpenFile { segment, access: Access::ReadWrite, name: target, file });
+        self.files.locked().insert(OpenFile { segment, access: Access::ReadWrite, name: target, file });
         self.sync_directory()
     }
 
     /// Renames a new segment to its final name. Windows does not replace an open file, so an old one is closed first.
     fn place(&self, segment: SegmentId, temporary: &str, target: &str) -> Result<(), IoFailure> {
-        let was_open = self.files().forget(segment);
+        let was_open = self.files.locked().forget(segment);
         let renamed = self.disk.rename(temporary, target).map_err(failed(IoOperation::Rename));
         if was_open && renamed.is_err() {
             // The next attempt may replace only a file that is open: see `check_free`.
@@ -214,7 +214,7 @@ impl Performer {
     /// empty file may be replaced. A file that recovery has read may be replaced too, because the core
     /// requests this only if the file contains no records.
     fn check_free(&self, segment: SegmentId, name: &str) -> Result<(), IoFailure> {
-        if self.files().find(segment, Access::Read).is_some() {
+        if self.files.locked().find(segment, Access::Read).is_some() {
             return Ok(());
         }
         let opening = failed(IoOperation::Open);
@@ -272,7 +272,7 @@ impl Performer {
     }
 
     fn remove(&self, segment: SegmentId, keep: bool) -> Result<(), IoFailure> {
-        self.files().forget(segment);
+        self.files.locked().forget(segment);
         self.remove_side_files(segment);
         let name = self.journal.segment_file(segment);
         let removed = if keep { self.keep_old(segment, &name) } else { self.disk.remove(&name) };
@@ -318,11 +318,6 @@ impl Performer {
     pub(crate) fn remove_leftover(&self, temporary: &str) {
         // A failure is ignored, because a remaining file only costs space until the next open removes it.
         let _ = self.disk.remove(temporary);
-    }
-
-    fn files(&self) -> MutexGuard<'_, OpenFiles> {
-        // No code that holds this lock can panic while the cache is inconsistent.
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,6 @@
 //! segment, and none is written once the journal is closed.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use strandline_core::names::FileName;
 use strandline_core::side::{SideFile, StoredIndex};
@@ -13,7 +12,7 @@ use crate::disk::transfer::write_all;
 use crate::disk::whole_file::{create_anew, read_whole};
 use crate::disk::{Disk, Entry};
 use crate::store::files::perform::Performer;
-use crate::sync::MutexGuard;
+use crate::sync::Locked;
 
 /// The short parts of a file are collected up to this length before they are written.
 const WRITE_LEN: usize = 256 * 1024;
@@ -58,7 +57,7 @@ impl Performer {
         (segment, kind): (SegmentId, SideFile),
         parts: &mut dyn Iterator<Item = Vec<u8>>,
     ) -> bool {
-        let mut known = self.side_files();
+        let mut known = self.side_files.locked();
         if known.is_closed || known.removed >= Some(segment) {
             return false;
         }
@@ -85,7 +84,7 @@ impl Performer {
         sealed.pop_last();
         let found: BTreeSet<_> = entries.iter().filter_map(|entry| parse(entry, &self.journal)).collect();
         for (segment, kind, _) in found {
-            self.side_files().present.insert((segment, kind));
+            self.side_files.locked().present.insert((segment, kind));
             if !sealed.contains(&segment) {
                 self.remove_side_file(segment, kind);
             }
@@ -93,7 +92,7 @@ impl Performer {
     }
 
     pub(crate) fn remove_side_file(&self, segment: SegmentId, kind: SideFile) {
-        if self.side_files().present.remove(&(segment, kind)) {
+        if self.side_files.locked().present.remove(&(segment, kind)) {
             self.discard(&kind.name(&self.journal, segment));
         }
     }
@@ -107,7 +106,7 @@ impl Performer {
 
     /// Removes the side files of a segment. The caller then removes the segment, and syncs the directory.
     pub(crate) fn remove_side_files(&self, segment: SegmentId) {
-        let mut known = self.side_files();
+        let mut known = self.side_files.locked();
         known.removed = Some(segment);
         for kind in SideFile::ALL.into_iter().filter(|kind| known.present.remove(&(segment, *kind))) {
             self.remove_leftover(&kind.name(&self.journal, segment));
@@ -116,20 +115,16 @@ impl Performer {
 
     /// Forgets the removals of recovery, which concern the newest segment and not the oldest ones.
     pub(crate) fn begin_side_files(&self) {
-        self.side_files().removed = None;
+        self.side_files.locked().removed = None;
     }
 
     /// Waits for a running write, and refuses all later ones.
     pub(crate) fn close_side_files(&self) {
-        self.side_files().is_closed = true;
+        self.side_files.locked().is_closed = true;
     }
 
     pub(crate) fn has_closed_side_files(&self) -> bool {
-        self.side_files().is_closed
-    }
-
-    fn side_files(&self) -> MutexGuard<'_, SideFiles> {
-        self.side_files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.side_files.locked().is_closed
     }
 }
 

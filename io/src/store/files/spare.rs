@@ -4,8 +4,6 @@
 //! 64 MiB in one measurement. With a spare, a new segment needs only one small write, one sync and one
 //! rename.
 
-use std::sync::PoisonError;
-
 use strandline_core::names::FileName;
 use strandline_core::{IoFailure, IoOperation};
 
@@ -13,7 +11,7 @@ use crate::disk::DiskFile;
 use crate::disk::failure::failed;
 use crate::disk::transfer::write_zeros;
 use crate::store::files::perform::Performer;
-use crate::sync::MutexGuard;
+use crate::sync::Locked;
 
 /// A file of zeros with a temporary name, which can become the next segment.
 pub(crate) struct Spare {
@@ -31,7 +29,7 @@ impl Performer {
     /// Returns the failure if the file cannot be prepared. This is harmless, because the next segment then
     /// gets a new file.
     pub fn prepare_spare(&self, len: u64) -> Result<(), IoFailure> {
-        if self.spare().is_some() {
+        if self.spare.locked().is_some() {
             return Ok(());
         }
         let disk = &*self.disk;
@@ -46,7 +44,7 @@ impl Performer {
         }
         // The spare was not locked while the zeros were written, because the creation of a segment must not
         // wait for them. So another thread may have prepared a spare meanwhile.
-        let superfluous = match &mut *self.spare() {
+        let superfluous = match &mut *self.spare.locked() {
             Some(_) => Some(name),
             empty => {
                 *empty = Some(Spare { name, file, len });
@@ -62,7 +60,7 @@ impl Performer {
     /// Returns the length of the spare file in bytes, or 0 if there is none.
     #[must_use]
     pub fn spare_bytes(&self) -> u64 {
-        self.spare().as_ref().map_or(0, |spare| spare.len)
+        self.spare.locked().as_ref().map_or(0, |spare| spare.len)
     }
 
     /// Removes the spare file if possible. Returns whether there was one.
@@ -75,10 +73,6 @@ impl Performer {
     }
 
     pub(crate) fn take_spare(&self) -> Option<Spare> {
-        self.spare().take()
-    }
-
-    fn spare(&self) -> MutexGuard<'_, Option<Spare>> {
-        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spare.locked().take()
     }
 }

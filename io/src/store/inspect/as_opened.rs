@@ -32,7 +32,7 @@ pub fn as_opened(mut disk: Arc<dyn Disk>) -> Result<Arc<dyn Disk>, InspectError>
     if let Some(switch) = pending_switch(&*disk)? {
         disk = Arc::new(Switched::new(disk, switch));
     }
-    let journal = JournalName::parse(EVENT_JOURNAL).expect("the name is valid");
+    let journal = JournalName::own(EVENT_JOURNAL);
     // If the files are unclear, the caller gets the same error when it lists them.
     if !files_to_write::<EventFraming>(&*disk, &journal).is_ok_and(|files| files.has_unnumbered) {
         return Ok(disk);

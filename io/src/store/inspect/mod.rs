@@ -28,9 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use strandline_core::directory::{ManifestError, Survey};
+use strandline_core::names::FileName;
 use strandline_core::{
-    FileKind, Framing, FramingKind, IoCause, IoFailure, IoOperation, JournalName, Listing, ReadRequest,
-    Report, Scan, ScanOptions, ScanStep, SegmentFile, Verdict, View,
+    Framing, FramingKind, IoCause, IoFailure, IoOperation, JournalName, Listing, ReadRequest, Report, Scan,
+    ScanOptions, ScanStep, SegmentFile, Verdict, View,
 };
 
 use crate::disk::failure::{failed, io_failure};
@@ -210,13 +211,8 @@ pub(crate) fn detect_on(disk: Arc<dyn Disk>, target: Target) -> Result<Option<Fr
 }
 
 fn detect_once(disk: &Arc<dyn Disk>, target: &Target) -> Result<Option<FramingKind>, InspectError> {
-    let mut segments: Vec<_> = match list(&**disk, target)?.0 {
-        Listing::Segments(files) => files.iter().map(|file| file.id).collect(),
-        Listing::Bare { .. } => vec![Listing::BARE],
-    };
-    segments.sort_unstable();
     let (mut files, mut unreadable) = (SegmentReader::new(Arc::clone(disk), target.clone()), None);
-    for segment in segments {
+    for SegmentFile { id: segment, .. } in list(&**disk, target)?.0.files() {
         match files.peek(ReadRequest { segment, offset: 0, len: 4 }).map(FramingKind::detect) {
             Ok(None) => {}
             Ok(found) => return Ok(found),
@@ -320,22 +316,18 @@ pub fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWar
     match target {
         Target::Journal(journal) => {
             let files = files_of(disk, journal)?;
-            match &files.listing {
-                Listing::Segments(segments) if segments.is_empty() => {
-                    Err(InspectError::NoJournal(journal.clone()))
-                }
-                _ => Ok((files.listing, files.warnings)),
-            }
+            let exists = !files.listing.files().is_empty();
+            exists
+                .then_some((files.listing, files.warnings))
+                .ok_or_else(|| InspectError::NoJournal(journal.clone()))
         }
         Target::File(name) => {
             let entries = disk.list().map_err(failed(IoOperation::List)).map_err(ListingError::Io)?;
             let entry = entries.into_iter().find(|entry| entry.is_file && entry.name == *name);
             let Entry { len, .. } = entry.ok_or_else(|| InspectError::NotAFile { path: target.path() })?;
-            let listing = match FileKind::of(name) {
-                FileKind::Segment { segment, .. } => {
-                    Listing::Segments(vec![SegmentFile { id: segment, len }])
-                }
-                FileKind::NearSegment | FileKind::Other => Listing::Bare { len },
+            let listing = match FileName::of(name) {
+                FileName::Segment(_, id) => Listing::Segments(vec![SegmentFile { id, len }]),
+                _ => Listing::Bare { len },
             };
             Ok((listing, Vec::new()))
         }

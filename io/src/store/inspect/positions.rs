@@ -45,7 +45,7 @@ pub fn read_positions(disk: &Arc<dyn Disk>) -> Result<Positions, InspectError> {
 }
 
 fn read_once(disk: &Arc<dyn Disk>) -> Result<Positions, InspectError> {
-    let name = JournalName::parse(SUBSCRIPTIONS).expect("the name is valid");
+    let name = JournalName::own(SUBSCRIPTIONS);
     let salvage = JournalSalvage::identify_files(Arc::clone(disk), &name)?;
     if salvage.kind() != FramingKind::Record {
         return Ok(Vec::new());

@@ -163,12 +163,7 @@ impl JournalSalvage {
     /// # Errors
     /// Returns an [`InspectError`] if the file cannot be opened.
     pub fn bytes(&self, file: &SalvageFile, offset: u64, len: usize) -> Result<Vec<u8>, InspectError> {
-        let mut bytes =
-            FileBytes { disk: &*self.disk, file: open(&*self.disk, &file.name)?, failures: vec![] };
-        let mut buffer = vec![0; len];
-        let n = bytes.read(offset, &mut buffer);
-        buffer.truncate(n);
-        Ok(buffer)
+        read_bytes(&*self.disk, &file.name, offset, len)
     }
 }
 
@@ -337,8 +332,13 @@ fn confirm_firsts(disk: &dyn Disk, files: &mut [SalvageFile]) -> Result<(), Insp
 
 /// Returns the beginning of a file, as far as it is searched for its first number.
 fn searched_bytes(disk: &dyn Disk, file: &SalvageFile) -> Result<Vec<u8>, InspectError> {
-    let mut bytes = vec![0; usize::try_from(file.len).unwrap_or(usize::MAX).min(SEARCHED_BYTES)];
-    let n = FileBytes { disk, file: open(disk, &file.name)?, failures: Vec::new() }.read(0, &mut bytes);
+    read_bytes(disk, &file.name, 0, usize::try_from(file.len).unwrap_or(usize::MAX).min(SEARCHED_BYTES))
+}
+
+/// Reads up to `len` bytes of a file. Unreadable blocks become zeros.
+fn read_bytes(disk: &dyn Disk, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, InspectError> {
+    let mut bytes = vec![0; len];
+    let n = FileBytes { disk, file: open(disk, name)?, failures: Vec::new() }.read(offset, &mut bytes);
     bytes.truncate(n);
     Ok(bytes)
 }

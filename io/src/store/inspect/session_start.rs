@@ -15,7 +15,7 @@ use crate::store::files::manifest::manifest_of;
 /// Returns why the valid records give a session with these faults no start. `None` if they do, or cannot be read.
 #[must_use]
 pub fn lost_start(disk: &Arc<dyn Disk>, faults: &[Fault]) -> Option<&'static str> {
-    let name = JournalName::parse(INPUT).ok()?;
+    let name = JournalName::own(INPUT);
     let input = JournalSalvage::new(Arc::clone(disk), &name).ok()?;
     let is_lost = |command| {
         let missing =
@@ -41,7 +41,7 @@ fn first_retained(disk: &Arc<dyn Disk>, name: &JournalName, oldest: Seq) -> Seq 
 
 /// Reads the journal `state` as a salvage would write it.
 fn salvaged_state(disk: &Arc<dyn Disk>) -> Option<StoredState> {
-    let name = JournalName::parse(STATE).ok()?;
+    let name = JournalName::own(STATE);
     let salvage = JournalSalvage::new(Arc::clone(disk), &name).ok()?;
     let (mut stored, mut next) =
         (StoredState::default(), first_retained(disk, &name, salvage.files().first()?.first()));

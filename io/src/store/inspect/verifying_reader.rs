@@ -121,10 +121,7 @@ impl<F: Framing> VerifyingReader<F> {
         // Events start with 1, so a reader at 0 has missed no record.
         self.trimmed = (start.from() > self.next.max(F::FIRST_SEQ)).then_some(start.from());
         self.next = start.from().max(self.next);
-        self.newest = match &listing {
-            Listing::Segments(files) => files.iter().map(|file| file.id).max().unwrap_or(Listing::BARE),
-            Listing::Bare { .. } => Listing::BARE,
-        };
+        self.newest = listing.files().last().map_or(Listing::BARE, |file| file.id);
         self.step = Some(Scan::start_at(listing, self.options, start));
     }
 
@@ -170,11 +167,7 @@ impl<F: Framing> VerifyingReader<F> {
             return false;
         }
         let Ok((listing, _)) = list(&*self.disk, &self.target) else { return false };
-        let first = match &listing {
-            Listing::Segments(files) => files.iter().map(|file| file.id.0).min(),
-            Listing::Bare { .. } => None,
-        };
-        let is_removed = first.is_some_and(|first| first > self.next);
+        let is_removed = listing.files().first().is_some_and(|file| file.id.0 > self.next);
         if is_removed {
             self.start_scan(listing);
         }

@@ -1,12 +1,13 @@
 //! Verifies the segments of a large journal on several threads, before it opens.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread;
 
 use strandline_core::{Ahead, Framing, Scan};
 
 use crate::store::files::perform::Performer;
 use crate::store::inspect::segment_reader::SegmentReader;
+use crate::sync::Locked;
 
 /// A smaller journal is verified in less time than it takes to start threads.
 const BYTES_MIN: u64 = 4 << 20;
@@ -22,7 +23,7 @@ pub(super) fn verify_ahead<F: Framing>(performer: &Performer, scan: &mut Scan<F>
     }
     let threads = thread::available_parallelism().map_or(1, usize::from).min(waiting.len()).min(THREADS_MAX);
     let shared = Mutex::new((waiting.into_iter(), scan));
-    let lock = || shared.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || shared.locked();
     let work = || {
         let mut files = SegmentReader::of(performer);
         while let Some(mut ahead) = { lock().0.next() } {
