@@ -96,7 +96,7 @@ pub fn run() -> ExitCode {
     let matches = help::command().try_get_matches().unwrap_or_else(|error| help::exit(&error));
     let Cli { command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| help::exit(&error));
     let outcome = match command {
-        Command::Record(flags) => record::Settings::check(flags).and_then(record::run),
+        Command::Record(flags) => record::run(flags),
         Command::Cat(flags) => cat::run(&flags),
         Command::Tail(flags) => tail::run(&flags),
         Command::Stat(flags) => stat::run(&flags),
@@ -110,12 +110,10 @@ pub fn run() -> ExitCode {
         Command::Doctor(flags) => doctor::run(&flags),
         Command::Salvage(flags) => salvage::run(&flags),
         Command::AcceptLoss(flags) => accept_loss::run(&flags),
-        Command::Replay(flags) => replay::Settings::check(flags).and_then(|settings| replay::run(&settings)),
+        Command::Replay(flags) => replay::run(&flags),
         Command::Subscriptions(flags) => subscriptions::run(&flags),
         Command::Ack(flags) => ack::run(&flags),
-        Command::Compact(flags) => {
-            compact::Settings::check(flags).and_then(|settings| compact::run(&settings))
-        }
+        Command::Compact(flags) => compact::run(&flags),
         Command::Compare(flags) => return compare::run(&flags),
         Command::Serve(flags) => serve::run(&flags),
         Command::Relay(flags) => relay::run(&flags),

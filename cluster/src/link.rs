@@ -238,19 +238,19 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     pub(crate) async fn next(&mut self, reads: bool) -> LinkEvent {
         loop {
             tokio::select! {
-                (after, records, outcome) = wait_for(&mut self.append) => {
+                (after, records, outcome) = wait_for(self.append.as_mut()) => {
                     self.append = None;
                     self.monitor.handle_appended(self.now(), &outcome);
                     return LinkEvent::Appended(after, records, outcome);
                 }
-                (position, record) = wait_for(&mut self.reread) => {
+                (position, record) = wait_for(self.reread.as_mut()) => {
                     self.reread = None;
                     // If the log does not answer, the node asks again later.
                     if let Ok(record) = record {
                         return LinkEvent::Reread(position, record);
                     }
                 }
-                record = next_record(&mut self.records), if reads => {
+                record = wait_for(self.records.as_mut().map(Source::next)), if reads => {
                     self.monitor.handle_read(record.as_ref().err());
                     let Ok((position, record)) = record else { return LinkEvent::Unavailable };
                     return LinkEvent::Record(position, record);
@@ -262,16 +262,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     }
 }
 
-/// Waits for the next record. Waits forever without a reader.
-async fn next_record<T: Send + 'static>(records: &mut Option<Source<T>>) -> T {
-    match records {
-        Some(records) => records.next().await,
-        None => std::future::pending().await,
-    }
-}
-
 /// Waits for an answer. Waits forever if nothing is outstanding.
-async fn wait_for<T>(outstanding: &mut Outstanding<T>) -> T {
+async fn wait_for<T>(outstanding: Option<impl Future<Output = T>>) -> T {
     match outstanding {
         Some(outstanding) => outstanding.await,
         None => std::future::pending().await,

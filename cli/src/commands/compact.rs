@@ -63,40 +63,22 @@ pub(crate) struct Flags {
     json: bool,
 }
 
-/// The checked flags of `compact`.
-pub(crate) struct Settings {
-    directory: PathBuf,
-    limits: TrimLimits,
-    through: Option<Seq>,
-    dry_run: bool,
-    json: bool,
-}
-
-impl Settings {
-    pub(crate) fn check(flags: Flags) -> Result<Self, Failure> {
-        let Flags { directory, max_size: bytes_max, max_age: age_ms_max, through, dry_run, json } = flags;
-        let (limits, through) = (TrimLimits { bytes_max, age_ms_max }, through.map(Seq::new));
-        let settings = Self { directory, limits, through, dry_run, json };
-        settings.occupied(0)?;
-        Ok(settings)
-    }
-
+impl Flags {
     /// Returns the disk usage of a bus with this size limit. `others` is [`OfflineBus::other_bytes`]. Fails
     /// if the limit is too small for a bus.
     fn occupied(&self, others: u64) -> Result<DiskUsage, Failure> {
-        let bytes_max = self.limits.bytes_max.unwrap_or(u64::MAX);
+        let bytes_max = self.max_size.unwrap_or(u64::MAX);
         let retention = Retention { age_ms_max: None, compact_above: bytes_max, bytes_max };
         Ok(BusSettings::with_retention(retention).occupied_beside(others)?)
     }
 
     fn request(&self) -> CompactRequest {
-        let TrimLimits { bytes_max: max_size, age_ms_max: max_age_ms } = self.limits;
-        CompactRequest { max_size, max_age_ms, dry_run: self.dry_run }
+        CompactRequest { max_size: self.max_size, max_age_ms: self.max_age, dry_run: self.dry_run }
     }
 
     /// Returns the first event that `--through` keeps.
     fn first_kept(&self, events: &View<EventFraming>) -> Result<Seq, Failure> {
-        match self.through {
+        match self.through.map(Seq::new) {
             Some(last) if last >= events.durable_end() => Err(Failure::cannot_run(anyhow::anyhow!(
                 "--through {last}: there is no such event; the newest one is {}",
                 events.durable_end().previous()
@@ -129,7 +111,7 @@ impl Settings {
     /// segment always remains.
     fn excess(&self, events: &View<EventFraming>, first: Seq) -> Option<u64> {
         let bytes = events.bytes_with_side_files_since(first);
-        self.limits.bytes_max.filter(|bytes_max| bytes > *bytes_max).map(|_| bytes)
+        self.max_size.filter(|bytes_max| bytes > *bytes_max).map(|_| bytes)
     }
 }
 
@@ -157,56 +139,55 @@ struct Change {
 }
 
 /// Drops events, or reports what would be dropped.
-pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
-    let (outcome, document) = if settings.dry_run { plan(settings) } else { compact(settings) }?;
-    let printed = print_report(&document, settings.json, |out| document.print(&settings.directory, out));
+pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
+    flags.occupied(0)?;
+    let (outcome, document) = if flags.dry_run { plan(flags) } else { compact(flags) }?;
+    let printed = print_report(&document, flags.json, |out| document.print(&flags.directory, out));
     outcome.once_printed(printed)
 }
 
-fn plan(settings: &Settings) -> Result<(Outcome, Document), Failure> {
-    let before = OfflineBus::read_to_maintain(&settings.directory)?;
-    let request = settings.request();
-    if settings.through.is_none()
+fn plan(flags: &Flags) -> Result<(Outcome, Document), Failure> {
+    let before = OfflineBus::read_to_maintain(&flags.directory)?;
+    let request = flags.request();
+    if flags.through.is_none()
         && let Some(answer) =
-            RunningServer::ask(&settings.directory, async |client| client.compact(&request).await)?
+            RunningServer::ask(&flags.directory, async |client| client.compact(&request).await)?
     {
-        return Ok((Outcome::Sound, Document::from_server(settings, &before, answer)));
+        return Ok((Outcome::Sound, Document::from_server(flags, &before, answer)));
     }
     let outcome = before.outcome;
-    Ok((outcome, Document::new(settings, before)?))
+    Ok((outcome, Document::new(flags, before)?))
 }
 
-fn compact(settings: &Settings) -> Result<(Outcome, Document), Failure> {
+fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
     // Checks first whether the bus exists, because taking the lock would create a missing directory.
-    OfflineBus::check_exists(&settings.directory)?;
-    let directory = match BusAccess::open(&settings.directory)? {
+    OfflineBus::check_exists(&flags.directory)?;
+    let directory = match BusAccess::open(&flags.directory)? {
         BusAccess::Files(directory) => directory,
-        BusAccess::Server(_) if settings.through.is_some() => {
+        BusAccess::Server(_) if flags.through.is_some() => {
             return Err(Failure::cannot_run(anyhow::anyhow!(
                 "--through: a server has the bus open; stop it first, or use --max-size or --max-age"
             )));
         }
         BusAccess::Server(server) => {
-            let before = OfflineBus::read_to_maintain(&settings.directory)?;
-            let (client, request) = (server.client.clone(), settings.request());
+            let before = OfflineBus::read_to_maintain(&flags.directory)?;
+            let (client, request) = (server.client.clone(), flags.request());
             let answer = server.answer(client.compact(&request))?;
-            return Ok((Outcome::Sound, Document::from_server(settings, &before, answer)));
+            return Ok((Outcome::Sound, Document::from_server(flags, &before, answer)));
         }
     };
-    let before = OfflineBus::read_to_maintain(&settings.directory)?;
+    let before = OfflineBus::read_to_maintain(&flags.directory)?;
     let (outcome, has_subscriptions) = (before.outcome, before.has_subscriptions);
-    let mut document = Document::new(settings, before)?;
+    let mut document = Document::new(flags, before)?;
     drop_events(&directory, has_subscriptions, Seq::new(document.first))?;
-    if settings.limits.bytes_max.is_some() {
-        let config = Config {
-            segment_bytes: settings.occupied(0)?.segment,
-            ..Config::new(random_seed(), timestamp())
-        };
+    if flags.max_size.is_some() {
+        let config =
+            Config { segment_bytes: flags.occupied(0)?.segment, ..Config::new(random_seed(), timestamp()) };
         if let Err(error) = free_trimmed(directory.disk(), &config) {
             warn(format_args!("the events are dropped, but some of their space is not free yet: {error}"));
         }
     }
-    document.bytes.after = Some(OfflineBus::read_unjudged(&settings.directory)?.bytes);
+    document.bytes.after = Some(OfflineBus::read_unjudged(&flags.directory)?.bytes);
     Ok((outcome, document))
 }
 
@@ -228,33 +209,34 @@ fn drop_events(directory: &Directory, has_subscriptions: bool, first: Seq) -> Re
 
 impl Document {
     /// Decides which events to drop, and describes the effect. A server decides in the same way.
-    fn new(settings: &Settings, before: OfflineBus) -> Result<Self, Failure> {
+    fn new(flags: &Flags, before: OfflineBus) -> Result<Self, Failure> {
         let bytes = Change { before: before.bytes, after: None };
-        let occupied = settings.occupied(before.other_bytes)?;
+        let occupied = flags.occupied(before.other_bytes)?;
         let before = before.start(BusSettings::keep_all().bus);
         let now = Timestamp::from_millis(jiff::Timestamp::now().as_millisecond());
-        let plan = before.bus.plan_trim(settings.limits, now, &before.events, occupied);
-        let first = plan.to.max(settings.first_kept(&before.events)?);
+        let limits = TrimLimits { bytes_max: flags.max_size, age_ms_max: flags.max_age };
+        let plan = before.bus.plan_trim(limits, now, &before.events, occupied);
+        let first = plan.to.max(flags.first_kept(&before.events)?);
         let (dropped, retained) =
             (before.events.first().until(first), first.until(before.events.written_end()));
-        settings.warn_if_covered(&before.events, first);
+        flags.warn_if_covered(&before.events, first);
         let losses =
             before.statuses().iter().filter_map(|status| loss(status, &before.events, first)).collect();
         Ok(Self {
-            dry_run: settings.dry_run,
+            dry_run: flags.dry_run,
             first: first.get(),
             dropped,
             events: Change { before: dropped + retained, after: Some(retained) },
             bytes,
             losses,
-            newest_segment: settings.excess(&before.events, first),
+            newest_segment: flags.excess(&before.events, first),
         })
     }
 
     /// Describes the effect that a running server has reported.
-    fn from_server(settings: &Settings, before: &OfflineBus, answer: CompactDocument) -> Self {
+    fn from_server(flags: &Flags, before: &OfflineBus, answer: CompactDocument) -> Self {
         let CompactDocument { dry_run, first, dropped, retained, losses } = answer;
-        settings.warn_if_covered(&before.events, Seq::new(first));
+        flags.warn_if_covered(&before.events, Seq::new(first));
         Self {
             dry_run,
             first,
@@ -262,7 +244,7 @@ impl Document {
             events: Change { before: dropped + retained, after: Some(retained) },
             bytes: Change { before: before.bytes, after: None },
             losses,
-            newest_segment: settings.excess(&before.events, Seq::new(first)),
+            newest_segment: flags.excess(&before.events, Seq::new(first)),
         }
     }
 

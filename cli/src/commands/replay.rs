@@ -49,53 +49,31 @@ pub(crate) struct Flags {
     output: Format,
 }
 
-/// The checked flags of `replay`.
-pub(crate) struct Settings {
-    source: Source,
-    after: Option<u64>,
-    time: Times,
-    filter: Filter,
-    limit: u64,
-    format: Format,
-}
-
-impl Settings {
-    pub(crate) fn check(flags: Flags) -> Result<Self, Failure> {
-        Ok(Self {
-            source: Source::events(&flags.directory)?,
-            after: flags.after,
-            time: flags.time.check()?,
-            filter: flags.filter.filter(),
-            limit: flags.limit,
-            format: flags.output,
-        })
-    }
-}
-
 #[derive(Serialize)]
 struct GapLine {
     gap: Gap,
 }
 
 /// Prints the missed events, or a gap.
-pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
-    let source = &settings.source;
-    let time = settings.time.since;
+pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
+    let (source, times, filter) =
+        (&Source::events(&flags.directory)?, flags.time.check()?, &flags.filter.filter());
+    let time = times.since;
     // Nothing before the first missed event is read, so the command works even if older events are corrupt.
-    let from = settings.after.filter(|after| *after > 0).map(|after| Seq::new(after).next());
-    let mut reader = source.read_indexed::<EventFraming>(from, time.filter(|_| settings.after.is_none()))?;
+    let from = flags.after.filter(|after| *after > 0).map(|after| Seq::new(after).next());
+    let mut reader = source.read_indexed::<EventFraming>(from, time.filter(|_| flags.after.is_none()))?;
     let since = time.and_then(|time| reader.first_since(time));
     let inspection = source.finish(reader)?;
     let view = &inspection.view;
     let since = since.unwrap_or(if time.is_some() { view.written_end() } else { Seq::ZERO });
-    let last = settings.after.map_or(since.previous(), Seq::new);
-    let limit = if settings.time.until.is_some() { u64::MAX } else { settings.limit };
+    let last = flags.after.map_or(since.previous(), Seq::new);
+    let limit = if times.until.is_some() { u64::MAX } else { flags.limit };
     if last >= view.written_end() && matches!(inspection.report.verdict, Verdict::Refused(_)) {
         // The given event may follow the corruption. So this reports the corruption, and not a gap with the
         // reason past_end.
         return Ok(report_verdict(source, &inspection));
     }
-    let missed = match view.replay_after(last, &settings.filter, limit) {
+    let missed = match view.replay_after(last, filter, limit) {
         Ok(missed) => missed.start.max(since)..missed.end,
         Err(mut gap) => {
             if gap.reason == GapReason::PastEnd {
@@ -107,51 +85,50 @@ pub(crate) fn run(settings: &Settings) -> Result<Outcome, Failure> {
             return Ok(Outcome::Problem);
         }
     };
-    let mut out = Output::new(settings.format);
-    let printed = settings.print(missed, &inspection, &mut out);
+    let mut out = Output::new(flags.output);
+    let printed = print_missed(source, &inspection, (missed, filter, &times), flags.output, &mut out);
     out.flush()?;
     let printed = printed?;
     let outcome = report_verdict(source, &inspection);
     Ok(if printed == Outcome::Sound { outcome } else { printed })
 }
 
-impl Settings {
-    /// Prints the events. Returns [`Outcome::Problem`] if retention removed some of them meanwhile.
-    fn print(
-        &self,
-        missed: Range<Seq>,
-        inspection: &Inspection<EventFraming>,
-        out: &mut impl Write,
-    ) -> Result<Outcome, Failure> {
-        let (view, filter) = (&inspection.view, &self.filter);
-        if let Some(lost) = view.first_lost(missed.start, missed.end).filter(|_| !filter.is_all()) {
-            warn_of_lost(lost.start);
-        }
-        let (Some(first), Some(last)) = (
-            view.first_match(filter, missed.start, missed.end),
-            view.last_match(filter, missed.start, missed.end),
-        ) else {
-            return Ok(Outcome::Sound);
-        };
-        let mut outcome = Outcome::Sound;
-        let mut reader = inspection.reader(first.seq, ReadUpTo::Written);
-        while reader.next_seq() <= last.seq {
-            match reader.next_batch() {
-                Ok(ReadStep::Records(batch)) => {
-                    let selected =
-                        |event: &Event<'_>| filter.matches(event) && self.time.select(Some(event.timestamp));
-                    for event in batch.records().filter(selected) {
-                        print::<EventFraming>(event, self.format, out)?;
-                    }
-                }
-                Ok(_) => break,
-                Err(error) => {
-                    let first = self.source.skip_removed(reader.next_seq(), error)?;
-                    reader = inspection.reader(first, ReadUpTo::Written);
-                    outcome = Outcome::Problem;
+/// Prints the events. Returns [`Outcome::Problem`] if retention removed some of them meanwhile.
+fn print_missed(
+    source: &Source,
+    inspection: &Inspection<EventFraming>,
+    (missed, filter, times): (Range<Seq>, &Filter, &Times),
+    format: Format,
+    out: &mut impl Write,
+) -> Result<Outcome, Failure> {
+    let view = &inspection.view;
+    if let Some(lost) = view.first_lost(missed.start, missed.end).filter(|_| !filter.is_all()) {
+        warn_of_lost(lost.start);
+    }
+    let (Some(first), Some(last)) = (
+        view.first_match(filter, missed.start, missed.end),
+        view.last_match(filter, missed.start, missed.end),
+    ) else {
+        return Ok(Outcome::Sound);
+    };
+    let mut outcome = Outcome::Sound;
+    let mut reader = inspection.reader(first.seq, ReadUpTo::Written);
+    while reader.next_seq() <= last.seq {
+        match reader.next_batch() {
+            Ok(ReadStep::Records(batch)) => {
+                let selected =
+                    |event: &Event<'_>| filter.matches(event) && times.select(Some(event.timestamp));
+                for event in batch.records().filter(selected) {
+                    print::<EventFraming>(event, format, out)?;
                 }
             }
+            Ok(_) => break,
+            Err(error) => {
+                let first = source.skip_removed(reader.next_seq(), error)?;
+                reader = inspection.reader(first, ReadUpTo::Written);
+                outcome = Outcome::Problem;
+            }
         }
-        Ok(outcome)
     }
+    Ok(outcome)
 }

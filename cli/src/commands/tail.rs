@@ -60,9 +60,9 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
         _ => last.report.end,
     };
     let (from, stop) = first_of_last::<F>(selection, flags.lines, end)?;
-    let mut printer = Printer::<F>::new(selection);
+    let mut out = Output::new(selection.format);
     let mut reader = source.read::<F>(Some(from), None)?;
-    let has_lost = printer.print_last(&mut reader, end)?;
+    let has_lost = print_last(selection, &mut reader, end, &mut out)?;
     let stop = if reader.next_seq() < end { Some(source.finish(reader)?) } else { stop };
     if let Some(stop) = stop.filter(|stop| !stop.is_sound()) {
         return Ok(report_verdict(source, &stop));
@@ -73,7 +73,7 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
     if !flags.follow || (matches!(last.report.verdict, Verdict::Refused(_)) && !last.in_flight) {
         return Ok(report_verdict(source, &last));
     }
-    print_new_records(&mut printer, Following::start(source, end)?)
+    print_new_records::<F>(selection, Following::start(source, end)?, &mut out)
 }
 
 /// Returns which records `--follow` prints: durable ones, or written ones in format version 1, which has no
@@ -121,18 +121,18 @@ fn first_of_last<F: Printable>(
 }
 
 fn print_new_records<F: Printable>(
-    printer: &mut Printer<'_, F>,
+    Selection { source, filter, format }: &Selection,
     mut following: Following<'_, F>,
+    out: &mut Output,
 ) -> Result<Outcome, Failure> {
-    let Selection { source, filter, format } = printer.selection;
     let reason = loop {
         let next = following.next_seq();
         match following.next_batch(true) {
             Ok(ReadStep::Records(batch)) => {
                 for record in batch.records().filter(|record| F::matches(*record, filter)) {
-                    print::<F>(record, *format, &mut printer.out)?;
+                    print::<F>(record, *format, out)?;
                 }
-                printer.out.flush()?;
+                out.flush()?;
             }
             Ok(ReadStep::Trimmed { first }) => source.report_removed(next, first),
             Ok(ReadStep::TimedOut | ReadStep::Closed) => {}
@@ -162,45 +162,35 @@ fn print_new_records<F: Printable>(
     )))
 }
 
-/// Prints the selected records on standard output.
-struct Printer<'a, F> {
-    selection: &'a Selection,
-    out: Output,
-    framing: std::marker::PhantomData<F>,
-}
-
-impl<'a, F: Printable> Printer<'a, F> {
-    fn new(selection: &'a Selection) -> Self {
-        let out = Output::new(selection.format);
-        Self { selection, out, framing: std::marker::PhantomData }
-    }
-
-    /// Prints the records before `end` and flushes the output. Stops at corruption. Returns whether retention
-    /// removed records before they were read.
-    fn print_last(&mut self, reader: &mut VerifyingReader<F>, end: Seq) -> Result<bool, Failure> {
-        let Selection { source, filter, format } = self.selection;
-        let (mut has_read, mut has_lost) = (false, false);
-        while reader.next_seq() < end {
-            let next = reader.next_seq();
-            match reader.next_batch() {
-                ReadStep::Records(batch) => {
-                    has_read = true;
-                    let is_selected =
-                        |record: &F::Record<'_>| F::seq(*record) < end && F::matches(*record, filter);
-                    for record in batch.records().filter(is_selected) {
-                        print::<F>(record, *format, &mut self.out)?;
-                    }
+/// Prints the records before `end` and flushes the output. Stops at corruption. Returns whether retention
+/// removed records before they were read.
+fn print_last<F: Printable>(
+    Selection { source, filter, format }: &Selection,
+    reader: &mut VerifyingReader<F>,
+    end: Seq,
+    out: &mut Output,
+) -> Result<bool, Failure> {
+    let (mut has_read, mut has_lost) = (false, false);
+    while reader.next_seq() < end {
+        let next = reader.next_seq();
+        match reader.next_batch() {
+            ReadStep::Records(batch) => {
+                has_read = true;
+                let is_selected =
+                    |record: &F::Record<'_>| F::seq(*record) < end && F::matches(*record, filter);
+                for record in batch.records().filter(is_selected) {
+                    print::<F>(record, *format, out)?;
                 }
-                ReadStep::Trimmed { first } if has_read => {
-                    self.out.flush()?;
-                    source.report_removed(next, first);
-                    has_lost = true;
-                }
-                ReadStep::Trimmed { .. } => {}
-                _ => break,
             }
+            ReadStep::Trimmed { first } if has_read => {
+                out.flush()?;
+                source.report_removed(next, first);
+                has_lost = true;
+            }
+            ReadStep::Trimmed { .. } => {}
+            _ => break,
         }
-        self.out.flush()?;
-        Ok(has_lost)
     }
+    out.flush()?;
+    Ok(has_lost)
 }

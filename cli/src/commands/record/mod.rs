@@ -91,58 +91,27 @@ fn parse_sync(text: &str) -> Result<SyncPolicy, String> {
     }
 }
 
-/// The checked flags of `record`.
-pub(crate) struct Settings {
-    directory: PathBuf,
-    input: Input,
-    journal: JournalName,
-    config: Config,
-    ack: bool,
-    defaults: Defaults,
-    skip_bad: bool,
-    lock: LockFlags,
-}
-
-impl Settings {
-    pub(crate) fn check(flags: Flags) -> Result<Self, Failure> {
-        let journal = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
-        if flags.segment_size < SEGMENT_BYTES_MIN {
-            return Err(Failure::cannot_run(anyhow::anyhow!(
-                "--segment-size: {} bytes are too few; use at least {SEGMENT_BYTES_MIN}",
-                flags.segment_size
-            )));
-        }
-        // A moving line would disturb printed numbers.
-        let input = Input::check(
-            &flags.input,
-            Options { skips: flags.skip_bad, ..Options::OF_PAYLOADS },
-            !flags.ack,
-        )?;
-        let Flags { event_type, source, domain, skip_bad, lock, .. } = flags;
-        let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
-        let config = Config {
-            sync: flags.sync,
-            segment_bytes: flags.segment_size,
-            // Most runs are short, and preallocating a whole segment would cost them more time than it saves.
-            preallocate_bytes: PREALLOCATE_BYTES,
-            ..Config::default()
-        };
-        Ok(Self {
-            directory: flags.directory,
-            input,
-            journal,
-            config,
-            ack: flags.ack,
-            defaults,
-            skip_bad,
-            lock,
-        })
-    }
-}
-
 /// Records lines until the input ends or a failure occurs.
-pub(crate) fn run(settings: Settings) -> Result<Outcome, Failure> {
-    let Settings { directory, input, journal: name, config, ack, defaults, skip_bad, lock } = settings;
+pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
+    let name = JournalName::parse(&flags.journal).map_err(Failure::cannot_run)?;
+    if flags.segment_size < SEGMENT_BYTES_MIN {
+        return Err(Failure::cannot_run(anyhow::anyhow!(
+            "--segment-size: {} bytes are too few; use at least {SEGMENT_BYTES_MIN}",
+            flags.segment_size
+        )));
+    }
+    // A moving line would disturb printed numbers.
+    let input =
+        Input::check(&flags.input, Options { skips: flags.skip_bad, ..Options::OF_PAYLOADS }, !flags.ack)?;
+    let Flags { directory, ack, event_type, source, domain, skip_bad, lock, .. } = flags;
+    let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
+    let config = Config {
+        sync: flags.sync,
+        segment_bytes: flags.segment_size,
+        // Most runs are short, and preallocating a whole segment would cost them more time than it saves.
+        preallocate_bytes: PREALLOCATE_BYTES,
+        ..Config::default()
+    };
     let journal = open(&directory, &name, config, lock)?;
     signals::defer();
     if ack {
