@@ -13,12 +13,12 @@ use crate::stores::{record, sqlite};
 pub fn rows() -> Vec<Row> {
     let name = "8 accounts, `append_if`";
     vec![
-        Row::new(name, "appends/s", 3.0)
+        Row::new(name, "appends/s")
             .with("Strandline", conditional)
             .with("SQLite", sqlite_each)
             .with("SQLite, one connection", sqlite_shared),
-        Row::new(name, "appends/s", 0.8).with("Strandline", conditional).with("`append`", unconditional),
-        Row::new(format!("{name} after a `select`"), "appends/s", 0.8)
+        Row::new(name, "appends/s").with("Strandline", conditional).with("`append`", unconditional),
+        Row::new(format!("{name} after a `select`"), "appends/s")
             .with("Strandline", loading)
             .with("`append`", unconditional),
     ]

@@ -20,25 +20,24 @@ const BULK_MB: f64 = (BULK_BATCHES * BATCH) as f64 * RECORD_BYTES as f64 / 1e6;
 type Work = fn(&'static str, Open, &Path) -> Result<Sample>;
 
 pub fn rows() -> Vec<Row> {
-    let beside = |stores: &[(&'static str, Open)], name, unit, goal, work: Work| {
+    let beside = |stores: &[(&'static str, Open)], name, unit, work: Work| {
         let add = |row: Row, &(name, open)| row.with(name, move |path| work(name, open, path));
-        stores.iter().fold(Row::new(name, unit, goal), add)
+        stores.iter().fold(Row::new(name, unit), add)
     };
     let bound = [STORES[0], ("minimal log", minimal)];
     vec![
-        beside(&STORES, "1 durable writer", "appends/s", 1.0, |_, open, path| writers(1, open, path)),
-        beside(&STORES, "16 durable writers", "appends/s", 1.5, |_, open, path| writers(16, open, path)),
-        beside(&STORES, "1,000 records a sync", "records/s", 1.0, |_, open, path| batches(open, path, false)),
-        beside(&bound, "1,000 records a sync", "records/s", 0.8, |_, open, path| batches(open, path, false)),
-        beside(&bound, "1,000 records a sync, with opening", "records/s", 0.8, |_, open, path| {
+        beside(&STORES, "1 durable writer", "appends/s", |_, open, path| writers(1, open, path)),
+        beside(&STORES, "16 durable writers", "appends/s", |_, open, path| writers(16, open, path)),
+        beside(&STORES, "1,000 records a sync", "records/s", |_, open, path| batches(open, path, false)),
+        beside(&bound, "1,000 records a sync, with opening", "records/s", |_, open, path| {
             batches(open, path, true)
         }),
-        beside(&STORES, "bulk load", "MB/s", 1.1, |_, open, path| {
+        beside(&STORES, "bulk load", "MB/s", |_, open, path| {
             let (store, start) = (open(path, Mode::Bulk)?, Instant::now());
             load(&*store).map(|()| Sample::new(BULK_MB, start.elapsed(), Vec::new()))
         }),
         // The two databases do not read their old records when they open.
-        beside(&STORES[..4], "open after a crash", "MB/s", 1.5, open_after_crash),
+        beside(&STORES[..4], "open after a crash", "MB/s", open_after_crash),
     ]
 }
 

@@ -23,11 +23,11 @@ enum Kind {
 
 pub fn rows() -> Vec<Row> {
     let with_connections = |count| {
-        Row::new(format!("publish, {count} connections"), "events/s", 1.0)
+        Row::new(format!("publish, {count} connections"), "events/s")
             .with("Strandline", move |path| publish(Kind::Strandline, count, path))
             .with("Redis", move |path| publish(Kind::Redis, count, path))
     };
-    let from_file = Row::new("`pub` from a file", "events/s", 1.0)
+    let from_file = Row::new("`pub` from a file", "events/s")
         .with("Strandline", |path| send_file(Kind::Strandline, path))
         .with("`redis-cli --pipe`", |path| send_file(Kind::Redis, path));
     [16, 64, 256].map(with_connections).into_iter().chain([from_file]).collect()

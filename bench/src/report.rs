@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use crate::rounds::{Row, Sample};
 
 pub const HEAD: &str =
-    "| Work | Unit | Strandline | Best other | Ratio | Goal | The others |\n|---|---|---|---|---|---|---|";
+    "| Work | Unit | Strandline | Best other | Ratio | The others |\n|---|---|---|---|---|---|";
 
 /// The results of one contender.
 struct Figures {
@@ -73,12 +73,11 @@ impl fmt::Display for Figures {
 
 impl fmt::Display for Summary<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { row: Row { name, unit, goal, .. }, ours, others, ratio: Spread { low, median, high } } =
-            self;
+        let Self { row: Row { name, unit, .. }, ours, others, ratio: Spread { low, median, high } } = self;
         let rest: Vec<_> =
             others[1..].iter().map(|it| format!("{} {}", it.name, short(it.rate.median))).collect();
         write!(f, "| {name} | {unit} | {ours} | {} {} ", others[0].name, others[0])?;
-        write!(f, "| **{median:.2}** ({low:.2} to {high:.2}) | {goal:.1} | {} |", rest.join(", "))
+        write!(f, "| **{median:.2}** ({low:.2} to {high:.2}) | {} |", rest.join(", "))
     }
 }
 

@@ -38,14 +38,12 @@ type Measure = Box<dyn Fn(&Path) -> Result<Sample>>;
 pub struct Row {
     pub name: String,
     pub unit: &'static str,
-    /// The wanted ratio to the best other contender.
-    pub goal: f64,
     pub contenders: Vec<(&'static str, Measure)>,
 }
 
 impl Row {
-    pub fn new(name: impl Into<String>, unit: &'static str, goal: f64) -> Self {
-        Self { name: name.into(), unit, goal, contenders: Vec::new() }
+    pub fn new(name: impl Into<String>, unit: &'static str) -> Self {
+        Self { name: name.into(), unit, contenders: Vec::new() }
     }
 
     pub fn with(mut self, name: &'static str, measure: impl Fn(&Path) -> Result<Sample> + 'static) -> Self {
