@@ -1,7 +1,7 @@
 //! Runs the program of a released guide that the first argument names, in the current directory.
 //!
 //! The programs of 25d379c and 648618e7 are unchanged. Those that both have are only in the folder of the first.
-//! Those of 249e39d have only the steps of `docs/upgrading.md`.
+//! Those of 249e39d have only the steps of `docs/upgrading-from-249e39d.md`.
 #![allow(deprecated, unused_variables, clippy::unwrap_used, reason = "released programs cannot be changed")]
 
 use std::convert::Infallible;
