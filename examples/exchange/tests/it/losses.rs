@@ -6,7 +6,7 @@ use std::ops::Range;
 use strandline::tools::{Destination, SalvageNote, SalvageSource, accept_faults, known_journals};
 use strandline::{Config, Directory, Seq, open_to_read};
 
-use crate::program::Place;
+use crate::program::{Place, trimmed};
 
 const WORKLOAD: &[&str] = &["--deterministic", "--commands", "200"];
 
@@ -62,9 +62,8 @@ fn a_salvaged_session_opens_once_its_lost_commands_are_skipped() {
 #[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn a_check_with_the_archive_names_a_trimmed_record_that_a_salvage_has_lost() {
     for (journal, record) in [("input-", "command"), ("events-", "event")] {
-        let (old, new) = (Place::new(), Place::new());
-        old.run("run", &["--deterministic", "--commands", "20000", "--snapshot-every", "3000", "--trim"])
-            .succeeds();
+        // These commands are too few for another snapshot, so the trim always ends inside the same segments.
+        let (old, new) = (trimmed("1000"), Place::new());
         let names = fs::read_dir(&old.session)
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -82,6 +81,6 @@ fn a_check_with_the_archive_names_a_trimmed_record_that_a_salvage_has_lost() {
         let named = format!("{record} {} was lost before a salvage", lost[0].0.start);
         new.run("replay-check", &["--archive", new.session.to_str().unwrap()]).fails(2, &[&named]);
         new.run("replay-check", &[]).succeeds();
-        new.run("run", &["--deterministic", "--commands", "20000"]).succeeds();
+        new.run("run", &["--deterministic", "--commands", "1000"]).succeeds();
     }
 }

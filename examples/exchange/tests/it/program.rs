@@ -8,7 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
+use strandline::session::{INPUT, Session, SessionSettings};
+use strandline::{Config, Directory, Seq};
+use strandline_exchange::{Exchange, Workload};
+use strandline_testkit::wait_until;
 use tempfile::TempDir;
+
+use crate::recorded::records;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_strandline-exchange");
 
@@ -104,6 +110,65 @@ fn small() -> Place {
     let ran = trade(&place, "5", "1000", "2");
     assert!(ran.succeeds().starts_with("commands  1000\nevents    "), "{ran:?}");
     place
+}
+
+/// Waits until a session has a snapshot that contains this command.
+fn wait_for_snapshot(session: &Session<Exchange>, command: u64) {
+    wait_until("the snapshot is recorded", || {
+        let snapshots = session.snapshots();
+        assert_eq!(snapshots.failed, None);
+        snapshots.newest >= Some(Seq::new(command))
+    });
+}
+
+/// Creates a session that `run --trim` has trimmed at least up to command 600.
+///
+/// The program never waits for a snapshot, so it may end without one. Here it continues a session that
+/// already has a snapshot. The commands before that were committed one by one, so their segments are the same
+/// in every run.
+pub(crate) fn trimmed(commands: &str) -> Place {
+    let (whole, place) = (Place::new(), Place::new());
+    let workload = ["--deterministic", "--commands", commands];
+    whole.run("run", &workload).succeeds();
+    let input = records(&whole.session, INPUT);
+    let small = || Config {
+        segment_bytes: 8 << 10,
+        preallocate_bytes: 0,
+        idle_mark_ms: u64::MAX,
+        ..Config::default()
+    };
+    let settings =
+        SessionSettings { input: small(), events: small(), snapshot_every: Some(300), ..Default::default() };
+    let setup = Workload::setup().to_bytes();
+    let session = Session::create_new(&Directory::open(&place.session).unwrap(), &setup, settings).unwrap();
+    for (number, command) in (1..=900).zip(&input[1..]) {
+        session.submit(command).unwrap().wait().unwrap();
+        // A snapshot is recorded after the commands of the next interval have tested it.
+        if number >= 600 && number % 300 == 0 {
+            wait_for_snapshot(&session, number - 300);
+        }
+    }
+    session.close().unwrap();
+    drop(session);
+    place.run("run", &[&workload[..], &["--snapshot-every", "300", "--trim"]].concat()).succeeds();
+    assert!(count_old_files(&place) > 2);
+    place
+}
+
+/// Waits for a snapshot that contains this command, and trims the session. The program does not wait for one.
+fn finish_trim(place: &Place, snapshot_every: u64, command: u64) {
+    let keeping = || Config { keeps_old: true, ..Config::default() };
+    let snapshot_every = Some(snapshot_every);
+    let settings =
+        SessionSettings { input: keeping(), events: keeping(), snapshot_every, ..Default::default() };
+    let (session, _) = Session::open(&Directory::open(&place.session).unwrap(), settings).unwrap();
+    wait_for_snapshot(&session, command);
+    session.trim(Seq::new(u64::MAX)).unwrap();
+    session.close().unwrap();
+}
+
+fn count_old_files(place: &Place) -> usize {
+    files_of(&place.session).keys().filter(|path| path.to_string_lossy().ends_with(".old")).count()
 }
 
 #[test]
@@ -218,8 +283,8 @@ fn a_session_that_is_killed_repeatedly_continues_with_the_same_events() {
         assert!(recorded >= last, "command {last} was answered, but only {recorded} are recorded");
         place.run("run", &flags).succeeds();
         if trims {
-            let is_old = |path: &PathBuf| path.to_string_lossy().ends_with(".old");
-            assert!(files_of(&place.session).keys().filter(|path| is_old(path)).count() > 2);
+            finish_trim(&place, 700, 15_000);
+            assert!(count_old_files(&place) > 2);
             let rest = checked(&place);
             assert!(rest["after"].as_u64() > Some(700), "the check starts with a snapshot: {rest}");
             let archive = ["--json", "--archive", place.session.to_str().unwrap()];
@@ -345,16 +410,14 @@ fn the_check_finds_an_event_that_was_tampered_with() {
 
 #[test]
 fn a_trimmed_session_can_be_checked_from_its_snapshot() {
-    let place = Place::new();
-    let flags = ["--deterministic", "--commands", "20000", "--snapshot-every", "2000", "--trim"];
-    place.run("run", &flags).succeeds();
+    let place = trimmed("5000");
     let whole = place.run("replay-check", &["--json", "--archive", place.session.to_str().unwrap()]);
     let whole = whole.json().remove(0);
     for path in files_of(&place.session).into_keys().filter(|path| path.to_string_lossy().ends_with(".old")) {
         fs::remove_file(path).unwrap();
     }
     let after = checked(&place)["after"].as_u64().unwrap();
-    let resaved = place.run("replay-check", &["--json", "--restore-every", "500"]).json().remove(0);
+    let resaved = place.run("replay-check", &["--json", "--restore-every", "100"]).json().remove(0);
     assert_eq!((&resaved, &resaved["sha256"]), (&checked(&place), &whole["sha256"]));
     let archive = place.root.path().to_str().unwrap();
     place.run("replay-check", &["--archive", archive]).fails(2, &["the archive does not have"]);
