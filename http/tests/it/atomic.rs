@@ -8,7 +8,7 @@ use strandline::tools::{Destination, SalvageSource, known_journals};
 use strandline::{Config, Disk, Seq, StdDisk};
 use strandline_http::client::{ClientError, Unchanged};
 
-use crate::server::{Answer, Running, with_server, with_threads};
+use crate::server::{Answer, Running, answered, with_server, with_threads};
 
 const BATCH: &str = "Content-Type: application/cloudevents-batch+json";
 
@@ -127,13 +127,14 @@ fn a_bad_atomic_request_stores_nothing() {
 fn of_clients_with_the_same_condition_one_succeeds() {
     with_threads(|running| async move {
         let client = running.client();
-        assert_eq!(client.publish_atomic(&[event("a0"), event("b0")]).await.unwrap(), 1..3);
+        let first = [event("a0"), event("b0")];
+        assert_eq!(answered(|| client.publish_atomic(&first)).await.unwrap(), 1..3);
         let batches: Vec<_> =
             (1..=8).map(|id| [event(&format!("a{id}")), event(&format!("c{id}"))]).collect();
         let unchanged = Unchanged::new(&["/a", "/d&e"], 1, None);
         // In the second round, each client repeats its request.
         for _ in 0..2 {
-            let attempts = batches.iter().map(|batch| client.publish_if(&unchanged, batch));
+            let attempts = batches.iter().map(|batch| answered(|| client.publish_if(&unchanged, batch)));
             let (stored, refused): (Vec<_>, Vec<_>) =
                 futures_util::future::join_all(attempts).await.into_iter().partition(Result::is_ok);
             assert!(matches!(&stored[..], [Ok(numbers)] if *numbers == (3..5)), "{stored:?}");
@@ -142,7 +143,8 @@ fn of_clients_with_the_same_condition_one_succeeds() {
                 "{refused:?}"
             );
         }
-        let refused = client.publish_if(&Unchanged::new(&[], 1, None), &[event("b1")]).await;
+        let (unchanged, last) = (Unchanged::new(&[], 1, None), [event("b1")]);
+        let refused = answered(|| client.publish_if(&unchanged, &last)).await;
         assert!(matches!(refused, Err(ClientError::Conflict { sequence: 2 })), "{refused:?}");
     });
 }

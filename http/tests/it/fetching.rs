@@ -210,7 +210,7 @@ fn a_client_fetches_missed_events_across_restarts_without_a_loss_or_a_repetition
 
 #[test]
 fn a_fetched_event_equals_a_delivered_one() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         publish(&running, 1..=3).await;
         running.bus.publish_all(drafts(1_000)).unwrap();
         let client = running.client();
@@ -231,7 +231,7 @@ fn a_fetched_event_equals_a_delivered_one() {
 
 #[test]
 fn events_that_are_dropped_before_a_client_fetches_them_are_a_gap() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         running.bus.publish_all(drafts(1_010)).unwrap();
         let client = running.client();
         let mut events = client.subscribe(SubscribeRequest::durable("late").after(0)).fetch_missed();
@@ -249,7 +249,7 @@ fn events_that_are_dropped_before_a_client_fetches_them_are_a_gap() {
 
 #[test]
 fn the_acknowledgement_of_the_last_fetched_event_ends_the_gap() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         running.bus.publish_all(drafts(1_001)).unwrap();
         publish(&running, 1_002..=1_004).await;
         let request = |name| SubscribeRequest::durable(name).after(0).filter(Filter::all().source("s"));

@@ -337,7 +337,7 @@ fn a_stream_ends_with_a_notice_when_the_server_ends() {
 
 #[test]
 fn a_client_reconnects_and_returns_no_event_twice() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         publish(&running, 1..=3).await;
         let client = running.client();
         let mut events = client.subscribe(SubscribeRequest::durable("c").after(0));

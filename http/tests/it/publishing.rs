@@ -5,7 +5,7 @@ use serde_json::json;
 use strandline_http::{ConnectionLimits, Guard, ServerSettings};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 
-use crate::server::{Answer, Running, while_time_passes, with, with_server, with_threads};
+use crate::server::{Answer, Running, answered, while_time_passes, with, with_server, with_threads};
 
 const STRUCTURED: &str = "Content-Type: application/cloudevents+json";
 const BATCH: &str = "Content-Type: application/cloudevents-batch+json";
@@ -326,7 +326,7 @@ fn concurrent_publishes_of_an_event_get_the_same_number() {
             let tasks: Vec<_> = (0..8)
                 .map(|_| {
                     let (client, event) = (client.clone(), event(&format!("r{round}")));
-                    tokio::spawn(async move { client.publish(&event).await.unwrap() })
+                    tokio::spawn(async move { answered(|| client.publish(&event)).await.unwrap() })
                 })
                 .collect();
             let mut numbers = Vec::new();

@@ -1,6 +1,7 @@
 //! A server for each test, and a client that sends requests byte for byte.
 
 use std::future::Future;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{Config, Directory, Disk, StdDisk};
-use strandline_http::client::Client;
+use strandline_http::client::{Client, ClientError};
 use strandline_http::{BusStopped, ConnectionLimits, Server, ServerSettings};
 use strandline_testkit::{PATIENCE, ReservedPort};
 use tempfile::TempDir;
@@ -88,6 +89,21 @@ pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     while !condition() {
         assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
         pause().await;
+    }
+}
+
+/// Sends a request again while the client stops waiting for its answer. Repeating it must be harmless.
+pub(crate) async fn answered<T, F>(request: impl Fn() -> F) -> Result<T, ClientError>
+where
+    F: Future<Output = Result<T, ClientError>>,
+{
+    let start = Instant::now();
+    loop {
+        match request().await {
+            Err(ClientError::Connection(error))
+                if error.kind() == ErrorKind::TimedOut && start.elapsed() < PATIENCE => {}
+            result => return result,
+        }
     }
 }
 
