@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::io::{self, Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::thread;
 
 use serde_json::{Value, json};
 use strandline_testkit::{PATIENCE, wait_until};
 
-use crate::program::{Place, Running, feed, program, set_mode};
+use crate::program::{Place, Running, feed, forward, program, set_mode};
 
 /// Starts a server, and returns it with its address.
 pub(crate) fn serve(place: &Place, listen: &str, flags: &[&str]) -> (Running, String) {
@@ -19,6 +19,14 @@ pub(crate) fn serve(place: &Place, listen: &str, flags: &[&str]) -> (Running, St
     let line = server.line();
     let address = line.strip_prefix("listening on ").unwrap_or_else(|| panic!("{line}")).to_string();
     (server, address)
+}
+
+/// Returns the address of a proxy that [waits](forward) for the server at `listen`.
+pub(crate) fn patient_proxy(listen: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    forward(listener, listen);
+    address
 }
 
 fn event(n: u64) -> String {
@@ -82,7 +90,7 @@ fn a_durable_subscriber_continues_after_the_last_printed_event() {
 
 /// Starts a node that passes each request on to `server`, and answers 503 after the server has answered.
 fn node_that_loses_answers(server: &str) -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap());
     let server = server.strip_prefix("http://").unwrap().to_string();
     thread::spawn(move || {
@@ -132,12 +140,13 @@ fn every_acknowledged_event_reaches_every_durable_subscriber_in_order() {
     let subscribers: Vec<_> = ["a", "b"]
         .map(|name| Running::start(program("sub").arg(&address).args(["--durable", name, "--after", "0"])))
         .into();
+    let proxy = patient_proxy(&listen);
     let mut answered = Vec::new();
     let mut published = 0;
     // Kills the server three times, or `STRANDLINE_KILLS` times.
     let kills = std::env::var("STRANDLINE_KILLS").map_or(3, |kills| kills.parse().unwrap());
     for kill in 0..kills {
-        let mut publisher = Running::start(program("pub").arg(&address).arg("--ack"));
+        let mut publisher = Running::start(program("pub").arg(&proxy).arg("--ack"));
         let lines: String = (published..published + 40).map(|n| event(n) + "\n").collect();
         publisher.write(&lines);
         published += 40;

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::fmt;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -288,6 +289,33 @@ impl Drop for Running {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Forwards the connections of `listener` to the server at `address`, such as `127.0.0.1:7878`. A connection
+/// waits until the server listens, so a slow restart does not use up the attempts of `pub`.
+pub(crate) fn forward(listener: TcpListener, address: &str) {
+    let address: SocketAddr = address.parse().unwrap();
+    let copy = |mut from: &TcpStream, mut to: &TcpStream| {
+        let _ = std::io::copy(&mut from, &mut to);
+        let _ = to.shutdown(Shutdown::Both);
+    };
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let mut server = None;
+            wait_until("the server listens", || {
+                server = TcpStream::connect(address).ok();
+                server.is_some()
+            });
+            let server = server.unwrap();
+            let _ = (client.set_nodelay(true), server.set_nodelay(true));
+            thread::spawn(move || {
+                thread::scope(|scope| {
+                    scope.spawn(|| copy(&client, &server));
+                    copy(&server, &client);
+                });
+            });
+        }
+    });
 }
 
 /// Returns webhooks as CloudEvents, one on each line: the file that `STRANDLINE_WEBHOOKS` names, or else a

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use strandline::EventJournal;
 
-use crate::http::serve;
+use crate::http::{patient_proxy, serve};
 use crate::program::{Place, Ran, Running, feed, program};
 
 fn numbers(last: u64) -> String {
@@ -99,8 +99,8 @@ fn the_advice_after_a_full_disk_neither_skips_nor_doubles() {
 fn kills_of_the_server_between_and_inside_batches_double_no_line() {
     let place = Place::new();
     let port = strandline_testkit::ReservedPort::take();
-    let (mut server, address) = serve(&place, &port.to_string(), &[]);
-    let mut publisher = Running::start(program("pub").arg(&address).arg("--ack"));
+    let (mut server, _) = serve(&place, &port.to_string(), &[]);
+    let mut publisher = Running::start(program("pub").arg(patient_proxy(&port.to_string())).arg("--ack"));
     for number in 1..=20_000 {
         // Each part of the input gets one kill, at a different line. So `pub` cannot finish before the kills,
         // and no request uses up its attempts on several of them.

@@ -6,10 +6,12 @@
 mod program;
 
 use std::fs;
+use std::io::Read as _;
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use program::{Place, Ran, Running, feed, program, set_mode};
+use program::{Place, Ran, Running, feed, forward, program, set_mode};
 use strandline_testkit::{ReservedPort, need, wait_until};
 
 const TOKEN: &str = "0123456789abcdef";
@@ -148,10 +150,18 @@ fn pub_and_sub_outlast_a_restart_of_the_server() {
         assert!(subscriber.line().starts_with(r#"{"sequence":1,"#), "the stream is not buffered");
         site.server.take().unwrap().terminate();
         site.wait_for_answer("GET", "502");
+        // The first attempt of `pub` fails. The next one waits at this listener, however slow the restart is.
+        let listener = TcpListener::bind(&site.upstream).unwrap();
         let mut publisher = Running::start(&mut site.command("pub", &site.url()));
         publisher.write("2\n");
+        wait_until("nginx forwards the attempt", || {
+            let mut method = [0; 4];
+            listener.accept().unwrap().0.read_exact(&mut method).is_ok() && method == *b"POST"
+        });
         site.wait_for_answer("POST", "502");
-        site.server = Some(serve(&site.place, &site.upstream).0);
+        let (server, address) = serve(&site.place, "127.0.0.1:0");
+        site.server = Some(server);
+        forward(listener, &address);
         let (code, lines, log) = publisher.finish();
         assert_eq!((code, &*lines[0]), (0, r#"{"first":2,"last":2,"count":1}"#), "{log}");
         assert!(log.contains("502 Bad Gateway") && !log.contains('<'), "{log}");
