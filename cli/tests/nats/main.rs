@@ -186,9 +186,13 @@ fn the_events_of_a_session_are_copied_and_its_cluster_is_shown() {
 
 /// Checks the members of `cluster status --json`, which `tests/releases` cannot pin without servers.
 fn assert_released_members(addresses: &str) {
-    let shown =
-        strandline(&["cluster", "status", "shop", "--servers", addresses, "--json"]).output().unwrap();
-    let shown: serde_json::Value = serde_json::from_slice(&shown.stdout).unwrap();
+    let mut shown = serde_json::Value::Null;
+    // The command listens only briefly to the nodes.
+    wait_until("the status shows a node and the stream", || {
+        let output = strandline(&["cluster", "status", "shop", "--servers", addresses, "--json"]).output();
+        shown = serde_json::from_slice(&output.unwrap().stdout).unwrap_or_default();
+        shown["nodes"][0].is_object() && shown["stream"].is_object()
+    });
     for (object, texts, numbers) in [
         (&shown["nodes"][0], "name role digest", "recorded behind executed"),
         (&shown["stream"], "leader", "records bytes servers replicas"),
