@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use fork::Fork;
@@ -24,7 +24,7 @@ use strandline::{
     AppendError, Condition, Config, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft, Events,
     Poisoned, ReadUpTo, Seq, StdDisk, Ticket,
 };
-use strandline_testkit::{PATIENCE, wait_until};
+use strandline_testkit::{PATIENCE, signal, wait_until};
 
 #[test]
 fn a_forked_process_gets_errors_whether_or_not_locks_were_held() {
@@ -40,18 +40,40 @@ fn event() -> EventDraft<'static> {
 
 /// Forks, and fails unless `child` returns. The child has its own copy of `inherited`.
 fn in_child<T>(inherited: T, child: impl FnOnce(T)) -> T {
-    let Fork::Parent(id) = fork::fork().unwrap() else {
-        thread::spawn(|| {
-            thread::sleep(PATIENCE);
-            std::process::exit(2);
-        });
-        std::process::exit(catch_unwind(AssertUnwindSafe(|| child(inherited))).is_err().into());
-    };
     // After a failure, a destructor would wait for the locks that the test holds.
-    let inherited = ManuallyDrop::new(inherited);
-    let status = fork::waitpid(id).unwrap();
-    assert_eq!(status, 0, "256 is a failed assertion, which `--nocapture` shows; 512 is a hang");
-    ManuallyDrop::into_inner(inherited)
+    let (inherited, start) = (ManuallyDrop::new(inherited), Instant::now());
+    loop {
+        let Fork::Parent(id) = fork::fork().unwrap() else {
+            start_watchdog();
+            let inherited = ManuallyDrop::into_inner(inherited);
+            std::process::exit(catch_unwind(AssertUnwindSafe(|| child(inherited))).is_err().into());
+        };
+        let status = fork::waitpid(id).unwrap();
+        if status != KILLED || start.elapsed() > PATIENCE {
+            assert_eq!(status, 0, "256 is a failed assertion, which `--nocapture` shows; 512 is a hang");
+            return ManuallyDrop::into_inner(inherited);
+        }
+    }
+}
+
+/// The status of a process after SIGKILL.
+const KILLED: i32 = 9;
+
+/// Starts a thread that ends a hanging child. If the thread does not start soon, kills the child before it has
+/// checked anything, so that the parent forks again.
+///
+/// The standard library holds a lock while a thread starts or ends. A child that has inherited the held lock
+/// can neither start a thread nor exit.
+fn start_watchdog() {
+    let (start, started) = channel();
+    thread::spawn(move || {
+        start.send(()).unwrap();
+        thread::sleep(PATIENCE);
+        std::process::exit(2);
+    });
+    if started.recv_timeout(Duration::from_secs(1)).is_err() {
+        signal("-KILL", std::process::id());
+    }
 }
 
 /// Runs `during` while another thread is inside the function that it passes to `hold`.
