@@ -5,7 +5,7 @@ mod operating;
 
 use strandline::bus::{EventBus, SubscribeRequest};
 use strandline::{EventDraft, ReadStep, ReadUpTo, Seq};
-use strandline_cluster::core::Condition;
+use strandline_cluster::core::{Condition, SharedLog};
 use strandline_cluster::{Cluster, EventTicket, ReplicatedBus};
 use strandline_http::client::{Client, Received, Subscriber};
 use strandline_http::{ConnectionLimits, Server, ServerSettings};
@@ -32,7 +32,11 @@ impl Nodes {
 
     /// Opens a node, and waits until it is ready or has stopped. `Cluster::bus` waits only for a limited time.
     fn try_open(&self, node: usize) -> Result<ReplicatedBus, String> {
-        let cluster = Cluster::new(&format!("node {node}"), self.log.clone(), self.network.clone()).unwrap();
+        self.try_open_on(self.log.clone(), node)
+    }
+
+    fn try_open_on(&self, log: impl SharedLog, node: usize) -> Result<ReplicatedBus, String> {
+        let cluster = Cluster::new(&format!("node {node}"), log, self.network.clone()).unwrap();
         let bus = EventBus::open(self.directories[node].path()).unwrap();
         let bus = cluster.bus(bus).map_err(|error| error.to_string())?;
         wait_until("the node has joined", || {

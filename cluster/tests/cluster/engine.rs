@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use bytes::Bytes;
 use strandline::{Engine, Events, Seq};
-use strandline_cluster::core::{AppendFailure, Health, LogUnavailable, RecordId, SharedLog, Status};
+use strandline_cluster::core::{
+    AppendFailure, Health, LogRecord, LogUnavailable, RecordId, SharedLog, Status,
+};
 use strandline_cluster::{Network, Receiver};
 use strandline_sim::cluster::ModelLog;
+use strandline_testkit::PATIENCE;
 use tokio::sync::broadcast;
 
 /// Counts how often it got each command.
@@ -103,5 +107,45 @@ impl SharedLog for Counting {
     async fn fetch(&self, position: Seq) -> Result<(Seq, Bytes), LogUnavailable> {
         self.1.fetch_add(1, Ordering::SeqCst);
         self.0.fetch(position).await
+    }
+}
+
+/// Fails each append that a test finds too early, so the node tries again. Accepts everything after
+/// [`PATIENCE`], so that a wrong order fails the test instead of blocking it.
+#[derive(Clone)]
+pub(crate) struct Delaying {
+    log: ModelLog,
+    is_early: fn(&ModelLog, &LogRecord<'_>) -> bool,
+    began: Instant,
+}
+
+impl Delaying {
+    pub(crate) fn new(log: &ModelLog, is_early: fn(&ModelLog, &LogRecord<'_>) -> bool) -> Self {
+        Self { log: log.clone(), is_early, began: Instant::now() }
+    }
+}
+
+impl SharedLog for Delaying {
+    type Reader = <ModelLog as SharedLog>::Reader;
+
+    async fn append(&self, after: RecordId, records: Vec<Bytes>) -> Result<(), AppendFailure> {
+        if self.began.elapsed() < PATIENCE
+            && (self.is_early)(&self.log, &LogRecord::decode(&records[0]).unwrap())
+        {
+            return Err(AppendFailure::Unknown("the test delays this record".into()));
+        }
+        self.log.append(after, records).await
+    }
+
+    fn read(&self, from: Seq) -> Self::Reader {
+        self.log.read(from)
+    }
+
+    async fn last(&self) -> Result<Seq, LogUnavailable> {
+        self.log.last().await
+    }
+
+    async fn fetch(&self, position: Seq) -> Result<(Seq, Bytes), LogUnavailable> {
+        self.log.fetch(position).await
     }
 }

@@ -8,7 +8,7 @@ use strandline_cluster::core::{EventBlock, LogRecord, RecordId, SubscriptionChan
 use strandline_http::Backend;
 
 use super::*;
-use crate::engine::Counting;
+use crate::engine::{Counting, Delaying};
 
 /// Returns the subscriptions of a node, after it has read the whole log.
 async fn positions(bus: &ReplicatedBus) -> String {
@@ -173,10 +173,21 @@ async fn a_node_that_missed_changes_before_the_log_was_deleted_takes_those_of_th
     create(&a, "billing", 1).await;
     publish_all(&a, 6..=7).await;
     drop(a);
-    let a = nodes.open(0);
+    // Node a listens only briefly for nodes that are behind, and node b needs the events from 6 on.
+    let omits_events = Delaying::new(
+        &nodes.log,
+        |_, record| matches!(record, LogRecord::Start { next_command, .. } if next_command.get() > 6),
+    );
+    let a = nodes.try_open_on(omits_events, 0).unwrap();
     nodes.log.delete();
     nodes.network = nodes.network.with_report(&a.status().unwrap(), &a.health());
-    let b = nodes.open(1);
+    // Node b waits only briefly for a silent node. Node a appends its subscription after its events.
+    let overtakes = Delaying::new(&nodes.log, |log, record| {
+        let mut records = (1..=log.end().get()).filter_map(|position| log.get(Seq::new(position)));
+        matches!(record, LogRecord::Events(_))
+            && !records.any(|(_, record)| String::from_utf8_lossy(&record).contains("billing"))
+    });
+    let b = nodes.try_open_on(overtakes, 1).unwrap();
     publish_all(&b, 8..=8).await;
     assert_eq!([positions(&b).await, positions(&a).await], ["billing=1"; 2]);
 }
