@@ -8,8 +8,9 @@ use strandline::bus::Filter;
 use strandline_core::{Seq, Timestamp};
 use strandline_http::client::{Client, Received, SubscribeRequest, Subscriber};
 
-use crate::following::{SwitchableConnection, event, publish};
-use crate::server::{Answer, Running, with_server, with_threads};
+use crate::following::{event, publish};
+use crate::reconnecting::SwitchableConnection;
+use crate::server::{Answer, Running, with_server};
 
 pub(crate) const BATCH: &str = "Accept: application/cloudevents-batch+json";
 
@@ -179,7 +180,7 @@ async fn receive_until(events: &mut Subscriber, last: u64) -> Vec<u64> {
 
 #[test]
 fn a_client_fetches_missed_events_across_restarts_without_a_loss_or_a_repetition() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         running.bus.publish_all(drafts(2_400)).unwrap();
         let connection = SwitchableConnection::to(&running);
         let client = Client::on(connection.clone(), "localhost");
@@ -190,17 +191,20 @@ fn a_client_fetches_missed_events_across_restarts_without_a_loss_or_a_repetition
         ];
         let mut subscribers = requests.map(|request| client.subscribe(request).fetch_missed());
         for events in &mut subscribers {
-            assert_eq!(receive_until(events, 1_300).await, (1..=1_300).collect::<Vec<_>>());
+            let numbers = connection.while_pauses_pass(receive_until(events, 1_300)).await;
+            assert_eq!(numbers, (1..=1_300).collect::<Vec<_>>());
         }
         let running = running.restart().await;
         connection.redirect_to(&running);
         running.bus.publish_all(drafts(1_700)).unwrap();
         for events in &mut subscribers {
-            assert_eq!(receive_until(events, 4_100).await, (1_301..=4_100).collect::<Vec<_>>());
+            let numbers = connection.while_pauses_pass(receive_until(events, 4_100)).await;
+            assert_eq!(numbers, (1_301..=4_100).collect::<Vec<_>>());
         }
         running.bus.publish_all(drafts(3)).unwrap();
         for events in &mut subscribers {
-            assert_eq!(receive_until(events, 4_103).await, [4_101, 4_102, 4_103]);
+            let numbers = connection.while_pauses_pass(receive_until(events, 4_103)).await;
+            assert_eq!(numbers, [4_101, 4_102, 4_103]);
         }
         let positions: Vec<_> =
             running.bus.subscriptions().iter().map(|one| one.acknowledged.get()).collect();

@@ -1,22 +1,21 @@
 //! Tests streams of events, and the client that reads them.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::Router;
 use serde_json::json;
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{Directory, EventDraft};
-use strandline_http::client::{
-    Client, ClientError, Connect, Connecting, Received, SubscribeRequest, Subscriber,
-};
+use strandline_http::client::{Client, ClientError, Received, SubscribeRequest, Subscriber};
 use strandline_http::{ConnectionLimits, Server, ServerSettings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::time::Instant;
 
 use crate::guarding::One;
-use crate::server::{Frames, Running, until, with_server, with_threads};
+use crate::reconnecting::SwitchableConnection;
+use crate::server::{Frames, Running, until, with_server};
 
 pub(crate) fn event(n: u64) -> String {
     format!(r#"{{"specversion":"1.0","id":"{n}","source":"/s{}","type":"t{}","data":{n}}}"#, n % 2, n % 3)
@@ -362,46 +361,14 @@ fn a_client_reconnects_and_returns_no_event_twice() {
     });
 }
 
-/// Connects to a server, and can refuse new connections.
-#[derive(Clone, Debug)]
-pub(crate) struct SwitchableConnection {
-    address: Arc<Mutex<std::net::SocketAddr>>,
-    is_closed: Arc<AtomicBool>,
-    tried: Arc<AtomicUsize>,
-}
-
-impl SwitchableConnection {
-    pub(crate) fn to(running: &Running) -> Self {
-        let address = Arc::new(Mutex::new(running.address));
-        Self { address, is_closed: Arc::default(), tried: Arc::default() }
-    }
-
-    pub(crate) fn redirect_to(&self, running: &Running) {
-        *self.address.lock().unwrap() = running.address;
-    }
-}
-
-impl Connect for SwitchableConnection {
-    fn connect(&self) -> Connecting<'_> {
-        Box::pin(async {
-            self.tried.fetch_add(1, Ordering::SeqCst);
-            if self.is_closed.load(Ordering::SeqCst) {
-                return Err(std::io::ErrorKind::ConnectionRefused.into());
-            }
-            let address = *self.address.lock().unwrap();
-            Ok(Box::new(TcpStream::connect(address).await?) as _)
-        })
-    }
-}
-
 #[test]
 fn a_failed_acknowledgement_is_repeated_while_the_stream_is_open() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         publish(&running, 1..=2).await;
         let connection = SwitchableConnection::to(&running);
         let (is_closed, tried) = (Arc::clone(&connection.is_closed), Arc::clone(&connection.tried));
         let mut events =
-            Client::on(connection, "localhost").subscribe(SubscribeRequest::durable("d").after(0));
+            Client::on(connection.clone(), "localhost").subscribe(SubscribeRequest::durable("d").after(0));
         for sequence in 1..=2 {
             assert!(
                 matches!(events.recv().await.unwrap(), Received::Event { sequence: found, .. } if found == sequence)
@@ -418,8 +385,7 @@ fn a_failed_acknowledgement_is_repeated_while_the_stream_is_open() {
             is_closed.store(false, Ordering::SeqCst);
             std::future::pending::<()>().await;
         };
-        let delivered =
-            tokio::select! { delivered = events.recv() => delivered, () = opens => unreachable!() };
+        let delivered = tokio::select! { delivered = connection.while_pauses_pass(events.recv()) => delivered, () = opens => unreachable!() };
         assert!(matches!(delivered.unwrap(), Received::Event { sequence: 3, .. }));
     });
 }
@@ -441,7 +407,7 @@ async fn next_acknowledged(events: &mut Subscriber) -> Received {
 
 #[test]
 fn a_client_gets_a_gap_if_its_journal_was_deleted() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         publish(&running, 1..=4).await;
         let connection = SwitchableConnection::to(&running);
         let mut events =
@@ -452,7 +418,7 @@ fn a_client_gets_a_gap_if_its_journal_was_deleted() {
         let wiped = running.restart_after(|directory| std::fs::remove_dir_all(directory).unwrap()).await;
         publish(&wiped, 1..=2).await;
         connection.redirect_to(&wiped);
-        let Received::Gap(gap) = next_acknowledged(&mut events).await else {
+        let Received::Gap(gap) = connection.while_pauses_pass(next_acknowledged(&mut events)).await else {
             panic!("expected a gap, because the numbers now mean other events")
         };
         assert_eq!((&*gap.reason, gap.resume_after), ("past_end", 2));
@@ -463,7 +429,7 @@ fn a_client_gets_a_gap_if_its_journal_was_deleted() {
 
 #[test]
 fn a_client_continues_after_the_last_received_event_if_its_subscription_was_removed() {
-    with_threads(|running| async move {
+    with_server(|running| async move {
         publish(&running, 1..=2).await;
         let connection = SwitchableConnection::to(&running);
         let mut events =
@@ -476,9 +442,8 @@ fn a_client_continues_after_the_last_received_event_if_its_subscription_was_remo
         publish(&again, 3..=4).await;
         connection.redirect_to(&again);
         for expected in 3..=4 {
-            assert!(
-                matches!(next_acknowledged(&mut events).await, Received::Event { sequence, .. } if sequence == expected)
-            );
+            let next = connection.while_pauses_pass(next_acknowledged(&mut events)).await;
+            assert!(matches!(next, Received::Event { sequence, .. } if sequence == expected));
         }
     });
 }

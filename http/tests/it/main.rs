@@ -13,6 +13,7 @@ mod observing; // Readiness, failures of the journal, and metrics.
 mod operating; // Requests of operators.
 mod origins; // Origins of pages, and the headers of proxies.
 mod publishing; // Publishing events.
+mod reconnecting;
 mod restoring; // Subscribers of a bus that was restored from a backup.
 mod server; // Helpers: a server for each test, and a plain client.
 mod wrapping; // Backends of other programs.

@@ -56,7 +56,7 @@ pub(crate) fn with_disk<D: Disk, T: Future<Output = ()>>(
     with_stopped_clock(async { test(Running::begin(new_root(), settings, limits, layer).await).await });
 }
 
-/// Like [`with_server`], but with two threads and the real clock, which a client needs to reconnect.
+/// Like [`with_server`], but with two threads and the real clock, so that requests race.
 pub(crate) fn with_threads<T: Future<Output = ()>>(test: impl FnOnce(Running) -> T) {
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async { test(Running::patient(new_root()).await).await });
@@ -108,7 +108,7 @@ where
 }
 
 /// Waits for a moment, even if the clock is stopped.
-async fn pause() {
+pub(crate) async fn pause() {
     spawn_blocking(|| std::thread::sleep(Duration::from_millis(1))).await.unwrap();
 }
 
