@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use strandline::bus::BusConfig;
 use strandline_core::{EventFraming, Framing, RecordFraming, RecoveryPolicy, Verdict};
-use strandline_http::Gap;
+use strandline_http::{Gap, OwnSocket};
 
 use super::address::Address;
 use super::process::{LINE_TIMEOUT, Process};
@@ -56,8 +56,8 @@ impl<'a> Scenario<'a> {
         print_line(format_args!("server (process {}): opens a new event bus", server.id()))?;
         let mut publisher = self.start("publisher", "pub", &["--ack"])?;
         self.kill_subscribers(&mut publisher)?;
-        self.kill_server_in_a_write(server, &mut publisher)?;
-        let server = self.restart_and_catch_up(&mut publisher)?;
+        let held = self.kill_server_in_a_write(server, &mut publisher)?;
+        let server = self.restart_and_catch_up(&mut publisher, held)?;
         self.drop_events_of_audit(&mut publisher)?;
         publisher.finish()?;
         server.finish()?;
@@ -90,22 +90,34 @@ impl<'a> Scenario<'a> {
         Ok(())
     }
 
-    fn kill_server_in_a_write(&mut self, server: Process, publisher: &mut Process) -> Result<(), Failure> {
+    /// Returns the socket at which the publisher waits for the next server.
+    fn kill_server_in_a_write(
+        &mut self,
+        server: Process,
+        publisher: &mut Process,
+    ) -> Result<Option<OwnSocket>, Failure> {
         self.publish(publisher, INTERRUPTED - 1 - self.last, SMALL)?;
         print_line(format_args!("publisher: publishes events 6 to {}, which become durable", self.last))?;
         publisher.send(&payload(INTERRUPTED, SMALL))?;
         server.next("it stopped in a write")?;
+        let held = self.address.hold_clients()?;
         server.kill()?;
-        print_line(format_args!("server: stopped in the middle of a write, and killed with {KILL}"))
+        print_line(format_args!("server: stopped in the middle of a write, and killed with {KILL}"))?;
+        Ok(held)
     }
 
-    fn restart_and_catch_up(&mut self, publisher: &mut Process) -> Result<Process, Failure> {
+    fn restart_and_catch_up(
+        &mut self,
+        publisher: &mut Process,
+        held: Option<OwnSocket>,
+    ) -> Result<Process, Failure> {
         let left = Source::events(&self.directory)?.inspect::<EventFraming>(RecoveryPolicy::Standard)?.report;
         let found = left.end.previous().get();
         check(found == self.last, format_args!("{} events after the kill, not {found}", self.last))?;
         let torn_bytes = if let Verdict::TornTail(tail) = &left.verdict { tail.bytes } else { 0 };
         check(torn_bytes > 0, "a torn tail after the kill")?;
         let server = self.serve(&[])?;
+        held.into_iter().for_each(drop);
         print_line(format_args!(
             "server (process {}): reopens the bus, finds all {found} durable events, and removes {torn_bytes} bytes of an incomplete one",
             server.id()
@@ -176,7 +188,7 @@ impl<'a> Scenario<'a> {
         arguments.extend(self.address.server_arguments());
         arguments.extend(["--max-size", "1MiB"].iter().chain(flags).map(OsString::from));
         let server = Process::start("server", &arguments, self.root, &self.interrupted)?;
-        self.address.keep_port(&server.next("the bus was open")?);
+        self.address.switch_to_server(&server.next("the bus was open")?)?;
         Ok(server)
     }
 
