@@ -25,7 +25,7 @@ events() { awk -v name="$1" 'BEGIN { for (n = 1; ; n++) printf "{\"writer\":\"%s
 await() {
   local start=$SECONDS
   until [ "$(wc -l <"$2")" -ge "$3" ]; do
-    kill -0 "$1" 2>/dev/null || fail "the process has ended early: $(cat log)"
+    kill -0 "$1" 2>/dev/null || fail "the process has ended before $2 had $3 lines: $(cat log)"
     [ $((SECONDS - start)) -lt 120 ] || fail "$2 has too few lines: $(cat log)"
     sleep 0.01
   done
@@ -75,6 +75,11 @@ check() {
   [ -z "$lost" ] || fail "$1: $2 has lost acknowledged events, such as: $lost"
   echo "$1 finds all $(wc -l <"$3") acknowledged events among the $(wc -l <found) of $2"
 }
+
+# Wine's server ends with its last program, and a program that starts at that moment can fail without a message.
+: >idle.acks
+"$wine" "$exe" record idle --ack < <(while echo 1; do sleep 1; done) >idle.acks 2>log &
+await $! idle.acks 1
 
 for round in $(seq $((${KILLS:-50} / 2))); do
   # Other counts end at other places of a segment.
