@@ -162,7 +162,10 @@ impl Listing {
     /// The total size of all files.
     #[doc(hidden)]
     pub fn bytes(&self) -> u64 {
-        self.files().iter().fold(0, |sum, file| sum.saturating_add(file.len))
+        match self {
+            Self::Segments(files) => files.iter().fold(0, |sum, file| sum.saturating_add(file.len)),
+            Self::Bare { len } => *len,
+        }
     }
 
     /// Returns the files in the order of their first sequence numbers.
