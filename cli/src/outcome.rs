@@ -2,10 +2,12 @@
 
 use std::fmt;
 use std::io::{self, Write as _};
+use std::path::Path;
 use std::process::ExitCode;
 
 use strandline::bus::BusOpenError;
 use strandline::{DirectoryError, InspectError, ListingError, OpenError};
+use strandline_core::directory::Missing;
 use strandline_core::{IoCause, RecoveryError, Refusal};
 
 use crate::output::log_queue;
@@ -22,6 +24,22 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
+    /// Reports all that a result lacks, each after the `place`. So a loss has both a message and exit code 1.
+    #[must_use]
+    pub(crate) fn lacking(place: Option<&Path>, missing: impl IntoIterator<Item: Into<Missing>>) -> Self {
+        let place = place.map(|place| format!("{}: ", place.display())).unwrap_or_default();
+        missing.into_iter().fold(Self::Sound, |_, missing| {
+            warn(format_args!("{place}{}", missing.into()));
+            Self::Problem
+        })
+    }
+
+    /// Returns the worse outcome.
+    #[must_use]
+    pub(crate) fn and(self, other: Self) -> Self {
+        if self == Self::Sound { other } else { self }
+    }
+
     /// Returns this outcome, or the error that occurred while it was printed. A closed pipe is not an error
     /// here, because the exit code must not depend on whether another program reads the whole output.
     pub(crate) fn once_printed(self, printed: io::Result<()>) -> Result<Self, Failure> {
@@ -149,7 +167,7 @@ pub(crate) fn warn(message: impl fmt::Display) {
 /// `replay_check::main`.
 fn program_name() -> String {
     let path = std::env::args_os().next().map(std::path::PathBuf::from);
-    let name = path.as_deref().and_then(std::path::Path::file_stem);
+    let name = path.as_deref().and_then(Path::file_stem);
     name.map_or_else(|| "strandline".into(), |name| name.to_string_lossy().into_owned())
 }
 

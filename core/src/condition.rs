@@ -88,7 +88,9 @@ impl Condition {
     /// Returns the reason if the condition does not hold, or cannot be checked.
     #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
-        let (from, end) = (self.after.next().max(events.origin()), events.written_end());
+        // A journal can begin with event 0.
+        let from = if self.after == Seq::ZERO { Seq::ZERO } else { self.after.next() };
+        let (from, end) = (from.max(events.origin()), events.written_end());
         if self.after > end.previous() {
             return Err(Unmet::PastEnd { last: end.previous() });
         }

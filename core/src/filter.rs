@@ -83,6 +83,18 @@ impl Filter {
         self.event_types.iter().map(AsRef::as_ref)
     }
 
+    /// Returns the filter of the events that both match. `None` if there can be none.
+    pub(crate) fn and(&self, other: &Self) -> Option<Self> {
+        fn both<T: Clone + Ord>(one: &BTreeSet<T>, other: &BTreeSet<T>) -> Option<BTreeSet<T>> {
+            if one.is_empty() || other.is_empty() {
+                return Some(one | other);
+            }
+            Some(one & other).filter(|both| !both.is_empty())
+        }
+        let (domains, sources) = (both(&self.domains, &other.domains)?, both(&self.sources, &other.sources)?);
+        Some(Self { domains, sources, event_types: both(&self.event_types, &other.event_types)? })
+    }
+
     /// The domains in the form that the event index uses.
     pub(crate) fn domain_bytes(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.domains.iter().map(core::slice::from_ref)

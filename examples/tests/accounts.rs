@@ -98,6 +98,7 @@ fn a_shortened_segment_is_reported() {
     let bytes = std::fs::read(&segment).unwrap();
     let debit = bytes.windows(7).rposition(|window| window == b"debited").unwrap();
     std::fs::write(&segment, &bytes[..debit]).unwrap();
-    let log = String::from_utf8(run().stderr).unwrap();
-    assert!(log.contains("ERROR") && log.contains("were durable"), "{log}");
+    let refused = run();
+    let log = String::from_utf8(refused.stderr).unwrap();
+    assert!(!refused.status.success() && log.contains("were durable"), "{log}");
 }

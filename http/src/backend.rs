@@ -9,6 +9,7 @@ use strandline::bus::{
     SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
 use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, ReadStep, ReadUpTo, Ticket};
+use strandline_core::bus::ConnectionStatus;
 use strandline_core::cluster::Health;
 use strandline_core::{Condition, Event, HistoryId, ReadError, Seq};
 use tokio::sync::Semaphore;
@@ -185,6 +186,13 @@ pub trait Subscriber: Send + 'static {
 
     /// Returns the number of the connection, which acknowledgements need.
     fn connection(&self) -> u64;
+
+    /// Returns the progress of the connection. Without it, a filtered stream cannot report the events that it has
+    /// passed.
+    #[doc(hidden)]
+    fn status(&self) -> Option<ConnectionStatus> {
+        None
+    }
 }
 
 /// The status of the event journal.
@@ -277,6 +285,7 @@ impl Backend for EventBus {
         let bus = self.clone();
         blocking(move || {
             let plan = bus.plan_trim(limits);
+            limits.check_frees_file(plan.to, strandline::timestamp(), &bus.events().view())?;
             if !is_dry_run {
                 bus.trim_to(plan.to)?;
             }
@@ -405,5 +414,9 @@ impl Subscriber for ThreadedSubscriber {
 
     fn connection(&self) -> u64 {
         self.subscriber.connection().number
+    }
+
+    fn status(&self) -> Option<ConnectionStatus> {
+        self.subscriber.status()
     }
 }

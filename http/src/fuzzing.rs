@@ -75,7 +75,14 @@ pub fn deliver(event: Event<'_>) -> (Bytes, Vec<u8>) {
 pub fn read_stream<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<SseMessage>> {
     let (mut parser, mut messages) = (sse::Parser::default(), Vec::new());
     for piece in pieces {
-        messages.extend(parser.feed(piece).ok()?.into_iter().map(|it| (it.id, it.event, it.data)));
+        messages.extend(
+            parser
+                .feed(piece)
+                .ok()?
+                .into_iter()
+                .filter(|it| !it.event.is_empty())
+                .map(|it| (it.id, it.event, it.data)),
+        );
     }
     Some(messages)
 }

@@ -71,7 +71,8 @@ impl Guard {
     /// Returns the answer to a request that [`check_client`] does not accept.
     pub(crate) fn refusal(&self, request: &Request) -> Option<Response> {
         let is_origin_named = request.extensions().get::<NamedOrigin>().is_some();
-        let problem = self.check_client(request.headers(), is_origin_named).err()?;
+        let checked = self.check_client(request.headers(), is_origin_named);
+        let problem = checked.and_then(|()| check_intent(request)).err()?;
         let is_unauthorized = problem.status == StatusCode::UNAUTHORIZED;
         let mut response = problem.into_response();
         if is_unauthorized {
@@ -145,6 +146,20 @@ fn check_origin(headers: &HeaderMap, host: &str) -> Result<(), Problem> {
         StatusCode::FORBIDDEN,
         format!("a page of another origin cannot use this bus; {remedy}"),
     ))
+}
+
+/// Refuses a durable subscription unless a program has asked for it. A browser also sends `GET` for links, images
+/// and prefetches, and `Sec-Fetch-Site` does not always show the page that has caused these.
+fn check_intent(request: &Request) -> Result<(), Problem> {
+    let headers = request.headers();
+    let is_unasked = ["sec-purpose", "purpose", "x-moz"].iter().any(|name| headers.contains_key(*name))
+        || headers.get_all("sec-fetch-mode").iter().any(|mode| mode != "cors" && mode != "same-origin");
+    let mut parameters = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+    if is_unasked && parameters.any(|(name, _)| name == "subscription") {
+        let detail = "a link or a prefetch cannot use a durable subscription; use `EventSource` or `fetch`, or remove `subscription`";
+        return Err(Problem::new(StatusCode::FORBIDDEN, detail));
+    }
+    Ok(())
 }
 
 /// Returns whether `host`, with or without a port, is `localhost` or a loopback address.

@@ -27,7 +27,7 @@ impl Parameters {
         Ok(Self(pairs))
     }
 
-    fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(found, _)| found == name).map(|(_, value)| &**value)
     }
 

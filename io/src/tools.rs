@@ -15,7 +15,7 @@ pub use crate::shell::{controls_terminal, shell_quoted};
 pub use crate::store::copy::backup::{CopyKind, CopyOutcome, CopyRequest};
 pub use crate::store::copy::destination::Destination;
 pub use crate::store::copy::salvage::{SalvageNote, SalvageSource};
-pub use crate::store::copy::split::free_trimmed;
+pub use crate::store::copy::split::split_at;
 pub use crate::store::files::manifest::manifest_of;
 pub use crate::store::files::membership::{read_membership, write_membership};
 pub use crate::store::files::side_files::side_files;

@@ -100,7 +100,8 @@ fn count_skipped(
             "event {sequence} cannot be acknowledged: it does not exist yet; the next event will be {end}"
         )));
     }
-    let skipped = bus.events.count_matches(&status.filter, status.acknowledged.next(), sequence.next());
+    let from = status.acknowledged.next().max(bus.events.first());
+    let skipped = bus.events.possible_matches(&status.filter, from, sequence.next()).at_most();
     Ok((status, skipped))
 }
 

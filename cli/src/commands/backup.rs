@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::tools::{CopyKind, CopyRequest};
-use strandline::{BackupError, JournalBackup};
+use strandline::tools::{CopyKind, CopyRequest, manifest_of};
+use strandline::{BackupError, JournalBackup, open_to_read};
 use strandline_core::{EventFraming, FramingKind, IoCause, Seq};
 
 use crate::input::filter_flags::ZoneFlag;
@@ -86,10 +86,9 @@ fn copy(kind: CopyKind, from: &Path, to: &Path) -> Result<Outcome, Failure> {
     let copied =
         CopyRequest::new(kind).run_between(from, to, &|disk| progress.watch(disk)).map_err(failure)?;
     drop(progress);
-    copied.faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", from.display())));
+    let outcome = Outcome::lacking(Some(from), copied.faults);
     copied.notes.iter().for_each(|note| warn(format_args!("{}: {note}", to.display())));
-    if copied.faults.is_empty() { Outcome::Sound } else { Outcome::Problem }
-        .once_printed(copied.journals.iter().try_for_each(print))
+    outcome.once_printed(copied.journals.iter().try_for_each(print))
 }
 
 /// Returns the number after the last event to restore.
@@ -127,7 +126,17 @@ fn end(flags: &RestoreFlags, until: &str) -> Result<Seq, Failure> {
 }
 
 fn failure(error: BackupError) -> Failure {
-    match error {
+    let was_opened = |path, journal| {
+        let manifest = open_to_read(path).ok().and_then(|disk| manifest_of(&*disk, journal));
+        manifest.is_some_and(|manifest| manifest.copied_from.is_none())
+    };
+    match &error {
+        BackupError::Occupied { path, journal } if was_opened(path, journal) => {
+            Failure::cannot_run(anyhow::anyhow!(
+                "{} contains a different history of the journal {journal}, because a program such as `serve` has opened it for writing; choose a new directory for the next backup, and try a backup with `strandline restore`",
+                path.display()
+            ))
+        }
         BackupError::Copy { failure, .. } if failure.cause == IoCause::Denied => Failure::cannot_run(error),
         BackupError::Corrupt { .. }
         | BackupError::Incomplete(_)

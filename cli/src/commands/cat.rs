@@ -4,12 +4,13 @@ use std::io::{self, Write};
 
 use clap::Args;
 use strandline::ReadStep;
+use strandline_core::directory::Missing;
 use strandline_core::{EventFraming, Filter, FramingKind, RecordFraming, Seq};
 
 use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Format, Printable, print};
+use crate::output::records::{Format, Printable, Selector, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 
@@ -80,8 +81,11 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     let from = flags.after.map(|after| Seq::new(after).next());
     // The proof comes first, because a rollback can replace a record until then.
     let durable_end = flags.durable.then(|| source.durable_end::<F>()).transpose()?;
-    let mut reader = source.read::<F>(from, times.since)?;
-    let (mut left, mut has_read, mut has_lost) = (flags.limit.unwrap_or(u64::MAX), false, false);
+    // The marks would skip lost events, whose true time is unknown.
+    let may_skip = source.manifest().is_none_or(|manifest| !manifest.is_salvaged);
+    let mut reader = source.read::<F>(from, times.since.filter(|_| may_skip))?;
+    let (mut left, mut has_read, mut outcome) = (flags.limit.unwrap_or(u64::MAX), false, Outcome::Sound);
+    let mut selector = Selector::new(filter, times);
     while left > 0 {
         let next = reader.next_seq();
         match reader.next_batch() {
@@ -91,7 +95,7 @@ pub(crate) fn print_range<F: Printable, W: Write>(
                 while let Some((links, record)) =
                     all.next_linked().filter(|(_, it)| left > 0 && is_wanted(*it))
                 {
-                    let is_selected = F::matches(record, filter) && times.select(F::timestamp(record));
+                    let is_selected = selector.selects::<F>(record);
                     is_whole &= is_selected && links.previous != records.is_empty();
                     records.extend(is_selected.then_some(record));
                     if !links.next {
@@ -105,19 +109,15 @@ pub(crate) fn print_range<F: Printable, W: Write>(
             }
             ReadStep::Trimmed { first } => {
                 out.flush()?;
-                if has_read {
-                    source.report_removed(next, first);
-                    has_lost = true;
-                } else {
-                    let (from, last) = (from.unwrap_or(next), first.previous());
-                    warn(format_args!("{}: records {from} to {last} are no longer retained", source.name()));
-                }
+                let missing = if has_read { Missing::Removed } else { Missing::NotRetained };
+                let records = from.filter(|_| !has_read).unwrap_or(next)..first;
+                outcome = Outcome::lacking(None, [missing(source.name().into(), records)]);
             }
             _ => break,
         }
     }
     out.flush()?;
-    let outcome = if has_lost { Outcome::Problem } else { Outcome::Sound };
+    let outcome = outcome.and(selector.finish());
     if left == 0 {
         return Ok(outcome);
     }
@@ -135,5 +135,5 @@ pub(crate) fn print_range<F: Printable, W: Write>(
         warn(format_args!("{}: record {after} does not exist: {reason}", source.name()));
         return Ok(Outcome::Problem);
     }
-    Ok(if has_lost { outcome } else { verdict })
+    Ok(outcome.and(verdict))
 }

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
-use strandline::bus::{BusSettings, EVENT_JOURNAL, Retention, SubscriptionStatus, TrimLimits};
-use strandline::tools::free_trimmed;
-use strandline::{Config, Directory, EventJournal, random_seed, timestamp};
-use strandline_core::{DiskUsage, EventFraming, Seq, Timestamp, View};
+use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBusError, Retention, SubscriptionStatus, TrimLimits};
+use strandline::tools::split_at;
+use strandline::{Config, Directory, EventJournal, OpenError, random_seed, timestamp};
+use strandline_core::directory::Accepts;
+use strandline_core::{DiskUsage, EventFraming, RecoveryError, Seq, Timestamp, View};
 use strandline_http::{CompactDocument, CompactRequest, LossDescription};
 
 use crate::input::offline_bus::{OfflineBus, open_to_maintain};
@@ -16,6 +17,9 @@ use crate::input::running_server::{BusAccess, RunningServer};
 use crate::input::units::{parse_duration, parse_size};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::{print_report, print_table, shell_word};
+
+/// The size of the pieces of a split segment, if no size limit suggests one.
+const PIECE_BYTES: u64 = 1 << 20;
 
 /// Drop old events of a bus or a journal, and report which subscriptions lose events.
 ///
@@ -26,18 +30,20 @@ use crate::output::terminal::{print_report, print_table, shell_word};
 /// --max-size drops the oldest segment files until all files fit into SIZE, with space left for a new
 /// segment. The newest segment with events always stays, even if it is larger than SIZE.
 ///
-/// --max-age drops the oldest events, up to the first event that is younger than DURATION. It frees space
-/// only if all events of a segment file are dropped.
+/// --max-age drops the oldest events, up to the first event that is younger than DURATION.
 ///
-/// --through drops the events up to a number, also in the newest segment. It frees space like --max-age, and
-/// needs a bus that is stopped.
+/// --through drops the events up to a number, also in the newest segment. It needs a bus that is stopped.
+///
+/// Only whole files are removed. So the command splits a segment of more than 2 MiB, which needs a stopped bus
+/// and free space. If it cannot, and would remove no file, it drops nothing and names a request that frees
+/// space. A running bus always applies --max-age, and frees the space later.
 ///
 /// If `serve` has the bus open, the command sends the request to this server, which removes the files a
 /// little later. If another program has the bus open, the command fails.
 ///
 /// The command refuses a directory that has lost files, and so does --dry-run; run `doctor`. If only the
-/// oldest files are lost, it warns and continues. If it then drops an event, the lost events count as dropped
-/// too, and the next backup removes their copies.
+/// oldest files are lost, it continues, and exits with 1. If it then drops an event, the next backup removes the
+/// copies of the lost events too.
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("bound").args(["max_size", "max_age", "through"]).required(true).multiple(true))]
 #[command(override_usage = "strandline compact [OPTIONS] <--max-size <SIZE>|--max-age <DURATION>> <DIR>
@@ -49,7 +55,7 @@ pub(crate) struct Flags {
     /// Maximum size of all files, such as 50MiB; at least 1MiB
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_size: Option<u64>,
-    /// Drop events older than this, such as 1h; frees space only where a whole segment file is too old
+    /// Drop events older than this, such as 1h
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_age: Option<u64>,
     /// Drop the events up to and including this one
@@ -64,12 +70,15 @@ pub(crate) struct Flags {
 }
 
 impl Flags {
-    /// Returns the disk usage of a bus with this size limit. `others` is [`OfflineBus::other_bytes`]. Fails
-    /// if the limit is too small for a bus.
-    fn occupied(&self, others: u64) -> Result<DiskUsage, Failure> {
+    /// Returns the disk usage of a bus with this size limit. Fails if the limit is too small for a bus.
+    fn occupied(&self) -> Result<DiskUsage, Failure> {
         let bytes_max = self.max_size.unwrap_or(u64::MAX);
         let retention = Retention { age_ms_max: None, compact_above: bytes_max, bytes_max };
-        Ok(BusSettings::with_retention(retention).occupied_beside(others)?)
+        Ok(BusSettings::with_retention(retention).occupied_beside(0)?)
+    }
+
+    const fn limits(&self) -> TrimLimits {
+        TrimLimits { bytes_max: self.max_size, age_ms_max: self.max_age }
     }
 
     fn request(&self) -> CompactRequest {
@@ -140,7 +149,8 @@ struct Change {
 
 /// Drops events, or reports what would be dropped.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    flags.occupied(0)?;
+    // Refuses a size that is too small, before a server is asked.
+    flags.occupied()?;
     let (outcome, document) = if flags.dry_run { plan(flags) } else { compact(flags) }?;
     let printed = print_report(&document, flags.json, |out| document.print(&flags.directory, out));
     outcome.once_printed(printed)
@@ -153,7 +163,7 @@ fn plan(flags: &Flags) -> Result<(Outcome, Document), Failure> {
         && let Some(answer) =
             RunningServer::ask(&flags.directory, async |client| client.compact(&request).await)?
     {
-        return Ok((Outcome::Sound, Document::from_server(flags, &before, answer)));
+        return Ok((before.of_faults, Document::from_server(flags, &before, answer)));
     }
     let outcome = before.outcome;
     Ok((outcome, Document::new(flags, before)?))
@@ -173,21 +183,38 @@ fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
             let before = OfflineBus::read_to_maintain(&flags.directory)?;
             let (client, request) = (server.client.clone(), flags.request());
             let answer = server.answer(client.compact(&request))?;
-            return Ok((Outcome::Sound, Document::from_server(flags, &before, answer)));
+            return Ok((before.of_faults, Document::from_server(flags, &before, answer)));
         }
     };
     let before = OfflineBus::read_to_maintain(&flags.directory)?;
     let (outcome, has_subscriptions) = (before.outcome, before.has_subscriptions);
+    let events = before.events.clone();
     let mut document = Document::new(flags, before)?;
-    drop_events(&directory, has_subscriptions, Seq::new(document.first))?;
-    if flags.max_size.is_some() {
-        let config =
-            Config { segment_bytes: flags.occupied(0)?.segment, ..Config::new(random_seed(), timestamp()) };
-        if let Err(error) = free_trimmed(directory.disk(), &config) {
-            warn(format_args!("the events are dropped, but some of their space is not free yet: {error}"));
-        }
+    let first = Seq::new(document.first);
+    let segment_bytes = if flags.max_size.is_some() { flags.occupied()?.segment } else { PIECE_BYTES };
+    let config = Config { segment_bytes, ..Config::new(random_seed(), timestamp()) };
+    let split = || match split_at(directory.disk(), &config, first) {
+        Err(OpenError::Recovery { source: RecoveryError::Failed { failure, .. }, .. }) => Ok(Some(failure)),
+        other => other.map(|()| None),
+    };
+    // A split needs space. Without it, drop events only if that frees a whole file.
+    let unsplit = split()?;
+    if let Some(failure) = unsplit {
+        let checked = TrimLimits::default().check_frees_file(first, timestamp(), &events);
+        checked.map_err(|refusal| Failure::problem(anyhow::anyhow!("{failure}; {refusal}")))?;
     }
-    document.bytes.after = Some(OfflineBus::read_unjudged(&flags.directory)?.bytes);
+    drop_events(&directory, has_subscriptions, first)?;
+    if let Some(failure) = unsplit.map_or(Ok(None), |_| split())? {
+        warn(format_args!("the events are dropped, but some of their space is not free yet: {failure}"));
+    }
+    let after = OfflineBus::read_unjudged(&flags.directory)?;
+    if after.events.first() < first {
+        return Err(Failure::problem(anyhow::anyhow!(
+            "the disk is too full to store the drop, so the oldest retained event is {}; free a few kilobytes, and repeat the command",
+            after.events.first()
+        )));
+    }
+    document.bytes.after = Some(after.bytes);
     Ok((outcome, document))
 }
 
@@ -195,13 +222,15 @@ fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
 fn drop_events(directory: &Directory, has_subscriptions: bool, first: Seq) -> Result<(), Failure> {
     if has_subscriptions {
         let bus = open_to_maintain(directory)?;
-        let dropped = bus.trim_to(first);
-        bus.close().map_err(Failure::problem)?;
-        return dropped.map_err(Failure::problem);
+        // On a full disk, only the close may have the space to store the trim.
+        let mut errors = [bus.trim_to(first), bus.close()].into_iter().filter_map(Result::err);
+        return errors
+            .find(|error| !matches!(error, EventBusError::NoSpace))
+            .map_or(Ok(()), |error| Err(Failure::problem(error)));
     }
     // Opens only the journal of events, because opening a bus would create the journal of subscriptions.
     let config = Config { preallocate_bytes: 0, ..Config::default() };
-    let (journal, ..) = EventJournal::open_as_stored(directory, EVENT_JOURNAL, config)?;
+    let (journal, _) = EventJournal::open_as_stored(directory, EVENT_JOURNAL, config, Accepts::Lasting)?;
     let dropped = journal.trim_to(first);
     journal.close().map_err(Failure::problem)?;
     dropped.map_err(Failure::problem)
@@ -211,11 +240,10 @@ impl Document {
     /// Decides which events to drop, and describes the effect. A server decides in the same way.
     fn new(flags: &Flags, before: OfflineBus) -> Result<Self, Failure> {
         let bytes = Change { before: before.bytes, after: None };
-        let occupied = flags.occupied(before.other_bytes)?;
+        let occupied = flags.occupied()?;
         let before = before.start(BusSettings::keep_all().bus);
         let now = Timestamp::from_millis(jiff::Timestamp::now().as_millisecond());
-        let limits = TrimLimits { bytes_max: flags.max_size, age_ms_max: flags.max_age };
-        let plan = before.bus.plan_trim(limits, now, &before.events, occupied);
+        let plan = before.bus.plan_trim(flags.limits(), now, &before.events, occupied);
         let first = plan.to.max(flags.first_kept(&before.events)?);
         let (dropped, retained) =
             (before.events.first().until(first), first.until(before.events.written_end()));
@@ -237,6 +265,13 @@ impl Document {
     fn from_server(flags: &Flags, before: &OfflineBus, answer: CompactDocument) -> Self {
         let CompactDocument { dry_run, first, dropped, retained, losses } = answer;
         flags.warn_if_covered(&before.events, Seq::new(first));
+        let cut = before.events.segments().find(|it| it.id().0.get() < first && first < it.end().get());
+        if let Some(cut) = cut.filter(|it| it.bytes() > 2 * PIECE_BYTES && dropped > 0) {
+            warn(format_args!(
+                "a server removes only whole segments, so the dropped events from {} on keep their space for now",
+                cut.id().0
+            ));
+        }
         Self {
             dry_run,
             first,
@@ -289,7 +324,7 @@ impl Change {
 }
 
 fn loss(status: &SubscriptionStatus, events: &View<EventFraming>, first: Seq) -> Option<LossDescription> {
-    let lost = events.count_matches(&status.filter, status.pins?, first);
+    let lost = events.possible_matches(&status.filter, status.pins?, first).at_most();
     let name = status.name.as_deref()?.to_string();
     (lost > 0).then_some(LossDescription { name, events: lost })
 }

@@ -8,12 +8,13 @@ use clap::Args;
 use serde::Serialize;
 use strandline::{Inspection, ReadStep};
 use strandline_core::bus::{BusConfig, GapReason};
+use strandline_core::directory::Missing;
 use strandline_core::{Event, EventFraming, Filter, Framing as _, ReadUpTo, Seq, Verdict};
 
 use crate::input::filter_flags::{FilterFlags, TimeFlags, Times};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
-use crate::output::records::{Format, print, warn_of_lost};
+use crate::output::records::{Format, print};
 use crate::output::terminal::{Output, print_json};
 use crate::output::verdict::report_verdict;
 use strandline_http::Gap;
@@ -90,10 +91,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     out.flush()?;
     let printed = printed?;
     let outcome = report_verdict(source, &inspection);
-    Ok(if printed == Outcome::Sound { outcome } else { printed })
+    Ok(printed.and(outcome))
 }
 
-/// Prints the events. Returns [`Outcome::Problem`] if retention removed some of them meanwhile.
+/// Prints the events. Returns [`Outcome::Problem`] if one may be lost, or retention removed some meanwhile.
 fn print_missed(
     source: &Source,
     inspection: &Inspection<EventFraming>,
@@ -102,16 +103,16 @@ fn print_missed(
     out: &mut impl Write,
 ) -> Result<Outcome, Failure> {
     let view = &inspection.view;
-    if let Some(lost) = view.first_lost(missed.start, missed.end).filter(|_| !filter.is_all()) {
-        warn_of_lost(lost.start);
-    }
+    let lost = view.first_lost(missed.start, missed.end);
+    let hidden =
+        lost.filter(|lost| times.since.is_some() || view.first_match(filter, lost.start, lost.end).is_none());
+    let mut outcome = Outcome::lacking(None, hidden.map(|lost| Missing::MayMatch(lost.start)));
     let (Some(first), Some(last)) = (
         view.first_match(filter, missed.start, missed.end),
         view.last_match(filter, missed.start, missed.end),
     ) else {
-        return Ok(Outcome::Sound);
+        return Ok(outcome);
     };
-    let mut outcome = Outcome::Sound;
     let mut reader = inspection.reader(first.seq, ReadUpTo::Written);
     while reader.next_seq() <= last.seq {
         match reader.next_batch() {

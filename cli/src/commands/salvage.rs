@@ -1,6 +1,5 @@
 //! `salvage`: copies every valid record of a corrupt directory into a new one.
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,7 +8,8 @@ use serde::Serialize;
 use strandline::tools::{Destination, SalvageNote, SalvageSource, known_journals};
 use strandline::{BackupError, Config, Disk, open_to_read, random_seed, timestamp};
 use strandline_core::copy::SalvageSummary;
-use strandline_core::{CorrectedBit, JournalName, Seq};
+use strandline_core::directory::{Missing, describe_records};
+use strandline_core::{CorrectedBit, JournalName};
 
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
@@ -27,7 +27,8 @@ use crate::output::terminal::print_json;
 /// An atomic batch is copied whole or not at all. If one of its records is lost, all of them count as lost.
 ///
 /// The last line for each journal is {"journal","first","last","records","lost","corrected","changed"}. Exit
-/// code 0 if all records were copied, 1 if some were lost or changed, 2 if the command could not run.
+/// code 0 if all records were copied, 1 if some were lost or changed or a writer was running, 2 if the command
+/// could not run.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory to read
@@ -96,22 +97,27 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     let to = Destination::open(&flags.to, None)
         .map_err(|error| not_copied(error.or_exists(&flags.to), &flags.to))?;
-    let (mut summaries, mut is_sound) = (Vec::new(), true);
+    let (mut summaries, mut missing) = (Vec::new(), Vec::new());
     let copied = source.copy(&to, &Config::new(random_seed(), timestamp()), &mut |name, note| {
         describe(&note).iter().for_each(|line| warn(format_args!("{name}: {line}")));
-        is_sound &= !matches!(note, SalvageNote::CorruptKept(_));
-        if let SalvageNote::Done(summary) = note {
-            summaries.push((name.clone(), summary.clone()));
+        match note {
+            SalvageNote::CorruptKept(file) => missing.push(Missing::CorruptKept(name.clone(), file.into())),
+            SalvageNote::Done(summary) => {
+                missing.extend(summary.missing(name));
+                summaries.push((name.clone(), summary.clone()));
+            }
+            _ => {}
         }
     });
     drop(progress);
-    let faults = copied.map_err(|error| not_copied(error, &flags.to))?;
-    faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", flags.to.display())));
-    let is_complete =
-        is_sound && faults.is_empty() && summaries.iter().all(|(_, summary)| summary.is_complete());
+    let (mut faults, of_source) = (copied.map_err(|error| not_copied(error, &flags.to))?, source.missing());
+    faults.retain(|fault| !of_source.contains(&fault.clone().into()));
+    let outcome = Outcome::lacking(None, missing)
+        .and(Outcome::lacking(Some(&flags.directory), of_source))
+        .and(Outcome::lacking(Some(&flags.to), faults));
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
     let printed = summaries.iter().try_for_each(|(name, summary)| print_json(&Summary::new(name, summary)));
-    if is_complete { Outcome::Sound } else { Outcome::Problem }.once_printed(printed)
+    outcome.once_printed(printed)
 }
 
 fn not_copied(error: BackupError, to: &Path) -> Failure {
@@ -128,8 +134,8 @@ fn not_copied(error: BackupError, to: &Path) -> Failure {
     }
 }
 
-fn describe(note: &SalvageNote<'_>) -> Vec<String> {
-    vec![match note {
+fn describe(note: &SalvageNote<'_>) -> Option<String> {
+    Some(match note {
         SalvageNote::Corrected(file, bit) => format!("corrected {}", describe_bit(file, *bit)),
         SalvageNote::Changed(change) => (*change).to_string(),
         SalvageNote::Unreadable(file, offset, len, failure) => {
@@ -140,31 +146,16 @@ fn describe(note: &SalvageNote<'_>) -> Vec<String> {
         SalvageNote::Tail(file, bytes) => format!(
             "the last {bytes} bytes of {file} contain no valid record, and nothing proves that they were durable"
         ),
-        SalvageNote::CorruptKept(file) => {
-            format!("{file} is corrupt, and was copied as it is; replace it with its copy from a backup")
-        }
         SalvageNote::Partial(records) => format!(
             "left out {}: valid, but other records of the same atomic batch are missing; to see them, salvage again with --partial-batches",
             describe_records(records)
         ),
-        SalvageNote::Done(summary) => return describe_losses(summary),
-        _ => return Vec::new(),
-    }]
-}
-
-fn describe_losses(summary: &SalvageSummary) -> Vec<String> {
-    let mut lines: Vec<_> =
-        summary.lost.iter().map(|lost| format!("lost {}", describe_records(lost))).collect();
-    if summary.has_unknown_loss {
-        lines.push("a file is missing or unusable, so further records may be lost".to_string());
-    }
-    if summary.left_out > 0 {
-        lines.push(format!("{} valid records were not copied, because other records have their numbers; keep the old directory", summary.left_out));
-    }
-    lines.extend(summary.rebuilt_from.map(|from| {
-        format!("the copy ends before event {from}; the session makes the later events again when it opens")
-    }));
-    lines
+        SalvageNote::Done(summary) => format!(
+            "the copy ends before event {}; the session makes the later events again when it opens",
+            summary.rebuilt_from?
+        ),
+        _ => return None,
+    })
 }
 
 /// Returns the journals of a directory, including those that have lost all segments.
@@ -186,10 +177,4 @@ pub(super) fn open_disk(path: &Path) -> Result<Arc<dyn Disk>, Failure> {
 pub(super) fn describe_bit(file: &str, CorrectedBit { offset, bit, seq }: CorrectedBit) -> String {
     let owner = seq.map_or_else(|| "a mark".to_string(), |seq| format!("record {seq}"));
     format!("bit {bit} of the byte at offset {offset} of {file}, in {owner}")
-}
-
-/// Describes a range of records that is not empty.
-pub(super) fn describe_records(range: &Range<Seq>) -> String {
-    let (first, last) = (range.start, range.end.previous());
-    if first == last { format!("record {first}") } else { format!("records {first} to {last}") }
 }

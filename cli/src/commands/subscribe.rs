@@ -24,6 +24,8 @@ pub(crate) struct Flags {
     #[command(flatten)]
     server: ServerFlags,
     /// Name of a durable subscription; a new name starts with the next published event
+    ///
+    /// The filter of this run replaces the stored one. If that gives up waiting events, `sub` warns.
     #[arg(long, value_name = "NAME")]
     durable: Option<String>,
     /// Start after this event; 0 for all retained events; the default is the stored position, or the newest

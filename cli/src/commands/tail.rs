@@ -7,10 +7,10 @@ use clap::Args;
 use strandline::{FollowError, InspectError, Inspection, ReadStep, VerifyingReader};
 use strandline_core::{EventFraming, Filter, FramingKind, ReadUpTo, RecordFraming, Report, Seq, Verdict};
 
-use crate::input::filter_flags::{Selection, SelectionFlags};
+use crate::input::filter_flags::{Selection, SelectionFlags, Times};
 use crate::input::following::Following;
 use crate::outcome::{Failure, Outcome};
-use crate::output::records::{Printable, print};
+use crate::output::records::{Printable, Selector, is_lost, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 
@@ -62,16 +62,13 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
     let (from, stop) = first_of_last::<F>(selection, flags.lines, end)?;
     let mut out = Output::new(selection.format);
     let mut reader = source.read::<F>(Some(from), None)?;
-    let has_lost = print_last(selection, &mut reader, end, &mut out)?;
+    let printed = print_last(selection, &mut reader, end, &mut out)?;
     let stop = if reader.next_seq() < end { Some(source.finish(reader)?) } else { stop };
     if let Some(stop) = stop.filter(|stop| !stop.is_sound()) {
         return Ok(report_verdict(source, &stop));
     }
-    if !flags.follow && has_lost {
-        return Ok(Outcome::Problem);
-    }
     if !flags.follow || (matches!(last.report.verdict, Verdict::Refused(_)) && !last.in_flight) {
-        return Ok(report_verdict(source, &last));
+        return Ok(printed.and(report_verdict(source, &last)));
     }
     print_new_records::<F>(selection, Following::start(source, end)?, &mut out)
 }
@@ -101,19 +98,22 @@ fn first_of_last<F: Printable>(
         }
         let mut reader = source.read::<F>(Some(from), None)?;
         // Stores only the sequence numbers, so that large records do not need memory.
-        let (mut last, mut is_all) = (VecDeque::new(), from <= F::FIRST_SEQ);
+        let (mut last, mut lost, mut is_all) = (VecDeque::new(), None, from <= F::FIRST_SEQ);
         while reader.next_seq() < end {
             match reader.next_batch() {
                 ReadStep::Records(batch) => {
                     last.extend(batch.records().filter(|record| F::matches(*record, filter)).map(F::seq));
                     last.drain(..last.len().saturating_sub(lines));
+                    lost = lost.or_else(|| batch.records().find(|record| is_lost::<F>(*record)).map(F::seq));
                 }
                 ReadStep::Trimmed { .. } => is_all = true,
                 _ => return Ok((searched.unwrap_or(from), Some(source.finish(reader)?))),
             }
         }
         if is_all || last.len() == lines {
-            return Ok((last.front().copied().unwrap_or(end), None));
+            // A lost event may have been one of the missing matches.
+            let first = last.front().copied().into_iter().chain(lost.filter(|_| last.len() < lines)).min();
+            return Ok((first.unwrap_or(end), None));
         }
         searched = Some(from);
         count = count.saturating_mul(SEARCH_FACTOR).max(SEARCH_MIN);
@@ -125,16 +125,17 @@ fn print_new_records<F: Printable>(
     mut following: Following<'_, F>,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
+    let mut selector = Selector::new(filter, Times::default());
     let reason = loop {
         let next = following.next_seq();
         match following.next_batch(true) {
             Ok(ReadStep::Records(batch)) => {
-                for record in batch.records().filter(|record| F::matches(*record, filter)) {
+                for record in batch.records().filter(|record| selector.selects::<F>(*record)) {
                     print::<F>(record, *format, out)?;
                 }
                 out.flush()?;
             }
-            Ok(ReadStep::Trimmed { first }) => source.report_removed(next, first),
+            Ok(ReadStep::Trimmed { first }) => _ = source.report_removed(next, first),
             Ok(ReadStep::TimedOut | ReadStep::Closed) => {}
             Ok(ReadStep::PastEnd { end }) | Err(FollowError::Replaced { end: Some(end), .. }) => {
                 break format!("now ends before record {end}, but later records were printed");
@@ -162,35 +163,35 @@ fn print_new_records<F: Printable>(
     )))
 }
 
-/// Prints the records before `end` and flushes the output. Stops at corruption. Returns whether retention
-/// removed records before they were read.
+/// Prints the records before `end` and flushes the output. Stops at corruption. Reports the records that
+/// retention removed before they were read.
 fn print_last<F: Printable>(
     Selection { source, filter, format }: &Selection,
     reader: &mut VerifyingReader<F>,
     end: Seq,
     out: &mut Output,
-) -> Result<bool, Failure> {
-    let (mut has_read, mut has_lost) = (false, false);
+) -> Result<Outcome, Failure> {
+    let (mut has_read, mut outcome, mut selector) =
+        (false, Outcome::Sound, Selector::new(filter, Times::default()));
     while reader.next_seq() < end {
         let next = reader.next_seq();
         match reader.next_batch() {
             ReadStep::Records(batch) => {
                 has_read = true;
                 let is_selected =
-                    |record: &F::Record<'_>| F::seq(*record) < end && F::matches(*record, filter);
+                    |record: &F::Record<'_>| F::seq(*record) < end && selector.selects::<F>(*record);
                 for record in batch.records().filter(is_selected) {
                     print::<F>(record, *format, out)?;
                 }
             }
             ReadStep::Trimmed { first } if has_read => {
                 out.flush()?;
-                source.report_removed(next, first);
-                has_lost = true;
+                outcome = source.report_removed(next, first);
             }
             ReadStep::Trimmed { .. } => {}
             _ => break,
         }
     }
     out.flush()?;
-    Ok(has_lost)
+    Ok(outcome.and(selector.finish()))
 }

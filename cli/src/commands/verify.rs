@@ -100,9 +100,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             FramingKind::Record => verify::<RecordFraming>(flags, &source),
             FramingKind::Event => verify::<EventFraming>(flags, &source),
         };
-        if verified? == Outcome::Problem {
-            outcome = Outcome::Problem;
-        }
+        outcome = outcome.and(verified?);
     }
     Ok(outcome)
 }

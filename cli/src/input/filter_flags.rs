@@ -115,7 +115,7 @@ impl ZoneFlag {
 }
 
 /// The checked [`TimeFlags`].
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Times {
     pub(crate) since: Option<Timestamp>,
     pub(crate) until: Option<Timestamp>,

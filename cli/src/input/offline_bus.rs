@@ -53,13 +53,12 @@ pub(crate) struct OfflineBus {
     pub(crate) events: View<EventFraming>,
     /// The size of all files of the bus.
     pub(crate) bytes: u64,
-    /// The size of all files except the segments of events and the copies of torn writes. These copies do not
-    /// count towards the size limit.
-    pub(crate) other_bytes: u64,
     /// Whether the directory has a journal of subscriptions. A plain journal of events has none.
     pub(crate) has_subscriptions: bool,
     /// [`Outcome::Problem`] if a journal has a fault, or a torn tail: an incomplete write at its end.
     pub(crate) outcome: Outcome,
+    /// The outcome without torn tails, which a running server has while its disk is full.
+    pub(crate) of_faults: Outcome,
     subscriptions: Restore,
 }
 
@@ -103,8 +102,8 @@ impl OfflineBus {
     }
 
     fn warn_about(self, faults: &[Fault]) -> Self {
-        faults.iter().for_each(warn);
-        Self { outcome: if faults.is_empty() { self.outcome } else { Outcome::Problem }, ..self }
+        let of_faults = Outcome::lacking(None, faults.to_vec());
+        Self { outcome: self.outcome.and(of_faults), of_faults, ..self }
     }
 
     /// Reads the bus of a directory, without looking for lost files.
@@ -129,18 +128,13 @@ impl OfflineBus {
         events: &Source,
         records: Option<&Source>,
     ) -> Result<Self, Failure> {
-        let (mut bytes, mut other_bytes) = (0, 0);
+        let mut bytes = 0;
         for source in [Some(events), records].into_iter().flatten() {
             let files = source.files()?;
-            let segments = files.listing.bytes();
-            bytes += segments
+            bytes += files.listing.bytes()
                 + files.other_bytes
                 + files.torn_bytes
                 + source.manifest().map_or(0, |manifest| manifest.encode_file().len() as u64);
-            other_bytes += files.other_bytes;
-            if records.is_some_and(|records| std::ptr::eq(records, source)) {
-                other_bytes += segments;
-            }
         }
         for (segment, kind, len) in events.side_files() {
             view.note_side_file(segment, kind, len);
@@ -157,9 +151,9 @@ impl OfflineBus {
         Ok(Self {
             events: view,
             bytes,
-            other_bytes,
             has_subscriptions: records.is_some(),
             outcome,
+            of_faults: Outcome::Sound,
             subscriptions: subscriptions.restore,
         })
     }

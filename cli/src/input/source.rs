@@ -10,7 +10,7 @@ use strandline::{
     Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, ListingError, StdDisk, Target,
     VerifyingReader, detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
 };
-use strandline_core::directory::{Fault, Manifest};
+use strandline_core::directory::{Fault, Manifest, Missing};
 use strandline_core::side::SideFile;
 use strandline_core::{
     Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, ReadUpTo, RecoveryPolicy,
@@ -100,8 +100,7 @@ impl Source {
             source.faults =
                 Some(faults.extract_if(.., |fault| fault.journal.as_str() == source.name()).collect());
         }
-        faults.iter().for_each(|fault| warn(format_args!("{}: {fault}", path.display())));
-        Ok((sources, if faults.is_empty() { Outcome::Sound } else { Outcome::Problem }))
+        Ok((sources, Outcome::lacking(Some(path), faults)))
     }
 
     /// Returns the journal of events of a bus.
@@ -355,9 +354,8 @@ impl Source {
     }
 
     /// Reports that the records `from..first` were removed before they were read.
-    pub(crate) fn report_removed(&self, from: Seq, first: Seq) {
-        let last = first.get().saturating_sub(1);
-        warn(format_args!("{}: records {from} to {last} were removed before they were read", self.name()));
+    pub(crate) fn report_removed(&self, from: Seq, first: Seq) -> Outcome {
+        Outcome::lacking(None, [Missing::Removed(self.name().into(), from..first)])
     }
 
     /// Handles an error of reading the record `next`. If the record was removed because it was old, reports

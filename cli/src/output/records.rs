@@ -2,19 +2,20 @@
 
 use std::borrow::Cow;
 use std::io::{self, Write};
-use std::sync::Once;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use strandline_core::directory::Missing;
 use strandline_core::{
     Event, EventFraming, Filter, Framing, LOST_TYPE, OpaqueRecord, RecordFraming, Seq, Timestamp,
 };
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
-use crate::outcome::warn;
+use crate::input::filter_flags::Times;
+use crate::outcome::Outcome;
 use strandline_http::time::EPOCH;
 
 /// The size of the buffer for standard output.
@@ -133,22 +134,56 @@ impl Printable for EventFraming {
     }
 
     fn matches(event: Event<'_>, filter: &Filter) -> bool {
-        let is_match = filter.matches(&event);
-        if !is_match && event.event_type == LOST_TYPE {
-            warn_of_lost(event.seq);
-        }
-        is_match
+        filter.matches(&event)
     }
 }
 
-/// Reports the first placeholder that a filter hides. The lost event may have matched.
-pub(crate) fn warn_of_lost(seq: Seq) {
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        warn(format_args!(
-            "event {seq} is lost, and may have matched; list all lost events with --type {LOST_TYPE}"
-        ));
-    });
+/// Selects records by filter and time, and reports the first lost event that it hides although it may match.
+pub(crate) struct Selector<'a> {
+    filter: &'a Filter,
+    times: Times,
+    /// The first of the lost events since the last valid one, if its time is too early. A lost event has the time of
+    /// the one before it, but may be as late as the next one.
+    early: Option<Seq>,
+    outcome: Outcome,
+}
+
+impl<'a> Selector<'a> {
+    pub(crate) const fn new(filter: &'a Filter, times: Times) -> Self {
+        Self { filter, times, early: None, outcome: Outcome::Sound }
+    }
+
+    pub(crate) fn selects<F: Printable>(&mut self, record: F::Record<'_>) -> bool {
+        let (time, is_match) = (F::timestamp(record), F::matches(record, self.filter));
+        let is_early = time.zip(self.times.since).is_some_and(|(time, since)| time < since);
+        let hidden = match is_lost::<F>(record) {
+            true if is_early => {
+                self.early.get_or_insert(F::seq(record));
+                None
+            }
+            true => (!is_match && self.times.select(time)).then(|| F::seq(record)),
+            false => self.early.take().filter(|_| !is_early),
+        };
+        self.report(hidden);
+        is_match && self.times.select(time)
+    }
+
+    /// Returns the outcome after the last record.
+    pub(crate) fn finish(mut self) -> Outcome {
+        self.report(self.early);
+        self.outcome
+    }
+
+    fn report(&mut self, hidden: Option<Seq>) {
+        if self.outcome == Outcome::Sound {
+            self.outcome = Outcome::lacking(None, hidden.map(Missing::MayMatch));
+        }
+    }
+}
+
+/// Returns whether a salvage has put this record in the place of a lost event.
+pub(crate) fn is_lost<F: Printable>(record: F::Record<'_>) -> bool {
+    F::as_event(&record).is_some_and(|event| event.event_type == LOST_TYPE)
 }
 
 impl Body<'_> {

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use strandline::Inspection;
 use strandline::tools::faults_after;
-use strandline_core::directory::Fault;
+use strandline_core::directory::{Fault, FaultKind};
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{Framing, Refusal, Report, Verdict};
 
@@ -37,7 +37,10 @@ pub(crate) struct Finding {
 impl Finding {
     /// Adds a fault of the directory. Without invalid bytes, the state becomes `incomplete`.
     fn with(self, fault: &Fault) -> Self {
+        let is_at_end = matches!(fault.kind, FaultKind::Shortened(_) | FaultKind::CorruptEnd(_));
         match self.message {
+            // The bytes alone look like an unacknowledged write.
+            Some(_) if self.state == "torn" && is_at_end => Self { message: Some(fault.to_string()), ..self },
             Some(message) => Self { message: Some(format!("{message}; {fault}")), ..self },
             None => Self { state: "incomplete", message: Some(fault.to_string()), ..self },
         }
@@ -112,9 +115,7 @@ pub(crate) fn report_verdict<F: Framing>(source: &Source, inspection: &Inspectio
     if let Some(message) = &finding.message {
         warn(format_args!("{}: stopped before record {}: {message}", source.name(), report.end));
     }
-    let faults = faults_after(inspection);
-    faults.iter().for_each(warn);
-    if faults.is_empty() { finding.outcome() } else { Outcome::Problem }
+    finding.outcome().and(Outcome::lacking(None, faults_after(inspection)))
 }
 
 /// Describes the last records if no mark covers them yet. The writer adds marks to the file, which state

@@ -40,7 +40,11 @@ fn a_second_backup_copies_only_what_has_changed() {
     let diverged = feed(program("backup").arg(&place.journal).arg("--to").arg(&copy.journal), b"");
     diverged.fails(
         2,
-        &["a different history of the journal event-journal", "strandline salvage", "choose a new directory"],
+        &[
+            "a different history of the journal event-journal",
+            "opened it for writing",
+            "choose a new directory",
+        ],
     );
     assert_eq!(copy.run("verify", &["--json"]).json()[0]["last"], 201);
 }

@@ -119,7 +119,7 @@ fn salvage_loses_a_whole_batch_with_any_of_its_events() {
         for command in [&["export"][..], &["cat"], &["tail"], &["replay", "--after", "0"]] {
             let filtered =
                 feed(program(command[0]).arg(to("new")).args(&command[1..]).args(["--source", "/9"]), b"");
-            assert!(filtered.err.contains("event 5 is lost"), "{filtered:?}");
+            filtered.fails(1, &["event 5 is lost"]);
         }
         assert_eq!(
             member(&place.run("salvage", &["--to", &to("all"), "--partial-batches"]), "records"),
@@ -135,7 +135,7 @@ fn salvage_brings_back_no_part_of_a_torn_batch() {
     let to = |name| place.sibling(name).to_str().unwrap().to_owned();
     // The manifest of the closed journal proves that the batch was durable.
     complains(&place.run("salvage", &["--to", &to("closed")]), &["lost records 8 to 10"]);
-    fs::remove_file(place.path("event-journal.manifest")).unwrap();
+    place.forget_end();
     let salvaged = place.run("salvage", &["--to", &to("crashed")]);
     assert_eq!((salvaged.code, member(&salvaged, "last")), (0, json!([7])), "{}", salvaged.err);
     assert!(salvaged.err.contains("left out records 8 to 9"), "{}", salvaged.err);

@@ -6,6 +6,8 @@ use std::fs;
 use std::path::Path;
 
 use strandline::{Config, Directory, EventDraft, EventJournal, FramingKind, RecordJournal, SyncPolicy};
+use strandline_core::directory::Manifest;
+use strandline_core::names::FileName;
 
 use crate::program::{NO_IDLE_MARK, segments_of};
 
@@ -84,6 +86,11 @@ pub(crate) fn write(directory: &Path, files: &Files) {
     fs::create_dir_all(directory).unwrap();
     for (name, bytes) in files {
         fs::write(directory.join(name), bytes).unwrap();
+        // This manifest proves nothing, so the segments are the only evidence.
+        if let FileName::Segment(journal, _) = FileName::of(name) {
+            fs::write(directory.join(Manifest::file_name(&journal)), Manifest::default().encode_file())
+                .unwrap();
+        }
     }
 }
 

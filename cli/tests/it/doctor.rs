@@ -79,7 +79,7 @@ fn a_flipped_bit_is_explained_with_every_way_out() {
     let problem = &journal["problems"][0];
     assert_eq!((&problem["cause"], &problem["offset"]), (&json!("flipped_bit"), &json!(1_000)));
     assert_eq!(problem["is_correctable"], true);
-    let salvage = &journal["ways_out"][1];
+    let salvage = &journal["ways_out"][0];
     let journal = place.journal.display();
     let action = format!("strandline salvage {journal} --to {journal}.new");
     assert_eq!(*salvage, json!({"action": action, "loses": "nothing"}));

@@ -1,11 +1,13 @@
 //! `compact` drops what the request covers and nothing else, and refusals name a way that works.
 
 use std::fs;
+use std::process::Command;
 
 use strandline::Directory;
 use strandline::bus::{BusSettings, EventBus, Retention};
 
-use crate::program::{Place, let_events_age};
+use crate::http::serve;
+use crate::program::{Place, feed, let_events_age};
 
 fn remove_oldest(place: &Place) {
     fs::remove_file(place.path(place.segments().keys().next().unwrap())).unwrap();
@@ -31,6 +33,8 @@ fn missing_events_count_as_trimmed_only_if_a_later_event_is_dropped() {
     );
     assert_eq!(back_up(&place), 1);
     assert!(place.run("compact", &["--max-age", "0ms"]).err.contains("the missing events 1 to"));
+    assert_eq!((place.run("doctor", &[]).code, back_up(&place)), (1, 1));
+    place.run("accept-loss", &[]).succeeds();
     assert_eq!((place.run("doctor", &[]).code, back_up(&place)), (0, 0));
 }
 
@@ -81,4 +85,77 @@ fn a_restore_that_ends_before_the_first_event_can_be_repeated_with_a_later_one()
     let restore = |until| place.run("restore", &["--to", to.to_str().unwrap(), "--until", until]);
     restore("5").fails(2, &["begins with event 11"]);
     assert_eq!(restore("15").succeeds().json()[0]["last"], 15);
+}
+
+fn publish_large(bus: &EventBus, count: usize) {
+    (0..count)
+        .for_each(|_| _ = bus.publish(strandline::EventDraft::new("t", "s", &[b'1'; 100_000])).unwrap());
+}
+
+#[test]
+fn a_plain_journal_keeps_all_events_until_it_gets_a_limit() {
+    let place = Place::new();
+    place.record("1\n");
+    EventBus::open(&place.journal).unwrap().close().unwrap();
+    let bus = EventBus::open(&place.journal).unwrap();
+    publish_large(&bus, 550);
+    bus.compact().unwrap();
+    assert_eq!(bus.events().first().get(), 1);
+}
+
+#[test]
+fn a_running_bus_has_the_plan_of_the_stopped_one() {
+    let place = Place::new();
+    let retention = Retention { age_ms_max: None, compact_above: 40 << 20, bytes_max: 40 << 20 };
+    let directory = Directory::open(&place.journal).unwrap();
+    publish_large(&EventBus::open_with(&directory, BusSettings::with_retention(retention)).unwrap().0, 120);
+    drop(directory);
+    let plans = || {
+        let plan = |size| {
+            place.run("compact", &["--max-size", size, "--dry-run", "--json"]).json()[0]["first"].clone()
+        };
+        ["2MiB", "5MiB", "7MiB", "9MiB"].map(plan)
+    };
+    let stopped = plans();
+    let _server = serve(&place, "127.0.0.1:0", &[]);
+    assert_eq!(plans(), stopped);
+}
+
+#[test]
+fn a_server_drops_nothing_unless_that_frees_a_file() {
+    let place = Place::new();
+    place.append(2 << 20, vec!["x".repeat(100_000); 50]);
+    let _server = serve(&place, "127.0.0.1:0", &[]);
+    place.run("compact", &["--max-size", "4MiB", "--max-age", "30d"]).fails(2, &["nothing was dropped"]);
+    let refused = place.run("compact", &["--max-size", "4MiB"]);
+    refused.fails(2, &["nothing was dropped"]);
+    assert_eq!(place.run("export", &["--limit", "1"]).json()[0]["sequence"], 1);
+    let size = refused.err.split("a size of ").nth(1).unwrap().split(' ').next().unwrap();
+    assert_eq!(place.run("compact", &["--max-size", size]).code, 0);
+    strandline_testkit::wait_until("the oldest segment is removed", || !place.segment().exists());
+}
+
+#[test]
+fn each_drop_from_a_stopped_journal_frees_its_space() {
+    for flags in [["--through", "45"], ["--through", "50"], ["--max-age", "0ms"]] {
+        let place = Place::new();
+        place.append(64 << 20, vec!["x".repeat(100_000); 50]);
+        let_events_age();
+        place.run("compact", &flags).succeeds();
+        assert!(place.segments().values().map(Vec::len).sum::<usize>() < 2 << 20, "{flags:?}");
+    }
+}
+
+#[test]
+#[cfg_attr(windows, ignore = "needs `ulimit`")]
+fn a_full_disk_keeps_the_events_whose_space_cannot_be_freed() {
+    for flags in [["--through", "45"], ["--through", "50"], ["--max-age", "0ms"]] {
+        let place = Place::new();
+        place.append(64 << 20, vec!["x".repeat(100_000); 50]);
+        let_events_age();
+        let mut limited = Command::new("sh");
+        limited.args(["-c", "ulimit -f 2; exec \"$0\" compact \"$@\"", env!("CARGO_BIN_EXE_strandline")]);
+        feed(limited.arg(&place.journal).args(flags), b"").fails(1, &["nothing was dropped"]);
+        assert_eq!(place.verdict()["first"], 1);
+    }
 }

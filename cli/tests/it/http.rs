@@ -48,11 +48,8 @@ fn published_events_reach_a_subscriber() {
         feed(program("pub").arg(&address).args(["--type", "t", "--source", "s", "--ack"]), lines.as_bytes());
     assert_eq!(published.succeeds().text(), "1\n2\n{\"first\":1,\"last\":2,\"count\":2}\n");
     let again = feed(program("pub").arg(&address), event(1).as_bytes());
-    assert_eq!(
-        again.succeeds().text(),
-        "{\"first\":1,\"last\":1,\"count\":1}\n",
-        "the event was already published"
-    );
+    again.fails(0, &["already had"]);
+    assert_eq!(again.text(), "{\"first\":1,\"last\":1,\"count\":1,\"known\":1}\n");
     let (code, lines) = follow(&address, &["--after", "0", "--limit", "2"]);
     assert_eq!(code, 0);
     let first: Value = serde_json::from_str(&event(1)).unwrap();

@@ -45,7 +45,8 @@ fn cause(place: &Place) -> String {
 fn a_lost_oldest_segment_stays_in_the_backup_and_can_be_put_back() {
     let (place, names) = backed_up();
     fs::remove_file(place.path(&names[0])).unwrap();
-    place.feed("record", &[], b"1\n").fails(0, &["gone without a trim"]);
+    place.feed("record", &[], b"1\n").fails(1, &["gone without a trim"]);
+    EventBus::open(&place.journal).unwrap().publish(strandline::EventDraft::new("t", "s", b"1")).unwrap();
     assert_eq!(cause(&place), "oldest_missing");
     place.run("export", &[]).fails(1, &["gone without a trim"]);
     assert_eq!((back_up(&place).code, in_backup(&place)), (1, 401));
@@ -105,7 +106,7 @@ fn a_shortened_segment_of_a_closed_journal_is_reported_as_a_loss() {
     for command in ["cat", "export", "tail"] {
         place.run(command, &[]).fails(1, &["records 2 to 3 were durable"]);
     }
-    place.feed("record", &[], b"4\n").fails(0, &["records 2 to 3 were durable"]);
+    place.feed("record", &[], b"4\n").fails(1, &["records 2 to 3 were durable"]);
 }
 
 #[test]
@@ -200,6 +201,7 @@ fn segments_that_are_put_back_after_a_trim_or_an_accepted_loss_are_retained() {
         for count in [601, 602] {
             if count == 602 {
                 fs::remove_file(place.path("event-journal.manifest")).unwrap();
+                place.run("accept-loss", &[]).succeeds();
             }
             place.record("1\n");
             assert_eq!(place.run("replay", &["--after", "1"]).succeeds().lines().len(), count - 1);
@@ -281,6 +283,11 @@ fn put_back(has_manifest: bool) -> Place {
 fn no_command_hides_or_removes_segments_that_only_marks_call_trimmed() {
     for has_manifest in [false, true] {
         let place = put_back(has_manifest);
+        if !has_manifest {
+            let ran = place.run("cat", &[]);
+            assert_eq!((ran.code, ran.lines().len()), (1, 400));
+            place.run("accept-loss", &[]).succeeds();
+        }
         let count = |place: &Place| place.run("cat", &[]).succeeds().lines().len();
         assert_eq!(count(&place), 400);
         assert!(place.run("stat", &[]).succeeds().text().contains("(1..400)"));
@@ -404,14 +411,37 @@ fn a_subscriber_that_had_not_reached_the_lost_events_gets_one_gap() {
 }
 
 #[test]
+fn a_subscriber_gets_a_gap_if_the_manifest_is_lost_with_the_newest_segment() {
+    let (place, newest) = bus_with_subscriber();
+    [&*newest, "event-journal.manifest"].iter().for_each(|name| fs::remove_file(place.path(name)).unwrap());
+    assert_eq!(gap_of_subscriber(&EventBus::open(&place.journal).unwrap()), Some((11, GapReason::PastEnd)));
+}
+
+#[test]
+fn a_lost_subscription_skips_no_event_until_the_loss_is_accepted() {
+    let (place, _) = bus_with_subscriber();
+    for name in place.segments().keys().filter(|name| name.starts_with("subscriptions")) {
+        fs::remove_file(place.path(name)).unwrap();
+    }
+    let bus = EventBus::open(&place.journal).unwrap();
+    (0..10).for_each(|n| drop(bus.subscribe(SubscribeRequest::durable(&format!("s{n}"))).unwrap()));
+    drop(bus);
+    let first_of = |name| {
+        let bus = EventBus::open(&place.journal).unwrap();
+        let mut subscriber = bus.subscribe(SubscribeRequest::durable(name)).unwrap();
+        bus.publish(strandline::EventDraft::new("t", "s", b"1")).unwrap();
+        let Received::Events(batch) = subscriber.recv(None).unwrap() else { panic!("no events") };
+        batch.events().next().unwrap().seq.get()
+    };
+    assert_eq!(first_of("x"), 1);
+    assert!(place.run("accept-loss", &[]).succeeds().text().contains("has continued after a loss"));
+    assert_eq!(first_of("y"), 402);
+}
+
+#[test]
 fn a_salvage_that_does_not_know_the_lost_numbers_still_causes_a_gap() {
     let ((place, newest), copy) = (bus_with_subscriber(), Place::new());
-    // After a kill, the stored end is the start of the newest segment.
-    let path = place.path("event-journal.manifest");
-    let mut manifest =
-        strandline_core::directory::ManifestFile::decode(&fs::read(&path).unwrap()).unwrap().manifest;
-    manifest.end = manifest.newest.unwrap().0;
-    fs::write(path, manifest.encode_file()).unwrap();
+    place.forget_end();
     fs::remove_file(place.path(&newest)).unwrap();
     assert_eq!(place.run("salvage", &["--to", copy.journal.to_str().unwrap()]).code, 1);
     assert_eq!(gap_of_subscriber(&EventBus::open(&copy.journal).unwrap()), Some((11, GapReason::PastEnd)));
@@ -455,6 +485,7 @@ fn the_ways_out_of_lost_commands_name_the_steps_of_the_session() {
     drop((input, directory));
     shorten(&place, "input-00000000000000000000.seg");
     let doctor = place.run("doctor", &[]);
-    assert!(doctor.lines().iter().any(|way| way.contains("salvage") && way.contains("`skip`")), "{doctor:?}");
+    let is_named = |way: &[&str]| way[0].contains("salvage") && way.concat().contains("`skip`");
+    assert!(doctor.lines().windows(2).any(is_named), "{doctor:?}");
     assert!(place.run("accept-loss", &[]).succeeds().text().contains("`rebuild_events`"));
 }

@@ -24,6 +24,7 @@ mod processes; // A writer and its readers in separate processes.
 mod program; // Helpers that run the binary.
 mod publishing; // The batches of `pub`: each line is stored once, and the advice is true.
 mod replay; // The command `replay`: missed events, or a gap.
+mod reporting; // A loss stays on record, and each result that it affects reports it.
 mod round_trip; // Recorded events are read back byte for byte.
 mod running; // Commands that change a bus while its server runs.
 mod salvage; // The command `salvage`: all valid records survive, and lost ones keep their numbers.

@@ -86,7 +86,7 @@ fn a_trimmed_journal_is_read_from_its_oldest_record() {
     assert_eq!(place.run("cat", &["-o", "payload", "--after", "3"]).succeeds().text(), "4\n5\n6\n7\n8\n9\n");
     assert_eq!(place.run("tail", &["-o", "payload"]).succeeds().text(), "4\n5\n6\n7\n8\n9\n");
     let gap = place.run("cat", &["-o", "payload", "--after", "0", "--limit", "1"]);
-    assert_eq!((gap.code, gap.text()), (0, "4\n"));
+    assert_eq!((gap.code, gap.text()), (1, "4\n"));
     assert_eq!(gap.err, "strandline: input: records 1 to 3 are no longer retained\n");
     assert_eq!(place.run("stat", &["--json"]).succeeds().json()[0]["journals"][0]["first"], 4);
 }

@@ -13,6 +13,7 @@ use std::thread;
 
 use serde_json::Value;
 use strandline::{Config, Directory, EventDraft, EventJournal};
+use strandline_core::directory::ManifestFile;
 use strandline_testkit::{PATIENCE, wait_until};
 use tempfile::TempDir;
 
@@ -78,6 +79,14 @@ impl Place {
             journal.append_all(payloads.map(|payload| EventDraft::new("event", "stdin", payload))).unwrap();
         }
         journal.close().unwrap();
+    }
+
+    /// Leaves the manifest as a kill would: its end is the start of the newest segment.
+    pub(crate) fn forget_end(&self) {
+        let path = self.path("event-journal.manifest");
+        let mut manifest = ManifestFile::decode(&fs::read(&path).unwrap()).unwrap().manifest;
+        manifest.end = manifest.newest.unwrap().0;
+        fs::write(path, manifest.encode_file()).unwrap();
     }
 
     pub(crate) fn verdict(&self) -> Value {

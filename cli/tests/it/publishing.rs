@@ -55,7 +55,8 @@ fn cloud_events_keep_their_bytes_and_a_repeated_one_keeps_its_number() {
     let events: Vec<_> = (1..=2_000).map(event).collect();
     let lines = format!("{}\n{}\n", events.join("\n"), event(1_999));
     let ran = feed(publisher(&place, &address, &lines).arg("--ack"), b"");
-    assert_eq!(ran.succeeds().text(), numbers(2_000) + "1999\n{\"first\":1,\"last\":1999,\"count\":2001}\n");
+    ran.fails(0, &["already had"]);
+    assert_eq!(ran.text(), numbers(2_000) + "1999\n{\"first\":1,\"last\":1999,\"count\":2001,\"known\":1}\n");
     server.stop();
     let journal = EventJournal::open(&place.journal).unwrap();
     let stored: Vec<_> = journal.events(..).map(|event| event.unwrap().payload().to_vec()).collect();

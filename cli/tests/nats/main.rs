@@ -87,6 +87,19 @@ fn a_relay_notices_reused_numbers_although_the_last_event_is_equal() {
 }
 
 #[test]
+fn a_relay_reports_that_its_journal_has_lost_events() {
+    let (servers, root) = (Servers::start(need!(Nats), "always"), TempDir::new().unwrap());
+    let segment = root.path().join("event-journal-00000000000000000001.seg");
+    let publish = || EventBus::open(root.path()).unwrap().publish(EventDraft::new("t", "s", b"1")).unwrap();
+    publish();
+    let shorter = std::fs::read(&segment).unwrap();
+    publish();
+    std::fs::write(segment, shorter).unwrap();
+    let copied = relay(root.path(), &servers, "orders");
+    assert_eq!((copied.status.code(), messages(&servers, "orders").len()), (Some(1), 1), "{copied:?}");
+}
+
+#[test]
 fn a_relay_copies_each_event_once_and_continues_where_it_ended() {
     let servers = Servers::start(need!(Nats), "always");
     let root = TempDir::new().unwrap();

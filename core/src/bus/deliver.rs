@@ -6,6 +6,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::event_cursor::EventStep;
+use super::position::Passed;
 use super::subscription::Phase;
 use super::{ConnectionId, EventBus, GapReason, SubscriptionGap, SubscriptionId};
 use crate::cursor::ReadError;
@@ -38,6 +39,7 @@ pub enum Delivery {
 pub struct EventBatch {
     batch: Batch<EventFraming>,
     filter: Arc<Filter>,
+    last: Seq,
 }
 
 impl EventBatch {
@@ -45,6 +47,13 @@ impl EventBatch {
     #[must_use]
     pub fn events(&self) -> Events<'_> {
         Events { records: self.batch.records(), filter: &self.filter }
+    }
+
+    /// Returns the number of the last matching event.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn last(&self) -> Seq {
+        self.last
     }
 
     /// Returns the number after the last event that the batch covers.
@@ -88,10 +97,15 @@ impl EventBus {
                 return gap.map_or(Delivery::CaughtUp, Delivery::Gap);
             }
         };
-        match current.cursor.next(&filter, limit, events) {
+        let step = current.cursor.next(&filter, limit, events);
+        if !is_durable {
+            let next = current.cursor.next_seq();
+            subscription.move_to(next, Passed::Received);
+        }
+        match step {
             EventStep::Events(batch, last) => {
                 subscription.delivered = subscription.delivered.max(last);
-                let batch = EventBatch { batch, filter };
+                let batch = EventBatch { batch, filter, last };
                 subscription.given.note_events(&batch, last);
                 Delivery::Events(batch)
             }
@@ -101,6 +115,12 @@ impl EventBus {
                 subscription.report_corrupt(lost, Some(count))
             }
             EventStep::Lost(lost) => subscription.report_corrupt(lost, None),
+            // The journal was trimmed without the bus.
+            EventStep::Dropped(_) => {
+                subscription.move_to(events.first(), Passed::Dropped(events, subscription.since));
+                self.urgent = true;
+                self.poll_delivery(connection, events)
+            }
             EventStep::End => match subscription.end_of_replay() {
                 Some(delivery) => delivery,
                 // Poll again at once, because events may have become durable during the replay. Nothing would

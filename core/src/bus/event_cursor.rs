@@ -25,6 +25,8 @@ pub(super) enum EventStep {
     Corrupt(Range<Seq>),
     /// Events that were lost before the journal was salvaged. It is unknown which filters matched them.
     Lost(Range<Seq>),
+    /// Events that are no longer retained. The cursor stays before them until the caller skips them.
+    Dropped(Range<Seq>),
     /// A batch of events, and the last one in it that matches the filter.
     Events(Batch<EventFraming>, Seq),
     Read(ReadRequest),
@@ -62,6 +64,10 @@ impl EventCursor {
     /// Returns the next events before `limit` that match the filter.
     pub(super) fn next(&mut self, filter: &Filter, limit: Seq, events: &View<EventFraming>) -> EventStep {
         loop {
+            let dropped = self.next_seq()..events.first().min(limit);
+            if !dropped.is_empty() {
+                return EventStep::Dropped(dropped);
+            }
             let from = self.cursor.next_seq();
             let lost = events.first_lost(from, limit);
             let limit = lost.as_ref().map_or(limit, |lost| lost.start);
@@ -92,8 +98,7 @@ impl EventCursor {
                         return EventStep::Events(batch, last.seq);
                     }
                 }
-                // The cursor has skipped events that are no longer retained. The caller reports them.
-                CursorStep::Trimmed { .. } => {}
+                CursorStep::Trimmed { .. } => unreachable!("the cursor is at a retained event"),
                 CursorStep::CaughtUp | CursorStep::PastEnd { .. } => return EventStep::End,
             }
         }
@@ -118,8 +123,7 @@ impl EventCursor {
     ) -> Result<Option<ReadError>, ReadError> {
         let expected = self.cursor.next_seq();
         let Err(error) = self.cursor.handle_read(answer) else { return Ok(None) };
-        // Retention dropped the event during the read. If the caller still needs it, the caller's next poll
-        // reports the loss.
+        // Retention dropped the event during the read. The next step reports that.
         if events.first() > expected {
             return Ok(None);
         }

@@ -4,7 +4,7 @@
 use core::fmt;
 use core::ops::Range;
 
-use crate::{EventFraming, Filter, Seq, View};
+use crate::{EventFraming, EventPlace, Filter, Seq, View};
 
 /// The reason for not delivering a range of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -75,6 +75,30 @@ impl fmt::Display for SubscriptionGap {
     }
 }
 
+/// The number of events in a range that a filter may match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Matches {
+    known: u64,
+    /// The lost and dropped events, which may match any filter.
+    unknown: u64,
+}
+
+impl Matches {
+    /// The highest possible number.
+    #[must_use]
+    pub const fn at_most(self) -> u64 {
+        self.known + self.unknown
+    }
+
+    pub(crate) const fn any(self) -> bool {
+        self.at_most() > 0
+    }
+
+    pub(crate) fn exact(self) -> Option<u64> {
+        (self.unknown == 0).then_some(self.known)
+    }
+}
+
 /// A gap as the bus records it. The report to the subscriber also covers all later events, up to the end of
 /// the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,14 +111,14 @@ pub(crate) struct RecordedGap {
 }
 
 impl RecordedGap {
-    /// Returns the gap extended to `end`. `more` of the added events match the filter.
+    /// Returns the gap extended to `end`. `more` of the added events match the filter, if that is known.
     #[must_use]
-    pub(crate) fn grown(self, end: Seq, more: u64) -> Self {
-        Self { end: end.max(self.end), count: self.count.map(|count| count + more), ..self }
+    pub(crate) fn grown(self, end: Seq, more: Option<u64>) -> Self {
+        Self { end: end.max(self.end), count: self.count.zip(more).map(|(count, more)| count + more), ..self }
     }
 
     /// Returns the report of the gap, extended to the journal's `end`.
-    pub(crate) fn report(self, end: Seq, more: u64) -> SubscriptionGap {
+    pub(crate) fn report(self, end: Seq, more: Option<u64>) -> SubscriptionGap {
         let Self { from, end, count, reason } = self.grown(end, more);
         let last = end.previous();
         SubscriptionGap { from, to: last, count, reason, resume_after: last }
@@ -124,13 +148,10 @@ pub(crate) enum MissedEvents {
 }
 
 impl ReplayWindow {
-    /// Returns the first event that a subscriber needs if `last` is the last one that it processed. 0 selects
-    /// all retained events. Returns `None` if the subscriber is ahead of the journal.
+    /// Returns the first event that a subscriber needs if `last` is the last one that it processed. Returns `None`
+    /// if the subscriber is ahead of the journal.
     pub(crate) fn start_after(&self, last: Seq) -> Option<Seq> {
-        match last {
-            Seq::ZERO => Some(self.first),
-            _ => (last < self.end).then(|| last.next()),
-        }
+        (last < self.end || last == Seq::ZERO).then(|| last.next())
     }
 
     /// Decides how a subscriber gets the events starting at `from`. `unacknowledged` is the first event that
@@ -148,12 +169,12 @@ impl ReplayWindow {
             let reason = GapReason::Expired;
             return MissedEvents::Gap(RecordedGap { from, end: first, count: None, reason });
         }
-        let count = events.count_matches(filter, from, end);
+        let count = events.possible_matches(filter, from, end);
         match events.last_match(filter, unacknowledged, end) {
             None => MissedEvents::None,
-            Some(_) if count > events_max => {
+            Some(_) if count.known > events_max => {
                 let reason = GapReason::TooMany;
-                MissedEvents::Gap(RecordedGap { from, end, count: Some(count), reason })
+                MissedEvents::Gap(RecordedGap { from, end, count: count.exact(), reason })
             }
             Some(last) => MissedEvents::Replay { last: last.seq },
         }
@@ -166,6 +187,38 @@ impl ReplayWindow {
 }
 
 impl View<EventFraming> {
+    /// Counts the written events in `from..to` that the filter may match.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn possible_matches(&self, filter: &Filter, from: Seq, to: Seq) -> Matches {
+        let known = self.count_matches(filter, from, to);
+        let mut matches = Matches { known, unknown: from.until(to.min(self.first())) };
+        let mut next = from.max(self.first());
+        while !filter.is_all()
+            && next < to
+            && let Some(lost) = self.first_lost(next, to)
+        {
+            matches.known -= self.count_matches(filter, lost.start, lost.end);
+            matches.unknown += lost.start.until(lost.end);
+            next = lost.end;
+        }
+        matches
+    }
+
+    /// Returns the first retained event in `from..to` that the filter may match.
+    pub(crate) fn first_possible_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
+        let known = self.first_match(filter, from, to);
+        let lost = self.first_lost(from, known.map_or(to, |place| place.seq));
+        lost.and_then(|lost| self.first_match(&Filter::all(), lost.start, lost.end)).or(known)
+    }
+
+    /// Returns the last event in `from..to` that the filter may match.
+    pub(crate) fn last_possible_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<Seq> {
+        let dropped = Some(self.first().min(to)).filter(|end| from < *end);
+        let unknown = self.last_lost(from, to).map(|lost| lost.end).or(dropped).map(Seq::previous);
+        self.last_match(filter, from, to).map(|place| place.seq).max(unknown)
+    }
+
     /// Returns the written events to replay to a subscriber that processed all events up to `last`. 0 selects
     /// all retained events. A bus decides in the same way when a subscriber connects.
     ///
@@ -183,9 +236,10 @@ impl View<EventFraming> {
     ) -> Result<Range<Seq>, SubscriptionGap> {
         let end = self.written_end();
         let window = ReplayWindow { first: self.first(), end, events_max };
-        let Some(from) = window.start_after(last) else { return Err(window.past_end_gap().report(end, 0)) };
+        let from = if last == Seq::ZERO { Some(window.first) } else { window.start_after(last) };
+        let Some(from) = from else { return Err(window.past_end_gap().report(end, Some(0))) };
         match window.decide(self, filter, from, from) {
-            MissedEvents::Gap(gap) => Err(gap.report(end, 0)),
+            MissedEvents::Gap(gap) => Err(gap.report(end, Some(0))),
             MissedEvents::None | MissedEvents::Replay { .. } => Ok(from..end),
         }
     }

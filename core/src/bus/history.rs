@@ -29,7 +29,7 @@ impl EventBus {
             return;
         }
         for subscription in self.subscriptions.values_mut().filter(|found| found.connection.is_none()) {
-            let from = subscription.resume_from;
+            let from = subscription.resume_from.get();
             if subscription.gap.take_if(|gap| gap.reason == GapReason::PastEnd && gap.from == from).is_some()
             {
                 subscription.touch(Unrecorded::Everything);
@@ -85,7 +85,7 @@ impl Subscription {
 
     /// Returns whether no gap tells the subscriber that events are gone. `first` is the oldest retained one.
     fn expects_all_events(&self, first: Seq) -> bool {
-        self.resume_from >= first && self.gap.is_none_or(|gap| gap.reason == GapReason::TooMany)
+        self.resume_from.get() >= first && self.gap.is_none_or(|gap| gap.reason == GapReason::TooMany)
     }
 
     /// Compares a restored subscription with the history, and adds a gap if it reaches past `reused_from`,
@@ -97,19 +97,23 @@ impl Subscription {
         events: &View<EventFraming>,
     ) {
         let (first, end) = (events.first(), events.durable_end());
-        let reach = self.gap.map_or(self.resume_from, |gap| gap.end.max(self.resume_from));
+        let reach = self.after_gap();
         let is_current = self.history.is_some() && self.history == history.current();
         if let Some(reused) = reused_from.filter(|reused| reach > *reused && !is_current) {
             let from = self.gap.map_or(first, |gap| gap.from.min(first));
             self.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
-            self.resume_from = self.resume_from.min(reused.max(first));
+            self.resume_from.rewind(reused.max(first));
             self.acknowledged = self.acknowledged.min(reused.previous());
             self.delivered = self.acknowledged;
             self.touch(Unrecorded::Everything);
         } else if history.has_new_loss && !is_current && self.expects_all_events(first) {
             // New events take the lost numbers, so the gap cannot wait until the subscriber reaches them.
-            self.gap =
-                Some(RecordedGap { from: self.resume_from, end, count: None, reason: GapReason::PastEnd });
+            self.gap = Some(RecordedGap {
+                from: self.resume_from.get(),
+                end,
+                count: None,
+                reason: GapReason::PastEnd,
+            });
             self.touch(Unrecorded::Everything);
         }
         // Deliveries are not recorded. So the subscriber may have any event of the history that it followed.

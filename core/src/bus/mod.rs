@@ -9,7 +9,7 @@
 //! the guarantees to subscribers across a crash:
 //!
 //! - Retention drops events only after two things are durable: the acknowledgements of these events, and the
-//!   gaps that report their loss.
+//!   gaps that report their loss. Only a requested trim does not wait for a full disk.
 //! - A gap is durable before the bus reports it. The bus repeats the report until the subscriber acknowledges
 //!   the gap.
 //! - A snapshot, which has a new record for every subscription, is durable before the older records of
@@ -25,6 +25,7 @@ mod gap;
 mod given;
 mod history;
 pub mod lifecycle;
+mod position;
 mod query;
 pub(crate) mod record;
 mod restore;
@@ -43,12 +44,18 @@ use bytes::Bytes;
 pub use config::BusConfig;
 pub use deliver::{Delivery, EventBatch, Events};
 pub use error::{AcknowledgeError, RestoreError, SubscribeError};
+#[doc(hidden)]
+pub use gap::Matches;
 pub use gap::{GapReason, SubscriptionGap};
 pub use query::{EventQuery, Found, QueryCursor, QueryStep};
 use record::Record;
 pub use restore::Restore;
+#[doc(hidden)]
+pub use retention::FreesNothing;
 use retention::{Ages, PendingTrim, SnapshotProgress};
 pub use retention::{Loss, RetentionPlan, TrimLimits};
+#[doc(hidden)]
+pub use status::ConnectionStatus;
 pub use status::SubscriptionStatus;
 pub use subscribe::{AckMode, SubscribeRequest};
 pub use subscription::{ConnectionId, SubscriptionId};
@@ -140,6 +147,8 @@ pub enum Urgency {
 pub struct EventBus {
     config: BusConfig,
     history: History,
+    /// Whether an unknown name may be that of a lost subscription.
+    has_lost_names: bool,
     subscriptions: BTreeMap<SubscriptionId, Subscription>,
     /// The durable subscriptions by name.
     names: BTreeMap<Box<str>, SubscriptionId>,
@@ -199,9 +208,9 @@ impl EventBus {
         let (id, sequence) = (ack.connection.subscription, ack.sequence);
         let subscription =
             self.subscriptions.get_mut(&id).ok_or(AcknowledgeError::Unknown { subscription: id })?;
-        let before = subscription.resume_from;
+        let before = subscription.resume_from.get();
         let acknowledged = subscription.acknowledge(sequence, wall);
-        let after = subscription.resume_from;
+        let after = subscription.resume_from.get();
         self.note_resume_position(before, after);
         self.record_soon(now, urgency);
         Ok(acknowledged)
@@ -248,9 +257,9 @@ impl EventBus {
         if sequence >= end {
             return Err(AcknowledgeError::PastEnd { subscription: id, sequence, end });
         }
-        let before = subscription.resume_from;
+        let before = subscription.resume_from.get();
         subscription.acknowledge(sequence, wall);
-        let after = subscription.resume_from;
+        let after = subscription.resume_from.get();
         self.note_resume_position(before, after);
         self.urgent = true;
         Ok(())
@@ -376,7 +385,9 @@ impl EventBus {
         self.refused = self.requested;
         self.snapshot = SnapshotProgress::default();
         if let Some(trim) = &mut self.trim {
-            trim.after = None;
+            // An operator may need this trim to make room. If the bus crashes before it has recorded the gaps, it finds
+            // them again when it opens, but without their counts.
+            trim.after = (trim.reason == TrimReason::Requested).then_some(recorded);
         }
         self.urgent = false;
         self.record_by = Some(now.after(RETRY_MS));

@@ -93,20 +93,18 @@ impl QueryCursor {
         }
         loop {
             let from = self.cursor.next_seq();
-            let first = events.first().min(self.end);
-            if from < first {
-                self.cursor.skip_before(first);
-                return QueryStep::Missing(gap(GapReason::Expired, from..first, None));
-            }
-            let limit = match &self.query.times {
+            let limit = match self.query.times.as_ref().filter(|_| from >= events.first()) {
                 None => self.end,
-                Some(times) => match events.first_between(from, self.end, times) {
-                    Some(range) => {
-                        self.cursor.skip_before(range.start);
-                        range.end
+                Some(times) => {
+                    let range = events.first_between(from, self.end, times).unwrap_or(self.end..self.end);
+                    // A lost event has the time of the one before it, but may be as late as the next one.
+                    let mut start = range.start;
+                    while let Some(lost) = events.last_lost(from, start).filter(|lost| lost.end == start) {
+                        start = lost.start;
                     }
-                    None => return QueryStep::End,
-                },
+                    self.cursor.skip_before(start);
+                    range.end
+                }
             };
             match self.cursor.next(&self.query.filter, limit, events) {
                 EventStep::Events(batch, _) => return QueryStep::Events(batch),
@@ -114,6 +112,10 @@ impl QueryCursor {
                 EventStep::Corrupt(lost) => {
                     let count = events.count_matches(&self.query.filter, lost.start, lost.end);
                     return QueryStep::Missing(gap(GapReason::Corrupt, lost, Some(count)));
+                }
+                EventStep::Dropped(dropped) => {
+                    self.cursor.skip_before(dropped.end);
+                    return QueryStep::Missing(gap(GapReason::Expired, dropped, None));
                 }
                 EventStep::Lost(lost) => return QueryStep::Missing(gap(GapReason::Corrupt, lost, None)),
                 EventStep::End if limit >= self.end => return QueryStep::End,

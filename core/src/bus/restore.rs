@@ -4,11 +4,13 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 
 use super::gap::{GapReason, RecordedGap};
+use super::position::Passed;
 use super::record::{Record, Recorded};
 use super::retention::{Ages, SnapshotProgress};
 use super::shared::Shared;
 use super::subscription::{Subscription, SubscriptionId, Unrecorded};
 use super::{BusConfig, EventBus, RecordId, RestoreError};
+use crate::directory::Manifest;
 use crate::sbe::SbeError;
 use crate::{EventFraming, History, Monotonic, Seq, Timestamp, View};
 
@@ -29,6 +31,7 @@ pub struct Restore {
     lost_at: Seq,
     /// The newest number at which the records were copied, or have lost their end.
     branched_at: Seq,
+    has_lost_names: bool,
     shared: Box<Shared>,
 }
 
@@ -96,11 +99,12 @@ impl Restore {
         (self.history, self.reused_from) = (history, reused_from);
     }
 
-    /// Takes the history of the journal `subscriptions`, which branches where it has lost its end. A lost
-    /// record may have had the gap for reused numbers.
+    /// Takes the manifest of the journal `subscriptions`, whose history branches where it has lost its end. A lost
+    /// record may have had the gap for reused numbers, or a whole subscription.
     #[doc(hidden)]
-    pub fn set_own_history(&mut self, history: &History) {
-        self.branched_at = history.branch_points().last().unwrap_or_default();
+    pub fn set_own_manifest(&mut self, manifest: &Manifest) {
+        self.branched_at = manifest.history.branch_points().last().unwrap_or_default();
+        self.has_lost_names = !manifest.unaccepted.is_empty();
     }
 
     /// Returns the name of each durable subscription, and the first event that its subscriber still needs.
@@ -167,6 +171,7 @@ impl Restore {
         let mut bus = EventBus {
             config,
             history: self.history,
+            has_lost_names: self.has_lost_names,
             subscriptions,
             names,
             recorded_bytes,
@@ -201,21 +206,17 @@ impl Subscription {
             // The clock was ahead when the state was recorded.
             self.since = wall;
         }
-        if self.resume_from > end {
+        if self.resume_from.get() > end {
             // The journal lost events and reuses their numbers. The subscriber must not skip the new events
             // with these numbers.
             let from = self.gap.map_or(first, |gap| gap.from.min(first));
             self.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
-            self.resume_from = end;
+            self.resume_from.rewind(end);
             self.acknowledged = end.previous();
             self.delivered = self.acknowledged;
             self.touch(Unrecorded::Everything);
-        } else if self.gap.is_none() && self.resume_from < first {
-            let from = self.resume_from;
-            self.gap = Some(RecordedGap { from, end: first, count: None, reason: GapReason::Expired });
-            self.state = super::lifecycle::SubscriptionState::Expired;
-            self.touch(Unrecorded::Everything);
         }
+        self.move_to(first, Passed::Dropped(events, wall));
     }
 }
 

@@ -6,7 +6,6 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::gap::{GapReason, RecordedGap};
@@ -391,14 +390,8 @@ impl EventBus {
         let Some(own) = self.names.get(name).and_then(|id| self.subscriptions.get_mut(id)) else {
             return Ok(());
         };
-        if *own.filter != request.filter {
-            self.recorded_bytes =
-                self.recorded_bytes + record_bytes(name, &request.filter) - own.record_bytes();
-            own.filter = Arc::new(request.filter);
-            own.given.note_new_filter();
-            own.touch(Unrecorded::Everything);
-        }
-
+        own.given_up = 0;
+        own.replace_filter(request.filter, Seq::ZERO, at.events, &mut self.recorded_bytes);
         let was_connected = own.connection.take().is_some();
         if was_connected {
             own.change(Trigger::Leave, at.wall);

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use super::EventBus;
 use super::gap::SubscriptionGap;
 use super::lifecycle::SubscriptionState;
-use super::subscription::{ConnectionId, Subscription, SubscriptionId};
+use super::subscription::{ConnectionId, Phase, Subscription, SubscriptionId};
 use crate::{EventFraming, Filter, Seq, Timestamp, View};
 
 /// The status of one subscription.
@@ -26,7 +26,8 @@ pub struct SubscriptionStatus {
     pub acknowledged: Seq,
     /// The last delivered event.
     pub delivered: Seq,
-    /// How many events match the filter and are not acknowledged.
+    /// How many events are not acknowledged, and match the filter or are lost. Without a name, only undelivered
+    /// events count.
     pub lag_events: u64,
     /// Bytes of the journal from the first unacknowledged matching event to the end.
     pub lag_bytes: u64,
@@ -40,7 +41,30 @@ pub struct SubscriptionStatus {
     pub connection: ConnectionId,
 }
 
+/// The progress of a connection, for a server that reports it to the subscriber.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConnectionStatus {
+    /// The subscriber has all events up to this one that it needs.
+    pub passed: Seq,
+    /// Whether the next delivery is a gap.
+    pub is_gap_due: bool,
+    /// The number of waiting events that the filter of this connection has given up.
+    pub given_up: u64,
+}
+
 impl EventBus {
+    /// Returns the status of a connection, or `None` if it has ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn connection_status(&self, id: ConnectionId) -> Option<ConnectionStatus> {
+        let subscription = self.subscriptions.get(&id.subscription)?;
+        let connection = subscription.connection.as_ref().filter(|current| current.number == id.number)?;
+        let is_gap_due = connection.phase == Phase::GapDue;
+        let next = if is_gap_due { subscription.resume_from.get() } else { connection.cursor.next_seq() };
+        Some(ConnectionStatus { passed: next.previous(), is_gap_due, given_up: connection.given_up })
+    }
+
     /// Returns the status of every subscription, ordered by identity.
     pub fn statuses<'a>(
         &'a self,
@@ -59,10 +83,11 @@ impl EventBus {
 impl Subscription {
     fn status(&self, events: &View<EventFraming>) -> SubscriptionStatus {
         let end = events.durable_end();
-        let from = self.resume_from.max(events.first());
-        let first = events.first_match(&self.filter, from, end);
-        let report =
-            |gap: super::gap::RecordedGap| gap.report(end, events.count_matches(&self.filter, gap.end, end));
+        let from = self.resume_from.get().max(events.first());
+        let first = events.first_possible_match(&self.filter, from, end);
+        let report = |gap: super::gap::RecordedGap| {
+            gap.report(end, events.possible_matches(&self.filter, self.after_gap(), end).exact())
+        };
         SubscriptionStatus {
             id: self.id,
             name: self.name.clone(),
@@ -71,7 +96,7 @@ impl Subscription {
             since: self.since,
             acknowledged: self.acknowledged,
             delivered: self.delivered,
-            lag_events: events.count_matches(&self.filter, from, end),
+            lag_events: events.possible_matches(&self.filter, from, end).at_most(),
             lag_bytes: first.map_or(0, |place| events.bytes_from(&place)),
             pins: self.pins(events),
             gap: self.gap.map(report),

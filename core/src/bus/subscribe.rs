@@ -7,10 +7,11 @@ use super::event_cursor::EventCursor;
 use super::gap::{GapReason, MissedEvents, RecordedGap, ReplayWindow};
 use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
+use super::position::{Passed, Position};
 use super::record::Record;
 use super::subscription::{Connection, Phase, Undelivered, Unrecorded};
 use super::{ConnectionId, EventBus, RecordId, SubscribeError, Subscription, SubscriptionId};
-use crate::{EventFraming, Filter, HistoryId, Seq, Timestamp, View};
+use crate::{EventFraming, Filter, Framing as _, HistoryId, Seq, Timestamp, View};
 
 /// The longest name of a subscription, in bytes.
 const NAME_BYTES_MAX: usize = 128;
@@ -24,7 +25,8 @@ const RECORD_BYTES: usize = 96;
 pub struct SubscribeRequest {
     /// The name of a durable subscription. `None` for a subscription that ends with its connection.
     pub name: Option<Box<str>>,
-    /// The events to deliver. This filter replaces the one of an existing durable subscription.
+    /// The events to deliver. This filter replaces the one of an existing durable subscription. The bus logs a
+    /// warning if that gives up waiting events.
     pub filter: Filter,
     /// The last event that the subscriber has processed, or 0 for all retained events. If `None`, an existing
     /// durable subscription continues after its last acknowledgement. Any other subscription starts with the
@@ -32,7 +34,8 @@ pub struct SubscribeRequest {
     pub last_sequence: Option<Seq>,
     /// The last event that a durable subscriber has received, but perhaps not processed. Events up to this
     /// one are not delivered again, but still need an acknowledgement. Has no effect together with
-    /// `last_sequence`.
+    /// `last_sequence`, unless both are 0 and the subscriber sends no acknowledgements. It then continues where it
+    /// was before the first event, and gets a gap if events were dropped since.
     pub received: Option<Seq>,
     /// How a durable subscriber acknowledges.
     pub ack_mode: AckMode,
@@ -71,6 +74,12 @@ impl SubscribeRequest {
     pub fn filter(self, filter: Filter) -> Self {
         Self { filter, ..self }
     }
+
+    /// Returns whether the subscriber asks for all retained events.
+    pub(crate) fn starts_over(&self) -> bool {
+        let reports = self.name.is_none() || self.ack_mode == AckMode::OnReconnect;
+        self.last_sequence == Some(Seq::ZERO) && !(reports && self.received == Some(Seq::ZERO))
+    }
 }
 
 impl EventBus {
@@ -102,15 +111,23 @@ impl EventBus {
     ) -> Result<ConnectionId, SubscribeError> {
         let known = self.check(&request)?;
         self.note_connection(&request, events.durable_end());
+        let end = events.durable_end();
+        let first = events.first().max(self.trim.as_ref().map_or(Seq::ZERO, |trim| trim.to));
+        let window = ReplayWindow { first, end, events_max: self.config.replay_events_max };
         let is_foreign = self.is_foreign(&request, known, followed);
+        let starts_over = request.starts_over();
+        let shared = followed.filter(|_| request.name.is_none()).and_then(|id| self.history.shared_end(id));
+        let start = match request.last_sequence {
+            _ if is_foreign => shared.map_or(first, |shared| shared.max(first)),
+            _ if starts_over => first,
+            None if self.has_lost_names && request.name.is_some() => EventFraming::FIRST_SEQ,
+            last => last.map_or(end, Seq::next),
+        };
         if is_foreign {
             // The position must acknowledge nothing.
             request.last_sequence = Some(Seq::ZERO);
         }
-        let end = events.durable_end();
-        let first = events.first().max(self.trim.as_ref().map_or(Seq::ZERO, |trim| trim.to));
-        let window = ReplayWindow { first, end, events_max: self.config.replay_events_max };
-        let id = known.unwrap_or_else(|| self.create(wall, &request, first, end));
+        let id = known.unwrap_or_else(|| self.create(wall, &request, start.min(end)));
         self.newest_connection += 1;
         let number = self.newest_connection;
         let awaits_acks = request.name.is_some() && request.ack_mode == AckMode::Explicit;
@@ -118,18 +135,14 @@ impl EventBus {
         let Some(subscription) = self.subscriptions.get_mut(&id) else {
             return Ok(ConnectionId { subscription: id, number });
         };
-        if *subscription.filter != request.filter {
-            let before = subscription.record_bytes();
-            subscription.filter = Arc::new(request.filter);
-            subscription.given.note_new_filter();
-            self.recorded_bytes = self.recorded_bytes + subscription.record_bytes() - before;
-            subscription.touch(Unrecorded::Everything);
-        }
-        let before = subscription.resume_from;
+        let stated = request.last_sequence.map_or(Seq::ZERO, Seq::next);
+        subscription.replace_filter(request.filter, stated, events, &mut self.recorded_bytes);
+        let before = subscription.resume_from.get();
         subscription
             .enter_history(self.history.current().or_else(|| self.shared.history.current()), is_foreign);
         let from = match request.last_sequence {
             _ if is_foreign => None,
+            _ if starts_over => Some(subscription.start_over(wall, first)),
             Some(last) => subscription.start_position(wall, last, window),
             None => Some(subscription.continues_from(request.received)),
         };
@@ -139,7 +152,7 @@ impl EventBus {
         if let Some(reported) = reported.filter(|reported| *reported < end && !is_other) {
             subscription.advance(reported);
         }
-        let after = subscription.resume_from;
+        let after = subscription.resume_from.get();
         // The number of a received message can be the end of a gap. So only `last_sequence` skips its events.
         let restart = from.map(|from| if request.last_sequence.is_some() { from } else { after });
         let replay = restart.and_then(|from| subscription.instead_of_gap(from, window, events));
@@ -148,7 +161,7 @@ impl EventBus {
             None => MissedEvents::Gap(subscription.past_end_gap(window)),
             // Received events are not delivered again, but delivery still waits for their acknowledgement.
             Some(from) if request.last_sequence.is_none() => {
-                subscription.missed_events(from, subscription.resume_from, window, events)
+                subscription.missed_events(from, after, window, events)
             }
             Some(from) => subscription.missed_events(from, from, window, events),
         });
@@ -193,10 +206,9 @@ impl EventBus {
         events: &View<EventFraming>,
     ) {
         request.name.iter().for_each(|name| self.note_outside(name));
-        let id = self.create(wall, request, events.first(), events.durable_end());
+        let id = self.create(wall, request, after.next());
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
-            (subscription.acknowledged, subscription.resume_from) = (after, after.next());
-            (subscription.delivered, subscription.state) = (after, SubscriptionState::Suspended);
+            subscription.state = SubscriptionState::Suspended;
             subscription.fit_to_journal(wall, events);
         }
         self.urgent = true;
@@ -217,21 +229,9 @@ impl EventBus {
         Ok(known)
     }
 
-    fn create(
-        &mut self,
-        wall: Timestamp,
-        request: &SubscribeRequest,
-        first: Seq,
-        end: Seq,
-    ) -> SubscriptionId {
-        let id = SubscriptionId::new(self.next_id);
+    fn create(&mut self, wall: Timestamp, request: &SubscribeRequest, first: Seq) -> SubscriptionId {
+        let (id, acknowledged) = (SubscriptionId::new(self.next_id), first.previous());
         self.next_id += 1;
-        let newest = end.previous();
-        let (acknowledged, resume_from) = match request.last_sequence {
-            None => (newest, end),
-            Some(Seq::ZERO) => (first.previous(), first),
-            Some(last) => (last.min(newest), last.next().min(end)),
-        };
         if let Some(name) = &request.name {
             self.names.insert(name.clone(), id);
             self.records.push_back(Record::NextId(self.next_id));
@@ -241,7 +241,7 @@ impl EventBus {
             name: request.name.clone(),
             filter: Arc::new(request.filter.clone()),
             acknowledged,
-            resume_from,
+            resume_from: Position::starting_at(first),
             delivered: acknowledged,
             state: SubscriptionState::Live,
             since: wall,
@@ -250,6 +250,8 @@ impl EventBus {
             connection: None,
             latest_connection: 0,
             given: Given::default(),
+            given_up: 0,
+            unmatched: Seq::ZERO..Seq::ZERO,
             history: None,
             known_end: Seq::ZERO,
             unrecorded: Unrecorded::Nothing,
@@ -267,39 +269,68 @@ impl Subscription {
     /// to the delivered events, because a larger number comes from another journal.
     fn continues_from(&self, received: Option<Seq>) -> Seq {
         let received = received.map_or(Seq::ZERO, |received| received.min(self.delivered));
-        self.resume_from.max(received.next())
+        self.resume_from.get().max(received.next())
     }
 
     /// Returns the first event to deliver to a subscriber that has processed all events up to `last`. Returns
     /// `None` if `last` is past the end of the journal.
     fn start_position(&mut self, wall: Timestamp, last: Seq, window: ReplayWindow) -> Option<Seq> {
         let next = window.start_after(last)?;
-        if last == Seq::ZERO {
-            // The subscriber starts over, so an earlier gap no longer matters.
-            if let Some(gap) = self.gap {
-                if gap.reason == GapReason::PastEnd {
-                    // The old position belongs to a journal that was emptied or replaced.
-                    (self.acknowledged, self.resume_from) = (next.previous(), next);
-                }
-                self.settle_gap(wall, next.previous());
-            }
-            return Some(next);
-        }
         // A subscriber that has processed an event after the gap no longer needs the report of the gap. But
         // after the journal was emptied, `last` can be the number of an old event. So a `PastEnd` gap ends
         // only if it was reported.
         let was_reported = self.reported_gap.is_some_and(|end| last >= end);
-        let covers_gap =
-            |gap: &RecordedGap| was_reported || gap.reason != GapReason::PastEnd && next >= gap.end;
-        if self.gap.as_ref().is_some_and(covers_gap) {
+        let covers_gap = |gap: &RecordedGap| {
+            was_reported || gap.reason != GapReason::PastEnd && self.has_passed(*gap, last)
+        };
+        if let Some(gap) = self.gap.filter(covers_gap) {
             self.settle_gap(wall, last);
+            if !self.has_passed(gap, last) {
+                // The gap has grown since its report, so the subscriber needs another one for the rest.
+                self.resume_from.rewind(self.acknowledged.next());
+            }
         }
         if self.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd) {
             self.delivered = self.delivered.max(last);
         }
         // A number before the acknowledged position requests older events again. Otherwise, delivery skips
         // the events before the resume position, which do not match the filter.
-        Some(if last < self.acknowledged { next } else { self.resume_from.max(next) })
+        Some(if last < self.acknowledged { next } else { self.resume_from.get().max(next) })
+    }
+
+    /// Starts with the oldest retained event, which it returns. An earlier gap no longer matters.
+    fn start_over(&mut self, wall: Timestamp, first: Seq) -> Seq {
+        if let Some(gap) = self.gap {
+            if gap.reason == GapReason::PastEnd {
+                // The old position belongs to a journal that was emptied or replaced.
+                self.acknowledged = first.previous();
+                self.resume_from.rewind(first);
+            }
+            self.settle_gap(wall, first.previous());
+        }
+        first
+    }
+
+    /// Sets the filter, and counts the waiting events from `from` on that only the old one matches.
+    pub(super) fn replace_filter(
+        &mut self,
+        filter: Filter,
+        from: Seq,
+        events: &View<EventFraming>,
+        all_bytes: &mut usize,
+    ) {
+        if *self.filter == filter {
+            return;
+        }
+        let count = |filter: &Filter| {
+            events.count_matches(filter, from.max(self.resume_from.get()), events.durable_end())
+        };
+        self.given_up = count(&self.filter) - self.filter.and(&filter).as_ref().map_or(0, count);
+        *all_bytes -= self.record_bytes();
+        (self.filter, self.unmatched) = (Arc::new(filter), Seq::ZERO..Seq::ZERO);
+        *all_bytes += self.record_bytes();
+        self.given.note_new_filter();
+        self.touch(Unrecorded::Everything);
     }
 
     /// Ends the gap of a subscriber that continues after `last`.
@@ -307,7 +338,10 @@ impl Subscription {
         if self.state == SubscriptionState::Expired {
             self.change(Trigger::AcknowledgeEnd, wall);
         }
-        (self.gap, self.reported_gap) = (None, None);
+        self.reported_gap = None;
+        if self.gap.take().is_some_and(|gap| gap.end == self.unmatched.end && self.has_passed(gap, last)) {
+            self.move_to(self.unmatched.end, Passed::Received);
+        }
         self.advance(last);
         self.touch(Unrecorded::Everything);
     }
@@ -319,7 +353,7 @@ impl Subscription {
             self.acknowledged = last;
             self.touch(Unrecorded::Position);
         }
-        self.resume_from = self.resume_from.max(last.next());
+        self.move_to(last.next(), Passed::Received);
         moves
     }
 
@@ -349,7 +383,7 @@ impl Subscription {
         window: ReplayWindow,
         events: &View<EventFraming>,
     ) -> Option<MissedEvents> {
-        let can_replay = self.can_replay_gap(from.min(self.resume_from), window);
+        let can_replay = self.can_replay_gap(from.min(self.resume_from.get()), window);
         let missed = can_replay.then(|| window.decide(events, &self.filter, from, from));
         missed.filter(|missed| !matches!(missed, MissedEvents::Gap(_)))
     }
@@ -365,13 +399,16 @@ impl Subscription {
     ) -> MissedEvents {
         if let Some(gap) = self.gap {
             // An earlier connection can have received events of the gap, and they can be acknowledged since.
-            let first = from.min(self.resume_from);
+            let first = from.min(self.resume_from.get());
             if first > gap.from && self.can_replay_gap(first, window) {
                 return window.decide(events, &self.filter, first, unacknowledged);
             }
             // If the subscriber also requests events that are older than its gap, they become part of the
             // gap.
-            let more = (from >= window.first).then(|| events.count_matches(&self.filter, from, gap.from));
+            let more = events
+                .possible_matches(&self.filter, from, gap.from)
+                .exact()
+                .filter(|_| from >= window.first);
             let wider =
                 RecordedGap { from, count: gap.count.zip(more).map(|(count, more)| count + more), ..gap };
             return MissedEvents::Gap(if from < gap.from { wider } else { gap });
@@ -399,7 +436,8 @@ impl Subscription {
         let cursor = EventCursor::new(from);
         self.latest_connection = number;
         self.given.note_connection(self.connection.is_some(), undelivered.is_none().then(|| from.previous()));
-        self.connection = Some(Connection { number, cursor, phase, awaits_acks, undelivered });
+        let given_up = core::mem::take(&mut self.given_up);
+        self.connection = Some(Connection { number, cursor, phase, awaits_acks, undelivered, given_up });
     }
 }
 

@@ -3,11 +3,13 @@
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use core::fmt;
+use core::ops::Range;
 
 use super::event_cursor::EventCursor;
-use super::gap::{GapReason, RecordedGap, SubscriptionGap};
+use super::gap::{RecordedGap, SubscriptionGap};
 use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
+use super::position::{Passed, Position};
 use super::record::{Presence, Record, Recorded};
 use super::{Acknowledged, RecordId};
 use crate::{EventFraming, Filter, HistoryId, Seq, Timestamp, View};
@@ -63,8 +65,9 @@ pub(super) struct Subscription {
     pub(super) filter: Arc<Filter>,
     /// The acknowledged position.
     pub(super) acknowledged: Seq,
-    /// The resume position: all events before it are acknowledged or do not match the filter.
-    pub(super) resume_from: Seq,
+    /// The resume position: all events before it are acknowledged or do not match the filter. Without a name,
+    /// a delivery counts as an acknowledgement.
+    pub(super) resume_from: Position,
     /// The last event that was delivered, or that the subscriber reported as processed.
     pub(super) delivered: Seq,
     pub(super) state: SubscriptionState,
@@ -79,6 +82,10 @@ pub(super) struct Subscription {
     /// bus was opened.
     pub(super) latest_connection: u64,
     pub(super) given: Given,
+    /// The dropped events at the end of the gap that did not match the filter.
+    pub(super) unmatched: Range<Seq>,
+    /// The number of waiting events that a new filter has given up, until a connection reports it.
+    pub(super) given_up: u64,
     /// The history in which a subscriber last connected. `None` if it is unknown.
     pub(super) history: Option<HistoryId>,
     /// The exclusive end of the numbers of the current history that the subscriber may know besides the
@@ -100,6 +107,8 @@ pub(super) struct Connection {
     /// The part of the recorded gap that the bus reports on this connection. `None` if there is no gap, or
     /// once the gap is acknowledged.
     pub(super) undelivered: Option<Undelivered>,
+    /// The number of waiting events that the filter of this connection has given up.
+    pub(super) given_up: u64,
 }
 
 /// The part of a recorded gap that the bus reports on a connection. Events that the connection received
@@ -141,7 +150,7 @@ impl Subscription {
             name: Some(name),
             filter: Arc::new(filter),
             acknowledged,
-            resume_from,
+            resume_from: Position::starting_at(resume_from),
             delivered: acknowledged,
             state,
             since,
@@ -150,6 +159,8 @@ impl Subscription {
             connection: None,
             latest_connection: 0,
             given: Given::default(),
+            given_up: 0,
+            unmatched: Range::default(),
             history,
             known_end: Seq::ZERO,
             unrecorded: Unrecorded::Nothing,
@@ -168,14 +179,14 @@ impl Subscription {
             Unrecorded::Position => Some(Record::Position {
                 id: self.id,
                 acknowledged: self.acknowledged,
-                resume_from: self.resume_from,
+                resume_from: self.resume_from.get(),
             }),
             Unrecorded::Everything => Some(Record::Subscription(Recorded {
                 id: self.id,
                 name: self.name.clone()?,
                 filter: Filter::clone(&self.filter),
                 acknowledged: self.acknowledged,
-                resume_from: self.resume_from,
+                resume_from: self.resume_from.get(),
                 presence: match self.state {
                     SubscriptionState::Live | SubscriptionState::Replaying => Presence::Connected,
                     SubscriptionState::Suspended => Presence::Suspended,
@@ -212,7 +223,7 @@ impl Subscription {
     /// Returns the first event that can still be delivered, whether it matches the filter or not. Returns
     /// `None` if the subscriber can only get a gap.
     pub(super) fn needs_from(&self) -> Option<Seq> {
-        let kept = self.resume_from.max(self.gap.map_or(self.resume_from, |gap| gap.end));
+        let kept = self.after_gap();
         let Some(connection) = &self.connection else { return self.gap.is_none().then_some(kept) };
         match connection.phase {
             Phase::GapDue => None,
@@ -223,11 +234,11 @@ impl Subscription {
         }
     }
 
-    /// Returns the oldest event that this subscription pins: the first one that matches and is not
+    /// Returns the oldest event that this subscription pins: the first one that may match and is not
     /// acknowledged.
     pub(super) fn pins(&self, view: &View<EventFraming>) -> Option<Seq> {
         let from = self.needs_from().filter(|_| self.is_durable())?;
-        view.first_match(&self.filter, from, view.durable_end()).map(|place| place.seq)
+        view.first_possible_match(&self.filter, from, view.durable_end()).map(|place| place.seq)
     }
 
     /// Returns whether the subscriber may acknowledge `sequence`: a delivered or acknowledged event, or the end of
@@ -260,7 +271,7 @@ impl Subscription {
             self.delivered = self.delivered.max(sequence);
         }
         let phase = self.connection.as_ref().map(|connection| connection.phase);
-        let covers_gap = self.gap.is_some_and(|gap| sequence.next() >= gap.end);
+        let covers_gap = self.gap.is_some_and(|gap| self.has_passed(gap, sequence));
         let (settles, ends) = match phase {
             None => (covers_gap, self.state == SubscriptionState::Expired && covers_gap),
             Some(Phase::GapDue) => (false, false),
@@ -273,7 +284,7 @@ impl Subscription {
         if settles && let Some(gap) = self.gap.take() {
             // This can skip events that were dropped after the report of the gap. They do not match the
             // filter, because otherwise the gap would be due again.
-            self.resume_from = self.resume_from.max(gap.end);
+            self.move_to(gap.end, Passed::Received);
             self.touch(Unrecorded::Everything);
             if let Some(connection) = &mut self.connection {
                 connection.undelivered = None;
@@ -290,26 +301,6 @@ impl Subscription {
         Acknowledged::Resumes
     }
 
-    /// Adds the events in `from..end` to the recorded gap. `lost` of them match the filter.
-    pub(super) fn record_loss(&mut self, from: Seq, end: Seq, lost: u64) {
-        self.gap = Some(match self.gap {
-            Some(gap) => gap.grown(end, lost),
-            None => RecordedGap { from, end, count: Some(lost), reason: GapReason::Expired },
-        });
-        self.touch(Unrecorded::Everything);
-    }
-
-    /// Adds `lost` undelivered events, starting at `from`, to the gap that the bus reports on this
-    /// connection.
-    pub(super) fn add_undelivered(&mut self, from: Seq, lost: u64) {
-        if let Some(connection) = &mut self.connection {
-            connection.undelivered = Some(match connection.undelivered {
-                Some(before) => Undelivered { lost: before.lost.map(|before| before + lost), ..before },
-                None => Undelivered { from, lost: Some(lost), reported: None },
-            });
-        }
-    }
-
     /// Changes the state to live on a connection that does not wait for an acknowledgement.
     pub(super) fn go_live(&mut self) {
         if let Some(state) = next_state(Some(self.state), Trigger::AcknowledgeEnd) {
@@ -321,9 +312,9 @@ impl Subscription {
     /// acknowledgements, delivery stops until the subscriber acknowledges this gap.
     pub(super) fn report_gap(&mut self, view: &View<EventFraming>) -> Option<SubscriptionGap> {
         let (end, gap) = (view.durable_end(), self.gap?);
+        let more = view.possible_matches(&self.filter, self.after_gap(), end).exact();
         let connection = self.connection.as_mut()?;
         let Undelivered { from, lost: count, .. } = connection.undelivered?;
-        let more = view.count_matches(&self.filter, gap.end, end);
         let report = RecordedGap { from, count, ..gap }.report(end, more);
         self.given.note_gap(&report);
         self.known_end = end;
@@ -339,8 +330,8 @@ impl Subscription {
         self.delivered = self.delivered.max(report.resume_after);
         // A durable subscription keeps the gap until the subscriber confirms it.
         if self.name.is_none() {
-            self.gap = None;
-            (self.resume_from, self.acknowledged) = (report.resume_after.next(), report.resume_after);
+            (self.gap, self.acknowledged) = (None, report.resume_after);
+            self.move_to(report.resume_after.next(), Passed::Received);
         }
         Some(report)
     }

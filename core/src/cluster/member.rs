@@ -212,7 +212,7 @@ impl BusMember {
         bus.check_reused(request);
         let (name, filter) = (request.name.clone().unwrap_or_default(), request.filter.clone());
         // 0 stands for all events that this node retains. Other nodes may retain more or fewer.
-        let start = (request.last_sequence == Some(Seq::ZERO)).then(|| events.first().previous());
+        let start = request.starts_over().then(|| events.first().previous());
         // Starting over after such a gap moves the position back.
         let restart = start.filter(|_| bus.is_past_end(&name));
         let mut changes = restart

@@ -147,6 +147,12 @@ impl CopyPlan {
             self.manifest.oldest = self.manifest.oldest.min(first.id.0);
             (self.manifest.copied_from, update.rescued) = (Some(first.id.0), Some(records));
         }
+        // A salvage divides the records differently, so the kept segments of both would overlap.
+        let is_rewritten = earlier.has_identity()
+            && earlier.manifest.as_ref().is_some_and(|old| old.tag != self.manifest.tag);
+        if keeps_old && is_rewritten && !gone.is_empty() {
+            return Err(Conflict::OtherHistory);
+        }
         let fate = if keeps_old { Fate::Archive } else { Fate::Remove };
         let is_put_back = |id: SegmentId| earlier.manifest.as_ref().is_some_and(|old| id.0 < old.oldest);
         update.leaving.extend(

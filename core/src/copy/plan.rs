@@ -126,7 +126,7 @@ pub fn blocking_fault<'a>(faults: &'a [Fault], surveys: &[&Survey]) -> Option<&'
             let manifest = Survey::find(surveys, fault.journal.as_str()).and_then(Survey::manifest);
             manifest.and_then(|manifest| manifest.copied_from).is_some_and(|oldest| oldest < missing.end)
         }
-        FaultKind::SubscribersAhead(_) => false,
+        FaultKind::SubscribersAhead(_) | FaultKind::Unaccepted(_) => false,
         _ => true,
     })
 }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::Copied;
-use crate::directory::{EVENTS, INPUT, Manifest, STATE, Survey, confirmed_trim};
+use crate::directory::{EVENTS, INPUT, Manifest, Missing, STATE, Survey, confirmed_trim};
 use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
 
 /// The maximum number of consecutive lost records that are replaced. A misplaced file of another journal can
@@ -71,6 +71,19 @@ impl SalvageSummary {
         start.until(end) - replaced.sum::<u64>()
     }
 
+    /// Returns what the new journal lacks.
+    pub fn missing(&self, journal: &JournalName) -> impl Iterator<Item = Missing> {
+        let others = [
+            self.has_unknown_loss.then(|| Missing::Unknown(journal.clone())),
+            (self.left_out > 0).then(|| Missing::LeftOut(journal.clone(), self.left_out)),
+            (self.changed > 0).then(|| Missing::Changed(journal.clone(), self.changed)),
+        ];
+        self.lost
+            .iter()
+            .map(|lost| Missing::Lost(journal.clone(), lost.clone()))
+            .chain(others.into_iter().flatten())
+    }
+
     /// Whether the new journal has all records, unchanged.
     #[must_use]
     pub const fn is_complete(&self) -> bool {
@@ -119,7 +132,9 @@ impl Salvage {
             if is_whole || has_setup && !has_state {
                 Some(Seq::new(1))
             } else {
-                Survey::needed_from(session, EVENTS)
+                // Without the commands after its start, the session cannot make any event.
+                let has_commands = Survey::needed_from(session, INPUT)? >= input.extent.as_ref()?.oldest;
+                Survey::needed_from(session, EVENTS).filter(|_| has_commands)
             }
         });
         Self {
@@ -280,6 +295,7 @@ impl Salvage {
             keeps_old: old.keeps_old,
             is_session: old.is_session,
             limits: old.limits,
+            unaccepted: old.unaccepted,
             history,
             lost,
             ..written.clone()

@@ -31,6 +31,13 @@ impl Default for SizeRules {
     }
 }
 
+impl SizeRules {
+    /// Returns the size of a segment of events. A lookup searches all segments, so they grow with the size limit.
+    pub(crate) fn event_segment_for(self, bytes_max: u64) -> u64 {
+        (bytes_max / 50).max(self.event_segment.0).min(self.event_segment.1)
+    }
+}
+
 /// The size limits of the files of a bus, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
@@ -52,9 +59,7 @@ impl Budget {
     pub fn new(config: BusConfig, rules: SizeRules) -> Option<Self> {
         let bytes_max = Some(config.retention.bytes_max).filter(|bytes| *bytes >= rules.bytes_min)?;
         let within = |bytes: u64, (least, most)| bytes.max(least).min(most);
-        // A lookup searches all segments. So segments grow with the size limit, to keep lookups fast in a
-        // large bus.
-        let event_segment = within(bytes_max / 50, rules.event_segment);
+        let event_segment = rules.event_segment_for(bytes_max);
         let record_segment = within(bytes_max / 200, rules.record_segment);
         let subscriptions =
             within(bytes_max / 32, (rules.subscriptions_min, config.subscriptions_bytes_max as u64));

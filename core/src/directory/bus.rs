@@ -118,6 +118,20 @@ pub enum BusRefusal {
     },
 }
 
+/// Returns the limits with which a plain journal becomes a bus, if nobody has given a size limit. It then drops
+/// nothing until somebody does.
+#[must_use]
+pub fn keeps_all(
+    events: &View<EventFraming>,
+    [own, subscriptions]: [&Survey; 2],
+    limits: BusLimits,
+) -> Option<BusLimits> {
+    let is_plain =
+        subscriptions.files.is_empty() && subscriptions.manifest.is_none() && !own.has_subscriptions();
+    let is_protected = is_plain && limits.size.is_none() && events.first() < events.written_end();
+    is_protected.then_some(BusLimits { size: Some((u64::MAX, u64::MAX)), ..limits })
+}
+
 /// Decides whether a bus may open. `limits` are the given and the stored ones.
 ///
 /// # Errors

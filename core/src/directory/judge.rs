@@ -4,7 +4,10 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::{EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS, Survey, partners};
+use super::{
+    EVENT_JOURNAL, EVENTS, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS, Survey, describe_records,
+    partners,
+};
 use crate::{JournalName, SegmentId, Seq};
 
 /// A problem of a directory whose files may all be valid.
@@ -19,11 +22,20 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// Whether maintenance must leave the directory alone. Only the loss of the oldest files can still be
-    /// seen after an opening.
+    /// Whether maintenance must leave the directory alone. It may only continue if that reuses no number.
     #[must_use]
     pub const fn stops_maintenance(&self) -> bool {
-        !matches!(self.kind, FaultKind::OldestMissing(_))
+        !matches!(self.kind, FaultKind::OldestMissing(_) | FaultKind::Unaccepted(_))
+    }
+
+    /// Whether a salvage must report this fault of its source, because its own accounts do not show it.
+    #[must_use]
+    pub const fn outlasts_salvage(&self, is_copied: bool) -> bool {
+        match self.kind {
+            FaultKind::Manifest(ManifestError::Missing) => true,
+            FaultKind::NewestMissing(_) => !is_copied,
+            _ => false,
+        }
     }
 
     /// Whether a session does not open, even if its remaining commands lead to its remaining events.
@@ -77,6 +89,13 @@ pub enum FaultKind {
     /// A session cannot start without these records, which the journal does not have.
     #[error("the session cannot start from its snapshot or setup without records {} to {}", .0.start, .0.end.previous())]
     SessionNeeds(Range<Seq>),
+    /// The journal has continued without these records, and no operator has accepted that. An empty range stands
+    /// for the newest records from its start on.
+    #[error("it has continued after a loss of {}", match .0.is_empty() {
+        true => alloc::format!("its records from {} on, whose numbers it may have reused", .0.start),
+        false => describe_records(.0),
+    })]
+    Unaccepted(Range<Seq>),
 }
 
 impl FaultKind {
@@ -93,6 +112,7 @@ impl FaultKind {
             Self::OtherDirectory(_) => "other_directory",
             Self::SubscribersAhead(_) => "subscribers_ahead",
             Self::SessionNeeds(_) => "session_incomplete",
+            Self::Unaccepted(_) => "unaccepted_loss",
         }
     }
 
@@ -106,7 +126,9 @@ impl FaultKind {
             | Self::CorruptEnd(lost)
             | Self::SubscribersAhead(lost)
             | Self::SessionNeeds(lost) => Some(lost.clone()).filter(|lost| !lost.is_empty()),
-            Self::Manifest(_) | Self::ForeignSegment(_) | Self::OtherDirectory(_) => None,
+            Self::Manifest(_) | Self::ForeignSegment(_) | Self::OtherDirectory(_) | Self::Unaccepted(_) => {
+                None
+            }
         }
     }
 
@@ -122,6 +144,7 @@ impl FaultKind {
     const fn remedy(&self) -> &'static str {
         match self {
             Self::Manifest(ManifestError::Version(_)) => "use a newer program",
+            Self::Unaccepted(_) => "to accept that, stop the program and run `strandline accept-loss`",
             _ => "restore the files or a backup, or run `strandline doctor`, which lists every way out",
         }
     }
@@ -133,14 +156,19 @@ pub fn judge(surveys: &[&Survey]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for survey in surveys {
         let kinds = [
-            survey.manifest.clone().and_then(Result::err).map(FaultKind::Manifest),
+            survey.manifest_error(surveys).map(FaultKind::Manifest),
             survey.foreign_segment().map(FaultKind::ForeignSegment),
             other_directory(survey, surveys),
             oldest_missing(survey),
             lost_end(survey, surveys),
             session_needs(survey, surveys),
         ];
-        faults.extend(kinds.into_iter().flatten().map(|kind| Fault { journal: survey.name.clone(), kind }));
+        // The loss of the oldest files shows itself until a trim covers it.
+        let stored = survey
+            .unaccepted()
+            .filter(|lost| oldest_missing(survey).is_none_or(|it| it.lost().as_ref() != Some(lost)));
+        let kinds = kinds.into_iter().flatten().chain(stored.map(FaultKind::Unaccepted));
+        faults.extend(kinds.map(|kind| Fault { journal: survey.name.clone(), kind }));
     }
     faults
 }

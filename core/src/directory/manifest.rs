@@ -12,7 +12,8 @@ use crate::sbe::{Fields, SbeError};
 use crate::{History, HistoryId, JournalName, SegmentId, Seq, Timestamp};
 
 const MAGIC: [u8; 4] = *b"SLMF";
-const VERSION: u16 = 1;
+/// Only a manifest with unaccepted losses has this version. All others have version 1.
+const VERSION: u16 = 2;
 /// The stored value of a number that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -63,6 +64,9 @@ pub struct Manifest {
     pub history: History,
     /// The opaque records that a salvage has replaced with empty ones.
     pub lost: Vec<Range<Seq>>,
+    /// The losses despite which the journal has continued, until an operator accepts them. An empty range stands
+    /// for the newest records from its start on, whose numbers may have been reused.
+    pub unaccepted: Vec<Range<Seq>>,
 }
 
 /// The reason why a manifest cannot be used.
@@ -73,8 +77,13 @@ pub enum ManifestError {
     #[error("its manifest is corrupt")]
     Corrupt,
     /// A newer program has written the manifest.
-    #[error("its manifest has version {0}, but this program reads version {VERSION}")]
+    #[error("its manifest has version {0}, but this program reads up to version {VERSION}")]
     Version(u16),
+    /// The segments show that they had a manifest, which alone knows where they end.
+    #[error(
+        "its manifest is missing, as after an interrupted transfer, so its newest segments may be missing too"
+    )]
+    Missing,
 }
 
 impl Manifest {
@@ -99,7 +108,7 @@ impl Manifest {
 
     /// Returns the facts whose older values could make the journal drop records, or refuse its own files.
     pub(super) fn choices(&self) -> impl Eq + use<> {
-        (self.limits, self.keeps_old, self.tagged_from, self.origin, self.undone)
+        (self.limits, self.keeps_old, self.tagged_from, self.origin, self.undone, self.unaccepted.clone())
     }
 
     /// Returns the bytes of a new file, which has the manifest in both slots.
@@ -123,7 +132,7 @@ impl Manifest {
             self.has_subscriptions,
         ];
         let mut out = Vec::from(MAGIC);
-        out.put_u16_le(VERSION);
+        out.put_u16_le(if self.unaccepted.is_empty() { 1 } else { VERSION });
         out.put_u16_le(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(*flag)));
         out.put_u64_le(generation);
         out.put_u64_le(self.directory);
@@ -141,6 +150,9 @@ impl Manifest {
         out.put_u32_le(self.tag);
         put_pairs(self.history.branches.iter().map(|(id, at)| (id.0, at.get())), &mut out);
         put_pairs(self.lost.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
+        if !self.unaccepted.is_empty() {
+            put_pairs(self.unaccepted.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
+        }
         out.put_u32_le(crc32c::crc32c(&out));
         out
     }
@@ -151,13 +163,15 @@ impl Manifest {
         let rest = covered.strip_prefix(&MAGIC).filter(|_| is_valid).ok_or(ManifestError::Corrupt)?;
         let mut fields = Fields { rest, is_older: false };
         match fields.u16("version") {
-            Ok(VERSION) => Self::decode_fields(&mut fields).map_err(|_| ManifestError::Corrupt),
+            Ok(version @ 1..=VERSION) => {
+                Self::decode_fields(&mut fields, version).map_err(|_| ManifestError::Corrupt)
+            }
             Ok(version) => Err(ManifestError::Version(version)),
             Err(_) => Err(ManifestError::Corrupt),
         }
     }
 
-    fn decode_fields(fields: &mut Fields<'_>) -> Result<(u64, Self), SbeError> {
+    fn decode_fields(fields: &mut Fields<'_>, version: u16) -> Result<(u64, Self), SbeError> {
         let flags = fields.u16("flags")?;
         let flag = |bit: u16| flags >> bit & 1 == 1;
         let [generation, directory] = numbers(fields)?;
@@ -167,6 +181,7 @@ impl Manifest {
         let understated = Some(fields.i64("time")?).filter(|time| *time > i64::MIN);
         let [compact_above, bytes_max, age, replay] = numbers(fields)?;
         let [oldest, undone] = numbers(fields)?.map(Seq::new);
+        let range = |[start, end]: [u64; 2]| Seq::new(start)..Seq::new(end);
         let manifest = Self {
             directory,
             oldest,
@@ -195,7 +210,8 @@ impl Manifest {
                 branches: pairs(fields, |[id, at]| (HistoryId(id), Seq::new(at)))?,
                 has_new_loss: flag(8),
             },
-            lost: pairs(fields, |[start, end]| Seq::new(start)..Seq::new(end))?,
+            lost: pairs(fields, range)?,
+            unaccepted: if version > 1 { pairs(fields, range)? } else { Vec::new() },
         };
         Ok((generation, manifest))
     }

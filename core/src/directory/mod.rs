@@ -6,14 +6,16 @@ mod bus;
 mod judge;
 mod keeper;
 mod manifest;
+mod missing;
 mod opening;
 mod survey;
 
 pub use budget::{Budget, SizeRules};
-pub use bus::{BusLimits, BusRefusal, LimitsFrom, check_bus};
+pub use bus::{BusLimits, BusRefusal, LimitsFrom, check_bus, keeps_all};
 pub use judge::{Fault, FaultKind, judge};
 pub use keeper::{Keeper, ManifestWrite};
 pub use manifest::{Manifest, ManifestError, ManifestFile};
+pub use missing::{Missing, describe_records};
 pub use opening::{Accepts, Intent, Opening};
 pub(crate) use survey::confirmed_trim;
 pub use survey::{Extent, References, Survey, adopted_segment, partners, reading_order};

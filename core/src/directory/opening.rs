@@ -6,23 +6,27 @@ use core::hash::Hasher as _;
 use siphasher::sip::SipHasher13;
 
 use super::{
-    BusLimits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, Manifest, STATE, SUBSCRIPTIONS, Survey, judge,
+    BusLimits, EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, Manifest, ManifestError, STATE, SUBSCRIPTIONS,
+    Survey, judge,
 };
 use crate::config::tag_of;
 use crate::{Config, Framing, JournalName, Recovery, RecoveryStep, Report, SegmentId, Seq, View};
+
+/// The most losses that a manifest lists. They all need only one acceptance.
+const UNACCEPTED_MAX: usize = 16;
 
 /// The faults with which the caller wants to continue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Accepts {
-    /// Only those with which every journal opens.
+    /// None. Only a session opens with those that do not affect its start.
     #[default]
     Nothing,
     /// Also lost events, because the caller is a bus, which reports gaps to its subscribers.
     LostEvents,
     /// All faults, because an operator has accepted them.
     Everything,
-    /// Only those that can still be seen afterwards, because the caller only maintains the directory.
+    /// Only those after which no number is reused, because the caller only maintains the directory.
     Lasting,
 }
 
@@ -102,11 +106,8 @@ impl Opening {
             SUBSCRIPTIONS => own.is_empty() && intent.accepts != Accepts::Nothing,
             _ => false,
         };
-        let loses_commands =
-            |fault: &Fault| is_session && fault.outdates_events() && intent.accepts != Accepts::Everything;
-        if let Some(fault) = faults
-            .iter()
-            .find(|fault| loses_commands(fault) || !may_open(fault, intent.accepts, is_expendable))
+        if let Some(fault) =
+            faults.iter().find(|fault| !may_open(fault, intent.accepts, (is_session, is_expendable)))
         {
             return Err(fault.clone());
         }
@@ -121,6 +122,7 @@ impl Opening {
         let (first, end) = opening.fresh.map(|first| (first, first)).or(range).unwrap_or_default();
         opening.identify(own, others, config, (first, end));
 
+        opening.record_losses(intent.accepts, end, is_session && is_expendable);
         let manifest = &mut opening.manifest;
         // The snapshot that allowed a trim can be lost. The session then needs the trimmed records again.
         let needed = Survey::needed_if(true, &all, own.name.as_str()).filter(|_| intent.is_session);
@@ -145,6 +147,27 @@ impl Opening {
             "opening neither trims nor demands records"
         );
         Ok(opening)
+    }
+
+    /// Stores each loss with which the journal opens, because new records or a trim would hide it.
+    fn record_losses(&mut self, accepts: Accepts, end: Seq, makes_again: bool) {
+        let unaccepted = &mut self.manifest.unaccepted;
+        for fault in &self.faults {
+            let lost = match &fault.kind {
+                FaultKind::NewestMissing(_) | FaultKind::Shortened(_) if makes_again => continue,
+                FaultKind::OldestMissing(lost) => lost.clone(),
+                FaultKind::NewestMissing(lost)
+                | FaultKind::Shortened(lost)
+                | FaultKind::SubscribersAhead(lost) => lost.start..lost.start,
+                FaultKind::Manifest(_) => end..end,
+                _ => continue,
+            };
+            if !unaccepted.contains(&lost) && unaccepted.len() < UNACCEPTED_MAX {
+                unaccepted.push(lost);
+                self.needs_manifest = true;
+            }
+        }
+        unaccepted.retain(|_| accepts != Accepts::Everything);
     }
 
     /// Plans a journal without files. If it `continues` after lost records, it reuses no number that is
@@ -188,24 +211,29 @@ impl Opening {
         }
         let with_files = others.iter().filter(|other| !other.is_empty()).find_map(|other| other.directory());
         let any = || others.iter().find_map(|other| other.directory());
+        // Only one journal chooses the number, because a full disk can delay its manifest.
+        let chooses = [EVENT_JOURNAL, INPUT].contains(&own.name.as_str()) || others.is_empty();
         manifest.directory = with_files
             .or_else(|| own.directory().filter(|_| !own.is_empty()))
             .or_else(any)
             .or(own.directory())
-            .unwrap_or_else(&mut random);
+            .or_else(|| chooses.then(&mut random))
+            .unwrap_or(0);
         let next_segment = manifest.newest.map_or(first, |newest| newest.0.next());
         manifest.tagged_from = Some(manifest.tagged_from.unwrap_or(next_segment).min(next_segment))
             .filter(|from| config.version > 1 && *from <= Seq::LAST);
 
         let reused = self.faults.iter().filter_map(|fault| match fault.kind {
-            FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => {
-                Some(end)
-            }
+            FaultKind::NewestMissing(_)
+            | FaultKind::Shortened(_)
+            | FaultKind::SubscribersAhead(_)
+            | FaultKind::Manifest(ManifestError::Missing) => Some(end),
             FaultKind::ForeignSegment(segment) => Some(segment.0),
             FaultKind::OtherDirectory(_) => Some(first),
             FaultKind::Manifest(_)
             | FaultKind::OldestMissing(_)
             | FaultKind::CorruptEnd(_)
+            | FaultKind::Unaccepted(_)
             | FaultKind::SessionNeeds(_) => None,
         });
         // The original may have continued after a copy was made.
@@ -240,16 +268,27 @@ impl Opening {
 
 /// Whether events may be lost without a hole in the numbers, so that no subscriber would miss them.
 const fn loses_unseen(fault: &Fault) -> bool {
-    matches!(fault.kind, FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::ForeignSegment(_))
+    matches!(
+        fault.kind,
+        FaultKind::NewestMissing(_)
+            | FaultKind::Shortened(_)
+            | FaultKind::ForeignSegment(_)
+            | FaultKind::Manifest(ManifestError::Missing)
+    )
 }
 
-fn may_open(fault: &Fault, accepts: Accepts, is_expendable: bool) -> bool {
-    let reports_gaps = accepts == Accepts::LostEvents && fault.journal.as_str() == EVENT_JOURNAL;
+/// Decides whether a journal opens with a fault. `makes_again` states that it needs none of its old records.
+fn may_open(fault: &Fault, accepts: Accepts, (is_session, makes_again): (bool, bool)) -> bool {
+    let is_bus = accepts == Accepts::LostEvents;
+    let reports_gaps = is_bus && fault.journal.as_str() == EVENT_JOURNAL;
     match fault.kind {
         _ if accepts == Accepts::Lasting => !fault.stops_maintenance(),
-        FaultKind::OldestMissing(_) | FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => true,
         _ if accepts == Accepts::Everything => fault.kind.can_be_accepted(),
-        FaultKind::NewestMissing(_) => reports_gaps || is_expendable,
+        // A session decides itself whether it needs its oldest records.
+        FaultKind::OldestMissing(_) | FaultKind::Unaccepted(_) => is_bus || is_session,
+        FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => is_bus || makes_again,
+        FaultKind::Manifest(ManifestError::Missing) => is_bus,
+        FaultKind::NewestMissing(_) => reports_gaps || makes_again,
         FaultKind::OtherDirectory(_) => reports_gaps,
         FaultKind::SessionNeeds(_)
         | FaultKind::CorruptEnd(_)

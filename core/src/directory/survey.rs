@@ -27,6 +27,8 @@ pub struct Survey {
     pub extent: Option<Extent>,
     /// The statements about other journals. `None` if there are none, or they were not read.
     pub references: Option<References>,
+    /// Whether a backup has written the directory.
+    pub is_backup: bool,
 }
 
 /// The records that a scan has found.
@@ -41,6 +43,8 @@ pub struct Extent {
     understated: Option<Timestamp>,
     /// Whether the invalid bytes at the end are more than one frame and a mark.
     pub(crate) has_long_tail: bool,
+    /// Whether a mark proves all records, as in a complete copy.
+    is_proven: bool,
 }
 
 /// The contents of a journal that refers to other journals.
@@ -106,6 +110,10 @@ pub(crate) fn confirmed_trim(stated: Seq, stored: Seq, starts: &[Seq]) -> Seq {
     if trims_file { certain } else { stated.max(stored) }
 }
 
+fn share_a_tag(salts: impl Iterator<Item = u64> + Clone) -> bool {
+    salts.clone().zip(salts.skip(1)).any(|(one, next)| one != next && tag_of(one) == tag_of(next))
+}
+
 impl Manifest {
     /// Whether a segment with this salt belongs to another journal.
     pub(crate) fn is_foreign(&self, segment: SegmentId, salt: u64) -> bool {
@@ -149,7 +157,7 @@ impl Survey {
         listing: Listing,
         manifest: Option<Result<Manifest, ManifestError>>,
     ) -> Self {
-        Self { name, files: listing.files(), manifest, extent: None, references: None }
+        Self { name, files: listing.files(), manifest, extent: None, references: None, is_backup: false }
     }
 
     /// Takes the manifest as it is after the files were listed. A writer may have trimmed since the first one
@@ -174,6 +182,7 @@ impl Survey {
             stated_first: report.stated_first,
             end: report.end,
             has_long_tail: report.has_long_tail,
+            is_proven: report.proven_end == report.end && report.verdict == Verdict::Sound,
             salts: view.segments().filter_map(|segment| Some((segment.id(), segment.salt?))).collect(),
             understated: report.understated.max(known.filter(|_| !is_whole)),
         });
@@ -222,6 +231,36 @@ impl Survey {
             .unwrap_or_default()
     }
 
+    /// Returns why the manifest cannot be used. Releases without manifests give no two segments the same tag, and
+    /// end each backup with a mark. Other releases copy the manifests of all journals.
+    pub(crate) fn manifest_error(&self, all: &[&Self]) -> Option<ManifestError> {
+        let Some(manifest) = &self.manifest else {
+            let Extent { salts, is_proven, .. } = self.extent.as_ref()?;
+            let has_manifest = |name: JournalName| {
+                Self::find(all, name.as_str())
+                    .and_then(Self::manifest)
+                    .is_some_and(|it| it.copied_from.is_some())
+            };
+            let is_cut =
+                self.is_backup && (!is_proven && !salts.is_empty() || partners(&self.name).any(has_manifest));
+            return (is_cut || share_a_tag(salts.iter().map(|(_, salt)| *salt)))
+                .then_some(ManifestError::Missing);
+        };
+        manifest.clone().err()
+    }
+
+    /// Returns the stored losses, except those whose records were put back.
+    pub(crate) fn unaccepted(&self) -> impl Iterator<Item = Range<Seq>> {
+        let is_back = |lost: &Range<Seq>| {
+            !lost.is_empty() && self.range().is_some_and(|(first, _)| first <= lost.start)
+        };
+        self.manifest()
+            .into_iter()
+            .flat_map(|manifest| &manifest.unaccepted)
+            .filter(move |lost| !is_back(lost))
+            .cloned()
+    }
+
     pub(crate) fn foreign_segment(&self) -> Option<SegmentId> {
         let (manifest, extent) = (self.manifest()?, self.extent.as_ref()?);
         extent.salts.iter().find(|(id, salt)| manifest.is_foreign(*id, *salt)).map(|(id, _)| *id)
@@ -233,10 +272,15 @@ impl Survey {
     pub fn may_have_fault<F: Framing>(&self, view: &View<F>) -> bool {
         let contradicts = |manifest: &Manifest| {
             view.written_end() < manifest.end
+                || !manifest.unaccepted.is_empty()
                 || view.segments().any(|it| it.salt.is_some_and(|salt| manifest.is_foreign(it.id(), salt)))
         };
+        let may_lack_manifest = self.is_backup || self.files.len() > 1;
         self.may_lack_files()
-            || self.manifest.as_ref().is_some_and(|found| found.as_ref().map_or(true, contradicts))
+            || self
+                .manifest
+                .as_ref()
+                .map_or(may_lack_manifest, |found| found.as_ref().map_or(true, contradicts))
     }
 
     /// Whether the names and lengths of the files suggest that some are missing.
@@ -286,7 +330,7 @@ impl Survey {
         }
         manifest.newest = self.files.last().map(|file| file.id);
         manifest.end = manifest.end.min(extent.end).max(manifest.trimmed);
-        manifest.understated = extent.understated;
+        (manifest.understated, manifest.unaccepted) = (extent.understated, self.unaccepted().collect());
         if let Some((id, _)) = extent.salts.iter().rfind(|(id, salt)| manifest.is_foreign(*id, *salt)) {
             manifest.tagged_from = Some(id.0.next());
         }

@@ -34,6 +34,8 @@ pub use digest::{Digester, EventDigest};
 pub use error::{Described, Difference, ExecutionError, SessionJournal};
 pub use execution::{Execution, ExecutionStep};
 pub use live::{Answered, Session, SessionStep};
+#[doc(hidden)]
+pub use restore::Resaved;
 pub use restore::{Origin, Restorer, SavedState, start_engine};
 pub use scanning_check::{Found, ScanningCheck};
 pub use setup::Setup;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::error::ExecutionError;
 use super::provenance::Provenance;
+use super::restore::Resaved;
 use super::restore::SavedState;
 use super::state::{Snapshot, StateRecord, Withdrawal};
 use super::usable::{StoredState, TrimLimit};
@@ -188,6 +189,12 @@ impl Opening {
     #[must_use]
     pub fn needs_same_pieces(&self) -> bool {
         self.stored.withdrawn.is_some() || self.can_replace_snapshot()
+    }
+
+    /// Returns whether an engine that saves these pieces counts as restored. One that drops a piece never does.
+    #[must_use]
+    pub fn accepts(&self, pieces: Resaved) -> bool {
+        pieces == Resaved::Same || pieces == Resaved::Other && !self.needs_same_pieces()
     }
 
     fn can_replace_snapshot(&self) -> bool {

@@ -1,11 +1,12 @@
 //! Where the execution of a session starts: with the setup, or with an engine that is restored from a
 //! snapshot.
 
-use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::audit::StateDigest;
+use siphasher::sip::SipHasher13;
+
 use super::error::ExecutionError;
 use super::setup::Setup;
 use super::state::{Position, Snapshot, StateRecord, Withdrawal};
@@ -37,8 +38,25 @@ pub struct SavedState {
 pub struct Restorer<E> {
     engine: E,
     snapshot: Snapshot,
-    /// The digest of the restored pieces. `None` if they are not compared.
-    pieces: Option<Box<StateDigest>>,
+    /// The hash of each restored piece.
+    pieces: Vec<u64>,
+    needs_same_pieces: bool,
+}
+
+/// The pieces that a restored engine saves, compared with those of its snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Resaved {
+    /// The same pieces.
+    Same,
+    /// Only some of them. The engine has dropped a part of its state, like an older version.
+    Fewer,
+    /// Some pieces are new. This is a new format, or a mistake.
+    Other,
+}
+
+fn hash(piece: &[u8]) -> u64 {
+    SipHasher13::new().hash(piece)
 }
 
 impl<E> Default for Origin<E> {
@@ -86,14 +104,19 @@ impl<E: Engine> Restorer<E> {
     /// Returns an [`ExecutionError`] if the snapshot belongs to another engine, or if the engine rejects the
     /// setup.
     pub fn new(snapshot: Snapshot) -> Result<Self, ExecutionError<E::Error>> {
-        Ok(Self { engine: start_engine(&snapshot.setup)?, snapshot, pieces: None })
+        Ok(Self {
+            engine: start_engine(&snapshot.setup)?,
+            snapshot,
+            pieces: Vec::new(),
+            needs_same_pieces: false,
+        })
     }
 
     /// Sets whether [`finish`](Self::finish) requires that the engine saves the restored pieces again.
     #[doc(hidden)]
     #[must_use]
     pub fn with_same_pieces(self, is_required: bool) -> Self {
-        Self { pieces: is_required.then(Box::default), ..self }
+        Self { needs_same_pieces: is_required, ..self }
     }
 
     /// Returns the records of the journal `state` that have to be passed to [`add`](Self::add), in order.
@@ -112,9 +135,7 @@ impl<E: Engine> Restorer<E> {
         if let StateRecord::Pieces(pieces) = StateRecord::decode(payload).map_err(invalid)? {
             for piece in pieces {
                 let piece = piece.map_err(invalid)?;
-                if let Some(digest) = &mut self.pieces {
-                    digest.add(piece);
-                }
+                self.pieces.push(hash(piece));
                 let restored = self.engine.restore(piece);
                 restored.map_err(|error| ExecutionError::Restore {
                     command: self.snapshot.position.command,
@@ -126,6 +147,19 @@ impl<E: Engine> Restorer<E> {
         Ok(())
     }
 
+    /// Saves the engine, and compares its pieces with the restored ones.
+    #[doc(hidden)]
+    pub fn resave(&self) -> Resaved {
+        let mut saved = Vec::new();
+        self.engine.save(&mut |piece| saved.push(hash(piece)));
+        if saved == self.pieces {
+            return Resaved::Same;
+        }
+        let restored = BTreeSet::from_iter(&self.pieces);
+        let is_part = saved.len() < self.pieces.len() && saved.iter().all(|piece| restored.contains(piece));
+        if is_part { Resaved::Fewer } else { Resaved::Other }
+    }
+
     /// Returns the engine and its position.
     ///
     /// # Errors
@@ -135,7 +169,7 @@ impl<E: Engine> Restorer<E> {
         if record < self.snapshot.pieces.end {
             return Err(ExecutionError::State { record, error: SbeError::Short("pieces of the snapshot") });
         }
-        if self.pieces.is_some_and(|pieces| pieces.finish() != StateDigest::of(&self.engine)) {
+        if self.needs_same_pieces && self.resave() != Resaved::Same {
             return Err(ExecutionError::WrongSnapshot {
                 command: self.snapshot.position.command,
                 why: "an engine that is restored from it saves other pieces; correct `save` or `restore`, or if only their format is new, check with --archive or --new-state-format",

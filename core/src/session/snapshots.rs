@@ -7,6 +7,7 @@
 //! again. This test finds an engine whose [`save`](Engine::save) or [`restore`](Engine::restore) forgets
 //! something.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::num::NonZeroU64;
 use core::ops::Range;
@@ -61,7 +62,7 @@ enum Stage<E> {
     /// The engine was saved for the second time, and was dropped.
     Saved(SavedEngine),
     /// An engine is restored from the candidate, to reach this newer state again.
-    Restoring(Restorer<E>, SavedEngine),
+    Restoring(Box<Restorer<E>>, SavedEngine),
     /// The restored engine executes the commands up to `target`, and must then be saved as this state.
     Testing(SavedEngine),
     /// The candidate has passed the test.
@@ -278,7 +279,7 @@ impl<E: Engine> SnapshotMaker<E> {
     fn begin_restore(&mut self) -> Result<(), SnapshotError<E::Error>> {
         let saved = core::mem::replace(&mut self.stage, Stage::Unsupported);
         if let (Stage::Saved(saved), Some(snapshot)) = (saved, self.snapshot()) {
-            self.stage = Stage::Restoring(Restorer::new(snapshot)?, saved);
+            self.stage = Stage::Restoring(Box::new(Restorer::new(snapshot)?), saved);
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ pub struct Batcher {
     unanswered: usize,
     /// The number of next events that were in a refused batch, of which the server may have stored the first.
     refused: usize,
+    known: u64,
 }
 
 impl Batcher {
@@ -32,7 +33,14 @@ impl Batcher {
     /// Creates a batcher that sends its requests with `client`.
     #[must_use]
     pub const fn new(client: Client) -> Self {
-        Self { client, bytes_max: Self::BYTES_MAX, ceiling: Self::BYTES_MAX, unanswered: 0, refused: 0 }
+        Self {
+            client,
+            bytes_max: Self::BYTES_MAX,
+            ceiling: Self::BYTES_MAX,
+            unanswered: 0,
+            refused: 0,
+            known: 0,
+        }
     }
 
     /// Publishes the first of these CloudEvents, and as many further ones as one request can carry. Returns
@@ -50,7 +58,10 @@ impl Batcher {
         }
         let before = self.begin(1);
         let failed = match self.client.publish_one(first.as_ref()).await {
-            Ok(number) => return Ok(self.confirm(vec![number])),
+            Ok((number, known)) => {
+                self.count_known(known, before);
+                return Ok(self.confirm(vec![number]));
+            }
             Err(failed) => failed,
         };
         if !is_unanswered(&failed) {
@@ -70,6 +81,17 @@ impl Batcher {
         self.unanswered.max(self.refused)
     }
 
+    /// Returns the number of published events that the server already had. It leaves out those that an earlier
+    /// attempt of this batcher may have stored.
+    #[must_use]
+    pub const fn known(&self) -> u64 {
+        self.known
+    }
+
+    fn count_known(&mut self, known: u64, unanswered: usize) {
+        self.known += known.saturating_sub(unanswered.max(self.refused) as u64);
+    }
+
     /// Returns the number of events in the next batch, and its length.
     fn measure(&self, events: &[impl AsRef<str>]) -> (usize, usize) {
         let (mut count, mut bytes) = (0, 1);
@@ -87,7 +109,10 @@ impl Batcher {
         let before = self.begin(events.len());
         let mut route = Route::new(&self.client);
         let failed = match self.client.publish_batch_once(&mut route, events).await {
-            Ok(numbers) => return Some(numbers),
+            Ok((numbers, known)) => {
+                self.count_known(known, before);
+                return Some(numbers);
+            }
             Err(failed) => failed,
         };
         let status = failed.last.status();

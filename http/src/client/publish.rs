@@ -1,7 +1,7 @@
 //! Publishes events and atomic batches, and repeats a request whose answer is lost.
 
 use std::ops::Range;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use axum::http::Method;
 use axum::http::header::CONTENT_TYPE;
@@ -13,6 +13,7 @@ use strandline_core::HistoryId;
 use super::route::{Failed, Route};
 use super::{ANSWER_BYTES_MAX, Client, ClientError, Reuse, Unchanged};
 use crate::fetch::BATCH;
+use crate::publish::KNOWN;
 
 /// The answer to a published event.
 #[derive(Deserialize)]
@@ -36,14 +37,17 @@ impl Client {
     /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), and after a status from 500
     /// on other than 507, the event may have been published.
     pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
-        self.publish_one(event).await.map_err(|failed| self.publish_error(failed))
+        self.publish_one(event)
+            .await
+            .map(|(sequence, _)| sequence)
+            .map_err(|failed| self.publish_error(failed))
     }
 
-    pub(super) async fn publish_one(&self, event: &str) -> Result<u64, Failed> {
+    pub(super) async fn publish_one(&self, event: &str) -> Result<(u64, u64), Failed> {
         let body = Bytes::copy_from_slice(event.as_bytes());
-        let Published { sequence } =
+        let (Published { sequence }, known) =
             self.post_events("/v1/events", None, "application/cloudevents+json", body).await?;
-        Ok(sequence)
+        Ok((sequence, known))
     }
 
     /// Returns the error of a single event.
@@ -59,11 +63,13 @@ impl Client {
         &self,
         route: &mut Route,
         events: &[impl AsRef<str> + Sync],
-    ) -> Result<Vec<u64>, Failed> {
+    ) -> Result<(Vec<u64>, u64), Failed> {
         let (node, was_lost) = (route.node(), AtomicBool::new(false));
         let head = self.request(node, Method::POST, "/v1/events").header(CONTENT_TYPE, BATCH);
         let last = match route.attempt(self.post_once(node, head, batch_body(events), &was_lost)).await {
-            Ok(PublishedBatch { sequences }) if sequences.len() == events.len() => return Ok(sequences),
+            Ok((PublishedBatch { sequences }, known)) if sequences.len() == events.len() => {
+                return Ok((sequences, known));
+            }
             Ok(_) => ClientError::Answer("it does not have one number for each event".into()),
             Err(error) => error,
         };
@@ -127,7 +133,7 @@ impl Client {
         body: Bytes,
     ) -> Result<Range<u64>, ClientError> {
         let answer = self.post_events(path, history, BATCH, body).await;
-        let PublishedBatch { sequences } = answer.map_err(|mut failed| {
+        let (PublishedBatch { sequences }, _) = answer.map_err(|mut failed| {
             if let ClientError::Refused { detail, .. } = &mut failed.last
                 && detail.starts_with("there is no parameter `atomic`")
             {
@@ -150,9 +156,10 @@ impl Client {
         history: Option<HistoryId>,
         content_type: &str,
         body: Bytes,
-    ) -> Result<T, Failed> {
-        let was_lost = AtomicBool::new(false);
+    ) -> Result<(T, u64), Failed> {
+        let (was_lost, attempts) = (AtomicBool::new(false), AtomicU32::new(0));
         let attempt = |node| {
+            attempts.fetch_add(1, Ordering::Relaxed);
             let head =
                 self.request_in(node, history, path).method(Method::POST).header(CONTENT_TYPE, content_type);
             self.post_once(node, head, body.clone(), &was_lost)
@@ -163,6 +170,7 @@ impl Client {
             self.repeat(ClientError::is_temporary, || attempt(0)).await
         };
         answer
+            .map(|(answer, known)| (answer, if attempts.into_inner() == 1 { known } else { 0 }))
             .map_err(|failed| Failed { is_uncertain: failed.is_uncertain || was_lost.into_inner(), ..failed })
     }
 
@@ -173,9 +181,15 @@ impl Client {
         head: axum::http::request::Builder,
         body: Bytes,
         was_lost: &AtomicBool,
-    ) -> Result<T, ClientError> {
+    ) -> Result<(T, u64), ClientError> {
         let answer = self.exchange(node, head, body, ANSWER_BYTES_MAX, Reuse::Repeating(was_lost)).await?;
-        serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))
+        // An earlier attempt can have stored the events itself.
+        let known = answer.headers().get(KNOWN).filter(|_| !was_lost.load(Ordering::Relaxed));
+        let known = known.and_then(|known| known.to_str().ok()?.parse().ok()).unwrap_or(0);
+        Ok((
+            serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?,
+            known,
+        ))
     }
 }
 

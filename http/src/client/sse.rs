@@ -5,7 +5,7 @@
 pub(crate) struct Message {
     /// The `id` field, if the message has one.
     pub(crate) id: Option<String>,
-    /// The `event` field, or `message` if there is none.
+    /// The `event` field, or `message` if there is none. Empty if the message has no data, and only sets the id.
     pub(crate) event: String,
     pub(crate) data: String,
 }
@@ -65,6 +65,8 @@ impl Parser {
             if std::mem::take(&mut self.has_data) {
                 let event = if message.event.is_empty() { "message".into() } else { message.event };
                 messages.push(Message { event, ..message });
+            } else if message.id.is_some() {
+                messages.push(Message { id: message.id, ..Message::default() });
             }
             return Ok(());
         }
@@ -126,7 +128,8 @@ mod tests {
         assert_eq!(Parser::default().feed(b"data: \xff\n"), Err(SseError::NotText));
         let lines = b"id: 1\n\nevent: nothing\n\nunknown: x\ndata: y\nretry: soon\n\n";
         let found = all(&mut Parser::default(), &[lines]);
-        assert_eq!(found, [(None, "message".to_string(), "y".to_string())]);
+        let position = (Some("1".to_string()), String::new(), String::new());
+        assert_eq!(found, [position, (None, "message".to_string(), "y".to_string())]);
         let mut parser = Parser::default();
         let piece = [b'x'; 1 << 20];
         let fed = (0..49).map(|_| parser.feed(&piece)).find(Result::is_err);

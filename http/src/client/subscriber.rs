@@ -23,6 +23,7 @@ use super::route::{REPEAT_FOR, Route};
 use super::sse::{Message, Parser};
 use super::{ANSWER_BYTES_MAX, Client, in_time, no_answer, refused};
 use crate::Gap;
+use crate::follow::message::{BEFORE_FIRST, GapDocument};
 use crate::parameters::write_filter;
 
 /// A stream is dead if nothing arrives for this time, not even a heartbeat.
@@ -78,6 +79,8 @@ pub struct Subscriber {
     ack_backoff: Backoff,
     /// Whether a connection has succeeded. The server then knows the position that the caller requested.
     has_connected: bool,
+    /// Whether `last` comes from the server. A 0 then no longer asks for all retained events.
+    has_position: bool,
     /// Whether the connection is lost and a warning was logged.
     is_disconnected: bool,
     backoff: Backoff,
@@ -110,6 +113,8 @@ struct AwaitingAck {
 #[derive(Deserialize)]
 struct Subscribed {
     connection: u64,
+    #[serde(default)]
+    given_up: u64,
 }
 
 /// Returns the parameters that name the subscription and select its events.
@@ -140,6 +145,7 @@ impl Subscriber {
             retry_ack_at: None,
             ack_backoff,
             has_connected: false,
+            has_position: false,
             is_disconnected: false,
             backoff,
             connection: None,
@@ -150,7 +156,8 @@ impl Subscriber {
 
     /// Fetches missed events page by page if there are more than the server replays. [`recv`](Self::recv)
     /// then returns these events instead of a gap, and continues with the event after them. For events that
-    /// are no longer retained or cannot be read, `recv` still returns a gap.
+    /// are no longer retained or cannot be read, `recv` still returns a gap. If the bus has lost its newest
+    /// events, `recv` returns that gap, and then the missed events that the bus has.
     ///
     /// The server stores the position of a durable subscriber only after the last of the fetched events. If
     /// the program ends before that, its next run gets all of them again.
@@ -312,7 +319,7 @@ impl Subscriber {
         // The gap for a position of another history precedes all other messages with a number. Until one of
         // them arrives, the next connection has to name the old history again.
         if message.id.is_some() || message.event == "strandline.awaiting_ack" {
-            self.history = connection.history;
+            (self.history, self.has_position) = (connection.history, true);
         }
         let delivered = self.parse_message(message)?;
         let Some(sequence) = delivered.as_ref().and_then(|delivered| self.already_received(delivered)) else {
@@ -418,27 +425,19 @@ impl Subscriber {
     fn parse_message(&mut self, message: Message) -> Result<Option<Received>, ClientError> {
         let bad = |error: serde_json::Error| ClientError::Answer(error.to_string());
         match (&*message.event, message.id) {
-            ("strandline.gap", _) => {
-                let gap: Gap = serde_json::from_str(&message.data).map_err(bad)?;
-                if self.fetches_missed && gap.events.is_some() {
-                    self.missed = Some(Missed::new(gap, self.last, self.request.filter.clone()));
-                    self.retry_ack_at = None;
-                    return Ok(None);
-                }
-                if gap.reason == "past_end" {
-                    (self.processed, self.has_old_numbers) = (None, true);
-                }
-                // Continue after the gap, even if its end is lower than the last position. This happens if
-                // the journal was deleted, because its numbers then start again.
-                (self.last, self.retry_ack_at, self.missed) = (Some(gap.resume_after), None, None);
-                Ok(Some(Received::Gap(gap)))
-            }
+            ("strandline.gap", _) => Ok(self.take_gap(serde_json::from_str(&message.data).map_err(bad)?)),
             ("strandline.awaiting_ack", None) => {
                 let AwaitingAck { sequence } = serde_json::from_str(&message.data).map_err(bad)?;
                 Ok(self.awaited(sequence).map(|sequence| Received::AwaitingAck { sequence }))
             }
             ("strandline.subscribed", None) => {
-                let Subscribed { connection: number } = serde_json::from_str(&message.data).map_err(bad)?;
+                let Subscribed { connection: number, given_up } =
+                    serde_json::from_str(&message.data).map_err(bad)?;
+                if given_up > 0 {
+                    tracing::warn!(
+                        "the new filter of the subscription gives up {given_up} waiting events; use another name for another filter"
+                    );
+                }
                 if let (Some(connection), Some(subscription)) =
                     (&mut self.connection, self.request.name.clone())
                 {
@@ -451,10 +450,9 @@ impl Subscriber {
             ("strandline.shutdown", None) => {
                 Err(ClientError::Connection(std::io::Error::other("the server shut down")))
             }
-            ("strandline.live", Some(id)) => {
-                // This is the start position. The client needs it if the connection breaks before the first
-                // event.
-                self.last = self.last.or(id.parse().ok());
+            // The client continues at this position if the connection breaks before the next event.
+            ("strandline.live" | "", Some(id)) => {
+                self.last = id.parse().ok().or(self.last);
                 Ok(None)
             }
             (_, Some(id)) => {
@@ -466,6 +464,28 @@ impl Subscriber {
             // Ignore messages that a later version of the server may add.
             (_, None) => Ok(None),
         }
+    }
+
+    /// Returns a gap, unless its events are fetched instead.
+    fn take_gap(&mut self, GapDocument { mut gap, missed_after }: GapDocument) -> Option<Received> {
+        let filter = self.request.filter.clone();
+        (self.retry_ack_at, self.missed) = (None, None);
+        if self.fetches_missed && gap.events.is_some() {
+            self.missed = Some(Missed::new(gap, self.last, filter));
+            return None;
+        }
+        if gap.reason == "past_end" {
+            (self.processed, self.has_old_numbers) = (None, true);
+        }
+        if let Some(after) = missed_after.filter(|_| self.fetches_missed) {
+            // The gap comes first, because the events can have numbers that the caller knows.
+            self.missed = Some(Missed::new(Gap { from: after, ..gap.clone() }, Some(after), filter));
+            gap.resume_after = after;
+        }
+        // Continue after the gap, even if its end is lower than the last position. This happens if the journal
+        // was deleted, because its numbers then start again.
+        self.last = Some(gap.resume_after);
+        Some(Received::Gap(gap))
     }
 
     /// Returns the parameter that names the last received event. If the server's journal ends before this
@@ -514,7 +534,8 @@ impl Subscriber {
         }
         let mut head = self.client.request_in(node, self.history, &path);
         if let Some(last) = self.last.filter(|_| !is_durable) {
-            head = head.header("last-event-id", last);
+            let id = if last == 0 && self.has_position { BEFORE_FIRST.into() } else { last.to_string() };
+            head = head.header("last-event-id", id);
         }
         let response = self.route.attempt(self.client.stream(node, head)).await?;
         let content_type =

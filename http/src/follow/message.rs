@@ -11,12 +11,19 @@ use strandline_core::{Event, RESERVED_TYPES, Seq};
 use crate::cloud_event::{CloudEvent, Envelope};
 use crate::fetch::GAP_TYPE;
 
+/// The id of the position before the first event. A plain 0 would ask for all retained events, and hide a gap.
+pub(crate) const BEFORE_FIRST: &str = "00";
+
+fn write_id(out: &mut String, id: Seq) {
+    let _ = if id == Seq::ZERO { writeln!(out, "id: {BEFORE_FIRST}") } else { writeln!(out, "id: {id}") };
+}
+
 /// Encodes a message with JSON as its data. Each field has to be one line. In JSON, a line break is only
 /// whitespace, so a space can replace it.
 fn encode(id: Option<Seq>, kind: &str, data: &str) -> Bytes {
     let mut out = String::with_capacity(data.len() + kind.len() + 64);
     if let Some(id) = id {
-        let _ = writeln!(out, "id: {id}");
+        write_id(&mut out, id);
     }
     let kind: String = kind.chars().filter(|c| !c.is_control()).collect();
     let _ = writeln!(out, "event: {kind}");
@@ -56,14 +63,14 @@ fn wrapped(event: &Event<'_>) -> String {
 /// received. A notice without an `id` does not change this position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Notice {
-    Gap(Gap),
+    /// A gap. If the subscriber followed another history, also the last event that both histories have for it.
+    Gap(Gap, Option<Seq>),
     /// A gap for a client of 249e39d, which takes every message with an `id` for an event.
     GapWithoutId(Gap),
     /// The first message of a durable subscription. Acknowledgements need the number of the connection.
-    Subscribed {
-        name: Box<str>,
-        connection: u64,
-    },
+    Subscribed { name: Box<str>, connection: u64, given_up: u64 },
+    /// Only an id, which clients store but do not return. No event up to this one is still to come.
+    Passed(Seq),
     /// A live stream begins. It delivers the events after this one.
     Live(Seq),
     /// The server delivers no more events until this one is acknowledged.
@@ -79,12 +86,24 @@ pub(crate) enum Notice {
 impl Notice {
     pub(crate) fn encode(&self) -> Bytes {
         match self {
-            Self::Gap(gap) | Self::GapWithoutId(gap) => {
-                let document = serde_json::to_string(gap).unwrap_or_default();
-                encode(matches!(self, Self::Gap(_)).then_some(gap.resume_after.into()), GAP_TYPE, &document)
+            Self::Gap(gap, after) => {
+                let document = GapDocument { gap: gap.clone(), missed_after: after.map(Seq::get) };
+                let document = serde_json::to_string(&document).unwrap_or_default();
+                encode(Some(gap.resume_after.into()), GAP_TYPE, &document)
             }
-            Self::Subscribed { name, connection } => {
-                let document = serde_json::json!({ "subscription": name, "connection": connection });
+            Self::GapWithoutId(gap) => {
+                encode(None, GAP_TYPE, &serde_json::to_string(gap).unwrap_or_default())
+            }
+            Self::Passed(last) => {
+                let mut out = String::new();
+                write_id(&mut out, *last);
+                (out + "\n").into()
+            }
+            Self::Subscribed { name, connection, given_up } => {
+                let mut document = serde_json::json!({ "subscription": name, "connection": connection });
+                if *given_up > 0 {
+                    document["given_up"] = (*given_up).into();
+                }
                 encode(None, "strandline.subscribed", &document.to_string())
             }
             // This message has an id. A client that loses its connection before the first event sends this id
@@ -118,9 +137,9 @@ impl Dialect {
         Self { is_old, may_ignore_gap: false }
     }
 
-    pub(super) fn gap(&mut self, gap: Gap) -> Bytes {
+    pub(super) fn gap(&mut self, gap: Gap, missed_after: Option<Seq>) -> Bytes {
         self.may_ignore_gap = !self.is_old && gap.reason == GapReason::PastEnd.label();
-        if self.is_old { Notice::GapWithoutId(gap) } else { Notice::Gap(gap) }.encode()
+        if self.is_old { Notice::GapWithoutId(gap) } else { Notice::Gap(gap, missed_after) }.encode()
     }
 
     /// Requests an acknowledgement under both names. A client that ignored a gap must not acknowledge it,
@@ -154,6 +173,17 @@ pub struct Gap {
     /// event is retained. The URL starts with the path that a proxy has sent in `Strandline-Prefix`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<String>,
+}
+
+/// The data of the message `strandline.gap`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GapDocument {
+    #[serde(flatten)]
+    pub(crate) gap: Gap,
+    /// For `past_end`: the event after which the bus has events that the subscriber has missed. They have no URL
+    /// in `events`, because older clients would then fetch them instead of reporting the gap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) missed_after: Option<u64>,
 }
 
 impl Gap {

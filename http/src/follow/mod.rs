@@ -5,8 +5,10 @@ mod message_cache;
 pub(crate) mod subscriptions;
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -16,10 +18,10 @@ use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::stream;
-use message::{Dialect, Notice};
+use message::{BEFORE_FIRST, Dialect, Notice};
 use message_cache::{NoRoom, Queue};
 use strandline::bus::{AckMode, Filter, GapReason, Received, SubscribeRequest, SubscriptionGap};
-use strandline_core::{HistoryId, ReadError};
+use strandline_core::{HistoryId, ReadError, Seq};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
@@ -109,6 +111,7 @@ pub(crate) fn parse_request(
     let (last_sequence, received) = match last_sequence {
         // Beside `seen`, the header names the last processed event, as it did in 249e39d.
         Some(received) if is_explicit && last_event_id.is_some() && seen.is_none() => (None, Some(received)),
+        Some(zero) if !is_explicit && last_event_id == Some(BEFORE_FIRST) => (Some(zero), Some(zero)),
         last_sequence => (last_sequence, delivered),
     };
     let (name, filter) = (name.map(Into::into), parameters.filter()?);
@@ -174,6 +177,12 @@ struct EventStream<S: Backend> {
     /// The path that a proxy has removed from the request.
     prefix: String,
     heartbeat: Instant,
+    /// The event after which the stream has begun.
+    start: Seq,
+    /// The position with which the client would reconnect. `None` if it would ask for all retained events again.
+    reported: Option<Seq>,
+    /// The oldest retained event when the stream last reported its position.
+    first: Seq,
     is_over: bool,
 }
 
@@ -192,18 +201,21 @@ async fn answer<S: Backend>(
         _ => Mode::Reports { by: None, is_durable: name.is_some() },
     };
     let mut greeting = format!("retry: {RETRY_MS}\n\n").into_bytes();
+    let wants_all = request.last_sequence == Some(Seq::ZERO) && request.received.is_none();
     if request.name.is_none() && request.last_sequence.is_none() {
         // Fix the start position now, so that events published before the subscription starts are not missed.
         let last = backend.last();
-        (request.last_sequence, followed) = (Some(last), None);
+        (request.last_sequence, request.received, followed) = (Some(last), Some(last), None);
         greeting.extend(Notice::Live(last).encode());
     }
     let subscriber = match followed {
         Some(followed) => backend.subscribe_in(followed, request).await?,
         None => backend.subscribe(request).await?,
     };
+    let start = subscriber.status();
     if let Some(name) = name {
-        greeting.extend(Notice::Subscribed { name, connection: subscriber.connection() }.encode());
+        let (connection, given_up) = (subscriber.connection(), start.map_or(0, |start| start.given_up));
+        greeting.extend(Notice::Subscribed { name, connection, given_up }.encode());
     }
     streams.metrics.streams.inc();
     let stream = EventStream {
@@ -217,6 +229,9 @@ async fn answer<S: Backend>(
         dialect,
         prefix: prefix.into(),
         heartbeat: Instant::now() + HEARTBEAT,
+        start: start.map_or(Seq::ZERO, |start| start.passed),
+        reported: start.filter(|_| !wants_all).map(|start| start.passed),
+        first: backend.first(),
         is_over: false,
     };
     let pieces = stream::unfold((Some(Bytes::from(greeting)), stream), |(greeting, mut stream)| async move {
@@ -257,18 +272,25 @@ impl<S: Backend> EventStream<S> {
         loop {
             let wake_at = self.mode.report_by().map_or(self.heartbeat, |by| by.min(self.heartbeat));
             let shutdown = Arc::clone(&self.streams.shutdown);
+            let skips_events =
+                matches!(self.mode, Mode::Reports { is_durable: false, .. }) && !self.filter.is_all();
+            // New events wake this task, even if they do not match.
+            let is_trimmed = skips_events.then_some(|| self.backend.first() > self.first);
+            let trimmed =
+                poll_fn(|_| if is_trimmed.is_some_and(|is| is()) { Poll::Ready(()) } else { Poll::Pending });
             let received = tokio::select! {
                 biased;
-                () = shutdown.begun() => return self.end(&Notice::Shutdown),
-                received = timeout_at(wake_at, self.subscriber.recv()) => received,
+                () = shutdown.begun() => return self.shut_down(),
+                received = timeout_at(wake_at, self.subscriber.recv()) => received.ok(),
+                () = trimmed => None,
             };
             let now = Instant::now();
-            let Ok(received) = received else {
+            let Some(received) = received else {
                 if self.mode.has_to_report(now) {
                     return self.end_for_report();
                 }
                 self.heartbeat = now + HEARTBEAT;
-                return Some(Bytes::from_static(b":\n\n"));
+                return Some(self.position().unwrap_or(Bytes::from_static(b":\n\n")));
             };
             match self.encode(received) {
                 Ok(None) if self.is_over => return None,
@@ -286,24 +308,46 @@ impl<S: Backend> EventStream<S> {
         Ok(match received {
             Ok(Received::Events(batch)) => {
                 self.streams.metrics.delivered.inc_by(self.queue.push(batch.events())?);
+                self.reported = Some(batch.last());
                 self.mode.deliver();
                 self.queue.next_piece()?
             }
             Ok(Received::Gap(gap)) => {
                 self.streams.metrics.gaps.get_or_create(&[("reason", gap.reason.label().to_string())]).inc();
                 self.mode.deliver();
-                Some(self.dialect.gap(Gap { events: self.missed_events(&gap), ..gap.into() }))
+                self.reported = Some(gap.resume_after);
+                let missed_after =
+                    Some(self.start).filter(|last| gap.reason == GapReason::PastEnd && *last < gap.to);
+                Some(self.dialect.gap(Gap { events: self.missed_events(&gap), ..gap.into() }, missed_after))
             }
             Ok(Received::AwaitingAck { sequence }) => Some(self.dialect.awaiting_ack(sequence)),
             Ok(Received::TimedOut) => None,
             Ok(Received::Ended) => self.end(&Notice::TakenOver),
-            Ok(Received::Closed) => self.end(&Notice::Shutdown),
+            Ok(Received::Closed) => self.shut_down(),
             Err(error) => {
                 tracing::warn!("a stream ended, and its client has to reconnect: {error}");
                 self.is_over = true;
                 None
             }
         })
+    }
+
+    /// Reports how far the stream has looked, if the client would reconnect with an older position. It would then
+    /// get a gap for dropped events that did not match, or none for dropped events that it asked for with 0.
+    fn position(&mut self) -> Option<Bytes> {
+        self.first = self.backend.first();
+        let now = self.subscriber.status().filter(|now| !now.is_gap_due)?;
+        let passed = match self.mode {
+            Mode::Acknowledges => return None,
+            // The bus knows which events a durable subscriber has passed.
+            Mode::Reports { is_durable: true, .. } => self.start,
+            Mode::Reports { .. } => now.passed,
+        };
+        (self.reported < Some(passed)).then(|| Notice::Passed(*self.reported.insert(passed)).encode())
+    }
+
+    fn shut_down(&mut self) -> Option<Bytes> {
+        Some([self.position().unwrap_or_default(), self.end(&Notice::Shutdown)?].concat().into())
     }
 
     /// Returns the URL of the missed events, if some of them are retained. The pages at this URL report the

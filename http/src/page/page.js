@@ -55,7 +55,7 @@ function start(wanted) {
       return async () => ({ lastSeen: Math.max((await json('v1/journal')).first - 1, 0) });
     case 'sequence': {
       const sequence = BigInt(form.elements.sequence.value || 1);
-      return () => ({ lastSeen: sequence > 0n ? sequence - 1n : 0n });
+      return () => ({ lastSeen: sequence > 0n ? sequence - 1n : 0n, isAll: sequence <= 1n });
     }
     case 'live':
       return async () => ({ lastSeen: (await json('v1/journal')).next - 1 });

@@ -56,6 +56,8 @@ export class SseParser {
   #dispatch(messages) {
     if (this.#data !== '') {
       messages.push({ id: this.#id, type: this.#type || 'message', data: this.#data.slice(0, -1) });
+    } else if (this.#id !== null && this.#type === '') {
+      messages.push({ id: this.#id, type: 'strandline.live', data: '' }); // only a position
     }
     this.#id = null;
     this.#type = '';

@@ -27,7 +27,7 @@ export class EventStream {
 
   /** The id of the last event; null before the first connection. */
   get after() {
-    return this.#after;
+    return this.#after === '00' ? '0' : this.#after;
   }
 
   get isRunning() {
@@ -89,9 +89,10 @@ export class EventStream {
   async #read(outer, onBytes) {
     // Fix the start position first. The stream then includes the events that are published before it is open.
     if (this.#after === null) {
-      const { lastSeen, history = null } = await this.#begin(outer);
+      const { lastSeen, history = null, isAll = false } = await this.#begin(outer);
       outer.throwIfAborted();
-      this.#after = String(lastSeen);
+      // A plain 0 asks for all retained events, and would hide a gap.
+      this.#after = String(lastSeen) === '0' && !isAll ? '00' : String(lastSeen);
       this.#history = history;
     }
     const connection = new AbortController();
@@ -121,7 +122,7 @@ export class EventStream {
 
   #handle(message) {
     if (message.id !== null) this.#after = message.id;
-    if (message.type === 'strandline.live') return; // only names the start position
+    if (message.type === 'strandline.live') return; // only names a position
     this.#onMessage(message);
     if (message.type === 'strandline.ended') {
       this.#stop('ended', 'another connection took over the subscription, or it was removed');

@@ -71,6 +71,15 @@ impl Atomic {
         if after.is_none() && !named.is_empty() {
             return Err(Problem::bad("`unchanged_source` has no effect alone; add `unchanged_after`"));
         }
+        // Only plain JSON takes these from the query. Beside a CloudEvent, they look like a part of the condition.
+        let is_ignored = |name: &&str| {
+            events.iter().any(|event| event.id.is_some()) && parameters.all(name).next().is_some()
+        };
+        if let Some(name) = after.and_then(|_| ["source", "type"].into_iter().find(is_ignored)) {
+            return Err(Problem::bad(format!(
+                "`{name}` has no effect on a CloudEvent or its condition; remove it, and name each source to check in `unchanged_source`"
+            )));
+        }
         match (parameters.one("atomic")?, after) {
             (None | Some("false"), None) => return Ok(None),
             (None | Some("true"), _) => {}

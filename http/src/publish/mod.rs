@@ -45,6 +45,9 @@ struct Request<S: Backend> {
     body: ReceivedBody,
 }
 
+/// The header with the number of events that the server already had. It is absent if there was none.
+pub(crate) const KNOWN: &str = "strandline-known";
+
 /// The sequence numbers of the published events: `sequence` for a single event, or `sequences` for a batch.
 /// They have the order of the events in the batch.
 #[derive(Serialize)]
@@ -74,12 +77,12 @@ pub(crate) async fn publish<S: Backend>(
     };
     let (mut request, foreign) = if is_long { blocking(parse).await } else { parse() }?;
     let Publication { is_batch, .. } = request.publication;
-    let (sequences, is_new) = match (&request.publication.atomic, foreign) {
+    let (sequences, are_new) = match (&request.publication.atomic, foreign) {
         // A stored batch is answered as such, or its client would decide again and store it twice.
         (_, Some(foreign)) => {
             let stored = shared.published.stored(&shared.backend, &mut request.sought).await;
             let stored = stored.map_err(unreadable)?.ok_or(foreign)?;
-            ((stored.start.get()..stored.end.get()).collect(), false)
+            ((stored.start.get()..stored.end.get()).collect(), 0)
         }
         (None, None) => request.publish_each().await?,
         (Some(_), None) => match request.publish_atomic().await? {
@@ -87,12 +90,14 @@ pub(crate) async fn publish<S: Backend>(
             Err(error) => return Ok(atomic::refusal(error, |error| shared.with_cause(error, error.into()))),
         },
     };
-    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let status = if are_new > 0 { StatusCode::CREATED } else { StatusCode::OK };
+    let known =
+        Some(sequences.len() as u64 - are_new).filter(|known| *known > 0).map(|known| [(KNOWN, known)]);
     let document = match sequences.first() {
         Some(first) if !is_batch => PublishedDocument { sequence: Some(*first), sequences: None },
         _ => PublishedDocument { sequence: None, sequences: Some(sequences) },
     };
-    Ok((status, Json(document)).into_response())
+    Ok((status, known, Json(document)).into_response())
 }
 
 impl<S: Backend> Request<S> {
@@ -103,8 +108,8 @@ impl<S: Backend> Request<S> {
         if is_long { blocking(run).await } else { run() }
     }
 
-    /// Publishes one event after the other. Returns their numbers, and whether one of them is new.
-    async fn publish_each(mut self) -> Result<(Vec<u64>, bool), Problem> {
+    /// Publishes one event after the other. Returns their numbers, and how many are new.
+    async fn publish_each(mut self) -> Result<(Vec<u64>, u64), Problem> {
         let looked_up = loop {
             if let Err(error) = self.server.published.look_up(&mut self.sought).await {
                 break Err(unreadable(error));
@@ -144,12 +149,12 @@ impl<S: Backend> Request<S> {
         server.count(failed, are_new, sequences.len() as u64);
         match failed {
             Some(error) => Err(server.with_cause(error, partial_failure(error, &sequences, accepted, total))),
-            None => looked_up.map(|()| (sequences, are_new > 0)),
+            None => looked_up.map(|()| (sequences, are_new)),
         }
     }
 
-    /// Publishes all events or none. Returns their numbers, and whether they are new.
-    async fn publish_atomic(mut self) -> Result<Result<(Vec<u64>, bool), BatchError>, Problem> {
+    /// Publishes all events or none. Returns their numbers, and how many are new.
+    async fn publish_atomic(mut self) -> Result<Result<(Vec<u64>, u64), BatchError>, Problem> {
         let server = Arc::clone(&self.server);
         let after = self.publication.atomic.as_ref().and_then(Atomic::after);
         let outcome = loop {
@@ -176,8 +181,9 @@ impl<S: Backend> Request<S> {
         }
         Ok(outcome.map_err(|error| error.proven(after, server.backend.first())).map(|(numbers, is_new)| {
             let count = numbers.start.until(numbers.end);
-            server.count(None, if is_new { count } else { 0 }, count);
-            ((numbers.start.get()..numbers.end.get()).collect(), is_new)
+            let are_new = if is_new { count } else { 0 };
+            server.count(None, are_new, count);
+            ((numbers.start.get()..numbers.end.get()).collect(), are_new)
         }))
     }
 }

@@ -210,3 +210,17 @@ fn salvage_without(path: &Path, text: &[u8]) {
     let config = Config::new(1, strandline::timestamp());
     source.copy(&Destination::open(path, None).unwrap(), &config, &mut |_, _| {}).unwrap();
 }
+
+#[test]
+fn a_source_or_type_that_a_cloudevent_would_ignore_is_refused_beside_a_condition() {
+    with_server(|running| async move {
+        let (body, plain) = (format!("[{}]", event("a0")), ["Content-Type: application/json"]);
+        for query in ["source=/a&source=/b", "type=t"] {
+            let path = format!("/v1/events?unchanged_after=0&{query}");
+            running.send("POST", &path, &[BATCH], body.as_bytes()).await.refuses(400, "`unchanged_source`");
+        }
+        let path = "/v1/events?unchanged_after=0&source=/b&type=t";
+        assert_eq!(running.send("POST", path, &plain, b"1").await.status, 201);
+        assert_eq!(running.send("POST", "/v1/events?source=/b", &[BATCH], body.as_bytes()).await.status, 201);
+    });
+}

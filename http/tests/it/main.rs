@@ -12,6 +12,7 @@ mod loading; // Loading an entity, and its condition.
 mod observing; // Readiness, failures of the journal, and metrics.
 mod operating; // Requests of operators.
 mod origins; // Origins of pages, and the headers of proxies.
+mod positions;
 mod publishing; // Publishing events.
 mod reconnecting;
 mod restoring; // Subscribers of a bus that was restored from a backup.

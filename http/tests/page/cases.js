@@ -24,6 +24,7 @@ async ({ sse, json, metrics }) => {
     ['no space', 'data:a\nid:1\n\n', [message('a', '1')]],
     ['no colon', 'data\n\n', [message('')]],
     ['no data', 'id: 1\nevent: t\n\n', []],
+    ['only an id', 'id: 00\n\n', [{ id: '00', type: 'strandline.live', data: '' }]],
     ['no colon twice', 'data\ndata\n\n', [message('\n')]],
     ['a colon in the value', 'data: a: b\n\n', [message('a: b')]],
     ['unknown fields', 'date: x\nDATA: y\ndata: a\n\n', [message('a')]],

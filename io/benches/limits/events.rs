@@ -165,15 +165,15 @@ fn load(path: &Path, crashed: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Copies the segments and syncs them, so that the measured opening does not have to write them to the disk.
+/// Copies the journal and syncs it, so that the measured opening does not have to write it to the disk.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
     fs::create_dir(to)?;
-    for segment in segments(from)? {
-        let Some(name) = segment.file_name() else { continue };
-        fs::copy(&segment, to.join(name))?;
+    for file in segments(from)?.into_iter().chain([from.join("bench.manifest")]) {
+        let Some(name) = file.file_name() else { continue };
+        fs::copy(&file, to.join(name))?;
         File::open(to.join(name))?.sync_all()?;
     }
     Ok(())

@@ -39,6 +39,10 @@ pub enum EventBusError {
     /// A node of a cluster got no confirmation in time, for this reason. A change may still take effect.
     #[error("the cluster has not confirmed the request, so send it again, to any node: {0}")]
     Unconfirmed(Box<str>),
+    /// A size limit would drop events, but free no space. Nothing was dropped.
+    #[doc(hidden)]
+    #[error(transparent)]
+    FreesNothing(#[from] strandline_core::bus::FreesNothing),
 }
 
 impl EventBusError {

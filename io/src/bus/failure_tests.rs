@@ -9,7 +9,7 @@ use strandline_testkit::{PATIENCE, wait_until};
 use super::tests::{draft, open, open_with, receive};
 use super::*;
 use crate::AppendError;
-use crate::disk::test_disk::{EIO, Fault, TestDisk};
+use crate::disk::test_disk::{EIO, ENOSPC, Fault, TestDisk};
 use crate::store::files::directory::Directory;
 
 #[test]
@@ -190,4 +190,35 @@ fn a_forked_process_cannot_use_the_bus() {
     assert!(bus.close().is_err());
     process.store(ours, std::sync::atomic::Ordering::Relaxed);
     bus.close().unwrap();
+}
+
+#[test]
+fn a_requested_trim_needs_no_space_for_its_gaps() {
+    let disk = TestDisk::new();
+    let bus = open(&disk);
+    drop(bus.subscribe(SubscribeRequest::durable("billing")).unwrap());
+    bus.publish_all([draft(b"x"); 10]).unwrap();
+    disk.inject("write subscriptions", Fault::Error(ENOSPC), usize::MAX);
+    bus.trim_to(Seq::new(6)).unwrap();
+    assert_eq!(bus.events().first(), Seq::new(6));
+    drop(bus);
+
+    let (bus, _) =
+        EventBus::open_with(&Directory::open(disk.path()).unwrap(), BusSettings::default()).unwrap();
+    let mut billing = bus.subscribe(SubscribeRequest::durable("billing")).unwrap();
+    let Received::Gap(gap) = billing.recv(None).unwrap() else { panic!("no gap") };
+    assert_eq!((gap.from, gap.reason), (Seq::new(1), GapReason::Expired));
+}
+
+#[test]
+fn manifests_that_a_full_disk_has_delayed_still_belong_together() {
+    let disk = TestDisk::new();
+    drop(open(&disk).subscribe(SubscribeRequest::durable("billing")).unwrap());
+    for name in disk.names().iter().filter(|name| name.ends_with(".manifest")) {
+        std::fs::remove_file(disk.path().join(name)).unwrap();
+    }
+    disk.inject("create", Fault::Error(ENOSPC), 2);
+    open(&disk).close().unwrap();
+    assert_eq!(disk.names().iter().filter(|name| name.ends_with(".manifest")).count(), 2);
+    assert_eq!(crate::tools::faults_of(&crate::open_to_read(disk.path()).unwrap()).unwrap(), []);
 }

@@ -295,15 +295,22 @@ impl EventBus {
 
     /// Drops the events before `first`. If a subscription still needs some of them, the bus first records a
     /// gap for it. The drop is durable when this returns. If `first` is inside an atomic batch, the whole batch
-    /// stays.
+    /// stays. On a full disk, the bus drops the events first, and records the gaps in the freed space.
     ///
     /// # Errors
-    /// Returns an [`EventBusError`] if the bus is closed or the losses cannot be recorded.
+    /// Returns an [`EventBusError`] if the bus is closed or the drop cannot be stored.
     pub fn trim_to(&self, first: Seq) -> Result<(), EventBusError> {
         let mut state = self.inner.lock_open()?;
         self.inner.events.with_view(|events| state.core.trim_to(first, timestamp(), events));
         drop(state);
-        self.inner.apply_retention()?;
+        let mut applied = self.inner.apply_retention();
+        if matches!(applied, Err(EventBusError::NoSpace)) {
+            // The trim is now due without its records, which the bus repeats once it has freed the space.
+            applied = self.inner.record(self.inner.lock(), None);
+        }
+        if !matches!(applied, Err(EventBusError::NoSpace)) || self.inner.lock().core.is_trimming() {
+            applied?;
+        }
         self.inner.events.store_trim().map_err(EventBusError::from_flush)
     }
 
@@ -336,7 +343,7 @@ impl EventBus {
         Ok(BusBackup { events, subscriptions })
     }
 
-    /// Returns the journal of the events, for example to read it.
+    /// Returns the journal of the events, for example to read it. If you trim it, subscribers get their gaps too.
     #[must_use]
     pub fn events(&self) -> &EventJournal {
         &self.inner.events

@@ -99,6 +99,10 @@ impl EventBus {
                 });
             }
         });
+        let bus = Arc::downgrade(&inner);
+        let prepare = move |to| bus.upgrade().map_or(to, |bus| bus.prepare_trim(to));
+        inner.events.shared().before_trim.get_or_init(|| Box::new(prepare));
+
         // If event files were lost, subscribers get gaps. Record these gaps before the first new event.
         inner.record(inner.lock(), None)?;
         inner

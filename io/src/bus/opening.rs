@@ -5,9 +5,9 @@ use std::sync::Arc;
 use strandline_core::bus::Restore;
 use strandline_core::copy::Split;
 use strandline_core::directory::{
-    Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus,
+    Budget, BusRefusal, EVENT_JOURNAL, Keeper, LimitsFrom, SUBSCRIPTIONS, SizeRules, check_bus, keeps_all,
 };
-use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Verify};
+use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq, Verify};
 
 use super::indexes::adopt_side_files;
 use super::settings::budget;
@@ -67,18 +67,19 @@ pub fn open_bus(
     let mut restore =
         read_subscriptions(OfflineReader::of(disk, &records_name, &records.view, records.view.first()))??;
     let events = Examined::<EventFraming>::new(disk, &name, config.clone())?;
-    check_bus(&events.view, &records.survey, (&budget, limits), settings.may_drop_at_open).map_err(
-        |refusal| match refusal {
-            BusRefusal::Emptied => BusOpenError::Emptied,
-            BusRefusal::WouldDrop { bytes, limit, to } => BusOpenError::WouldDrop {
-                bytes,
-                bytes_max: limit,
-                first: events.view.first(),
-                last: to.previous(),
-            },
-        },
-    )?;
-    if records.survey.files.is_empty() && events.view.bytes() > 0 {
+    check_bus(&events.view, &records.survey, (&budget, limits), settings.may_drop_at_open)
+        .map_err(|refusal| refused(refusal, events.view.first()))?;
+    if let Some(limits) = keeps_all(&events.view, [&events.survey, &records.survey], limits)
+        .filter(|_| !settings.may_drop_at_open)
+    {
+        tracing::info!(
+            "{EVENT_JOURNAL}: this journal was not a bus, so it keeps all events until you set a size limit"
+        );
+        drop((events, records));
+        return open_bus(disk, settings, LimitsFrom::Given(limits), rules);
+    }
+    // With a manifest, such a loss is a fault.
+    if records.survey.files.is_empty() && events.view.bytes() > 0 && events.survey.manifest.is_none() {
         tracing::warn!(
             "{SUBSCRIPTIONS}: the files are missing, although there are events; the bus opens without durable subscriptions. If it had any, restore the files from a copy"
         );
@@ -87,7 +88,7 @@ pub fn open_bus(
     // The limits are stored before the subscriptions turn a plain journal into a bus.
     let opening = events.decide(intent)?;
     let records_opening = records.decide(intent)?;
-    restore.set_own_history(&records_opening.manifest.history);
+    restore.set_own_manifest(&records_opening.manifest);
     let records = records.recover(records_opening)?;
     let mut events = events.recover(opening)?;
     unless_short(events.performer.note(Keeper::note_subscriptions)).map_err(step_failed(
@@ -114,4 +115,13 @@ pub fn open_bus(
         restore.set_history(manifest.history, manifest.reused_from);
     }
     Ok(OpenedBus { events, records, restore, budget })
+}
+
+const fn refused(refusal: BusRefusal, first: Seq) -> BusOpenError {
+    match refusal {
+        BusRefusal::Emptied => BusOpenError::Emptied,
+        BusRefusal::WouldDrop { bytes, limit, to } => {
+            BusOpenError::WouldDrop { bytes, bytes_max: limit, first, last: to.previous() }
+        }
+    }
 }

@@ -57,7 +57,7 @@ impl Inner {
     /// Drops the events before `to`. Logs and counts the dropped events.
     fn trim(&self, state: &mut State, to: Seq, reason: TrimReason) -> Result<(), EventBusError> {
         let first = self.events.first();
-        self.events.trim_to(to)?;
+        self.events.trim_prepared(to)?;
         // Count from the new start of the journal instead of `to`, because `trim_to` has no effect while the
         // journal is being closed.
         let new_first = self.events.first();

@@ -143,6 +143,18 @@ impl Inner {
         }
     }
 
+    /// Counts what each subscription loses by a trim of the journal itself, while the events still exist. Returns
+    /// the end of the counted events.
+    pub(super) fn prepare_trim(&self, to: Seq) -> Seq {
+        let Ok(mut state) = self.lock_open() else { return Seq::ZERO };
+        let to = self.events.with_view(|events| {
+            state.core.trim_to(to, timestamp(), events);
+            to.min(events.durable_end())
+        });
+        self.events.wake_retention();
+        to
+    }
+
     pub(super) fn plan_retention(&self) -> Option<RetentionPlan> {
         self.check_process().ok()?;
         let occupied = self.occupied();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use strandline_core::bus::Delivery;
+use strandline_core::bus::{ConnectionStatus, Delivery};
 use strandline_core::{HistoryId, ReadError, ReadRequest, Seq};
 
 use super::{
@@ -76,9 +76,13 @@ impl Subscriber {
         request: SubscribeRequest,
         followed: Option<HistoryId>,
     ) -> Result<Self, EventBusError> {
+        let name = request.name.clone().unwrap_or_default();
         let connection = inner
             .events
             .with_view(|events| state.core.subscribe_in(timestamp(), request, followed, events))?;
+        if let Some(count @ 1..) = state.core.connection_status(connection).map(|status| status.given_up) {
+            tracing::warn!("subscription {name:?}: its new filter gives up {count} waiting events");
+        }
         Ok(Self {
             inner: Arc::clone(inner),
             connection,
@@ -98,6 +102,13 @@ impl Subscriber {
     #[must_use]
     pub const fn connection(&self) -> ConnectionId {
         self.connection
+    }
+
+    /// Returns the progress of the connection, or `None` if it has ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn status(&self) -> Option<ConnectionStatus> {
+        self.inner.try_lock().ok()?.core.connection_status(self.connection)
     }
 
     /// Returns the next events, gap or other result. Blocks until there is one, at most for `timeout`.

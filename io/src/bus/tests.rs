@@ -222,3 +222,23 @@ fn a_closed_bus_refuses_to_change_subscriptions() {
     assert!(matches!(bus.force_acknowledge("context", Seq::ZERO), Err(EventBusError::Closed)));
     assert_eq!(bus.subscriptions().len(), 1);
 }
+
+#[test]
+fn a_trim_of_the_journal_itself_gives_a_gap_to_exactly_those_who_miss_events() {
+    let bus = open(&TestDisk::new());
+    let other = Filter::all().source("other");
+    let requests = [
+        SubscribeRequest::durable("all"),
+        SubscribeRequest::default(),
+        SubscribeRequest::durable("other").filter(other),
+    ];
+    let [mut durable, mut unnamed, mut other] = requests.map(|request| bus.subscribe(request).unwrap());
+    bus.publish_all([draft(b"1"); 10]).unwrap();
+    bus.events().trim_to(Seq::new(6)).unwrap();
+    for subscriber in [&mut durable, &mut unnamed] {
+        let Received::Gap(gap) = subscriber.recv(None).unwrap() else { panic!("no gap") };
+        assert_eq!((gap.from.get(), gap.to.get(), gap.count), (1, 10, Some(10)));
+    }
+    bus.publish(EventDraft::new("type", "other", b"")).unwrap();
+    assert!(matches!(other.recv(None).unwrap(), Received::Events(_)));
+}

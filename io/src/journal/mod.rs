@@ -284,8 +284,13 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns [`Poisoned`] if the journal stopped after a failure.
     pub fn trim_to(&self, seq: Seq) -> Result<(), Poisoned> {
+        self.shared().process.check()?;
+        self.trim_prepared(self.shared().before_trim.get().map_or(seq, |prepare| prepare(seq)))
+    }
+
+    /// Works like [`trim_to`](Self::trim_to), for a bus whose subscriptions are prepared for this trim.
+    pub(crate) fn trim_prepared(&self, seq: Seq) -> Result<(), Poisoned> {
         let shared = self.shared();
-        shared.process.check()?;
         let mut state = shared.lock();
         if let Some(poisoned) = state.poisoned() {
             return Err(poisoned);

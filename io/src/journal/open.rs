@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::directory::{Accepts, Fault, Intent};
+use strandline_core::directory::{Accepts, Intent};
 use strandline_core::{Config, Framing, JournalName, Report};
 
 use crate::clock::seeded;
@@ -24,7 +24,8 @@ impl EventJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Ok(Self::open_as_stored(&Directory::open(path)?, EVENT_JOURNAL, Config::default())?.0)
+        Ok(Self::open_as_stored(&Directory::open(path)?, EVENT_JOURNAL, Config::default(), Accepts::Nothing)?
+            .0)
     }
 }
 
@@ -36,7 +37,7 @@ impl RecordJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Ok(Self::open_as_stored(&Directory::open(path)?, "records", Config::default())?.0)
+        Ok(Self::open_as_stored(&Directory::open(path)?, "records", Config::default(), Accepts::Nothing)?.0)
     }
 }
 
@@ -49,25 +50,25 @@ impl<F: Framing> Journal<F> {
     /// current time.
     ///
     /// # Errors
-    /// Returns an [`OpenError`] if the journal cannot be opened. A corrupt journal is not changed.
+    /// Returns an [`OpenError`] if the journal cannot be opened. A corrupt journal is not changed. Neither is one
+    /// that has lost durable records, until `strandline accept-loss` lets it continue without them.
     ///
     /// # Panics
     /// Panics if `config` asks for a format version other than 1 or 2, or for a first sequence number that no
     /// record can have.
     pub fn open_with(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
         Self::open_for(directory, name, config, Intent::default())
-            .map(|(journal, report, _)| (journal, report))
     }
 
     /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before.
-    /// Also returns the faults with which the journal was opened.
     #[doc(hidden)]
     pub fn open_as_stored(
         directory: &Directory,
         name: &str,
         config: Config,
-    ) -> Result<(Self, Report, Vec<Fault>), OpenError> {
-        Self::open_for(directory, name, config, Intent::new(Accepts::Nothing, true))
+        accepts: Accepts,
+    ) -> Result<(Self, Report), OpenError> {
+        Self::open_for(directory, name, config, Intent::new(accepts, true))
     }
 
     /// Opens a journal of a session.
@@ -77,7 +78,6 @@ impl<F: Framing> Journal<F> {
         config: Config,
     ) -> Result<(Self, Report), OpenError> {
         Self::open_for(directory, name, config, Intent::of_session())
-            .map(|(journal, report, _)| (journal, report))
     }
 
     fn open_for(
@@ -85,12 +85,11 @@ impl<F: Framing> Journal<F> {
         name: &str,
         config: Config,
         intent: Intent,
-    ) -> Result<(Self, Report, Vec<Fault>), OpenError> {
+    ) -> Result<(Self, Report), OpenError> {
         let (name, config) = (JournalName::parse(name)?, seeded(config));
         let lease = directory.lease(&name)?;
         let opened = open_journal(directory.disk(), &name, config.clone(), intent)?;
-        let faults = opened.faults.clone();
-        Self::start(opened, lease, &config).map(|(journal, report)| (journal, report, faults))
+        Self::start(opened, lease, &config)
     }
 
     /// Starts the housekeeping of an open journal.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use strandline_core::{
@@ -41,6 +41,8 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) retention_wakeup: Condvar,
     /// Called once if the journal stops after a failure.
     pub(crate) on_stop: Mutex<Option<OnStop>>,
+    /// Called before a program trims the events of a bus. It returns how far the trim may go.
+    pub(crate) before_trim: OnceLock<Box<dyn Fn(Seq) -> Seq + Send + Sync>>,
     /// The threads that wait for the disk on behalf of tasks.
     pub(crate) workers: Arc<Workers>,
     pub(crate) process: Process,
@@ -209,6 +211,7 @@ impl<F: Framing> Shared<F> {
             progress: Condvar::new(),
             retention_wakeup: Condvar::new(),
             on_stop: Mutex::new(None),
+            before_trim: OnceLock::new(),
             workers: Arc::default(),
             process: Process::current(),
             last_ends,

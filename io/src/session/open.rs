@@ -14,6 +14,7 @@ use strandline_core::{Engine, JournalName, RecordFraming, Report, ScanOptions, S
 
 use super::engine_thread::{EngineThread, Stop};
 use super::error::guard;
+use super::files::target;
 use super::provenance::open_request;
 use super::settings::{ENGINE_ID_BYTES_MAX, SessionSettings, session_config};
 use super::shared_engine::SharedEngine;
@@ -25,7 +26,6 @@ use crate::journal::error::AppendError;
 use crate::store::files::directory::Directory;
 use crate::store::files::manifest::manifest_of;
 use crate::store::inspect::inspect_within;
-use crate::store::inspect::segment_reader::Target;
 use crate::store::open::error::OpenError;
 use crate::sync::{Condvar, Mutex, thread};
 
@@ -206,7 +206,7 @@ pub fn withdraw_snapshot(directory: &Directory) -> Result<Option<Seq>, SessionOp
     let settings = SessionSettings::default();
     let request = request(directory, &settings)?;
     request.check_open(None)?;
-    let input = Target::Journal(JournalName::own(INPUT));
+    let input = target(INPUT);
     // Opening `input` could remove trimmed segments, because the session's own settings are unknown here.
     let found =
         inspect_within::<RecordFraming>(Arc::clone(directory.disk()), input, ScanOptions::default(), 1);
@@ -223,7 +223,7 @@ fn resume<E: Engine>(
     inner: &Arc<Inner>,
     opening: &mut Opening,
 ) -> Result<EngineThread<E>, SessionOpenError<E::Error>> {
-    let restored = match inner.state.restore(opening.snapshot(), &[], opening.needs_same_pieces()) {
+    let restored = match inner.state.restore(opening.snapshot(), &[], Some(opening)) {
         Err(error @ SessionOpenError::NotRestored { .. }) if opening.handle_not_restored() => {
             tracing::warn!("{error}; all commands are applied again instead");
             None

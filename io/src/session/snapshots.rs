@@ -57,7 +57,7 @@ impl SnapshotThread<'_> {
     fn make<E: Engine>(&self, setup: Bytes, opened: &Opened) -> Result<(), Failed> {
         let inner = self.inner;
         let restore =
-            || inner.state.restore::<E>(opened.start.snapshot.as_ref(), &opened.start.skipped, false);
+            || inner.state.restore::<E>(opened.start.snapshot.as_ref(), &opened.start.skipped, None);
         let origin = self.retry(restore, |error| matches!(error, SessionOpenError::Read(_)))?;
         let mut maker = SnapshotMaker::new(self.every, setup, origin).with_test_until(opened.test_until);
         let mut files = SessionFiles::new(inner.input.shared().performer.disk());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::session::{
-    ExecutionError, Origin, Restorer, Snapshot, StateRecord, StoredState, TrimLimit,
+    ExecutionError, Opening, Origin, Resaved, Restorer, Snapshot, StateRecord, StoredState, TrimLimit,
 };
 use strandline_core::{Config, Engine, ReadError, RecordFraming, Seq};
 
@@ -140,31 +140,44 @@ impl State {
         found.map(|record| record.map(|(_, payload)| payload))
     }
 
-    /// Restores the engine of a snapshot. Without one, the execution starts with the setup.
+    /// Restores the engine of a snapshot. Without one, the execution starts with the setup. `opening` judges the
+    /// pieces that the engine then saves.
     pub(super) fn restore<E: Engine>(
         &self,
         snapshot: Option<&Snapshot>,
         skipped: &[Seq],
-        needs_same_pieces: bool,
+        opening: Option<&Opening>,
     ) -> Result<Origin<E>, SessionOpenError<E::Error>> {
         let skipped = skipped.to_vec();
         let Some(snapshot) = snapshot else { return Ok(Origin { restored: None, skipped }) };
         let command = snapshot.position.command;
         let restored = guard(command, || -> Result<_, SessionOpenError<E::Error>> {
             let pieces = snapshot.pieces.clone();
-            let restorer = Restorer::new(snapshot.clone()).map_err(SessionOpenError::Execution)?;
-            let mut restorer = restorer.with_same_pieces(needs_same_pieces);
+            let mut restorer = Restorer::new(snapshot.clone()).map_err(SessionOpenError::Execution)?;
             for record in self.records(pieces) {
                 restorer.add(&record?).map_err(SessionOpenError::Execution)?;
             }
-            restorer.finish().map_err(SessionOpenError::Execution)
+            let saved = opening.map_or(Resaved::Same, |_| restorer.resave());
+            let restored = restorer.finish().map_err(SessionOpenError::Execution)?;
+            if opening.is_some_and(|opening| !opening.accepts(saved)) {
+                let message = match saved {
+                    Resaved::Fewer => {
+                        "it drops some pieces, like an older version; to drop them on purpose, let it save a new piece too"
+                    }
+                    _ => "it then saves other pieces",
+                };
+                return Err(SessionOpenError::NotRestored { command, message: message.into() });
+            }
+            if saved != Resaved::Same {
+                tracing::warn!(
+                    "the engine saves other pieces than its snapshot of command {command} has; unless their format is new, correct `save` or `restore`"
+                );
+            }
+            Ok(restored)
         });
         match restored {
             Ok(Err(SessionOpenError::Execution(ExecutionError::Restore { command, error }))) => {
                 Err(SessionOpenError::NotRestored { command, message: error.to_string().into() })
-            }
-            Ok(Err(SessionOpenError::Execution(ExecutionError::WrongSnapshot { .. }))) => {
-                Err(SessionOpenError::NotRestored { command, message: "it then saves other pieces".into() })
             }
             Err(SessionStopped::Panicked { command, message }) => {
                 Err(SessionOpenError::NotRestored { command, message })

@@ -18,6 +18,7 @@ const RESTORES_NO_FEE: u8 = 2;
 const NEW_FORMAT: u8 = 3;
 const CANNOT_RESTORE: u8 = 4;
 const DOUBLES_FEE: u8 = 5;
+const SAVES_MORE: u8 = 6;
 
 /// A command of one byte sets the fee, which only the command `charge` shows.
 struct Bank<const BUILD: u8>(u8);
@@ -42,6 +43,7 @@ impl<const BUILD: u8> Engine for Bank<BUILD> {
     fn save(&self, emit: &mut dyn FnMut(&[u8])) {
         match BUILD {
             SAVES_NO_FEE => emit(&[]),
+            SAVES_MORE => [&[self.0][..], &[self.0, 1]].into_iter().for_each(emit),
             NEW_FORMAT => emit(&[self.0, 0]),
             _ => emit(&[self.0]),
         }
@@ -180,6 +182,16 @@ fn the_check_of_a_trimmed_session_requires_the_same_pieces_unless_the_format_is_
     let options = CheckOptions { new_state_format: true, ..CheckOptions::default() };
     replay_check_with::<Bank<NEW_FORMAT>>(disk.path(), &options, |_, _| {}).unwrap();
     assert!(open::<NEW_FORMAT>(&disk, None).1.snapshot.is_some());
+}
+
+#[test]
+fn a_trimmed_session_does_not_open_with_an_engine_that_drops_a_piece() {
+    let disk = closed::<SAVES_MORE>(&[5], true);
+    let error = Session::<Bank<CORRECT>>::open(&Directory::on(disk.clone()), settings(None)).unwrap_err();
+    assert!(error.to_string().contains("it drops some pieces"), "{error}");
+    assert!(open::<NEW_FORMAT>(&disk, None).1.snapshot.is_some());
+    assert!(open::<SAVES_MORE>(&closed::<CORRECT>(&[5], true), None).1.snapshot.is_some());
+    assert_eq!(open::<CORRECT>(&closed::<SAVES_MORE>(&[5], false), None).1.snapshot, None);
 }
 
 #[test]

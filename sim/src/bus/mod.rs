@@ -15,16 +15,19 @@
 //! | B8 | retention trims no event that a durable subscription needs while there is space |
 //! | B9 | opening trims no event, whatever the clocks show |
 //! | B10 | the index and the identities agree with the events, whatever happened to their side files |
+//! | B11 | with or without a name, a subscriber passes no event that may match without a gap, and has neither a gap nor a lag if it missed nothing |
 
 mod check;
 pub(crate) mod machine;
+mod positions;
 mod run;
 pub(crate) mod scenario;
 pub(crate) mod side_files;
 
 pub use scenario::BusScenario;
 
-use crate::disk::DiskState;
+use crate::disk::{DiskState, SimDisk};
+use crate::journal::driven::Stopped;
 use crate::journal::explorer::{BrokenPromise, Options, Statistics, explore_application_on, guarded};
 use crate::violation::Broken;
 
@@ -41,7 +44,11 @@ pub fn explore_bus(scenario: &BusScenario, options: Options) -> Result<Statistic
     // take too long.
     let options = Options { deeper_every: options.deeper_every * 16, ..options };
     let start = DiskState::of_seed(scenario.seed, scenario.sector_bytes());
-    let explored = guarded(|| Ok(explore_application_on(scenario, start, options)));
+    let explored = guarded(|| {
+        let positions = positions::check(scenario, &SimDisk::from_state(start.clone()));
+        let broken = |Stopped(detail)| BrokenPromise { promised: 0, crashes: Vec::new(), detail };
+        Ok(positions.map_err(broken).and_then(|()| explore_application_on(scenario, start, options)))
+    });
     explored.unwrap_or_else(|Broken { detail, .. }| {
         Err(BrokenPromise { promised: 0, crashes: Vec::new(), detail })
     })

@@ -1,7 +1,7 @@
 //! A subscriber that shares no code with the client of the bus. It writes HTTP/1.1 requests itself, and reads
 //! the stream as a browser's `EventSource` does.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,13 +29,15 @@ pub(super) struct EventSource {
     /// The last received id, or 0 at the beginning. `None` if the subscriber requests only new events and has
     /// not received one yet.
     last_id: Rc<Cell<Option<u64>>>,
+    /// The text of that id, which the subscriber sends back.
+    id_text: Rc<RefCell<Option<String>>>,
     starts: Rc<Cell<u64>>,
 }
 
 /// One message of a stream.
 #[derive(Debug, Default)]
 struct Message {
-    id: Option<u64>,
+    id: Option<String>,
     event: String,
     data: String,
 }
@@ -43,7 +45,8 @@ struct Message {
 impl EventSource {
     pub(super) fn new(who: usize, plan: FollowerPlan, ledger: SharedLedger) -> Self {
         let last_id = Rc::new(Cell::new((!plan.begins_live).then_some(0)));
-        Self { who, plan, ledger, last_id, starts: Rc::default() }
+        let id_text = Rc::new(RefCell::new(last_id.get().map(|id: u64| id.to_string())));
+        Self { who, plan, ledger, last_id, id_text, starts: Rc::default() }
     }
 
     /// Runs the subscriber. The simulation calls this each time it starts or restarts the subscriber's host.
@@ -65,11 +68,13 @@ impl EventSource {
         let source = self.plan.source.map(|source| format!("source={source}&")).unwrap_or_default();
         let name = self.plan.subscription.as_ref();
         let name = name.map(|name| format!("subscription={name}&ack=auto")).unwrap_or_default();
-        let last_id = self.last_id.get().map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
+        let last_id =
+            self.id_text.borrow().as_ref().map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
         format!("GET /v1/events?{source}{name} HTTP/1.1\r\nHost: localhost\r\n{last_id}\r\n")
     }
 
     async fn follow(&self, server: &ToServer, choice: &mut ChaCha8Rng) -> io::Result<()> {
+        let last_durable = self.ledger.lock().end() - 1;
         let mut stream = server.connect().await?;
         stream.write_all(self.request().as_bytes()).await?;
         let mut bytes = Vec::new();
@@ -91,6 +96,9 @@ impl EventSource {
                 let message = String::from_utf8_lossy(text.get(..end).unwrap_or_default()).into_owned();
                 text.drain(..end + 2);
                 self.take(&parse(&message));
+                if message == ":" && self.plan.subscription.is_none() {
+                    self.ledger.lock().idles(self.who, last_durable);
+                }
                 if self.plan.pause_ms > 0 {
                     sleep(Duration::from_millis(choice.random_range(0..2 * self.plan.pause_ms))).await;
                 }
@@ -100,7 +108,10 @@ impl EventSource {
     }
 
     fn take(&self, message: &Message) {
-        match (&*message.event, message.id) {
+        if message.id.is_some() {
+            self.id_text.replace(message.id.clone());
+        }
+        match (&*message.event, message.id.as_ref().map(|id| id.parse().expect("an id is a number"))) {
             ("strandline.gap", Some(id)) => {
                 let gap: Gap = serde_json::from_str(&message.data).expect("a gap is JSON");
                 self.ledger.lock().gap(self.who, &gap);
@@ -108,6 +119,10 @@ impl EventSource {
                 self.last_id.set(Some(id));
             }
             (_, None) => {}
+            ("", Some(id)) => {
+                self.ledger.lock().passes(self.who, id);
+                self.last_id.set(Some(id));
+            }
             ("strandline.live", Some(id)) => {
                 self.ledger.lock().expect(self.who, |place| *place = Place::at(id));
                 self.last_id.set(Some(id));
@@ -156,7 +171,7 @@ fn parse(text: &str) -> Message {
     for line in text.lines() {
         let (field, value) = line.split_once(": ").unwrap_or((line, ""));
         match field {
-            "id" => message.id = value.parse().ok(),
+            "id" => message.id = Some(value.into()),
             "event" => message.event = value.to_string(),
             "data" => data.push(value),
             _ => {}

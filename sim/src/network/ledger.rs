@@ -428,6 +428,28 @@ impl Ledger {
         self.follower(who).place = Place { owes_gap: true, ..Place::at(gap.resume_after) };
     }
 
+    /// Notes that a stream has reported a position without an event.
+    pub(super) fn passes(&mut self, who: usize, last: u64) {
+        let place = self.follower(who).place;
+        if let Some(next) = self.next_due(who, place).filter(|next| *next <= last) {
+            let name = self.follower(who).name.clone();
+            self.report_violation(format!(
+                "N3: {name} is told to continue after {last}, but never got {next}"
+            ));
+        }
+        self.follower(who).place = Place::at(last);
+    }
+
+    /// Notes the heartbeat of a stream without a name, which has looked at least at the events up to `last`.
+    pub(super) fn idles(&mut self, who: usize, last: u64) {
+        let Seen { name, place: Place { most, .. }, .. } = self.follower(who);
+        if *most < last {
+            let what =
+                format!("N5: {name} has passed {last}, but would reconnect at {most} and risk a false gap");
+            self.report_violation(what);
+        }
+    }
+
     /// Notes that the bus awaits the acknowledgement of an event before it sends more.
     pub(super) fn awaits(&mut self, who: usize, sequence: u64) {
         let Seen { name, place, .. } = self.follower(who);

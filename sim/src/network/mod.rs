@@ -9,7 +9,7 @@
 //! | N2 | an event that is sent repeatedly has only one number while it is retained |
 //! | N3 | each subscriber receives every matching event in order and once, or one gap for the missing ones |
 //! | N4 | a gap is reported until it is acknowledged |
-//! | N5 | a gap is reported only if a replay would be too long, or if retention trimmed its events |
+//! | N5 | a gap is reported only if a replay would be too long, or if retention trimmed its events; an idle stream reports its position |
 //! | N6 | once all faults have ended, every subscriber receives every matching event |
 //! | N7 | after every commit and crash, the journal has all events of an atomic batch next to each other, or none |
 //! | N8 | no condition passes on stale state, and a batch that got a conflict is never stored |

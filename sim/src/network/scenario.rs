@@ -185,7 +185,7 @@ fn follower(number: usize, until_ms: u64, choice: &mut ChaCha8Rng) -> FollowerPl
         _ => FollowerKind::Staller,
     };
     let is_durable = kind != FollowerKind::Staller && choice.random_bool(0.7);
-    FollowerPlan {
+    let mut plan = FollowerPlan {
         name: format!("f{number}"),
         kind,
         subscription: is_durable.then(|| format!("sub{number}")),
@@ -195,7 +195,12 @@ fn follower(number: usize, until_ms: u64, choice: &mut ChaCha8Rng) -> FollowerPl
         acknowledges: Percent([100, 50, 5].choose(choice).copied().unwrap_or(100)),
         until_ms,
         seed: choice.random(),
+    };
+    if !is_durable && plan.seed.is_multiple_of(2) {
+        // Only the position of this stream moves.
+        plan.source = plan.source.map(|_| "/silent");
     }
+    plan
 }
 
 /// Returns the plan of a client that competes for a durable subscription. Only some scenarios have such a

@@ -78,6 +78,10 @@ impl Subscriber for SimSubscriber {
     fn connection(&self) -> u64 {
         self.connection.number
     }
+
+    fn status(&self) -> Option<strandline_core::bus::ConnectionStatus> {
+        self.inner.lock().machine.bus.connection_status(self.connection)
+    }
 }
 
 impl Drop for SimSubscriber {

@@ -32,6 +32,10 @@ impl World<'_> {
             Accident::LoseOldest => without(&segments[..count]),
             Accident::LoseNewest => without(&segments[segments.len() - count..]),
             Accident::EmptyNewest => files::with_file(&state, segments.last()?.0, &[]),
+            Accident::ShortenNewest => {
+                let (file, bytes) = segments.last().filter(|(_, bytes)| bytes.len() > 200)?;
+                files::with_file(&state, file, &bytes[..bytes.len() - self.choice.random_range(60..120)])
+            }
             Accident::Corrupt | Accident::Replace => {
                 // Version 1 does not notice all changes.
                 let (file, bytes) =
@@ -83,7 +87,7 @@ impl World<'_> {
             WayOut::Accept if !is_corrupt && faults.iter().all(|fault| fault.kind.can_be_accepted()) => {
                 self.accept(&before, &faults)?
             }
-            WayOut::Ignore if !is_corrupt => self.carry_on(),
+            WayOut::Ignore if !is_corrupt => self.carry_on(&before)?,
             _ => false,
         };
         if !continues && !self.salvage(&before)? && !self.restore(false)? {
@@ -93,8 +97,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Starts the program despite an accident. Returns whether it runs.
-    fn carry_on(&mut self) -> bool {
+    /// Starts the program despite an accident. Returns whether it runs. The operator accepts the loss only later.
+    fn carry_on(&mut self, before: &Records) -> Checked<bool> {
         let disk = SimDisk::from_state(self.live.clone());
         let is_bus = self.live.files().any(|(file, _)| file.starts_with(SUBSCRIPTIONS));
         let started = if is_bus {
@@ -102,7 +106,21 @@ impl World<'_> {
         } else {
             super::work::start(&disk, self.scenario)
         };
-        started.map(|()| self.live = disk.state()).is_ok()
+        if started.is_err() {
+            return Ok(false);
+        }
+        self.live = disk.state();
+        let lost = first_lost(before, &self.records(&self.live)?, |_, _| false);
+        if let Some(seq) = lost.filter(|_| files::faults(&self.live).is_ok_and(|faults| faults.is_empty())) {
+            return Err(format!("D1: the program continues without record {seq}, and nothing states that"));
+        }
+        self.back_up(None)?;
+        let (disk, config) =
+            (SimDisk::from_state(self.live.clone()), self.new_run(&disk).config(SEGMENT_BYTES));
+        accept_faults(&shared(&disk), &config)
+            .map_err(|why| format!("D6: the loss cannot be accepted: {why}"))?;
+        self.live = disk.state();
+        Ok(true)
     }
 
     fn accept(&mut self, before: &Records, faults: &[Fault]) -> Checked<bool> {

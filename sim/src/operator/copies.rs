@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
 use strandline::tools::{
-    CopyKind, CopyOutcome, CopyRequest, Destination, SalvageNote, SalvageSource, known_journals, lost_start,
+    CopyKind, CopyOutcome, CopyRequest, Destination, SalvageNote, SalvageSource, accept_faults,
+    known_journals, lost_start,
 };
 use strandline::{Access, Disk, DiskFile, DiskLayer, JournalSalvage};
 use strandline_core::Seq;
@@ -17,8 +18,9 @@ use super::files::{self, Records, shared, text};
 use super::work::{Run, SEGMENT_BYTES};
 use super::{Checked, SECTOR_BYTES, World, first_lost};
 use crate::disk::{DiskState, SimDisk};
+use strandline_core::directory::{Fault, FaultKind};
 
-fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: Arc<dyn Disk>) -> Checked<CopyOutcome> {
+pub(super) fn copy(kind: CopyKind, from: &Arc<dyn Disk>, to: Arc<dyn Disk>) -> Checked<CopyOutcome> {
     let mut request = CopyRequest::new(kind);
     request.waits_for_writer = false;
     request.run(from, &Destination::on(to, "live")).map_err(text)
@@ -88,7 +90,19 @@ impl World<'_> {
     fn try_backup(&self, backup: &DiskState) -> Checked<Records> {
         let to = SimDisk::from_state(self.empty());
         copy(CopyKind::Restore(None), &shared(&SimDisk::from_state(backup.clone())), shared(&to))?;
-        self.start(&to.state())
+        self.start(&self.accepted(&to.state())?)
+    }
+
+    /// Accepts the losses that a copy has taken over from its original.
+    fn accepted(&self, state: &DiskState) -> Checked<DiskState> {
+        let (disk, faults) = (SimDisk::from_state(state.clone()), files::faults(state)?);
+        let is_stated =
+            |fault: &Fault| matches!(fault.kind, FaultKind::OldestMissing(_) | FaultKind::Unaccepted(_));
+        if self.scenario.session.is_none() && !faults.is_empty() && faults.iter().all(is_stated) {
+            let config = strandline::Config::new(1, strandline::Timestamp::from_millis(self.clock));
+            accept_faults(&shared(&disk), &config).map_err(text)?;
+        }
+        Ok(disk.state())
     }
 
     pub(super) fn back_up(&mut self, during: Option<u32>) -> Checked {
@@ -186,6 +200,7 @@ impl World<'_> {
             Err(_) if !self.is_backup_sound => return Ok(false),
             restored => restored.map_err(|why| format!("D2: the backup cannot be restored: {why}"))?,
         };
+        let restored = self.accepted(&restored)?;
         let found = self
             .start(&restored)
             .map_err(|why| format!("D3: the restored directory does not open: {why}"))?;

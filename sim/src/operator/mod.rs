@@ -10,10 +10,13 @@
 //! | D4 | a durable subscriber gets each event or a gap, also when numbers were used twice |
 //! | D5 | a search by time or number equals a full scan |
 //! | D6 | each way out works, and loses only what it has stated; `doctor` predicts whether a salvaged session has a start |
+//! | D7 | a requested drop equals its plan and frees space, or drops nothing |
+//! | D8 | half a backup, and a salvage beside a writer, report that they are incomplete |
 
 mod accidents;
 mod copies;
 mod files;
+mod reports;
 mod scenario;
 mod work;
 
@@ -112,7 +115,10 @@ impl World<'_> {
     fn take(&mut self, step: Step) -> Checked {
         match step {
             Step::Work(work) => self.work(work)?,
-            Step::Backup { during } => self.back_up(during)?,
+            Step::Backup { during } => {
+                self.back_up(during)?;
+                if during.is_some() { self.salvage_beside_writer() } else { self.transfer_half() }?;
+            }
             Step::Restore { is_partial } => _ = self.restore(is_partial)?,
             Step::Accident(accident, way) => self.suffer(accident, way)?,
             Step::DamageBackup(accident) => self.damage_backup(accident),

@@ -61,6 +61,7 @@ pub(super) enum Accident {
     LoseOldest,
     LoseNewest,
     EmptyNewest,
+    ShortenNewest,
     Corrupt,
     /// The directory is emptied or swapped, and the program runs on.
     Replace,
@@ -97,6 +98,14 @@ impl OperatorScenario {
                     let subscribe = Step::Work(Work::Subscribe);
                     steps.extend([subscribe, restore, Step::Work(write(&mut choice)), subscribe]);
                 }
+                // The size ends inside the oldest segment, and there may be no space to split it.
+                compact @ Step::Work(Work::Compact(_)) if choice.random() => {
+                    let writes = [(4, false, true), (80, true, false), (8, false, false)];
+                    let write =
+                        |(count, has_large_segments, trims)| Work::Write { count, has_large_segments, trims };
+                    steps.extend(writes.map(write).map(Step::Work));
+                    steps.extend([Step::DiskFills(choice.random_range(1..4) * 4_000), compact]);
+                }
                 step => steps.push(step),
             }
         }
@@ -122,6 +131,7 @@ fn step(choice: &mut ChaCha8Rng, is_bus: bool, has_events: bool) -> Step {
         Accident::LoseOldest,
         Accident::LoseNewest,
         Accident::EmptyNewest,
+        Accident::ShortenNewest,
         Accident::Corrupt,
         Accident::Replace,
     ];

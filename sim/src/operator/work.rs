@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline::tools::{LimitsFrom, free_trimmed, open_journal};
+use strandline::tools::{LimitsFrom, open_journal, split_at};
 use strandline_core::bus::{BusConfig, SubscribeRequest, TrimLimits};
 use strandline_core::directory::{Accepts, BusLimits, EVENT_JOURNAL, Intent, SUBSCRIPTIONS};
 use strandline_core::session::{OpenRequest, SessionJournal};
-use strandline_core::{Config, EventDraft, EventFraming, HistoryId, Retention, Seq, Timestamp, Verify};
+use strandline_core::{
+    Config, EventDraft, EventFraming, HistoryId, Retention, SegmentView, Seq, Timestamp, Verify, View,
+};
 
 use super::files::{self, PAIR, Records, name, shared, text};
 use super::scenario::{OperatorScenario, Work};
@@ -314,15 +316,28 @@ impl Run {
 
     fn compact(&mut self, bytes: u64) -> Checked {
         let mut bus = self.open_bus(LimitsFrom::Maintenance, true)?;
-        let (plan, wall) =
-            (bus.plan_trim(TrimLimits { bytes_max: Some(bytes), age_ms_max: None }), bus.wall());
+        let limits = TrimLimits { bytes_max: Some(bytes), age_ms_max: None };
+        let (plan, events) = (bus.plan_trim(limits), bus.events.journal.view().clone());
+        bus.close().map_err(why)?;
+        let (disk, config) = (shared(&self.disk), self.config(SEGMENT_BYTES));
+        if let Err(error) = split_at(&disk, &config, plan.to) {
+            limits.check_frees_file(plan.to, config.opened_at, &events).map_err(|_| text(error))?;
+        }
+        let mut bus = self.open_bus(LimitsFrom::Maintenance, true)?;
+        let wall = bus.wall();
         bus.bus.trim_to(plan.to, wall, bus.events.journal.view());
         bus.run().map_err(why)?;
         if plan.events > 0 {
             self.allow_excess(&bus, bytes - 4_000);
         }
         bus.close().map_err(why)?;
-        free_trimmed(&shared(&self.disk), &self.config(SEGMENT_BYTES)).map_err(text)
+        let oldest = |view: &View<EventFraming>| view.segments().next().map(SegmentView::id);
+        assert_eq!(bus.first(), plan.to.get(), "D7: a drop differs from its plan");
+        assert!(
+            plan.events == 0 || oldest(bus.events.journal.view()) > oldest(&events),
+            "D7: a drop frees no file"
+        );
+        Ok(())
     }
 
     fn subscribe(&mut self, subscriber: &mut Subscriber, trimmed: &BTreeSet<(u64, Vec<u8>)>) -> Checked {

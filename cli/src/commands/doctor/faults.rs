@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use strandline_core::Seq;
-use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, Manifest};
+use strandline_core::directory::describe_records;
+use strandline_core::directory::{EVENT_JOURNAL, EVENTS, Fault, FaultKind, INPUT, Manifest, ManifestError};
 
-use super::ways_out::{WayOut, salvage_command, with_skip};
+use super::ways_out::{NEWER, WayOut, salvage_command, with_skip};
 use super::{Diagnosis, Explanation, Positions, Records};
 use crate::commands::accept_loss::REBUILD;
-use crate::commands::salvage::describe_records;
 use crate::output::terminal::shell_word;
 
 impl Diagnosis {
@@ -24,6 +24,13 @@ impl Diagnosis {
         let (file, evidence) = match &fault.kind {
             FaultKind::ForeignSegment(segment) => {
                 (journal.segment_file(*segment), "its marks lack the tag that the manifest states")
+            }
+            FaultKind::Manifest(ManifestError::Missing) => (
+                Manifest::file_name(journal),
+                "the segments were written with a manifest, or end like no complete backup",
+            ),
+            FaultKind::Unaccepted(_) => {
+                (Manifest::file_name(journal), "the program that opened the journal has noted this")
             }
             FaultKind::Manifest(_) => {
                 (Manifest::file_name(journal), "this program can use neither of its two slots")
@@ -57,7 +64,15 @@ impl Diagnosis {
 
     fn add_ways(&mut self, directory: &Path, fault: &Fault, all: &[Fault]) {
         let (journal, lost) = (&fault.journal, fault.kind.lost());
+        let accept = format!("strandline accept-loss {}", shell_word(directory));
         let loses = match &fault.kind {
+            FaultKind::Unaccepted(_) => {
+                self.add_way("restore a backup", NEWER);
+                return self.add_way(&accept, "nothing more; keep the backups that have these records");
+            }
+            FaultKind::Manifest(ManifestError::Missing) => {
+                "all later records, if there were any; new records may reuse their numbers".to_string()
+            }
             FaultKind::NewestMissing(lost) => {
                 format!("all records from {} on; new records may reuse their numbers", lost.start)
             }
@@ -84,9 +99,8 @@ impl Diagnosis {
             }
         }
         self.add_way("put the original files back", "nothing");
-        self.add_way("restore a backup", "the records that are newer than the backup");
+        self.add_way("restore a backup", NEWER);
         if all.iter().all(|fault| fault.kind.can_be_accepted()) {
-            let accept = format!("strandline accept-loss {}", shell_word(directory));
             self.add_way(
                 &if fault.outdates_events() { format!("{accept}, then {REBUILD}") } else { accept },
                 &loses,

@@ -11,18 +11,20 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde::Serialize;
+use strandline::StdDisk;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{Positions, faults_of, kind_of, read_positions};
 use strandline::{
     Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, ScanOptions, Target, files_to_write,
     inspect_on, journals,
 };
+use strandline_core::directory::describe_records;
 use strandline_core::{Cause, EventFraming, Framing, FramingKind, JournalName, RecordFraming, Seq, Verdict};
 
 use ways_out::{WayOut, ways_out};
 
-use crate::commands::salvage::{describe_records, journals_of, open_disk};
-use crate::outcome::{Failure, Outcome, is_denied};
+use crate::commands::salvage::{journals_of, open_disk};
+use crate::outcome::{Failure, Outcome, is_denied, warn};
 use crate::output::terminal::{print_report, print_table};
 
 /// Explain every problem of a directory: its likely cause, the affected records, and every way out.
@@ -118,6 +120,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let is_sound = document.journals.iter().all(|diagnosis| diagnosis.problems.is_empty());
     if !is_sound {
         session::correct_ways(&flags.directory, &disk, &faults, &mut document.journals);
+    }
+    document.journals.iter_mut().for_each(|diagnosis| diagnosis.ways_out.sort_by_key(WayOut::rank));
+    if !is_sound && StdDisk::open(&flags.directory).and_then(|disk| disk.is_locked()).unwrap_or(false) {
+        warn(format_args!(
+            "{place}: a program has the directory open for writing; stop it before you take a way out"
+        ));
     }
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };
     outcome.once_printed(print_report(&document, flags.json, |out| {
@@ -215,9 +223,10 @@ impl Diagnosis {
             problem.print(out)?;
         }
         writeln!(out)?;
-        let mut rows = vec![["way out".to_string(), "loses".to_string()]];
-        rows.extend(self.ways_out.iter().map(|way| [way.action.clone(), way.loses.clone()]));
-        print_table(&rows, out)
+        let rows = |way: &WayOut| {
+            [["way out".to_string(), way.action.clone()], ["  loses".to_string(), way.loses.clone()]]
+        };
+        print_table(&self.ways_out.iter().flat_map(rows).collect::<Vec<_>>(), out)
     }
 }
 
@@ -265,7 +274,9 @@ impl Explanation {
 
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
         let affected = match &self.affected {
-            None if ["unknown", "newest_missing", "foreign_segment"].contains(&self.cause) => {
+            None if ["unknown", "newest_missing", "foreign_segment", "unaccepted_loss"]
+                .contains(&self.cause) =>
+            {
                 "an unknown number of records".to_string()
             }
             None => "no record".to_string(),

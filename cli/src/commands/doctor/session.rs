@@ -12,8 +12,8 @@ use strandline_core::names::FileName;
 use strandline_core::session::FIRST_EVENT;
 use strandline_core::{JournalName, RecordFraming, Seq, Verdict};
 
-use super::Diagnosis;
 use super::ways_out::{WayOut, salvage_command};
+use super::{Diagnosis, Explanation};
 
 /// The cause of a problem that only consists in records that the start of the session lacks.
 const INCOMPLETE: &str = "session_incomplete";
@@ -39,6 +39,14 @@ pub(super) fn correct_ways(
     for journal in journals.iter_mut().filter(|journal| [INPUT, EVENTS, STATE].contains(&&*journal.name)) {
         if let Some((way, why)) = journal.ways_out.iter_mut().find(|way| way.action == salvage).zip(why) {
             way.loses = format!("the session: the result does not open, because {why}");
+        }
+        let is_end = |problem: &Explanation| ["newest_missing", "shortened"].contains(&problem.cause);
+        if journal.name == EVENTS
+            && journal.problems.iter().any(is_end)
+            && !faults.iter().any(Fault::stops_session)
+        {
+            let action = "start the session, which makes the lost events again".to_string();
+            journal.ways_out.insert(0, WayOut { action, loses: "nothing".to_string() });
         }
         let lacks_snapshot = journal.name == STATE && why.is_some();
         if journal.problems.iter().any(|problem| lacks_snapshot || problem.cause == INCOMPLETE) {

@@ -5,11 +5,14 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use strandline::bus::SUBSCRIPTIONS;
 use strandline::{Evidence, JournalSalvage, Problem};
+use strandline_core::directory::describe_records;
 use strandline_core::directory::{EVENTS, INPUT, STATE};
 use strandline_core::{Cause, JournalName, SegmentId, TornTail, Verdict};
 
-use crate::commands::salvage::describe_records;
 use crate::output::terminal::shell_word;
+
+/// What the restore of a backup loses.
+pub(super) const NEWER: &str = "the records that are newer than the backup";
 
 /// A way to continue, and the records that it loses.
 #[derive(Clone, Serialize)]
@@ -35,7 +38,7 @@ pub(super) fn ways_out(
         );
         add("open the journal, which truncates the file".to_string(), loses);
     }
-    add("restore a backup".to_string(), "the records that are newer than the backup".to_string());
+    add("restore a backup".to_string(), NEWER.to_string());
     let (lost, is_whole) = (describe_lost(problems), problems.iter().all(|problem| problem.lost.is_empty()));
     add(salvage_command(directory), if is_whole { lost } else { with_skip(name, &lost) });
     if name.as_str() == SUBSCRIPTIONS {
@@ -45,9 +48,42 @@ pub(super) fn ways_out(
         // A session does not start without its old segments.
     } else if let (Some(Verdict::Refused(_)), true) = (verdict, problems.len() == 1 && are_ordered(problems))
     {
-        ways.extend(without_old_segments(salvage, problems));
+        ways.extend(without_old_segments(directory, salvage, problems));
     }
+    ways.extend(from_backup(name, salvage, problems));
     ways
+}
+
+impl WayOut {
+    /// Returns a number that is lower if the way loses less. A backup can be of any age.
+    pub(super) fn rank(&self) -> u8 {
+        let starts = |starts: &[&str]| starts.iter().any(|start| self.loses.starts_with(start));
+        if starts(&["nothing", "no record", "no command"]) {
+            0
+        } else if starts(&["all ", "the session"]) || self.action.contains("older segments") {
+            3
+        } else {
+            1 + u8::from(self.action == "restore a backup")
+        }
+    }
+}
+
+/// Returns the way out that replaces segments, if only those are affected that no longer change.
+fn from_backup(name: &JournalName, salvage: &JournalSalvage, problems: &[Problem]) -> Option<WayOut> {
+    let newest = &salvage.files().last()?.name;
+    let file = |problem: &Problem| match problem.evidence {
+        Evidence::Name { .. } | Evidence::Overlap { .. } => None,
+        Evidence::Missing { .. } if problem.cause != Cause::TruncatedFile => Some(format!(
+            "the segments from {} on that are missing",
+            name.segment_file(SegmentId(problem.lost.start))
+        )),
+        _ => Some(problem.file.clone()).filter(|file| file != newest),
+    };
+    let mut files: Vec<_> = problems.iter().map(file).collect::<Option<_>>()?;
+    files.dedup();
+    let action = format!("copy {} from a backup", files.join(", "));
+    let loses = "nothing, if the backup also has a later segment".to_string();
+    (!files.is_empty()).then_some(WayOut { action, loses })
 }
 
 /// Returns the way out that concerns only the file of this problem, if there is one.
@@ -69,7 +105,7 @@ fn way_out_for(problem: &Problem, name: &JournalName, salvage: &JournalSalvage) 
 }
 
 /// Returns the way out that keeps only the segments after the last problem.
-fn without_old_segments(salvage: &JournalSalvage, problems: &[Problem]) -> Option<WayOut> {
+fn without_old_segments(directory: &Path, salvage: &JournalSalvage, problems: &[Problem]) -> Option<WayOut> {
     let files = salvage.files();
     let last = files.iter().rposition(|file| problems.iter().any(|problem| problem.file == file.name));
     let (old, new) = files.split_at(last.map_or(0, |last| last + 1));
@@ -79,8 +115,9 @@ fn without_old_segments(salvage: &JournalSalvage, problems: &[Problem]) -> Optio
         None => "all records, and new records may reuse their numbers".to_string(),
     };
     let action = format!(
-        "move {} and all older segments out of the directory, and run `strandline accept-loss`",
-        last.name
+        "move {} and all older segments out of the directory, and run `strandline accept-loss {}`",
+        last.name,
+        shell_word(directory)
     );
     Some(WayOut { action, loses })
 }

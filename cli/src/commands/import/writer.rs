@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use strandline::{EventJournal, RecordIter};
+use strandline_core::directory::Accepts;
 use strandline_core::{Config, EventDraft, EventFraming, JournalName, Seq};
 
 use super::line::Imported;
 use crate::input::lock_flags::LockFlags;
 use crate::input::membership::leave_cluster;
 use crate::input::values::place::Place;
-use crate::outcome::{Failure, warn};
+use crate::outcome::Failure;
 use crate::output::terminal::print_json;
 use crate::signals;
 
@@ -138,9 +139,9 @@ impl Writer {
             Err(_) => signals::undeferred(|| self.lock.open(&self.directory))?,
         };
         let config = Config { first_seq, preallocate_bytes: 0, ..Config::default() };
-        let (journal, _, faults) = EventJournal::open_as_stored(&directory, self.name.as_str(), config)
-            .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
-        faults.iter().for_each(warn);
+        let (journal, _) =
+            EventJournal::open_as_stored(&directory, self.name.as_str(), config, Accepts::Nothing)
+                .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;
         leave_cluster(&directory, &self.directory, journal.durable_end())?;
         self.next = journal.durable_end();
         self.journal = Some(journal);

@@ -38,7 +38,7 @@ const LAST_WAIT: Duration = Duration::from_millis(700);
 /// each one only once.
 ///
 /// If you run `pub` again with the same input, the server recognises CloudEvents by their id and source, and
-/// does not publish them twice. Other lines are new events in every run.
+/// does not publish them twice; "known" then counts them. Other lines are new events in every run.
 ///
 /// At the end, one line reports what was published: {"first":..,"last":..,"count":..}. If `pub` stops early,
 /// standard error reports how many events were published, and the first line that was not published.
@@ -65,6 +65,9 @@ struct Summary {
     first: Option<u64>,
     last: Option<u64>,
     count: u64,
+    /// The number of these events that the server already had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    known: Option<u64>,
 }
 
 /// The line at which publishing stopped, and the reason.
@@ -105,6 +108,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         // The sender stops at an earlier line than the reader.
         Ok::<_, Failure>(sent.and(read))
     })?;
+    sender.summary.known = Some(sender.batcher.known()).filter(|known| *known > 0);
+    if let Some(known) = sender.summary.known {
+        warn(format_args!(
+            "the server already had events with the id and source of {known} of these, and has not stored them again"
+        ));
+    }
     if let Err(stopped) = published {
         warn(sender.summary.describe_until(&stopped));
         let first = match stopped.unconfirmed {

@@ -16,6 +16,7 @@ use acknowledge::Acknowledger;
 use clap::Args;
 use ingest::{Ingest, Ingested};
 use strandline::{EventJournal, InspectError, Journal};
+use strandline_core::directory::Accepts;
 use strandline_core::names::{FileName, TornCopy};
 use strandline_core::{Config, EventFraming, FramingKind, JournalName, Report, SyncPolicy, Verdict};
 
@@ -169,10 +170,9 @@ fn open(
         Ok(_) | Err(InspectError::NoJournal(_)) => {}
         Err(error) => return Err(Failure::from(error).context(path.display().to_string())),
     }
-    let (journal, report, faults) = EventJournal::open_as_stored(&directory, name.as_str(), config)
+    let (journal, report) = EventJournal::open_as_stored(&directory, name.as_str(), config, Accepts::Nothing)
         .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
     report_recovery(name, &report);
-    faults.iter().for_each(warn);
     leave_cluster(&directory, path, journal.durable_end())?;
     Ok(journal)
 }

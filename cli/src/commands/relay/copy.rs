@@ -3,6 +3,7 @@
 use async_nats::HeaderMap;
 use bytes::Bytes;
 use strandline::session::{EVENTS, INPUT};
+use strandline::tools::faults_after;
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
@@ -45,6 +46,8 @@ struct Copier<'a, F: Printable> {
     /// The history of the journal when it was compared with the stream.
     history: Option<HistoryId>,
     headers: fn(F::Record<'_>) -> HeaderMap,
+    /// Whether the journal has a loss, which its copy then has too.
+    outcome: Outcome,
 }
 
 impl<'a, F: Printable> Copier<'a, F> {
@@ -65,7 +68,8 @@ impl<'a, F: Printable> Copier<'a, F> {
             )));
         }
         let history = source.manifest().unwrap_or_default().history.current();
-        let end = source.inspect_end::<F>()?.report.end;
+        let found = source.inspect_end::<F>()?;
+        let (end, outcome) = (found.report.end, Outcome::lacking(None, faults_after(&found)));
         let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
         let relay = runtime.block_on(Relay::open(&flags.to, flags.nats.login(&flags.to)?, target, first))?;
         let (next, last) = (relay.next(), runtime.block_on(relay.last())?);
@@ -80,7 +84,7 @@ impl<'a, F: Printable> Copier<'a, F> {
             }
             _ => {
                 warn(format_args!("{}: copying to {} from event {next} on", source.name(), flags.stream));
-                return Ok(Self { source, runtime, relay, history, headers });
+                return Ok(Self { source, runtime, relay, history, headers, outcome });
             }
         };
         let (name, stream) = (source.name(), &flags.stream);
@@ -95,7 +99,7 @@ impl<'a, F: Printable> Copier<'a, F> {
             let next = following.next_seq();
             match following.next_batch(!once) {
                 Ok(ReadStep::Records(records)) => self.copy(&records)?,
-                Ok(ReadStep::TimedOut | ReadStep::Closed) if once => return Ok(Outcome::Sound),
+                Ok(ReadStep::TimedOut | ReadStep::Closed) if once => return Ok(self.outcome),
                 Ok(ReadStep::TimedOut | ReadStep::Closed) => {}
                 Ok(ReadStep::Trimmed { first }) => {
                     let last = first.previous();

@@ -7,13 +7,16 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
 use strandline::tools::LimitsFrom;
-use strandline::{Directory, Disk, StdDisk, Verify};
+use strandline::{Directory, Disk, StdDisk, Verify, io_failure};
 use strandline_core::directory::BusLimits;
+use strandline_core::{IoCause, IoOperation};
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Origin, OwnSocket, ServerSettings};
 use tokio::net::TcpListener;
 
@@ -55,12 +58,12 @@ pub(crate) struct Flags {
     max_connections: usize,
     /// Size limit of the directory, or `none`. Above 80% of it, the oldest events that no durable subscriber
     /// needs are dropped, at any age; at the limit, needed ones too. The directory stores this limit and
-    /// the next two; a default applies only if none is stored [default: 50MiB]
+    /// the next two; a default applies only if none is stored. A plain journal with events gets `none`
+    /// [default: 50MiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
     max_size: Option<u64>,
     /// Age after which events are dropped even if a subscriber needs them, or `forever`; applies only above
-    /// 80% of
-    /// --max-size [default: 1h]
+    /// 80% of --max-size [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = MaxAge::parse)]
     retain: Option<MaxAge>,
     /// Largest number of missed events that a subscriber gets instead of a gap, or `none` [default: 1000]
@@ -274,34 +277,54 @@ async fn serve(
     let served = match listening {
         Listening::Unix(listener) => {
             let path = flags.unix.as_deref().unwrap_or(Path::new(""));
-            let _file = write_address(disk, unix_address(path, &flags.directory), flags);
-            print_address(path.display());
-            server.serve(listener, limits, end).await
+            let served = async {
+                print_address(path.display());
+                server.serve(listener, limits, end).await
+            };
+            with_address(disk, unix_address(path, &flags.directory), flags, served).await
         }
         Listening::Tcp(listener) => {
             let address = listener.local_addr().unwrap_or(flags.listen);
-            let _file = write_address(disk, Ok(tcp_address(address)), flags);
-            print_address(format_args!("http://{address}"));
-            server.serve(listener, limits, end).await
+            let served = async {
+                print_address(format_args!("http://{address}"));
+                server.serve(listener, limits, end).await
+            };
+            with_address(disk, Ok(tcp_address(address)), flags, served).await
         }
     };
     // The server has logged the failure. The exit code tells a supervisor to restart the server.
     Ok(if served.is_ok() { Outcome::Sound } else { Outcome::Problem })
 }
 
-/// Writes the server's address to a file, so that commands such as `ack` can change the open bus. If this
-/// fails, the server runs anyway.
-fn write_address(disk: &Arc<dyn Disk>, address: io::Result<String>, flags: &Flags) -> Option<ServerFile> {
-    let written = address
-        .and_then(|address| ServerFile::write(disk, &flags.directory, address, flags.token_file.as_deref()));
-    written
-        .inspect_err(|error| {
-            warn(format_args!(
-                "{}: the address of the server cannot be written: {error}; stop the server before you run `ack` or `compact`",
-                flags.directory.display()
-            ));
-        })
-        .ok()
+/// Serves while a file has the server's address, so that commands such as `ack` can change the open bus. If the
+/// file cannot be written, the server runs anyway. On a full disk, it tries again every second.
+async fn with_address<T>(
+    disk: &Arc<dyn Disk>,
+    address: io::Result<String>,
+    flags: &Flags,
+    served: impl Future<Output = T>,
+) -> T {
+    let write = |address: &str| {
+        ServerFile::write(disk, &flags.directory, address.into(), flags.token_file.as_deref())
+    };
+    let (mut file, address) = match address {
+        Ok(address) => (write(&address), address),
+        Err(error) => (Err(error), String::new()),
+    };
+    if let Err(error) = &file {
+        warn(format_args!(
+            "{}: the address of the server cannot be written: {error}; until it can, stop the server before you run `ack` or `compact`",
+            flags.directory.display()
+        ));
+    }
+    let mut served = pin!(served);
+    while file.as_ref().is_err_and(|error| io_failure(IoOperation::Write, error).cause == IoCause::NoSpace) {
+        match tokio::time::timeout(Duration::from_secs(1), &mut served).await {
+            Ok(served) => return served,
+            Err(_) => file = write(&address),
+        }
+    }
+    served.await
 }
 
 /// Prints the address for clients. The server keeps running if standard output cannot be written.
@@ -324,10 +347,14 @@ fn is_loopback(address: IpAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use clap::Parser;
     use strandline::bus::{BusConfig, Retention};
+    use strandline::{DiskFile, DiskLayer};
 
     use super::*;
+    use crate::input::server_flags::runtime;
 
     #[derive(Parser)]
     struct Command {
@@ -364,5 +391,40 @@ mod tests {
             Some(BusSettings::keep_all().bus)
         );
         assert!(["", "1x", "for ever"].iter().all(|age| retention(&["--retain", age]).is_none()));
+    }
+
+    /// A disk on which only the first file does not fit.
+    struct BrieflyFull(StdDisk, AtomicBool);
+
+    impl DiskLayer for BrieflyFull {
+        fn below(&self) -> &dyn Disk {
+            &self.0
+        }
+
+        fn create(&self, name: &str) -> io::Result<DiskFile> {
+            if self.1.swap(false, Ordering::Relaxed) {
+                Err(io::ErrorKind::StorageFull.into())
+            } else {
+                self.0.create(name)
+            }
+        }
+    }
+
+    #[test]
+    fn the_address_is_written_once_the_disk_has_space() {
+        let root = tempfile::tempdir().unwrap();
+        let disk: Arc<dyn Disk> = Arc::new(BrieflyFull(StdDisk::open(root.path()).unwrap(), true.into()));
+        let flags = Command::parse_from([Path::new("serve"), root.path()]).flags;
+        let file = root.path().join(strandline_core::names::SERVER);
+        let served = async {
+            assert!(!file.exists());
+            // The second attempt is due before the last of these sleeps begins.
+            for _ in 0..3 {
+                tokio::time::sleep(Duration::from_millis(600)).await;
+            }
+            std::fs::read_to_string(&file).unwrap()
+        };
+        let text = runtime().unwrap().block_on(with_address(&disk, Ok("unix:socket".into()), &flags, served));
+        assert!(text.contains("unix:socket"), "{text}");
     }
 }

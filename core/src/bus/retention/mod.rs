@@ -10,20 +10,20 @@ mod request;
 
 use alloc::vec::Vec;
 
-use super::lifecycle::Trigger;
-use super::subscription::{Phase, Subscription, SubscriptionId};
+use super::position::Passed;
+use super::subscription::{Subscription, SubscriptionId};
 use super::{BusRequest, EventBus, Record, RecordId, Unrecorded};
 use crate::{EventFraming, Monotonic, RecordFraming, SegmentView, Seq, Timestamp, View};
 
 pub(in crate::bus) use ages::Ages;
 pub use policy::{DiskUsage, Retention, TrimReason};
-pub use request::TrimLimits;
+pub use request::{FreesNothing, TrimLimits};
 
 /// A planned trim. It waits until the records of all losses are durable.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::bus) struct PendingTrim {
     pub(in crate::bus) to: Seq,
-    reason: TrimReason,
+    pub(in crate::bus) reason: TrimReason,
     /// The record that has to be durable before the trim. `None` until the records of all losses are
     /// requested.
     pub(in crate::bus) after: Option<RecordId>,
@@ -47,7 +47,7 @@ pub struct RetentionPlan {
 pub struct Loss {
     /// The subscription.
     pub subscription: SubscriptionId,
-    /// How many of the dropped events match the subscription's filter and are not acknowledged.
+    /// How many of the dropped events are not acknowledged, and match the subscription's filter or are lost.
     pub events: u64,
 }
 
@@ -68,7 +68,8 @@ impl EventBus {
     #[must_use]
     pub fn losses(&self, to: Seq, events: &View<EventFraming>) -> Vec<Loss> {
         let loss = |subscription: &Subscription| {
-            let lost = events.count_matches(&subscription.filter, subscription.needs_from()?, to);
+            let lost =
+                events.possible_matches(&subscription.filter, subscription.needs_from()?, to).at_most();
             (lost > 0).then_some(Loss { subscription: subscription.id, events: lost })
         };
         self.subscriptions.values().filter_map(loss).collect()
@@ -126,7 +127,7 @@ impl EventBus {
     fn begin_trim(&mut self, to: Seq, reason: TrimReason, wall: Timestamp, events: &View<EventFraming>) {
         let to = self.trim.map_or(to, |pending| pending.to.max(to));
         for subscription in self.subscriptions.values_mut() {
-            subscription.drop_events(to, wall, events);
+            subscription.move_to(to, Passed::Dropped(events, wall));
         }
         self.trim = Some(PendingTrim { to, reason, after: None });
         self.urgent = true;
@@ -146,68 +147,6 @@ impl EventBus {
             return Some(BusRequest::TrimEvents { to, reason });
         }
         self.snapshot.finish(self.recorded).map(|to| BusRequest::TrimRecords { to })
-    }
-}
-
-impl Subscription {
-    /// Prepares the subscription for the removal of all events before `to`. If it still needs some of them,
-    /// it gets a gap.
-    fn drop_events(&mut self, to: Seq, wall: Timestamp, events: &View<EventFraming>) {
-        if let Some(gap) = self.gap.filter(|_| self.gets_only_a_gap()) {
-            return self.extend_gap(gap.end, to, wall, events);
-        }
-        let Some(from) = self.needs_from().filter(|from| *from < to) else { return };
-        let lost = |from: Seq| events.count_matches(&self.filter, from, to);
-        // Use the cursor and not `delivered`, because an older connection may have received more events.
-        let next = self.connection.as_ref().map_or(from, |connection| connection.cursor.next_seq());
-        let (all, undelivered_from) = (lost(from), from.max(next));
-        if all == 0 {
-            self.resume_from = self.resume_from.max(to);
-            return self.touch(Unrecorded::Position);
-        }
-        let undelivered = lost(undelivered_from);
-        self.record_loss(from, to, all);
-        if self.connection.is_none() {
-            self.change(Trigger::RetentionPasses, wall);
-        } else if undelivered > 0 {
-            self.add_undelivered(undelivered_from, undelivered);
-            self.report_again(wall);
-        }
-    }
-
-    /// Returns whether the subscriber gets the recorded gap before any event. If so, further dropped events
-    /// extend this gap.
-    fn gets_only_a_gap(&self) -> bool {
-        let phase = self.connection.as_ref().map(|connection| connection.phase);
-        matches!(phase, None | Some(Phase::GapDue | Phase::AwaitingAck { gap: true, .. }))
-    }
-
-    fn extend_gap(&mut self, gap_end: Seq, to: Seq, wall: Timestamp, events: &View<EventFraming>) {
-        if to <= gap_end {
-            return;
-        }
-        let more = events.count_matches(&self.filter, gap_end, to);
-        self.record_loss(gap_end, to, more);
-        if more == 0 {
-            return;
-        }
-        self.add_undelivered(gap_end, more);
-        match self.connection.as_ref().map(|connection| connection.phase) {
-            None => self.change(Trigger::RetentionPasses, wall),
-            Some(Phase::AwaitingAck { sequence, .. })
-                if events.count_matches(&self.filter, sequence.next(), to) > 0 =>
-            {
-                self.report_again(wall);
-            }
-            Some(_) => {}
-        }
-    }
-
-    fn report_again(&mut self, wall: Timestamp) {
-        if let Some(connection) = &mut self.connection {
-            connection.phase = Phase::GapDue;
-        }
-        self.change(Trigger::RetentionPasses, wall);
     }
 }
 

@@ -1,7 +1,11 @@
 //! Trims that an operator requests.
 
+use alloc::format;
+use alloc::string::String;
+
 use super::policy::{DiskUsage, Retention, TrimReason, newest_with_events};
 use super::{EventBus, RetentionPlan};
+use crate::directory::SizeRules;
 use crate::{EventFraming, SegmentView, Seq, Timestamp, View};
 
 /// Which events an operator wants to retain.
@@ -30,13 +34,11 @@ impl EventBus {
         occupied: DiskUsage,
     ) -> RetentionPlan {
         let bytes_max = limits.bytes_max.unwrap_or(u64::MAX);
-        // Ignore the journal's own size limit and events that wait for space. Only the requested size counts.
-        let mut occupied = DiskUsage { segments_max: u64::MAX, wanted: 0, ..occupied };
-        // A bus with a far higher limit has large segments and spare files. Room for them would leave no
-        // events.
-        if occupied.segment > (bytes_max / 8).max(1 << 20) {
-            (occupied.segment, occupied.others) = (bytes_max / 50, occupied.others.min(bytes_max / 50));
-        }
+        // Only the request and the records count, and not the limits or the spare files of a running bus. So a stopped
+        // bus has the same plan.
+        let segment = occupied.segment.min(SizeRules::default().event_segment_for(bytes_max));
+        let occupied =
+            DiskUsage { others: 2 * self.recorded_bytes as u64, segment, segments_max: u64::MAX, wanted: 0 };
         let retention = Retention { age_ms_max: None, compact_above: u64::MAX, bytes_max };
         let fits = retention.candidate(events, occupied, || None, Seq::ZERO);
         let whole = fits.map_or(events.first(), |(first, _)| first);
@@ -50,13 +52,53 @@ impl EventBus {
         let is_large =
             events.segment_of(exact).is_some_and(|segment| segment.is_larger_than(occupied.segment));
         let fits = if is_large { exact } else { whole };
-        let is_young = limits.age_ms_max.map(|age| {
-            let age = i64::try_from(age).unwrap_or(i64::MAX);
-            events.first_since(Timestamp::from_millis(wall.as_millis().saturating_sub(age)), wall)
-        });
-        let to = fits.max(is_young.unwrap_or(events.first()));
+        let to = fits.max(limits.first_young(wall, events));
         let to = events.batch_start(to.min(events.durable_end())).max(events.first());
         let (dropped, losses) = (events.first().until(to), self.losses(to, events));
         RetentionPlan { to, events: dropped, reason: TrimReason::Requested, losses }
+    }
+}
+
+/// The refusal of a request that would drop events, but remove no file. It names the requests that would.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "nothing was dropped: this frees no space unless the oldest segment is split, which needs a stopped bus and free space{0}"
+)]
+pub struct FreesNothing(String);
+
+impl TrimLimits {
+    /// Returns the oldest event that the age limit keeps.
+    fn first_young(self, wall: Timestamp, events: &View<EventFraming>) -> Seq {
+        self.age_ms_max.map_or(events.first(), |age| {
+            let age = i64::try_from(age).unwrap_or(i64::MAX);
+            events.first_since(Timestamp::from_millis(wall.as_millis().saturating_sub(age)), wall)
+        })
+    }
+
+    /// Checks that the planned trim `to` frees space without a split, unless the age alone asks for it.
+    ///
+    /// # Errors
+    /// Returns the requests that would free space.
+    #[doc(hidden)]
+    pub fn check_frees_file(
+        self,
+        to: Seq,
+        wall: Timestamp,
+        events: &View<EventFraming>,
+    ) -> Result<(), FreesNothing> {
+        // The newest segment always stays.
+        let next = events.segments().map(|segment| segment.id().0).find(|next| *next > events.first());
+        if to <= self.first_young(wall, events).max(events.first()) || next.is_some_and(|next| next <= to) {
+            return Ok(());
+        }
+        Err(FreesNothing(next.map_or_else(String::new, |next| match events.bytes_since(next) {
+            bytes if bytes >= SizeRules::default().bytes_min => {
+                format!("; a size of {bytes} bytes drops that whole segment")
+            }
+            _ => format!(
+                "; on the stopped bus, `compact --through {}` drops that whole segment",
+                next.previous()
+            ),
+        })))
     }
 }

@@ -145,3 +145,23 @@ fn queries_and_replays_return_the_matches_of_an_atomic_batch_together() {
     }
     assert_eq!(batches, expected);
 }
+
+#[test]
+fn a_query_by_time_reports_a_lost_event_that_may_be_in_its_time() {
+    let mut harness = Harness::new(settings());
+    let large = EventDraft::new("type", "source", &[b'x'; 1_500]);
+    for draft in [
+        large.at(wall(9_000)),
+        EventDraft::lost().at(wall(9_000)),
+        large.at(wall(11_000)),
+        large.at(wall(12_000)),
+    ] {
+        harness.append(draft, 1);
+    }
+    let since =
+        |ms| read(&harness, EventQuery { times: Some(wall(ms)..wall(99_000)), ..EventQuery::default() }).0;
+    assert!(
+        matches!(&since(10_000)[..], [Seen::Gap(gap), Seen::Event(3), Seen::Event(4)] if gap.from.get() == 2)
+    );
+    assert_eq!(since(11_500), [Seen::Event(4)]);
+}

@@ -2,7 +2,9 @@
 //! If a pinned event is dropped, the subscriber gets a gap: a report of the range of missed events.
 
 use strandline_core::bus::lifecycle::SubscriptionState;
-use strandline_core::bus::{BusConfig, ConnectionId, GapReason, SubscribeRequest, SubscriptionGap};
+use strandline_core::bus::{
+    AckMode, BusConfig, ConnectionId, Delivery, GapReason, SubscribeRequest, SubscriptionGap,
+};
 use strandline_core::{
     Completion, Config, Effect, EventDraft, Filter, IoCause, IoFailure, IoOperation, Output, Retention, Seq,
 };
@@ -385,5 +387,51 @@ fn retention_frees_space_for_large_events() {
             assert_eq!(harness.events.view().durable_end(), before.next(), "{n}: {len}");
             assert!(harness.bytes() <= 8 * 2_048, "{} bytes", harness.bytes());
         }
+    }
+}
+
+#[test]
+fn a_trim_during_a_read_is_not_taken_for_corruption() {
+    let mut harness = Harness::new(settings());
+    let connection = harness.subscribe(SubscribeRequest::durable("slow"));
+    harness.publish(200);
+    let Delivery::Read(read) = harness.bus.poll_delivery(connection, harness.events.view()) else {
+        panic!("expected a read")
+    };
+    let Harness { bus, events: journal, .. } = &mut harness;
+    bus.force_acknowledge(wall(0), connection.subscription, Seq::new(150), journal.view()).unwrap();
+    bus.trim_to(Seq::new(151), wall(0), journal.view());
+    harness.run();
+    let answer = harness.read(read);
+    assert!(answer.is_err(), "the file is gone");
+    assert_eq!(harness.bus.handle_read(connection, answer, harness.events.view()), Ok(None));
+    assert_eq!(harness.receive(connection), events_then(151..=200, Seen::CaughtUp));
+}
+
+#[test]
+fn a_reported_gap_does_not_cover_events_that_were_sent_and_dropped_later() {
+    for drops_others in [false, true] {
+        let mut harness = Harness::new(settings());
+        let request =
+            SubscribeRequest { ack_mode: AckMode::OnReconnect, ..SubscribeRequest::durable("auto") };
+        let request = request.filter(Filter::all().source("own"));
+        let connection = harness.subscribe(request.clone());
+        let trim = |harness: &mut Harness, first| {
+            harness.bus.trim_to(Seq::new(first), wall(0), harness.events.view());
+            harness.run();
+        };
+        harness.publish_as("own", "type", 10);
+        trim(&mut harness, 5);
+        assert!(matches!(harness.receive(connection)[0], Seen::Gap(_)));
+        harness.publish_as("own", "type", 10);
+        assert_eq!(harness.receive(connection), events_then(11..=20, Seen::CaughtUp));
+        trim(&mut harness, 21);
+        if drops_others {
+            harness.publish_as("other", "type", 10);
+            trim(&mut harness, 25);
+        }
+        let again = harness.subscribe(request.after(12));
+        let seen = harness.receive(again);
+        assert!(matches!(&seen[0], Seen::Gap(gap) if gap.from.get() == 13), "{seen:?}");
     }
 }

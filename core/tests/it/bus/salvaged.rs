@@ -4,7 +4,7 @@
 use strandline_core::bus::{GapReason, SubscribeRequest, SubscriptionGap};
 use strandline_core::{EventDraft, Filter, Seq};
 
-use super::harness::{Harness, Seen, settings};
+use super::harness::{Harness, Seen, settings, wall};
 
 fn lost(from: u64, to: u64) -> Seen {
     let (from, to) = (Seq::new(from), Seq::new(to));
@@ -55,4 +55,28 @@ fn a_live_subscriber_gets_a_gap_for_a_lost_event() {
     harness.publish(1);
     let seen = harness.receive(connection);
     assert_eq!(seen, [Seen::Event(1), lost(2, 3), Seen::Event(4), Seen::CaughtUp]);
+}
+
+#[test]
+fn dropping_a_lost_event_gives_every_filter_a_gap() {
+    for is_connected in [false, true] {
+        let mut harness = salvaged_bus();
+        let request = SubscribeRequest::durable("rare").filter(Filter::all().source("missing"));
+        let mut connection = harness.subscribe(request.clone().after(0));
+        if !is_connected {
+            harness.disconnect(connection);
+        }
+        let status = harness.named("rare");
+        assert_eq!((status.pins, status.lag_events), (Some(Seq::new(4)), 4));
+        assert_eq!(harness.bus.losses(Seq::new(4), harness.events.view()), []);
+        assert_eq!(harness.bus.losses(Seq::new(8), harness.events.view())[0].events, 3);
+        harness.bus.trim_to(Seq::new(8), wall(0), harness.events.view());
+        harness.run();
+        if !is_connected {
+            harness = harness.restart();
+            connection = harness.subscribe(request);
+        }
+        let Seen::Gap(gap) = harness.receive(connection)[0] else { panic!("no gap") };
+        assert_eq!((gap.from.get(), gap.to.get(), gap.count, gap.reason), (1, 9, None, GapReason::Expired));
+    }
 }

@@ -3,10 +3,12 @@
 use std::fs;
 use std::ops::Range;
 
+use strandline::session::EVENTS;
 use strandline::tools::{Destination, SalvageNote, SalvageSource, accept_faults, known_journals};
-use strandline::{Config, Directory, Seq, open_to_read};
+use strandline::{BackupError, Config, Directory, Seq, backup_directory, open_to_read};
 
-use crate::program::{Place, trimmed};
+use crate::program::{Place, finish_trim, trimmed};
+use crate::recorded::records;
 
 const WORKLOAD: &[&str] = &["--deterministic", "--commands", "200"];
 
@@ -21,10 +23,14 @@ fn shortened() -> Place {
 
 /// Salvages a session. Returns the lost records, each with the first record of its new journal.
 fn salvage(old: &Place, new: &Place) -> Vec<(Range<Seq>, Seq)> {
+    salvage_with(old, new, &Config::default())
+}
+
+fn salvage_with(old: &Place, new: &Place, config: &Config) -> Vec<(Range<Seq>, Seq)> {
     let disk = open_to_read(&old.session).unwrap();
     let source = SalvageSource::new(disk.clone(), known_journals(&*disk).unwrap()).unwrap();
     let (to, mut lost) = (Destination::open(&new.session, None).unwrap(), Vec::new());
-    let copied = source.copy(&to, &Config::default(), &mut |_, note| {
+    let copied = source.copy(&to, config, &mut |_, note| {
         if let SalvageNote::Done(summary) = note {
             lost.extend(summary.lost.iter().map(|lost| (lost.clone(), summary.range.start)));
         }
@@ -83,4 +89,35 @@ fn a_check_with_the_archive_names_a_trimmed_record_that_a_salvage_has_lost() {
         new.run("replay-check", &[]).succeeds();
         new.run("run", &["--deterministic", "--commands", "1000"]).succeeds();
     }
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
+fn a_salvage_keeps_the_events_that_a_session_cannot_make_again() {
+    let (old, new) = (trimmed("1000"), Place::new());
+    for entry in fs::read_dir(&old.session).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        if name.contains(".old") {
+            fs::remove_file(entry.path()).unwrap();
+        } else if name.starts_with("state-") {
+            let mut bytes = fs::read(entry.path()).unwrap();
+            bytes[60..].iter_mut().step_by(20).for_each(|byte| *byte ^= 0x55);
+            fs::write(entry.path(), bytes).unwrap();
+        }
+    }
+    salvage(&old, &new);
+    let events = |place: &Place| records(&place.session, EVENTS);
+    assert!(!events(&old).is_empty() && events(&new) == events(&old));
+}
+
+#[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
+fn a_backup_keeps_no_segments_that_overlap_after_a_salvage() {
+    let (old, new, copy) = (trimmed("1000"), Place::new(), Place::new());
+    backup_directory(&old.session, &copy.session).unwrap();
+    assert_eq!(salvage_with(&old, &new, &Config { segment_bytes: 5 << 10, ..Config::default() }), []);
+    finish_trim(&new, 50, 900);
+    let refused = backup_directory(&new.session, &copy.session);
+    assert!(matches!(refused, Err(BackupError::Occupied { .. })), "{refused:?}");
+    copy.run("replay-check", &["--archive", copy.session.to_str().unwrap()]).succeeds();
 }

@@ -156,7 +156,7 @@ pub(crate) fn trimmed(commands: &str) -> Place {
 }
 
 /// Waits for a snapshot that contains this command, and trims the session. The program does not wait for one.
-fn finish_trim(place: &Place, snapshot_every: u64, command: u64) {
+pub(crate) fn finish_trim(place: &Place, snapshot_every: u64, command: u64) {
     let keeping = || Config { keeps_old: true, ..Config::default() };
     let snapshot_every = Some(snapshot_every);
     let settings =

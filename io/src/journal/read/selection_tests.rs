@@ -241,3 +241,15 @@ fn events_and_records_tell_whether_their_batch_continues() {
         std::iter::from_fn(|| records.next().map(|_| records.continues_batch())).collect();
     assert_eq!(continues, [true, false]);
 }
+
+#[test]
+fn a_condition_covers_event_0() {
+    let config = Config { first_seq: Some(Seq::ZERO), ..Default::default() };
+    let (journal, _) = EventJournal::open_with(&Directory::in_memory(), "names", config).unwrap();
+    let is_free = Condition::unchanged(Filter::all().source("source"), Seq::ZERO);
+    assert_eq!(
+        [b"1", b"2"]
+            .map(|claim| journal.append_if(&is_free, &[EventDraft::new("claimed", "source", claim)]).is_ok()),
+        [true, false]
+    );
+}

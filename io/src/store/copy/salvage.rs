@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use strandline_core::copy::{Copied, Salvage, SalvageSummary, Switch, WholeBatches, salvage_order};
-use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Manifest, STATE, Survey};
+use strandline_core::directory::{EVENTS, Fault, INPUT, Intent, Manifest, Missing, STATE, Survey};
 use strandline_core::names::FileName;
 use strandline_core::session::Setup;
 use strandline_core::{
@@ -14,6 +14,7 @@ use strandline_core::{
 };
 
 use crate::disk::Disk;
+use crate::disk::std_disk::StdDisk;
 use crate::disk::whole_file::replace_whole;
 use crate::store::copy::compare::salt_of;
 use crate::store::copy::destination::Destination;
@@ -61,6 +62,8 @@ pub struct SalvageSource {
     disk: Arc<dyn Disk>,
     journals: Vec<(JournalName, JournalSalvage)>,
     keeps_partial: bool,
+    /// The [`ends`](Self::ends) of the journals when their files were identified.
+    ends: Option<Vec<(String, Seq)>>,
 }
 
 impl SalvageSource {
@@ -85,7 +88,40 @@ impl SalvageSource {
             }
             journals.push((name, files));
         }
-        Ok(Self { disk, journals, keeps_partial: false })
+        let source = Self { disk, journals, keeps_partial: false, ends: None };
+        Ok(Self { ends: source.ends(|_, files| Some(files.files.last()?.clone())), ..source })
+    }
+
+    /// Returns the newest file of each journal, and the end of its records. `None` if a writer has the directory.
+    fn ends(
+        &self,
+        newest: impl Fn(&JournalName, &JournalSalvage) -> Option<SalvageFile>,
+    ) -> Option<Vec<(String, Seq)>> {
+        let is_locked = |path| StdDisk::open(path).and_then(|disk| disk.is_locked()).unwrap_or(false);
+        let end = |(name, files): &(JournalName, JournalSalvage)| {
+            let file = newest(name, files)?;
+            let found = match files.kind() {
+                FramingKind::Record => files.read::<RecordFraming, InspectError>(&file, |_| Ok(())),
+                FramingKind::Event => files.read::<EventFraming, InspectError>(&file, |_| Ok(())),
+            };
+            Some((file.name, found.ok()?.end))
+        };
+        (!self.disk.location().is_some_and(is_locked)).then(|| self.journals.iter().filter_map(end).collect())
+    }
+
+    /// Returns what a finished [`copy`](Self::copy) lacks although it has all valid records that it has found.
+    #[must_use]
+    pub fn missing(&self) -> Vec<Missing> {
+        let is_copied = |fault: &Fault| self.journals.iter().any(|(name, _)| *name == fault.journal);
+        let faults = faults_of(&self.disk)
+            .into_iter()
+            .flatten()
+            .filter(|fault| fault.outlasts_salvage(is_copied(fault)));
+        let now = self.ends(|name, _| JournalSalvage::new(Arc::clone(&self.disk), name).ok()?.files.pop());
+        faults
+            .map(Missing::Fault)
+            .chain((now.is_none() || now != self.ends).then_some(Missing::Later))
+            .collect()
     }
 
     /// Sets whether the valid records of an incomplete atomic batch are copied too. No record of the copy is

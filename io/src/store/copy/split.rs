@@ -5,7 +5,7 @@ use std::sync::Arc;
 use strandline_core::copy::{Split, Switch};
 use strandline_core::directory::{Accepts, EVENT_JOURNAL, Intent};
 use strandline_core::{
-    Config, EventFraming, IoCause, IoFailure, IoOperation, JournalName, Poison, ReadError, SegmentId,
+    Config, EventFraming, IoCause, IoFailure, IoOperation, JournalName, Poison, ReadError, SegmentId, Seq,
 };
 
 use crate::disk::Disk;
@@ -43,27 +43,31 @@ pub(crate) fn split_segments(
     Ok(())
 }
 
-/// Frees the space of the trimmed events in the oldest segment of a bus, if it is much larger than
-/// `segment_bytes` of `config`.
+/// Splits the segment of a bus that contains the event `first` there, if it is much larger than `segment_bytes` of
+/// `config`. A trim up to `first` then frees the space of all its events.
 ///
 /// # Errors
 /// Returns an [`OpenError`] if the journal is refused or the disk fails. It then still has all its events.
-pub fn free_trimmed(disk: &Arc<dyn Disk>, config: &Config) -> Result<(), OpenError> {
+pub fn split_at(disk: &Arc<dyn Disk>, config: &Config, first: Seq) -> Result<(), OpenError> {
     let name = JournalName::own(EVENT_JOURNAL);
     let config = Config { index_events: true, preallocate_bytes: 0, ..config.clone() };
     let open =
         || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Lasting, true));
     let mut journal = open()?;
-    let first = journal.core.view().first();
     let mut splits = Split::plan(journal.core.view(), config.segment_bytes, first);
-    splits.retain(|split| split.pieces.iter().any(|piece| piece.end == first));
+    // A journal that keeps its trimmed segments frees no space, and its archive has them whole.
+    let frees = journal.performer.stored_manifest().is_none_or(|manifest| !manifest.keeps_old);
+    splits.retain(|split| frees && split.pieces.iter().any(|piece| piece.end == first));
+    let not_split = step_failed(&name, "split", SegmentId(first));
     if !splits.is_empty() {
-        split_segments(&journal, &splits, config.salt_seed).map_err(step_failed(
-            &name,
-            "split",
-            SegmentId(first),
-        ))?;
+        split_segments(&journal, &splits, config.salt_seed).map_err(not_split)?;
         journal = open()?;
+    } else if first == journal.core.view().written_end() {
+        // The newest segment goes only once there is another one.
+        let staging = Staging(Arc::clone(disk));
+        let tried = create_anew(&staging, &name.segment_file(SegmentId(first)))
+            .and_then(|file| write_all(&staging, &file, 0, &[0; 4_096]).map_err(failed(IoOperation::Write)));
+        staging.clear().and(tried).map_err(not_split)?;
     }
     journal.close().map_err(|Poison { segment, failure }| step_failed(&name, "close", segment)(failure))
 }
@@ -90,4 +94,34 @@ fn stage(journal: &Opened<EventFraming>, split: &Split, seed: u64, to: &dyn Disk
         to.sync(&file).map_err(failed(IoOperation::Sync))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::test_disk::{ENOSPC, Fault, TestDisk};
+    use crate::{Directory, EventDraft, EventJournal};
+
+    /// Returns the result of a split of ten events, and the number of segments afterwards.
+    fn split(disk: &TestDisk, keeps_old: bool, first: u64, is_full: bool) -> (bool, usize) {
+        let config = Config { keeps_old, ..Config::default() };
+        let (journal, _) =
+            EventJournal::open_with(&Directory::on(disk.clone()), EVENT_JOURNAL, config).unwrap();
+        journal.append_all([EventDraft::new("t", "s", &[0; 1_000]); 10]).unwrap();
+        drop(journal);
+        disk.inject("create", Fault::Error(ENOSPC), if is_full { usize::MAX } else { 0 });
+        let config = Config { segment_bytes: 4_096, ..Config::default() };
+        let is_split = split_at(&(Arc::new(disk.clone()) as _), &config, Seq::new(first)).is_ok();
+        (is_split, disk.names().iter().filter(|name| name.ends_with("seg")).count())
+    }
+
+    #[test]
+    fn a_split_needs_space_even_at_the_end_and_leaves_an_archived_segment_whole() {
+        assert_eq!(split(&TestDisk::new(), false, 9, false), (true, 2));
+        assert_eq!(split(&TestDisk::new(), true, 9, false), (true, 1));
+        assert_eq!(
+            [false, true].map(|is_full| split(&TestDisk::new(), false, 11, is_full)),
+            [(true, 1), (false, 1)]
+        );
+    }
 }

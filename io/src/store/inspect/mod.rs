@@ -277,6 +277,7 @@ impl Scanner {
                 ScanStep::Read(request, scan) => scan.resume(self.reader.peek(request)),
                 ScanStep::Done(mut view, mut report) => {
                     if let Some(survey) = &mut survey {
+                        survey.is_backup = survey.manifest.is_none() && survey::is_backup(&*self.disk);
                         survey.add_scan(&mut view, &mut report, self.options.verify);
                     }
                     return Ok(ScanResult { view: *view, report: *report, warnings, survey });

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use strandline_core::directory::{
     EVENT_JOURNAL, Fault, Manifest, References, Survey, judge, partners, reading_order,
 };
-use strandline_core::names::FileName;
+use strandline_core::names::{self, FileName};
 use strandline_core::{
     EventFraming, Framing, FramingKind, IoFailure, JournalName, ReadError, ReadUpTo, RecordFraming, Refusal,
     ScanOptions, Verdict, Verify,
 };
 
-use crate::disk::{Disk, Entry};
+use crate::disk::{Access, Disk, Entry};
 use crate::store::files::listing::{ListingError, entries, files_of, journals};
 use crate::store::files::manifest::{manifest_of, read_manifest};
 use crate::store::inspect::reread::reread;
@@ -60,7 +60,13 @@ fn kind_now(disk: &Arc<dyn Disk>, name: &JournalName) -> Result<FramingKind, Ins
 pub(crate) fn glance(disk: &dyn Disk, name: &JournalName) -> Result<Survey, InspectError> {
     let unreadable = |failure| InspectError::Io { path: Manifest::file_name(name).into(), failure };
     let manifest = read_manifest(disk, name).map_err(unreadable)?;
-    Ok(Survey::new(name.clone(), files_of(disk, name)?.listing, manifest))
+    let mut survey = Survey::new(name.clone(), files_of(disk, name)?.listing, manifest);
+    survey.is_backup = survey.manifest.is_none() && is_backup(disk);
+    Ok(survey)
+}
+
+pub(crate) fn is_backup(disk: &dyn Disk) -> bool {
+    disk.open(names::SOURCE, Access::Read).is_ok()
 }
 
 /// Scans a journal at most `tries` times. The inspection is `None` if the journal has no files.

@@ -22,7 +22,7 @@ use crate::store::files::manifest::{read_manifest_file, unless_short};
 use crate::store::files::perform::Performer;
 use crate::store::files::switch::finish_switch;
 use crate::store::inspect::InspectError;
-use crate::store::inspect::survey::{Scanned, faults_of, glance, kind_of, known_journals, survey};
+use crate::store::inspect::survey::{Scanned, faults_of, glance, is_backup, kind_of, known_journals, survey};
 use crate::store::open::adopt::files_to_open;
 use crate::store::open::error::OpenError;
 use crate::store::open::recovery::run_recovery;
@@ -142,6 +142,7 @@ impl<F: Framing> Examined<F> {
         let file =
             read_manifest_file(&**disk, name).map_err(step_failed(name, "read the manifest for", first))?;
         survey.manifest = file.clone().map(|file| file.map(|file| file.manifest));
+        survey.is_backup = file.is_none() && is_backup(&**disk);
         let has_read_all =
             options.index_events.is_some() && !view.segments().any(SegmentView::has_stored_index);
         survey.add_scan(&mut view, &mut report, if has_read_all { Verify::All } else { options.verify });

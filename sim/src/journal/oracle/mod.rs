@@ -119,10 +119,13 @@ impl Oracle {
         }
     }
 
-    /// Returns the numbers of the accepted events of a source after the number `after`.
+    /// Returns the numbers of the accepted events of a source after the number `after`. 0 stands for all.
     pub(crate) fn events_after(&self, source: &str, after: Seq) -> Vec<Seq> {
         let numbered = (self.base..).map(Seq::new).zip(&self.line);
-        numbered.filter(|(seq, it)| *seq > after && it.record.source == source).map(|(seq, _)| seq).collect()
+        numbered
+            .filter(|(seq, it)| (*seq > after || after == Seq::ZERO) && it.record.source == source)
+            .map(|(seq, _)| seq)
+            .collect()
     }
 
     /// Notes that the journal announced everything before `end` as durable, and with it every commit up to

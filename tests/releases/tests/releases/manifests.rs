@@ -8,14 +8,15 @@ use strandline::bus::EventBus;
 use crate::place::{Place, files, json_lines};
 
 #[test]
-fn only_the_stored_manifest_reveals_that_the_newest_segment_is_missing() {
-    for release in ["6e8fa46", "648618e7"] {
+fn the_manifest_or_two_older_segments_reveal_that_the_newest_one_is_missing() {
+    for (release, has_two) in [("6e8fa46", false), ("648618e7", true)] {
         let place = Place::with_data(release);
         let newest = files(&place.path("recorded")).into_iter().rfind(|file| file.ends_with(".seg")).unwrap();
         fs::remove_file(place.path("recorded").join(newest)).unwrap();
         assert_eq!(place.output("strandline verify recorded", "").status.code(), Some(1));
         fs::remove_file(place.path("recorded/event-journal.manifest")).unwrap();
-        place.run("strandline verify recorded");
+        let found = place.output("strandline verify recorded", "");
+        assert_eq!(found.status.code(), Some(has_two.into()), "{found:?}");
     }
 }
 

@@ -164,6 +164,20 @@ fn every_backup_is_restored_whole() {
 }
 
 #[test]
+fn a_backup_opens_like_its_original() {
+    for release in WRITERS {
+        let place = Place::with_data(release);
+        for backup in directories(release) {
+            match &*backup {
+                "bus-backup" => assert_bus_continues(&place, &backup, 20),
+                "session-backup" => continue_session(&place, &backup, true),
+                _ => {}
+            }
+        }
+    }
+}
+
+#[test]
 fn a_backup_is_updated_with_new_events() {
     for (release, directory) in [
         ("249e39d", "version-2"),

@@ -1,0 +1,123 @@
+//! The rule for subscribers: a position moves only over events that were delivered, that provably do not match,
+//! or that a gap covers.
+//!
+//! [`Subscription::move_to`] is the only code that can advance a [`Position`], and
+//! [`View::possible_matches`] is the only proof that events do not match.
+
+use super::event_cursor::EventCursor;
+use super::gap::{GapReason, Matches, RecordedGap};
+use super::lifecycle::Trigger;
+use super::subscription::{Phase, Subscription, Undelivered, Unrecorded};
+use crate::{EventFraming, Seq, Timestamp, View};
+
+/// A resume position: the first event that a subscriber may still need.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Position(Seq);
+
+/// The reason for passing events.
+#[derive(Clone, Copy)]
+pub(super) enum Passed<'a> {
+    /// The subscriber has the events or their gap. A durable subscriber, or an operator, has confirmed this.
+    Received,
+    /// The events will be dropped, or are gone, at this time.
+    Dropped(&'a View<EventFraming>, Timestamp),
+}
+
+impl Position {
+    /// The position of a new or restored subscription.
+    pub(super) const fn starting_at(first: Seq) -> Self {
+        Self(first)
+    }
+
+    pub(super) const fn get(self) -> Seq {
+        self.0
+    }
+
+    /// Moves back if `to` is earlier. This can only repeat events.
+    pub(super) fn rewind(&mut self, to: Seq) {
+        self.0 = self.0.min(to);
+    }
+}
+
+impl Subscription {
+    /// Moves the subscriber past all events before `to`. If it may need some dropped ones, it gets a gap instead,
+    /// and its position stays until it has received that gap.
+    pub(super) fn move_to(&mut self, to: Seq, passed: Passed<'_>) {
+        if let Passed::Dropped(events, wall) = passed {
+            let waits_for_gap = self.gap.is_some() && !self.is_receiving();
+            let from = if waits_for_gap { Some(self.after_gap()) } else { self.needs_from() };
+            let from = from.unwrap_or(to).min(to);
+            let needed = events.possible_matches(&self.filter, from, to);
+            let needs_gap = needed.any() || waits_for_gap;
+            if from < to && needs_gap {
+                self.cover_with_gap(from, to, needed, (events, wall));
+            }
+            if let Some(connection) = self.connection.as_mut().filter(|it| it.cursor.next_seq() < to) {
+                // A new cursor ignores the answer to an outstanding read, whose file may be gone.
+                connection.cursor = EventCursor::new(to);
+            }
+            if from == to || needs_gap {
+                return;
+            }
+            self.touch(Unrecorded::Position);
+        }
+        self.resume_from.0 = self.resume_from.0.max(to);
+    }
+
+    /// Returns the first event that the subscriber may need besides those of its recorded gap.
+    pub(super) fn after_gap(&self) -> Seq {
+        self.resume_from.0.max(self.gap.map_or(Seq::ZERO, |gap| gap.end))
+    }
+
+    /// Returns whether a subscriber that has processed all events up to `last` needs none of this gap.
+    pub(super) fn has_passed(&self, gap: RecordedGap, last: Seq) -> bool {
+        last.next() >= if self.unmatched.end == gap.end { self.unmatched.start } else { gap.end }
+    }
+
+    /// Returns whether the subscriber gets events before it has confirmed its gap.
+    fn is_receiving(&self) -> bool {
+        let phase = self.connection.as_ref().map(|connection| connection.phase);
+        !matches!(phase, None | Some(Phase::GapDue | Phase::AwaitingAck { gap: true, .. }))
+    }
+
+    /// Adds the dropped events in `from..to` to the recorded gap. A connection gets a report only of those that it
+    /// has not received.
+    fn cover_with_gap(
+        &mut self,
+        from: Seq,
+        to: Seq,
+        needed: Matches,
+        (events, wall): (&View<EventFraming>, Timestamp),
+    ) {
+        let empty = RecordedGap { from, end: from, count: Some(0), reason: GapReason::Expired };
+        self.gap = Some(self.gap.unwrap_or(empty).grown(to, needed.exact()));
+        self.touch(Unrecorded::Everything);
+        let start = match events.last_possible_match(&self.filter, from, to) {
+            Some(last) => last.next(),
+            None if self.unmatched.end == from => self.unmatched.start,
+            None => from,
+        };
+        self.unmatched = start..to;
+        let is_receiving = self.is_receiving();
+        if let Some(connection) = &mut self.connection {
+            // Use the cursor and not `delivered`, because an older connection may have received more events.
+            let next = from.max(connection.cursor.next_seq());
+            let unseen = events.possible_matches(&self.filter, next, to);
+            // The next report of an unconfirmed gap repeats all of it.
+            let (from, more) = if is_receiving { (next, unseen) } else { (from, needed) };
+            if more.any() {
+                let before =
+                    connection.undelivered.unwrap_or(Undelivered { from, lost: Some(0), reported: None });
+                let lost = before.lost.zip(more.exact()).map(|(before, more)| before + more);
+                connection.undelivered = Some(Undelivered { lost, ..before });
+            }
+            if !unseen.any() || connection.phase == Phase::GapDue {
+                return;
+            }
+            connection.phase = Phase::GapDue;
+        }
+        if needed.any() {
+            self.change(Trigger::RetentionPasses, wall);
+        }
+    }
+}
