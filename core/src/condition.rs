@@ -1,14 +1,14 @@
-//! The condition of an append: optimistic concurrency for the events that match a filter.
+//! The condition of an append: optimistic concurrency for the events that match a query.
 
-use crate::{AppendError, CommitId, EventFraming, Filter, Seq, View};
+use crate::{AppendError, CommitId, EventFraming, Filter, Query, Seq, View};
 
-/// The condition that no event which matches a filter came after a number.
+/// The condition that no event which matches a filter or a query came after a number.
 ///
 /// Read the events of an entity, decide, and append with the number up to which you have read. The append
 /// fails if another writer has changed the entity meanwhile. Events that do not match cause no conflict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    filter: Filter,
+    query: Query,
     after: Seq,
 }
 
@@ -67,13 +67,26 @@ impl Condition {
     /// Requires that no event after the number `after` matches `filter`. With 0, no event may match at all.
     #[must_use]
     pub const fn unchanged(filter: Filter, after: Seq) -> Self {
-        Self { filter, after }
+        Self::unmatched(Query::of(filter), after)
+    }
+
+    /// Requires that no event after the number `after` matches `query`. With 0, no event may match at all.
+    #[must_use]
+    pub const fn unmatched(query: Query, after: Seq) -> Self {
+        Self { query, after }
     }
 
     /// The events that the condition covers.
     #[must_use]
+    pub const fn query(&self) -> &Query {
+        &self.query
+    }
+
+    /// A filter that matches all events that the condition covers. It matches others too if the
+    /// [query](Self::query) has tags or several items.
+    #[must_use]
     pub const fn filter(&self) -> &Filter {
-        &self.filter
+        self.query.wider_filter()
     }
 
     /// The last number that the writer has seen.
@@ -98,8 +111,8 @@ impl Condition {
         if let Some(segment) = checked.find(|segment| !segment.is_empty() && segment.events().is_none()) {
             return Err(Unmet::Unknown { through: segment.end().previous() });
         }
-        if let Some(found) = events.last_match(&self.filter, from, end) {
-            return Err(Unmet::Conflict { seq: found.seq });
+        if let Some(seq) = events.matching(&self.query, from, end).next_back() {
+            return Err(Unmet::Conflict { seq });
         }
         let known_from = events.last_lost(from, end).map_or(events.first(), |lost| lost.end);
         if known_from > from { Err(Unmet::Unknown { through: known_from.previous() }) } else { Ok(()) }

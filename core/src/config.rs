@@ -57,7 +57,7 @@ pub enum Verify {
     /// setting, a journal of 20 GiB opens in milliseconds.
     ///
     /// If the last record of a segment is longer than 256 KiB, the whole segment is still read. So is a
-    /// segment whose index of events is needed, unless a bus has stored that index.
+    /// segment whose [index](Config::index_events) is needed, unless a side file has that index.
     Tail,
 }
 
@@ -73,7 +73,7 @@ pub enum Verify {
 pub struct Config {
     /// The format version of new segments: 1, 2 or 3. Version 2 adds [marks](crate::Mark), which prove that
     /// records were durable. Version 3 adds atomic batches, and a journal of version 2 changes to it with
-    /// its first batch. Default 2.
+    /// its first batch. The first tag changes it to version 4. Default 2.
     pub version: u8,
     /// The first sequence number of a new journal. `None` for the default of the framing: 0 for records, 1
     /// for events. Set it each time you open the journal. Otherwise, selections take the earlier numbers for
@@ -118,9 +118,9 @@ pub struct Config {
     /// time you pass settings: opening completes an interrupted trim, which would otherwise delete the
     /// segments.
     pub keeps_old: bool,
-    /// Whether to index events in memory by source, type and domain. The index takes 20 bytes per event, and
-    /// about 30 bytes plus the text for each distinct text. A bus needs it. Default `false`: the first
-    /// selection or conditional append builds the index.
+    /// Whether to index the events when the journal opens, and to keep the index of each full segment in a side
+    /// file. With [`Verify::Tail`], the journal then opens without reading old events. Default `false`: the first
+    /// selection or condition builds the index in memory, and the journal gets no such files.
     pub index_events: bool,
     /// The maximum size of all segment files in bytes, including preallocated zeros. At the limit, the
     /// journal refuses records as on a full disk until old segments are removed. If a mark does not fit, the

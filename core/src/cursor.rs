@@ -111,6 +111,14 @@ pub enum ReadError {
     /// The journal has no index of events, and cannot build one, because it stopped after a failure.
     #[error("the journal stopped before its events were indexed; open the journal again")]
     NotIndexed,
+    /// A saved position belongs to another journal, or to events that a restore or a loss has replaced.
+    #[error(
+        "the events up to the position {position} are not those of this journal, because it was restored, lost events or is another one; discard the saved state, and build it again from the start"
+    )]
+    OtherHistory {
+        /// The saved position.
+        position: crate::Position,
+    },
 }
 
 /// The position of a reader in a journal. The reader owns the cursor and passes the current [`View`] to each

@@ -22,6 +22,10 @@ pub struct Filter {
     event_types: BTreeSet<Box<str>>,
 }
 
+/// The filter that matches every event.
+pub(crate) static ALL: Filter =
+    Filter { domains: BTreeSet::new(), sources: BTreeSet::new(), event_types: BTreeSet::new() };
+
 impl Filter {
     /// Creates a filter that matches every event.
     #[must_use]

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;
 
-use crate::Seq;
+use crate::{ReadError, Seq};
 
 /// The name of one history of a journal. As text, it has 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,6 +29,58 @@ impl FromStr for HistoryId {
     fn from_str(text: &str) -> Result<Self, InvalidHistory> {
         let is_valid = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         u64::from_str_radix(text, 16).ok().filter(|_| is_valid).map(Self).ok_or(InvalidHistory)
+    }
+}
+
+/// The number of the last record that a saved state or a read model covers, together with its history.
+///
+/// After a restore, new records reuse numbers, and a number alone would silently name another record. Store a
+/// position as its text, such as `42@9f3b5c0d12e4a678`, and [parse](str::parse) it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Position {
+    seq: Seq,
+    /// 0 if the journal had no manifest. No history has that name.
+    history: HistoryId,
+}
+
+impl Position {
+    /// The position before the first event of any journal.
+    pub const START: Self = Self::new(Seq::ZERO, None);
+
+    pub(crate) const fn new(seq: Seq, history: Option<HistoryId>) -> Self {
+        Self { seq, history: if let Some(id) = history { id } else { HistoryId(0) } }
+    }
+
+    /// The number of the last record. 0 before the first event.
+    #[must_use]
+    pub const fn seq(self) -> Seq {
+        self.seq
+    }
+
+    pub(crate) const fn history(self) -> HistoryId {
+        self.history
+    }
+}
+
+/// A text that is not a [`Position`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a position is a number, `@` and 16 hexadecimal digits; store the whole text of the position")]
+#[non_exhaustive]
+pub struct InvalidPosition;
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.seq, self.history)
+    }
+}
+
+impl FromStr for Position {
+    type Err = InvalidPosition;
+
+    fn from_str(text: &str) -> Result<Self, InvalidPosition> {
+        let (seq, history) = text.split_once('@').ok_or(InvalidPosition)?;
+        let seq = seq.parse().ok().map(Seq::new).filter(|seq| *seq <= Seq::LAST).ok_or(InvalidPosition)?;
+        Ok(Self { seq, history: history.parse().map_err(|_| InvalidPosition)? })
     }
 }
 
@@ -58,6 +110,25 @@ impl History {
     #[must_use]
     pub fn current(&self) -> Option<HistoryId> {
         self.branches.last().map(|(id, _)| *id)
+    }
+
+    /// Returns the position of an event in the current history.
+    #[must_use]
+    pub fn position(&self, seq: Seq) -> Position {
+        Position::new(seq, self.current())
+    }
+
+    /// Returns the number of a position, if the events up to it are still the same. `last` is the last durable
+    /// event.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if they are not.
+    pub fn resume(&self, position: Position, last: Seq) -> Result<Seq, ReadError> {
+        let Position { seq: after, history } = position;
+        if after > Seq::ZERO && Some(after) >= self.shared_end(history) {
+            return Err(ReadError::OtherHistory { position });
+        }
+        if after > last { Err(ReadError::PastEnd { after, last }) } else { Ok(after) }
     }
 
     /// Returns each number from which numbers may have been used twice.

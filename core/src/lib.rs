@@ -100,6 +100,7 @@ mod framing;
 mod history;
 mod index;
 mod journal;
+mod query;
 mod recovery;
 pub mod sbe;
 mod selection;
@@ -126,25 +127,28 @@ pub use failure::{IoCause, IoFailure, IoOperation, Shortage};
 pub use files::names;
 pub use files::{FileKind, InvalidName, JournalName, Listing, SegmentFile};
 pub use filter::Filter;
-#[doc(hidden)]
-pub use framing::Links;
 pub use framing::{
     Batch, Bounds, Checksum, DraftError, Event, EventDraft, EventFraming, Frame, Framing, FramingKind,
-    LOST_TYPE, Layout, Mark, OpaqueRecord, RESERVED_TYPES, RecordFraming, Records,
+    LOST_TYPE, Layout, Mark, OpaqueRecord, OwnedDraft, RESERVED_TYPES, RecordFraming, Records, TAG_BYTES_MAX,
+    TAGS_MAX, Tags,
 };
 #[doc(hidden)]
+pub use framing::{Drafts, Links, untagged};
+#[doc(hidden)]
 pub use history::History;
-pub use history::{HistoryId, InvalidHistory};
+pub use history::{HistoryId, InvalidHistory, InvalidPosition, Position};
 #[doc(hidden)]
 pub use index::IndexBuilder;
 pub use index::{EventPlace, SegmentView, View};
 pub use journal::{Accepted, AppendError, BackupPlan, Journal, Output, Poison};
+pub use query::{Query, Scope};
 #[doc(hidden)]
 pub use recovery::Ahead;
 pub use recovery::{
     Cause, CorrectedBit, InvalidBytes, InvalidRange, Proof, Recovery, RecoveryError, RecoveryStep, Refusal,
     Repair, Report, SalvageStep, SalvagedSegment, Scan, ScanOptions, ScanStep, SegmentReport, SegmentSalvage,
-    StartPoint, TornTail, Verdict, cause_of_missing, first_despite_name, proven_first, verdict, wrong_header,
+    StartPoint, TornTail, Verdict, cause_of_missing, first_despite_name, newer_version, proven_first,
+    verdict, wrong_header,
 };
 #[doc(hidden)]
 pub use selection::{SelectionCursor, SelectionEnd, SelectionStep};

@@ -1,19 +1,22 @@
-//! Reads the events that match a filter, from either end, and fails where some of them may be missing.
+//! Reads the events that match a query, from either end, and fails where some of them may be missing.
 //!
 //! A plan takes the places of the next matches from the index. Only planning needs the [`View`], so a reader
-//! takes the journal's lock once for many events.
+//! takes the journal's lock once for many events. Under that lock, it searches only a part of the last segment.
+//! The next poll searches the sealed segments, in a copy of their indexes.
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use core::ops::Range;
 
 use bytes::Bytes;
 
 use crate::framing::{Frame, Front, front};
 use crate::index::{Extent, ReadSpan};
-use crate::{EventFraming, Filter, IoFailure, Layout, ReadError, ReadRequest, SegmentId, Seq, View};
+use crate::{EventFraming, IoFailure, Layout, Query, ReadError, ReadRequest, SegmentId, Seq, View};
 
-/// The number of events in the first plan. Each later plan has four times as many, up to the maximum.
-const PLAN_EVENTS: Range<usize> = 8..2_048;
+/// The number of events in the first plan. Each later plan has four times as many, up to the maximum. The first
+/// plan of the newest events has only one, because most callers need no more.
+const PLAN_EVENTS: Range<usize> = 16..2_048;
 
 /// The end from which a selection takes its next event.
 #[doc(hidden)]
@@ -43,7 +46,7 @@ pub enum SelectionStep {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct SelectionCursor {
-    filter: Filter,
+    query: Query,
     last_seen: Seq,
     /// The caller's start, until it is compared with the end of the journal.
     unchecked: Option<Seq>,
@@ -54,7 +57,10 @@ pub struct SelectionCursor {
     oldest: VecDeque<Planned>,
     /// The planned events at the newest end, descending.
     newest: VecDeque<Planned>,
-    plan_events: usize,
+    /// The limit of the next plan. `None` before the first one.
+    plan_events: Option<usize>,
+    /// The numbers that the next poll searches at one end, and the sealed segments that have them.
+    deferred: Option<(SelectionEnd, Range<Seq>, Arc<View<EventFraming>>)>,
     span: ReadSpan,
     /// The number of events that the next read may cover besides the first.
     ahead: usize,
@@ -102,16 +108,17 @@ impl Planned {
 impl SelectionCursor {
     /// Selects among the events that are durable now. The view needs no index yet.
     #[must_use]
-    pub fn new(filter: Filter, view: &View<EventFraming>) -> Self {
+    pub fn new(query: impl Into<Query>, view: &View<EventFraming>) -> Self {
         Self {
-            filter,
+            query: query.into(),
             last_seen: view.durable_end().previous(),
             unchecked: None,
             unplanned: view.origin()..view.durable_end(),
             skips_trimmed: false,
             oldest: VecDeque::new(),
             newest: VecDeque::new(),
-            plan_events: PLAN_EVENTS.start,
+            plan_events: None,
+            deferred: None,
             span: ReadSpan::QUERY,
             ahead: 0,
             failed: None,
@@ -149,6 +156,7 @@ impl SelectionCursor {
     }
 
     fn retain(&mut self, keeps: impl Fn(Seq) -> bool) {
+        self.deferred = None;
         self.oldest.retain(|planned| keeps(planned.seq));
         self.newest.retain(|planned| keeps(planned.seq));
     }
@@ -165,6 +173,9 @@ impl SelectionCursor {
     pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
         if self.failed.is_some() || self.unchecked.is_some() {
             return SelectionStep::Plan;
+        }
+        if let Some((end, range, sealed)) = self.deferred.take() {
+            self.search(end, range, &sealed);
         }
         let is_planned = self.unplanned.is_empty();
         let (own, other) = self.plans(end);
@@ -223,6 +234,7 @@ impl SelectionCursor {
     /// Returns a [`ReadError`] if the next event at this end cannot be read, or may be among trimmed or lost
     /// events. Also fails if the view has no index.
     pub fn plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
+        self.deferred = None;
         self.try_plan(end, view).inspect_err(|_| self.abandon())
     }
 
@@ -255,7 +267,22 @@ impl SelectionCursor {
         if let Some(lost) = lost.filter(|_| sound.is_empty()) {
             return Err(ReadError::Lost { from: lost.start, to: lost.end.previous() });
         }
-        let (count, matches) = (self.plan_events, view.matches(&self.filter, sound.start, sound.end));
+        let (start, stop, is_back) = (sound.start, sound.end, end == SelectionEnd::Newest);
+        let sealed = view.shared_sealed();
+        let border = sealed.map_or(start, |sealed| sealed.written_end().clamp(start, stop));
+        match sealed.filter(|_| if is_back { border == stop } else { border > start }) {
+            Some(sealed) => self.deferred = Some((end, start..border, Arc::clone(sealed))),
+            None => self.search(end, view.short_search((&self.query).into(), border..stop, is_back), view),
+        }
+        Ok(())
+    }
+
+    /// Plans the matches that are nearest to one end of the unplanned numbers. `sound` begins at that end, and has
+    /// no trimmed or lost events.
+    fn search(&mut self, end: SelectionEnd, sound: Range<Seq>, view: &View<EventFraming>) {
+        let count =
+            self.plan_events.unwrap_or(if end == SelectionEnd::Oldest { PLAN_EVENTS.start } else { 1 });
+        let matches = view.matches((&self.query).into(), sound.start, sound.end);
         let planned = |found| Planned::new(&found, view);
         // A plan with fewer events than its limit has searched the whole range.
         let last_of_full = |plan: &VecDeque<Planned>| plan.get(count - 1).map(|last| last.seq);
@@ -269,8 +296,7 @@ impl SelectionCursor {
                 self.unplanned.end = last_of_full(&self.newest).unwrap_or(sound.start);
             }
         }
-        self.plan_events = (4 * count).min(PLAN_EVENTS.end);
-        Ok(())
+        self.plan_events = Some((4 * count).min(PLAN_EVENTS.end));
     }
 }
 

@@ -27,17 +27,19 @@
 //! |---|---|
 //! | [`EventJournal`] | the open journal; its calls are those of [`Journal`] |
 //! | [`EventDraft`], [`OwnedEvent`], [`Seq`] | an event to append, one that was read, and its number |
-//! | [`Filter`], [`Selection`] | the events of one entity, forwards or backwards |
-//! | [`Condition`], [`AppendError`] | appending only if that entity is unchanged |
+//! | [`Query`], [`Filter`], [`Selection`] | the events of some entities, forwards or backwards |
+//! | [`OwnedDraft`], [`AppendError`] | the events that a decision appends, with their tags |
+//! | [`Position`] | the place at which a saved state or a read model continues |
 //!
 //! The module [`bus`] adds durable subscribers, and the module [`session`] adds deterministic state machines.
 //!
 //! | to | use |
 //! |---|---|
 //! | open or create | [`EventJournal::open`], [`RecordJournal::open`], [`Journal::open_with`] |
+//! | load, decide and append | [`Journal::decide`] |
 //! | write | [`Journal::append`], [`Journal::append_all`], [`Journal::append_nowait`] and its [`Ticket`] |
-//! | write all events or none | [`Journal::append_atomic`], and [`Journal::append_if`] with a condition |
-//! | load an entity | [`Journal::select`] |
+//! | write all events or none | [`Journal::append_atomic`], and [`Journal::append_tagged`] with tags or a [`Condition`] |
+//! | load an entity | [`Journal::select`], [`Journal::matching`] |
 //! | do the same in a task | [`Journal::append_async`] and the other calls that end in `_async` |
 //! | sync, trim old records, close | [`Journal::flush`], [`Journal::trim_to`], [`Journal::close`] |
 //! | change settings | the fields of [`Config`] |
@@ -93,6 +95,7 @@ pub use clock::{random_seed, timestamp};
 pub use disk::*;
 pub use journal::append_all::AppendAllError;
 pub use journal::commit::CommitCounts;
+pub use journal::decide::Loaded;
 pub use journal::error::{AppendError, FlushError};
 pub use journal::read::reader::Reader;
 pub use journal::read::record_iter::{OwnedEvent, RecordIter};
@@ -108,9 +111,13 @@ pub use store::open::error::OpenError;
 // Types of the core, so that a program needs only this crate.
 pub use strandline_core::{
     Batch, Condition, Config, DraftError, Engine, Event, EventDraft, EventFraming, Events, Filter, Framing,
-    JournalName, OpaqueRecord, Part, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, Report, Seq,
-    SyncPolicy, Timestamp, Unmet, Verify,
+    InvalidPosition, JournalName, OpaqueRecord, OwnedDraft, Part, Position, Query, ReadError, ReadUpTo,
+    RecordFraming, RecoveryPolicy, Report, Scope, Seq, SyncPolicy, TAG_BYTES_MAX, TAGS_MAX, Tags, Timestamp,
+    Unmet, Verify,
 };
+
+#[doc(hidden)]
+pub use strandline_core::{Drafts, untagged};
 
 /// The state machines. This crate also re-exports their most important types at its root.
 pub use strandline_core as core;

@@ -209,7 +209,7 @@ impl ReplicatedBus {
         {
             return Err(AppendError::Draft(DraftError::PayloadTooLong { len, max: COMMAND_BYTES_MAX }));
         }
-        self.shared.bus.events().check_atomic(events)?;
+        self.shared.bus.events().check_tagged(strandline::untagged::<strandline::EventFraming>(events))?;
         match self.shared.vitals.refusal() {
             None => Ok(()),
             Some(Condition::DiskFull) => Err(AppendError::NoSpace),

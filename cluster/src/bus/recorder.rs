@@ -151,10 +151,17 @@ impl Recorder {
         drafts: &[EventDraft<'_>],
         previous: Option<Ticket>,
     ) -> Result<Ticket, AppendError> {
-        match (self.bus.events().append_atomic_at(number, drafts), previous) {
+        match (
+            self.bus
+                .events()
+                .append_tagged_at(number, strandline::untagged::<strandline::EventFraming>(drafts)),
+            previous,
+        ) {
             (Err(AppendError::Full { .. }), Some(previous)) => {
                 previous.wait()?;
-                self.bus.events().append_atomic_at(number, drafts)
+                self.bus
+                    .events()
+                    .append_tagged_at(number, strandline::untagged::<strandline::EventFraming>(drafts))
             }
             (appended, _) => appended,
         }

@@ -11,7 +11,7 @@ use super::subscription::Phase;
 use super::{ConnectionId, EventBus, GapReason, SubscriptionGap, SubscriptionId};
 use crate::cursor::ReadError;
 use crate::framing::{Batch, Records};
-use crate::{Event, EventFraming, Filter, IoFailure, ReadRequest, Seq, View};
+use crate::{Event, EventFraming, Filter, IoFailure, ReadRequest, Seq, Tags, View};
 
 /// The result of [`EventBus::poll_delivery`].
 #[derive(Debug)]
@@ -47,6 +47,11 @@ impl EventBatch {
     #[must_use]
     pub fn events(&self) -> Events<'_> {
         Events { records: self.batch.records(), filter: &self.filter }
+    }
+
+    /// Works like [`events`](Self::events), and also returns the tags of each event.
+    pub fn tagged(&self) -> impl Iterator<Item = (Event<'_>, Tags<'_>)> + Clone {
+        self.batch.tagged().filter(|(event, _)| self.filter.matches(event))
     }
 
     /// Returns the number of the last matching event.
@@ -97,7 +102,7 @@ impl EventBus {
                 return gap.map_or(Delivery::CaughtUp, Delivery::Gap);
             }
         };
-        let step = current.cursor.next(&filter, limit, events);
+        let step = current.cursor.next((&*filter).into(), limit, events);
         if !is_durable {
             let next = current.cursor.next_seq();
             subscription.move_to(next, Passed::Received);

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use crate::cursor::{Cursor, CursorStep, ReadError};
 use crate::framing::Batch;
 use crate::index::ReadSpan;
-use crate::{EventFraming, Filter, IoCause, IoFailure, ReadRequest, SegmentView, Seq, View};
+use crate::query::Wanted;
+use crate::{EventFraming, IoCause, IoFailure, ReadRequest, SegmentView, Seq, View};
 
 /// A cursor over the durable events. It reports events that cannot be read, and continues after them.
 #[derive(Debug)]
@@ -49,6 +50,11 @@ impl EventCursor {
         self.corrupt.as_ref().map_or_else(|| self.cursor.next_seq(), |corrupt| corrupt.start)
     }
 
+    /// Returns the event with which the search continues.
+    pub(super) const fn next_to_read(&self) -> Seq {
+        self.cursor.next_seq()
+    }
+
     /// Whether a read is outstanding.
     pub(super) const fn awaits_read(&self) -> bool {
         self.cursor.awaits_read()
@@ -62,7 +68,7 @@ impl EventCursor {
     }
 
     /// Returns the next events before `limit` that match the filter.
-    pub(super) fn next(&mut self, filter: &Filter, limit: Seq, events: &View<EventFraming>) -> EventStep {
+    pub(super) fn next(&mut self, filter: Wanted<'_>, limit: Seq, events: &View<EventFraming>) -> EventStep {
         loop {
             let dropped = self.next_seq()..events.first().min(limit);
             if !dropped.is_empty() {
@@ -71,7 +77,7 @@ impl EventCursor {
             let from = self.cursor.next_seq();
             let lost = events.first_lost(from, limit);
             let limit = lost.as_ref().map_or(limit, |lost| lost.start);
-            let Some(wanted) = events.first_match(filter, from, limit) else {
+            let Some(wanted) = events.matches(filter, from, limit).next().map(|found| found.place()) else {
                 self.cursor.skip_before(limit);
                 if let Some(corrupt) = self.take_corrupt(filter, events) {
                     return corrupt;
@@ -94,7 +100,7 @@ impl EventCursor {
                         self.cursor.put_back(batch);
                         return corrupt;
                     }
-                    if let Some(last) = events.last_match(filter, batch.first(), batch.end()) {
+                    if let Some(last) = events.matches(filter, batch.first(), batch.end()).next_back() {
                         return EventStep::Events(batch, last.seq);
                     }
                 }
@@ -110,9 +116,10 @@ impl EventCursor {
     ///
     /// The bus does not record this gap, because every connection finds the corruption again. Delivery
     /// therefore continues without an acknowledgement.
-    fn take_corrupt(&mut self, filter: &Filter, events: &View<EventFraming>) -> Option<EventStep> {
+    fn take_corrupt(&mut self, filter: Wanted<'_>, events: &View<EventFraming>) -> Option<EventStep> {
         let corrupt = self.corrupt.take()?;
-        (events.count_matches(filter, corrupt.start, corrupt.end) > 0).then_some(EventStep::Corrupt(corrupt))
+        let has_match = events.matches(filter, corrupt.start, corrupt.end).next().is_some();
+        has_match.then_some(EventStep::Corrupt(corrupt))
     }
 
     /// Handles the result of the outstanding read. Returns `Ok(Some(_))` if the read found corrupt events.

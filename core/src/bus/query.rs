@@ -8,7 +8,9 @@ use super::event_cursor::{EventCursor, EventStep};
 use super::gap::{GapReason, SubscriptionGap};
 use crate::cursor::ReadError;
 use crate::framing::Batch;
-use crate::{Event, EventFraming, Filter, IoFailure, ReadRequest, Seq, Timestamp, View};
+use crate::{
+    Event, EventFraming, Filter, IoFailure, Query, ReadRequest, SegmentView, Seq, Tags, Timestamp, View,
+};
 
 /// Selects past events by their numbers, a filter and their timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,8 +29,11 @@ impl EventQuery {
     /// Returns whether the filter and the timestamps select an event. Does not check the event's number.
     #[must_use]
     pub fn matches(&self, event: &Event<'_>) -> bool {
-        let is_in_time = self.times.as_ref().is_none_or(|times| times.contains(&event.timestamp));
-        is_in_time && self.filter.matches(event)
+        self.is_in_time(event) && self.filter.matches(event)
+    }
+
+    fn is_in_time(&self, event: &Event<'_>) -> bool {
+        self.times.as_ref().is_none_or(|times| times.contains(&event.timestamp))
     }
 }
 
@@ -59,6 +64,8 @@ pub enum QueryStep {
 #[derive(Debug)]
 pub struct QueryCursor {
     query: EventQuery,
+    /// Selects the events in place of the filter.
+    by: Query,
     cursor: EventCursor,
     /// The exclusive end of the events to read.
     end: Seq,
@@ -74,7 +81,21 @@ impl QueryCursor {
         let from = query.after.map_or(first, |after| after.next().max(events.origin()));
         let past_end = (from > end).then(|| gap(GapReason::PastEnd, first..end, None));
         let end = query.before.map_or(end, |before| before.min(end));
-        Self { query, cursor: EventCursor::for_query(from), end, past_end }
+        Self { by: query.filter.clone().into(), query, cursor: EventCursor::for_query(from), end, past_end }
+    }
+
+    /// Selects the events with a query in place of the filter. Polls can then return empty batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn by(self, by: Query) -> Self {
+        Self { by, ..self }
+    }
+
+    /// Whether an event of a returned batch belongs to the result.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn selects(&self, event: &Event<'_>, tags: Tags<'_>) -> bool {
+        self.query.is_in_time(event) && self.by.matches(event, tags)
     }
 
     /// The query of this cursor.
@@ -106,11 +127,15 @@ impl QueryCursor {
                     range.end
                 }
             };
-            match self.cursor.next(&self.query.filter, limit, events) {
+            // An intersection of frequent tags takes long. So the caller can release its lock after each segment.
+            let pause =
+                events.segment_of(self.cursor.next_to_read()).filter(|_| self.by.as_filter().is_none());
+            let pause = pause.map(SegmentView::end).filter(|end| *end < limit);
+            match self.cursor.next((&self.by).into(), pause.unwrap_or(limit), events) {
                 EventStep::Events(batch, _) => return QueryStep::Events(batch),
                 EventStep::Read(request) => return QueryStep::Read(request),
                 EventStep::Corrupt(lost) => {
-                    let count = events.count_matches(&self.query.filter, lost.start, lost.end);
+                    let count = events.matching(&self.by, lost.start, lost.end).count() as u64;
                     return QueryStep::Missing(gap(GapReason::Corrupt, lost, Some(count)));
                 }
                 EventStep::Dropped(dropped) => {
@@ -118,6 +143,9 @@ impl QueryCursor {
                     return QueryStep::Missing(gap(GapReason::Expired, dropped, None));
                 }
                 EventStep::Lost(lost) => return QueryStep::Missing(gap(GapReason::Corrupt, lost, None)),
+                EventStep::End if pause.is_some() => {
+                    return QueryStep::Events(Batch::new(Bytes::new(), from, from));
+                }
                 EventStep::End if limit >= self.end => return QueryStep::End,
                 EventStep::End => self.cursor.skip_before(limit),
             }

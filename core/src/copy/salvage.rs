@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::Copied;
+use crate::Tags;
 use crate::directory::{EVENTS, INPUT, Manifest, Missing, STATE, Survey, confirmed_trim};
 use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, SegmentId, Seq, SyncPolicy};
 
@@ -178,17 +179,18 @@ impl Salvage {
     ///
     /// # Errors
     /// Returns [`TooManyLost`] if too many records are missing before it.
-    pub fn take<F: Copied>(&mut self, record: F::Record<'_>) -> Result<Take, TooManyLost> {
+    pub fn take<F: Copied>(&mut self, record: F::Record<'_>, tags: Tags<'_>) -> Result<Take, TooManyLost> {
         let seq = F::seq(record);
         self.start();
         if seq < self.next {
             // Two files have the same records if one is a copy of the other.
-            self.summary.left_out += u64::from(self.fingerprints.get(&seq) != Some(&F::fingerprint(record)));
+            self.summary.left_out +=
+                u64::from(self.fingerprints.get(&seq) != Some(&F::fingerprint(record, tags)));
             return Ok(Take::default());
         }
         let placeholders = self.lose_until(seq)?;
         if self.file.1.is_some_and(|next| next <= seq) {
-            self.fingerprints.insert(seq, F::fingerprint(record));
+            self.fingerprints.insert(seq, F::fingerprint(record, tags));
         }
         // The session may now start from an older snapshot, and so reach the placeholder of an earlier
         // salvage.

@@ -8,14 +8,18 @@ use siphasher::sip::SipHasher13;
 
 use crate::{
     Event, EventDraft, EventFraming, Framing, LABEL_BYTES_MAX, OpaqueRecord, PAYLOAD_BYTES_MAX,
-    RecordFraming, Timestamp,
+    RecordFraming, Tags, Timestamp,
 };
 
 /// A framing whose records can be copied and compared.
 pub trait Copied: Framing {
     /// Calls `append` with the copy of a record. If its fields are no longer allowed, changes them and
     /// describes the change.
-    fn copy<R>(record: Self::Record<'_>, append: impl FnOnce(Self::Draft<'_>) -> R) -> (R, Option<String>);
+    fn copy<R>(
+        record: Self::Record<'_>,
+        tags: Tags<'_>,
+        append: impl for<'a> FnOnce(Self::Draft<'a>, Tags<'a>) -> R,
+    ) -> (R, Option<String>);
 
     /// Returns the copy of a record, even if its fields are no longer allowed.
     fn draft<'a: 'a>(record: Self::Record<'a>) -> Self::Draft<'a>;
@@ -25,12 +29,16 @@ pub trait Copied: Framing {
     fn lost(time: Option<Timestamp>) -> Self::Draft<'static>;
 
     /// Returns a hash of all fields of a record. It is never stored.
-    fn fingerprint(record: Self::Record<'_>) -> u64;
+    fn fingerprint(record: Self::Record<'_>, tags: Tags<'_>) -> u64;
 }
 
 impl Copied for RecordFraming {
-    fn copy<R>(record: OpaqueRecord<'_>, append: impl FnOnce(&[u8]) -> R) -> (R, Option<String>) {
-        (append(record.payload), None)
+    fn copy<R>(
+        record: OpaqueRecord<'_>,
+        tags: Tags<'_>,
+        append: impl for<'a> FnOnce(&'a [u8], Tags<'a>) -> R,
+    ) -> (R, Option<String>) {
+        (append(record.payload, tags), None)
     }
 
     fn draft<'a: 'a>(record: OpaqueRecord<'a>) -> &'a [u8] {
@@ -41,17 +49,21 @@ impl Copied for RecordFraming {
         &[]
     }
 
-    fn fingerprint(record: OpaqueRecord<'_>) -> u64 {
+    fn fingerprint(record: OpaqueRecord<'_>, _: Tags<'_>) -> u64 {
         SipHasher13::new().hash(record.payload)
     }
 }
 
 impl Copied for EventFraming {
-    fn copy<R>(event: Event<'_>, append: impl FnOnce(EventDraft<'_>) -> R) -> (R, Option<String>) {
+    fn copy<R>(
+        event: Event<'_>,
+        tags: Tags<'_>,
+        append: impl for<'a> FnOnce(EventDraft<'a>, Tags<'a>) -> R,
+    ) -> (R, Option<String>) {
         let (Event { seq, domain, event_type, source, .. }, draft) = (event, Self::draft(event));
         let is_allowed = |draft| Self::measure(draft, PAYLOAD_BYTES_MAX).is_ok();
         if is_allowed(draft) {
-            return (append(draft), None);
+            return (append(draft, tags), None);
         }
         // A type that begins with the reserved prefix `strandline.` becomes valid with another prefix.
         let [source, plain, prefixed] =
@@ -62,7 +74,7 @@ impl Copied for EventFraming {
         let change = format!(
             "event {seq} has a domain, type or source that is no longer allowed; its copy has domain {domain}, type {event_type:?} and source {source:?}"
         );
-        (append(draft), Some(change))
+        (append(draft, tags), Some(change))
     }
 
     fn draft<'a: 'a>(event: Event<'a>) -> EventDraft<'a> {
@@ -74,9 +86,9 @@ impl Copied for EventFraming {
         EventDraft { timestamp: time, ..EventDraft::lost() }
     }
 
-    fn fingerprint(event: Event<'_>) -> u64 {
+    fn fingerprint(event: Event<'_>, tags: Tags<'_>) -> u64 {
         let mut hasher = SipHasher13::new();
-        (event.timestamp.as_millis(), event.domain, event.event_type, event.source, event.payload)
+        (event.timestamp.as_millis(), event.domain, event.event_type, event.source, tags, event.payload)
             .hash(&mut hasher);
         hasher.finish()
     }

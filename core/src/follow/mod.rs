@@ -158,6 +158,20 @@ impl<F: Framing> Follow<F> {
         }
     }
 
+    /// Starts again after a saved position. The next poll checks its history.
+    pub fn resume(&mut self, position: crate::Position) {
+        // Event 0 does not exist, but the opaque record 0 does.
+        let history = Some(position.history()).filter(|_| position.seq() >= F::FIRST_SEQ);
+        let fresh = Self::new(position.seq().next(), self.until, None);
+        *self = Self { history, trusts_unmarked: self.trusts_unmarked, ..fresh };
+    }
+
+    /// Returns the position of a record that the follower has returned.
+    #[must_use]
+    pub const fn position(&self, seq: Seq) -> crate::Position {
+        crate::Position::new(seq, self.history)
+    }
+
     /// Also returns the written records of version 1 segments, which have no marks.
     pub const fn trust_unmarked(&mut self) {
         self.trusts_unmarked = true;

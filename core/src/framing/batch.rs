@@ -4,7 +4,7 @@ use core::marker::PhantomData;
 
 use bytes::{Buf as _, Bytes};
 
-use crate::{Bounds, Framing, Links, RecordFraming, Seq};
+use crate::{Bounds, Event, EventFraming, Framing, Links, RecordFraming, Seq, Tags};
 
 /// Consecutive records. A batch owns its bytes, so it can outlive a lock or an await. Its frames were
 /// verified when it was created. Decoding them allocates nothing.
@@ -82,6 +82,13 @@ impl<F: Framing> Batch<F> {
     }
 }
 
+impl Batch<EventFraming> {
+    /// Iterates over the events in order, each with its tags.
+    pub fn tagged(&self) -> impl Iterator<Item = (Event<'_>, Tags<'_>)> + Clone {
+        self.records().tagged()
+    }
+}
+
 impl Batch<RecordFraming> {
     /// Removes the first record. Returns its number and its payload without copying it.
     pub fn pop_first(&mut self) -> Option<(Seq, Bytes)> {
@@ -111,8 +118,15 @@ impl<'a, F: Framing> Records<'a, F> {
         self.next_frame().map(|(frame, record)| (F::links(frame), record))
     }
 
+    /// Iterates over the records with their tags.
+    #[doc(hidden)]
+    pub fn tagged(mut self) -> impl Iterator<Item = (F::Record<'a>, Tags<'a>)> + Clone {
+        core::iter::from_fn(move || self.next_frame().map(|(frame, record)| (record, F::tags(frame))))
+    }
+
     /// Returns the next record with its frame.
-    fn next_frame(&mut self) -> Option<(&'a [u8], F::Record<'a>)> {
+    #[doc(hidden)]
+    pub fn next_frame(&mut self) -> Option<(&'a [u8], F::Record<'a>)> {
         while self.next < self.end {
             let Bounds::Len(len) = F::bounds(self.rest) else { return None };
             let (frame, rest) = self.rest.split_at_checked(len)?;

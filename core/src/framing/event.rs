@@ -1,13 +1,14 @@
 //! PCPJ, the framing of events.
 //!
 //! A frame has a header of 34 bytes, followed by type, source and payload. Files have no header. From version
-//! 2 on, a file begins with a mark, which is a frame with domain 0. In version 3, the length of the payload
-//! also has the [`Links`].
+//! 2 on, a file begins with a mark, which is a frame with domain 0. From version 3 on, the length of the
+//! payload also has the [`Links`]. In version 4, the field of the source also has the [`Tags`].
 
 use bytes::{BufMut, BytesMut};
 
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, ISO_HDLC, find_flipped_bit};
-use super::{BATCH_VERSION, Links, i64_at, u16_at, u32_at, u64_at};
+use super::tags::TAG_START;
+use super::{BATCH_VERSION, Links, TAGS_VERSION, Tags, i64_at, u16_at, u32_at, u64_at};
 use super::{Bounds, Checksum, DraftError, Frame, Framing, LOST_TYPE, Layout, Mark, RESERVED_TYPES};
 use crate::config::{LABEL_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::{Seq, Timestamp};
@@ -96,7 +97,7 @@ impl Framing for EventFraming {
     const MARK_START: [u8; 4] = Self::MAGIC;
     const FRAME_LEN_MIN: usize = HEADER;
     const PREFIX_LEN: usize = SEQ_AT;
-    const HAS_BATCHES: bool = true;
+    const VERSION_MAX: u8 = TAGS_VERSION;
 
     fn layout(version: u8) -> Layout {
         let checksum = if version == 1 { Checksum::Undecided } else { Checksum::Castagnoli };
@@ -105,6 +106,10 @@ impl Framing for EventFraming {
 
     fn stated_version(head: &[u8]) -> Option<u16> {
         head.get(VERSION_AT).map(|version| u16::from(*version))
+    }
+
+    fn proves_version(head: &[u8]) -> bool {
+        head.get(..Self::MARK_LEN).is_some_and(crc_of_version_2)
     }
 
     fn encode_header(_: u8, _: Seq, _: &mut BytesMut) {}
@@ -118,8 +123,8 @@ impl Framing for EventFraming {
         if draft.domain == DOMAIN_MARK {
             return Err(DraftError::DomainReserved);
         }
-        check_label("type", draft.event_type)?;
-        check_label("source", draft.source)?;
+        check_label("type", draft.event_type, LABEL_BYTES_MAX)?;
+        check_label("source", draft.source, LABEL_BYTES_MAX)?;
         if draft.event_type.starts_with(RESERVED_TYPES)
             && draft != (EventDraft { timestamp: draft.timestamp, ..EventDraft::lost() })
         {
@@ -131,6 +136,17 @@ impl Framing for EventFraming {
         Ok(HEADER + draft.event_type.len() + draft.source.len() + draft.payload.len())
     }
 
+    fn measure_tagged((draft, tags): (EventDraft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
+        let frame = Self::measure(draft, max)?;
+        if tags.is_empty() {
+            return Ok(frame);
+        }
+        tags.check()?;
+        // With the tags counted as payload, no frame is longer than a bus has room for.
+        let (len, max) = (draft.payload.len() + tags.0.len(), max.min(PAYLOAD_BYTES_MAX));
+        if len > max { Err(DraftError::PayloadTooLong { len, max }) } else { Ok(frame + tags.0.len()) }
+    }
+
     fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: EventDraft<'_>, out: &mut BytesMut) {
         Self::encode_linked((layout, Links::NONE), seq, now, draft, out);
     }
@@ -139,37 +155,61 @@ impl Framing for EventFraming {
         payload_field(frame).map_or(Links::NONE, |(links, _)| links)
     }
 
+    fn tags(frame: &[u8]) -> Tags<'_> {
+        let tags = || {
+            let lengths = lengths(frame)?;
+            let field = frame.get(HEADER + lengths.event_type..)?.get(..lengths.source)?;
+            core::str::from_utf8(field.get(source_len(field)..)?).ok()
+        };
+        Tags(has_tags(frame).then(tags).flatten().unwrap_or_default())
+    }
+
     fn encode_linked(
-        (layout, links): (Layout, Links),
+        place: (Layout, Links),
         seq: Seq,
         now: Timestamp,
         draft: EventDraft<'_>,
         out: &mut BytesMut,
     ) {
+        Self::encode_tagged(place, seq, now, (draft, Tags::NONE), out);
+    }
+
+    fn encode_tagged(
+        (layout, links): (Layout, Links),
+        seq: Seq,
+        now: Timestamp,
+        (draft, Tags(tags)): (EventDraft<'_>, Tags<'_>),
+        out: &mut BytesMut,
+    ) {
+        debug_assert!(
+            tags.is_empty() || layout.has_tags(),
+            "an older version would take tags for the source"
+        );
         let start = out.len();
         out.put_slice(&Self::MAGIC);
         out.put_u8(layout.version);
         out.put_u8(draft.domain);
         // `measure` has checked that every length fits its field.
         out.put_u16_le(u16::try_from(draft.event_type.len()).unwrap_or(u16::MAX));
-        out.put_u16_le(u16::try_from(draft.source.len()).unwrap_or(u16::MAX));
+        out.put_u16_le(u16::try_from(draft.source.len() + tags.len()).unwrap_or(u16::MAX));
         out.put_u32_le(links.join(draft.payload.len()));
         out.put_u64_le(seq.get());
         out.put_i64_le(Self::time(draft, now).as_millis());
-        let covered = crc32c::crc32c(out.get(start..).unwrap_or_default());
-        let checksum = match (layout.version, layout.checksum) {
-            (1, Checksum::Castagnoli) => crc32c::crc32c(draft.payload),
-            (1, Checksum::IsoHdlc | Checksum::Undecided) => crc32fast::hash(draft.payload),
-            _ => {
-                let covered = crc32c::crc32c_append(covered, draft.event_type.as_bytes());
-                let covered = crc32c::crc32c_append(covered, draft.source.as_bytes());
-                crc32c::crc32c_append(covered, draft.payload)
-            }
-        };
-        out.put_u32_le(checksum);
+        out.put_u32_le(0);
         out.put_slice(draft.event_type.as_bytes());
         out.put_slice(draft.source.as_bytes());
+        out.put_slice(tags.as_bytes());
         out.put_slice(draft.payload);
+        let Some((header, body)) = out.get_mut(start..).and_then(|frame| frame.split_at_mut_checked(HEADER))
+        else {
+            return;
+        };
+        let (fields, mut checksum) = header.split_at_mut(CHECKSUM_AT);
+        checksum.put_u32_le(match (layout.version, layout.checksum) {
+            (1, Checksum::Castagnoli) => crc32c::crc32c(draft.payload),
+            (1, Checksum::IsoHdlc | Checksum::Undecided) => crc32fast::hash(draft.payload),
+            _ => crc32c::crc32c_append(crc32c::crc32c(fields), body),
+        });
     }
 
     fn time(draft: EventDraft<'_>, now: Timestamp) -> Timestamp {
@@ -248,6 +288,7 @@ impl Framing for EventFraming {
         let (texts, payload) = body.split_at_checked(lengths.event_type + lengths.source)?;
         // Checking both texts at once is faster. `split_at_checked` fails if it would divide a character.
         let (event_type, source) = core::str::from_utf8(texts).ok()?.split_at_checked(lengths.event_type)?;
+        let source = if has_tags(frame) { source.get(..source_len(source.as_bytes()))? } else { source };
         Some(Event {
             seq: Seq::new(u64_at(frame, SEQ_AT)?),
             timestamp: Timestamp::from_millis(i64_at(frame, TIMESTAMP_AT)?),
@@ -293,7 +334,7 @@ impl Framing for EventFraming {
         }
         let shape = (bytes.get(DOMAIN_AT)?, lengths(bytes)?, Self::links(bytes));
         let lengths = Lengths { event_type: 0, source: 0, payload: MARK_PAYLOAD };
-        if !(2..=BATCH_VERSION).contains(bytes.get(VERSION_AT)?)
+        if !(2..=TAGS_VERSION).contains(bytes.get(VERSION_AT)?)
             || shape != (&DOMAIN_MARK, lengths, Links::NONE)
         {
             return None;
@@ -340,7 +381,17 @@ fn lengths(frame: &[u8]) -> Option<Lengths> {
 /// Returns the links and the length of the payload.
 fn payload_field(frame: &[u8]) -> Option<(Links, u32)> {
     let word = u32_at(frame, PAYLOAD_LEN_AT)?;
-    Some(if frame.get(VERSION_AT) == Some(&BATCH_VERSION) { Links::split(word) } else { (Links::NONE, word) })
+    let has_links = matches!(frame.get(VERSION_AT), Some(BATCH_VERSION..=TAGS_VERSION));
+    Some(if has_links { Links::split(word) } else { (Links::NONE, word) })
+}
+
+fn has_tags(frame: &[u8]) -> bool {
+    frame.get(VERSION_AT) == Some(&TAGS_VERSION)
+}
+
+/// Returns the length of the source in a field that can have tags.
+fn source_len(field: &[u8]) -> usize {
+    field.iter().position(|byte| char::from(*byte) == TAG_START).unwrap_or(field.len())
 }
 
 fn crc_of_version_2(frame: &[u8]) -> bool {
@@ -367,9 +418,9 @@ fn check_version_1(layout: Layout, frame: &[u8]) -> Frame<'_, EventFraming> {
     Frame::Record(event, Layout { checksum, ..layout })
 }
 
-fn check_label(field: &'static str, text: &str) -> Result<(), DraftError> {
-    if text.is_empty() || text.len() > LABEL_BYTES_MAX {
-        return Err(DraftError::LabelLength { field, len: text.len(), max: LABEL_BYTES_MAX });
+pub(super) fn check_label(field: &'static str, text: &str, max: usize) -> Result<(), DraftError> {
+    if text.is_empty() || text.len() > max {
+        return Err(DraftError::LabelLength { field, len: text.len(), max });
     }
     match text.char_indices().find(|(_, c)| c.is_control()) {
         Some((at, _)) => Err(DraftError::LabelControl { field, at }),

@@ -5,6 +5,7 @@ mod batch;
 mod event;
 mod flipped_bit;
 mod record;
+mod tags;
 
 use core::fmt::Debug;
 
@@ -15,6 +16,7 @@ use crate::{Seq, Timestamp};
 pub use batch::{Batch, Records};
 pub use event::{Event, EventDraft, EventFraming};
 pub use record::{OpaqueRecord, RecordFraming};
+pub use tags::{Drafts, OwnedDraft, TAG_BYTES_MAX, TAGS_MAX, Tags, untagged};
 
 /// A family of file formats that share a magic number.
 ///
@@ -42,9 +44,9 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     const FRAME_LEN_MIN: usize;
     /// Number of bytes that are needed to read the length of a frame.
     const PREFIX_LEN: usize;
-    /// Whether the framing has format version 3, which stores atomic batches.
+    /// The newest format version.
     #[doc(hidden)]
-    const HAS_BATCHES: bool = false;
+    const VERSION_MAX: u8 = 2;
 
     /// Returns the layout of a segment of this version. For version 1 events, the checksum algorithm is
     /// undecided until the first events are read.
@@ -52,6 +54,13 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
 
     /// Returns the version that the first bytes of a file state. `None` if there are too few bytes.
     fn stated_version(head: &[u8]) -> Option<u16>;
+
+    /// Whether the first bytes of a file prove that their version was written, and is not a corrupt byte.
+    #[doc(hidden)]
+    #[must_use]
+    fn proves_version(_head: &[u8]) -> bool {
+        false
+    }
 
     /// Appends a file header.
     fn encode_header(version: u8, first: Seq, out: &mut BytesMut);
@@ -69,6 +78,12 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
     /// Appends the frame of a record that [`measure`](Self::measure) has accepted.
     fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: Self::Draft<'_>, out: &mut BytesMut);
 
+    /// Like [`measure`](Self::measure), for a record with tags.
+    #[doc(hidden)]
+    fn measure_tagged((draft, tags): (Self::Draft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
+        if tags.is_empty() { Self::measure(draft, max) } else { Err(DraftError::TagsUnsupported) }
+    }
+
     /// Like [`encode`](Self::encode), for a record of an atomic batch.
     #[doc(hidden)]
     fn encode_linked(
@@ -79,6 +94,25 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
         out: &mut BytesMut,
     ) {
         Self::encode(layout, seq, now, draft, out);
+    }
+
+    /// Like [`encode_linked`](Self::encode_linked), for a record with tags.
+    #[doc(hidden)]
+    fn encode_tagged(
+        place: (Layout, Links),
+        seq: Seq,
+        now: Timestamp,
+        (draft, _): (Self::Draft<'_>, Tags<'_>),
+        out: &mut BytesMut,
+    ) {
+        Self::encode_linked(place, seq, now, draft, out);
+    }
+
+    /// Returns the tags of a verified record. Other frames may follow its own.
+    #[doc(hidden)]
+    #[must_use]
+    fn tags(_frame: &[u8]) -> Tags<'_> {
+        Tags::NONE
     }
 
     /// Returns the place of a frame in its atomic batch. Does not verify the frame.
@@ -176,7 +210,7 @@ impl FramingKind {
 /// The layout of all frames in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// The format version: 1, 2 or 3.
+    /// The format version, 1 to 4.
     pub version: u8,
     /// The checksum algorithm of the frames. Only version 1 events support more than one.
     pub checksum: Checksum,
@@ -194,15 +228,24 @@ impl Layout {
         self.version >= BATCH_VERSION
     }
 
-    /// Whether a journal that is set to `version` continues with this layout. After its first atomic batch,
-    /// it does not return to version 2.
+    /// Whether segments with this layout can contain tags.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_tags(self) -> bool {
+        self.version >= TAGS_VERSION
+    }
+
+    /// Whether a journal that is set to `version` continues with this layout. It keeps a later version that a
+    /// batch or a tag has needed.
     pub(crate) const fn serves(self, version: u8) -> bool {
-        self.version == version || self.has_batches() && version == 2
+        self.version == version || self.version > version && version >= 2
     }
 }
 
 /// The format version that adds atomic batches.
 pub(crate) const BATCH_VERSION: u8 = 3;
+/// The format version that adds the tags of events.
+pub(crate) const TAGS_VERSION: u8 = 4;
 
 /// The neighbours of a record in its atomic batch. Recovery needs only `next`. With `previous`, a salvage
 /// recognises the rest of a batch whose beginning is corrupt.
@@ -325,7 +368,7 @@ pub enum DraftError {
     /// The event type is reserved for messages of the HTTP server.
     #[error("event types that begin with `{RESERVED_TYPES}` are reserved; use another type")]
     TypeReserved,
-    /// The payload is longer than the limit.
+    /// The payload is longer than the limit. The tags of an event count as a part of it.
     #[error(
         "the payload has {len} bytes, but the limit is {max}; split it, or store it elsewhere and append a reference"
     )]
@@ -335,20 +378,20 @@ pub enum DraftError {
         /// The maximum length in bytes.
         max: usize,
     },
-    /// The event type or source is empty or too long.
+    /// The event type, the source or a tag is empty or too long.
     #[error("the event's {field} has {len} bytes; use 1 to {max}")]
     LabelLength {
-        /// The name of the field: `type` or `source`.
+        /// The name of the field: `type`, `source` or `tag`.
         field: &'static str,
         /// Its length in bytes.
         len: usize,
         /// The maximum length in bytes.
         max: usize,
     },
-    /// The event type or source contains a control character.
+    /// The event type, the source or a tag contains a control character.
     #[error("the event's {field} contains a control character at byte {at}; remove it")]
     LabelControl {
-        /// The name of the field: `type` or `source`.
+        /// The name of the field: `type`, `source` or `tag`.
         field: &'static str,
         /// The offset of the control character in bytes.
         at: usize,
@@ -372,6 +415,20 @@ pub enum DraftError {
     /// The journal is set to format version 1, which has no atomic batches.
     #[error("format version 1 cannot store atomic batches; open the journal with the default version")]
     BatchInVersion1,
+    /// The event has more tags than the limit.
+    #[error("the event has {count} tags, but the limit is {max}; use fewer tags, or several events")]
+    TooManyTags {
+        /// The number of tags.
+        count: usize,
+        /// The maximum number.
+        max: usize,
+    },
+    /// The journal is set to format version 1, which has no tags.
+    #[error("format version 1 cannot store tags; open the journal with the default version")]
+    TagsInVersion1,
+    /// The receiver of the event cannot store tags.
+    #[error("the event has tags, which this bus cannot store yet; upgrade all its parts, or remove the tags")]
+    TagsUnsupported,
 }
 
 /// The result of checking the first frame of a buffer.

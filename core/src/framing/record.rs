@@ -47,7 +47,7 @@ impl Framing for RecordFraming {
     const MARK_START: [u8; 4] = MARK_WORD.to_le_bytes();
     const FRAME_LEN_MIN: usize = OVERHEAD;
     const PREFIX_LEN: usize = 4;
-    const HAS_BATCHES: bool = true;
+    const VERSION_MAX: u8 = BATCH_VERSION;
 
     fn layout(version: u8) -> Layout {
         Layout { version, checksum: Checksum::Castagnoli }
@@ -55,6 +55,10 @@ impl Framing for RecordFraming {
 
     fn stated_version(head: &[u8]) -> Option<u16> {
         u16_at(head, 4)
+    }
+
+    fn proves_version(head: &[u8]) -> bool {
+        u16_at(head, 6).is_some_and(|repeated| Some(repeated) == Self::stated_version(head))
     }
 
     fn encode_header(version: u8, first: Seq, out: &mut BytesMut) {

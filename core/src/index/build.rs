@@ -32,6 +32,8 @@ pub struct IndexBuilder {
     /// The places where reading can continue after corruption.
     known: SparseIndex,
     index: EventIndex,
+    /// Whether no more events can follow, so that the finished index can be packed.
+    is_whole: bool,
     /// Keeps the view from creating a second builder.
     _turn: Arc<()>,
 }
@@ -79,6 +81,9 @@ impl IndexBuilder {
             };
             rest = rest.get(frame_len..).unwrap_or_default();
             self.offset += frame_len as u64;
+        }
+        if self.left.is_empty() && self.is_whole {
+            self.index = self.index.packed();
         }
         Ok(())
     }
@@ -128,6 +133,7 @@ impl View<EventFraming> {
             // Files of events have no header.
             offset: 0,
             end: segment.end_before(left.end),
+            is_whole: segment.events.is_none(),
             left,
             need: 0,
             known: segment.index.clone(),
@@ -138,7 +144,7 @@ impl View<EventFraming> {
 
     /// Takes the index of a finished builder. Ignores it if its segment was removed, or no longer needs it.
     pub(crate) fn add_index(&mut self, built: IndexBuilder) {
-        let is_sealed = self.last().is_some_and(|last| last.id != built.segment);
+        self.sealed = None;
         let Some(segment) = self.segments.iter_mut().rfind(|segment| segment.id == built.segment) else {
             return;
         };
@@ -150,8 +156,5 @@ impl View<EventFraming> {
             index.append(later);
         }
         segment.events = Some(Arc::new(index));
-        if is_sealed {
-            segment.compact();
-        }
     }
 }

@@ -1,13 +1,16 @@
-//! An index of the events in one segment by source, type, domain and age. A scan or an
+//! An index of the events in one segment by source, type, domain, tag and age. A scan or an
 //! [`IndexBuilder`](super::IndexBuilder) builds it, each commit adds to it, and it is dropped with its segment.
 
 mod packed;
 
+use alloc::boxed::Box;
 use core::ops::Range;
 
-use super::column::{Chosen, Column};
-use super::numbers::{BLOCK, Numbers, blocks};
+use super::column::Column;
+use super::numbers::Numbers;
+use super::positions::{List, Matches, Set, Stored};
 use super::{SegmentView, View};
+use crate::query::Wanted;
 use crate::{Event, EventFraming, Filter, Framing as _, LOST_TYPE, SegmentId, Seq, Timestamp};
 
 /// Minimum difference in milliseconds between the timestamps of two entries of `EventIndex::ages`.
@@ -23,8 +26,7 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-/// The index of the events in one segment. While it grows, it takes 20 bytes per event, and about 30 bytes plus
-/// the text for each distinct text. Packed, it takes a few bits for each field that varies.
+/// The index of the events in one segment. `docs/event-sourcing.md` states the memory that it takes.
 #[derive(Clone, Debug)]
 pub(crate) struct EventIndex {
     /// The first event. All others follow without gaps.
@@ -34,8 +36,7 @@ pub(crate) struct EventIndex {
     sources: Column,
     event_types: Column,
     domains: Column,
-    /// The domain of the last event. Most events have the same domain as the previous one.
-    last_domain: Option<u8>,
+    tags: Column,
     /// The timestamps of some events, ascending. An event is added if its timestamp is at least
     /// [`AGE_STRIDE_MS`] later than the last one here.
     age_times: Numbers,
@@ -72,7 +73,7 @@ impl EventIndex {
             sources: column(),
             event_types: column(),
             domains: column(),
-            last_domain: None,
+            tags: column(),
             age_times: Numbers::new(),
             age_events: Numbers::new(),
             earliest: None,
@@ -86,6 +87,10 @@ impl EventIndex {
     pub(crate) fn note(&mut self, event: &Event<'_>, frame: &[u8], offset: u64) {
         self.last_digest = digest_of(frame, offset);
         self.digest = self.digest.wrapping_add(self.last_digest);
+        let tags = EventFraming::tags(frame);
+        if !tags.is_empty() {
+            tags.iter().for_each(|tag| self.tags.push(tag.as_bytes(), self.offsets.len()));
+        }
         self.push(Place { seq: event.seq, offset }, event.source, event.event_type, event.domain);
         self.note_age(event.timestamp, event.seq);
         self.earliest = Some(self.earliest.map_or(event.timestamp, |earliest| earliest.min(event.timestamp)));
@@ -98,19 +103,15 @@ impl EventIndex {
     }
 
     fn push(&mut self, place: Place, source: &str, event_type: &str, domain: u8) {
-        if self.len() == 0 {
+        let at = self.offsets.len();
+        if at == 0 {
             self.first = place.seq;
         }
         self.offsets.push(place.offset);
-        self.sources.push(source.as_bytes());
-        self.event_types.push(event_type.as_bytes());
+        self.sources.push(source.as_bytes(), at);
+        self.event_types.push(event_type.as_bytes(), at);
+        self.domains.push(&[domain], at);
         self.has_lost |= event_type == LOST_TYPE;
-        if self.last_domain == Some(domain) {
-            self.domains.repeat(&[domain]);
-        } else {
-            self.domains.push(&[domain]);
-            self.last_domain = Some(domain);
-        }
     }
 
     fn note_age(&mut self, timestamp: Timestamp, seq: Seq) {
@@ -127,13 +128,14 @@ impl EventIndex {
 
     /// Adds the events of `later`, which follow directly.
     pub(super) fn append(&mut self, later: &Self) {
+        let first = self.offsets.len();
         later.offsets.iter().for_each(|offset| self.offsets.push(offset));
         self.digest = self.digest.wrapping_add(later.digest);
         self.last_digest = if later.len() > 0 { later.last_digest } else { self.last_digest };
-        self.sources.append(&later.sources);
-        self.event_types.append(&later.event_types);
-        self.domains.append(&later.domains);
-        self.last_domain = later.last_domain.or(self.last_domain);
+        self.sources.append(&later.sources, first);
+        self.event_types.append(&later.event_types, first);
+        self.domains.append(&later.domains, first);
+        self.tags.append(&later.tags, first);
         self.has_lost |= later.has_lost;
         // An entry also stands for slightly newer events. So keep it, even if it is close to the last one.
         let newest = self.age_times.last().map(u64::cast_signed);
@@ -151,30 +153,52 @@ impl EventIndex {
 
     /// Returns the number of events in `from..to` that match the filter.
     pub(crate) fn count(&self, filter: &Filter, from: Seq, to: Seq) -> u64 {
-        let range = self.range(from, to);
-        self.select(filter).map_or(0, |selection| selection.count(range))
+        let matches = self.search(filter.into(), from, to);
+        // An event has one text in each field of a filter, so only an intersection needs a search.
+        let count = if matches!(matches.set, Set::All(_)) { matches.count() } else { matches.set.len_max() };
+        count as u64
     }
 
-    /// Iterates over the events in `from..to` that match the filter.
-    pub(super) fn matches<'a>(&'a self, filter: &Filter, from: Seq, to: Seq) -> Matches<'a> {
-        let selection = self.select(filter);
-        let range = selection.as_ref().map_or(0..0, |selection| selection.narrow(self.range(from, to)));
-        Matches { index: self, selection: selection.unwrap_or_default(), range }
+    /// Iterates over the events in `from..to` that match.
+    pub(super) fn matches<'a>(
+        &'a self,
+        wanted: Wanted<'_>,
+        from: Seq,
+        to: Seq,
+    ) -> impl DoubleEndedIterator<Item = Place> + use<'a> {
+        self.search(wanted, from, to).filter_map(|at| self.place(at))
+    }
+
+    /// Returns a limit for the number of steps that [`matches`](Self::matches) takes.
+    pub(super) fn steps_max(&self, wanted: Wanted<'_>, from: Seq, to: Seq) -> usize {
+        self.search(wanted, from, to).set.len_max()
+    }
+
+    fn search(&self, wanted: Wanted<'_>, from: Seq, to: Seq) -> Matches<'_> {
+        let range = self.range(from, to);
+        let items = wanted.items().filter_map(|(filter, tags)| self.item(filter, tags, &range));
+        Matches { set: items.fold(Set::EMPTY, Set::or), range }
+    }
+
+    /// Returns the events in `range` that pass a filter and have all the tags. `None` if there can be none.
+    fn item(&self, filter: &Filter, tags: &[Box<str>], range: &Range<usize>) -> Option<Set<'_>> {
+        let mut item = None;
+        for tag in tags {
+            narrow(&mut item, &self.tags, core::iter::once(tag.as_bytes()), range)?;
+        }
+        narrow(&mut item, &self.sources, filter.sources().map(str::as_bytes), range)?;
+        narrow(&mut item, &self.event_types, filter.event_types().map(str::as_bytes), range)?;
+        narrow(&mut item, &self.domains, filter.domain_bytes(), range)?;
+        Some(item.unwrap_or_else(|| Set::List(List::new(Stored::Run, range.clone()))))
     }
 
     /// Returns the first range of events in `from..to` that are only placeholders for lost events.
     pub(crate) fn lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
-        if !self.has_lost {
-            return None;
-        }
-        let lost = self.event_types.choose(core::iter::once(LOST_TYPE.as_bytes()))?;
-        let is_lost = |at: &usize| lost.as_ref().is_none_or(|lost| lost.has(*at));
-        let range = self.range(from, to);
-        let mut positions = lost.as_ref().map_or(range.clone(), |lost| lost.narrow(range));
-        let start = positions.find(is_lost)?;
-        let end = start + 1 + positions.take_while(is_lost).count();
-        let seq = |at: usize| Seq::new(self.first.get().saturating_add(at as u64));
-        Some(seq(start)..seq(end))
+        let lost = self.has_lost.then(|| self.event_types.find(LOST_TYPE.as_bytes()))??;
+        let lost = lost.within(&self.range(from, to));
+        let start = lost.iter().next()?;
+        let len = lost.iter().zip(start..self.offsets.len()).take_while(|(at, next)| at == next).count();
+        Some(self.seq(start)..self.seq(start.saturating_add(len)))
     }
 
     /// Returns the offset of an event in the file.
@@ -213,15 +237,12 @@ impl EventIndex {
         (self.earliest? < times.end).then_some(Seq::new(self.age_events.get(low)?))
     }
 
-    /// Releases memory that was reserved for more events.
-    pub(crate) fn compact(&mut self) {
-        [&mut self.offsets, &mut self.age_times, &mut self.age_events].into_iter().for_each(Numbers::compact);
-        [&mut self.sources, &mut self.event_types, &mut self.domains].into_iter().for_each(Column::compact);
+    const fn seq(&self, at: usize) -> Seq {
+        Seq::new(self.first.get().saturating_add(at as u64))
     }
 
     fn place(&self, at: usize) -> Option<Place> {
-        let seq = Seq::new(self.first.get().saturating_add(at as u64));
-        self.offsets.get(at).map(|offset| Place { seq, offset: offset & !UNREADABLE })
+        self.offsets.get(at).map(|offset| Place { seq: self.seq(at), offset: offset & !UNREADABLE })
     }
 
     /// The positions of the events in `from..to`.
@@ -231,95 +252,27 @@ impl EventIndex {
         let end = position(to);
         position(from).min(end)..end
     }
-
-    /// Selects the events that match a filter. Returns `None` if no event matches.
-    fn select(&self, filter: &Filter) -> Option<Selection<'_>> {
-        Some(Selection {
-            by: [
-                self.sources.choose(filter.sources().map(str::as_bytes))?,
-                self.event_types.choose(filter.event_types().map(str::as_bytes))?,
-                self.domains.choose(filter.domain_bytes())?,
-            ],
-        })
-    }
 }
 
-/// The events that match the sources, the types and the domains of a filter. An element is `None` if all
-/// events match.
-#[derive(Default)]
-struct Selection<'a> {
-    by: [Option<Chosen<'a>>; 3],
-}
-
-impl Selection<'_> {
-    /// Limits `range` to positions that can have matching events.
-    fn narrow(&self, range: Range<usize>) -> Range<usize> {
-        self.by.iter().flatten().fold(range, |range, chosen| chosen.narrow(range))
+/// Limits the events of an item to those in `range` that have one of the texts, unless there are no texts. The
+/// item stays `None` while all events match. Returns `None` if no event has one of the texts.
+fn narrow<'a, 't>(
+    item: &mut Option<Set<'a>>,
+    column: &'a Column,
+    texts: impl ExactSizeIterator<Item = &'t [u8]>,
+    range: &Range<usize>,
+) -> Option<()> {
+    if texts.len() == 0 {
+        return Some(());
     }
-
-    fn matches(&self, at: usize) -> bool {
-        self.by.iter().flatten().all(|chosen| chosen.has(at))
+    let lists = texts.filter_map(|text| Some(Set::List(column.find(text)?.within(range))));
+    let found = lists.fold(Set::EMPTY, Set::or);
+    match found.len_max() {
+        0 => return None,
+        len if len >= range.len() => {}
+        _ => *item = Some(if let Some(item) = item.take() { item.and(found) } else { found }),
     }
-
-    /// Returns the field that matches the fewest events.
-    fn rarest(&self) -> Option<&Chosen<'_>> {
-        self.by.iter().flatten().min_by_key(|chosen| chosen.events)
-    }
-
-    fn count(&self, range: Range<usize>) -> u64 {
-        let count = |block: Range<usize>| {
-            let (mut hits, mut fields) = ([0; BLOCK], 0);
-            for chosen in self.by.iter().flatten() {
-                chosen.add_hits(block.clone(), &mut hits);
-                fields += 1;
-            }
-            hits.iter().map(|hits| u64::from(*hits == fields)).sum::<u64>()
-        };
-        let mut restricting = self.by.iter().flatten();
-        match (restricting.next(), restricting.next()) {
-            (None, _) => range.len() as u64,
-            (Some(chosen), None) if chosen.is_within(&range) => chosen.events,
-            _ => blocks(self.narrow(range)).map(count).sum(),
-        }
-    }
-}
-
-/// The events of one index that match a filter.
-pub(super) struct Matches<'a> {
-    index: &'a EventIndex,
-    selection: Selection<'a>,
-    /// The positions that are not searched yet.
-    range: Range<usize>,
-}
-
-impl Iterator for Matches<'_> {
-    type Item = Place;
-
-    fn next(&mut self) -> Option<Place> {
-        while !self.range.is_empty() {
-            let rarest = self.selection.rarest();
-            let at = rarest.map_or(Some(self.range.start), |rarest| rarest.first(self.range.clone()))?;
-            self.range.start = at + 1;
-            if self.selection.matches(at) {
-                return self.index.place(at);
-            }
-        }
-        None
-    }
-}
-
-impl DoubleEndedIterator for Matches<'_> {
-    fn next_back(&mut self) -> Option<Place> {
-        while !self.range.is_empty() {
-            let rarest = self.selection.rarest();
-            let at = rarest.map_or(Some(self.range.end - 1), |rarest| rarest.last(self.range.clone()))?;
-            self.range.end = at;
-            if self.selection.matches(at) {
-                return self.index.place(at);
-            }
-        }
-        None
-    }
+    Some(())
 }
 
 /// The position of an event.
@@ -354,7 +307,7 @@ impl View<EventFraming> {
     /// Panics if the view has no index of events.
     #[must_use]
     pub fn first_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
-        self.matches(filter, from, to).next().map(|found| found.place())
+        self.matches(filter.into(), from, to).next().map(|found| found.place())
     }
 
     /// Returns the last event in `from..to` that matches the filter.
@@ -363,7 +316,7 @@ impl View<EventFraming> {
     /// Panics if the view has no index of events.
     #[must_use]
     pub fn last_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
-        self.matches(filter, from, to).next_back().map(|found| found.place())
+        self.matches(filter.into(), from, to).next_back().map(|found| found.place())
     }
 
     /// Returns the first range of events in `from..to` that are only placeholders for lost events, created by
@@ -480,8 +433,8 @@ mod tests {
     fn the_index_selects_events_by_source_type_and_domain() {
         let (index, all) = (index(), Filter::all());
         let seq = Seq::new;
-        let first = |filter: &Filter, from| index.matches(filter, seq(from), Seq::LAST).next();
-        let last = |filter: &Filter, to| index.matches(filter, Seq::ZERO, seq(to)).next_back();
+        let first = |filter: &Filter, from| index.matches(filter.into(), seq(from), Seq::LAST).next();
+        let last = |filter: &Filter, to| index.matches(filter.into(), Seq::ZERO, seq(to)).next_back();
         assert_eq!(index.count(&all, seq(0), seq(99)), 10);
         assert_eq!(index.count(&all, seq(12), seq(15)), 3);
         let c = Filter::all().source("c");
@@ -510,7 +463,7 @@ mod tests {
             let filter = Filter::all().source(source).event_type(event_type).domain(domain);
             assert_eq!(index.count(&filter, Seq::ZERO, Seq::new(40)), 10, "{source} {event_type} {domain}");
             assert_eq!(
-                index.matches(&filter, Seq::new(4), Seq::LAST).next().map(|place| place.seq),
+                index.matches((&filter).into(), Seq::new(4), Seq::LAST).next().map(|place| place.seq),
                 Some(Seq::new(first + 4))
             );
         }

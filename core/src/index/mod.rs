@@ -8,6 +8,7 @@ pub(crate) mod identities;
 mod numbers;
 mod packed_column;
 mod places;
+mod positions;
 mod stored;
 
 use alloc::collections::VecDeque;
@@ -48,6 +49,9 @@ pub struct View<F: Framing> {
     side_bytes: u64,
     /// Alive while an [`IndexBuilder`] works for this view.
     builder: Weak<()>,
+    /// A copy of the sealed segments, which a selection searches without the journal's lock. `None` after they
+    /// have changed.
+    sealed: Option<Arc<Self>>,
     framing: PhantomData<fn() -> F>,
 }
 
@@ -64,6 +68,7 @@ impl<F: Framing> View<F> {
             origin: F::FIRST_SEQ,
             side_bytes: 0,
             builder: Weak::new(),
+            sealed: None,
             framing: PhantomData,
         }
     }
@@ -137,19 +142,31 @@ impl<F: Framing> View<F> {
     }
 
     pub(crate) fn push(&mut self, segment: SegmentView) {
-        if let Some(sealed) = self.segments.back_mut() {
-            sealed.compact();
-        }
+        self.sealed = None;
         self.segments.push_back(segment);
     }
 
     pub(crate) fn pop_oldest(&mut self) {
+        self.sealed = None;
         self.segments.pop_front();
         self.count_side_bytes();
     }
 
     pub(crate) fn pop_newest(&mut self) {
+        self.sealed = None;
         self.segments.pop_back();
+    }
+
+    /// Makes the copy of the sealed segments, if there is none.
+    pub(crate) fn share_sealed(&mut self) {
+        let Some(end) = self.last().map(SegmentView::first).filter(|_| self.sealed.is_none()) else { return };
+        let segments = self.segments.range(..self.segments.len() - 1).cloned().collect();
+        self.sealed = Some(Arc::new(Self { segments, ..Self::empty(end) }.with_trimmed()));
+    }
+
+    /// Returns the copy of the sealed segments. It also has their trimmed events.
+    pub(crate) fn shared_sealed(&self) -> Option<&Arc<Self>> {
+        self.sealed.as_ref()
     }
 
     pub(crate) fn set_tail_bytes_max(&mut self, bytes_max: usize) {
@@ -283,14 +300,6 @@ impl SegmentView {
     pub(crate) fn with_events(mut self, events: Option<EventIndex>) -> Self {
         self.events = events.map(Arc::new);
         self
-    }
-
-    /// Releases memory that was reserved for more records.
-    pub(crate) fn compact(&mut self) {
-        // If a clone of the view still uses the index, its memory cannot be released.
-        if let Some(events) = self.events.as_mut().and_then(Arc::get_mut) {
-            events.compact();
-        }
     }
 
     /// The id of the segment.

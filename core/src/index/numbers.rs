@@ -62,13 +62,6 @@ impl Numbers {
             Self::Packed(numbers) => numbers.clone(),
         }
     }
-
-    /// Releases memory that was reserved for more numbers.
-    pub(super) fn compact(&mut self) {
-        if let Self::Growing(numbers) = self {
-            numbers.shrink_to_fit();
-        }
-    }
 }
 
 /// Numbers that no longer change. Clones share their bytes.

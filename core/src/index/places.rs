@@ -1,13 +1,18 @@
 //! Where the bytes of events are, in files and in memory, and which of them one read should cover.
 
+use core::ops::Range;
+
 use bytes::Bytes;
 
-use super::{EventPlace, SegmentView, TailCommit, View};
-use crate::{Bounds, EventFraming, Filter, Framing, ReadRequest, Seq};
+use super::{EventIndex, EventPlace, SegmentView, TailCommit, View};
+use crate::query::Wanted;
+use crate::{Bounds, EventFraming, Framing, Query, ReadRequest, Seq};
 
 /// A read has at most this many bytes for each byte that is needed.
 const WASTE_MAX: u64 = 8;
 const PAGE_BYTES: u64 = 4096;
+/// The most steps of a search for which a reader keeps the journal's lock.
+const STEPS_MAX: u64 = 4096;
 
 /// The bytes of an event in its file, including the marks between it and the next event.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +23,7 @@ pub(crate) struct Extent<'a> {
 }
 
 impl Extent<'_> {
-    pub(super) const fn place(&self) -> EventPlace {
+    pub(crate) const fn place(&self) -> EventPlace {
         EventPlace { seq: self.seq, segment: self.segment.id, offset: self.offset }
     }
 
@@ -93,16 +98,35 @@ impl<F: Framing> View<F> {
 }
 
 impl View<EventFraming> {
-    /// Iterates over the retained, written events in `from..to` that match the filter.
+    /// Iterates over the numbers of the retained, written events in `from..to` that match a query.
+    ///
+    /// # Panics
+    /// Panics if the view has no index of events.
+    #[doc(hidden)]
+    pub fn matching(&self, query: &Query, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = Seq> {
+        self.matches(query.into(), from, to).map(|found| found.seq)
+    }
+
+    /// Returns the part of a range that a short search covers, from its start or else from its end.
+    pub(crate) fn short_search(&self, wanted: Wanted<'_>, range: Range<Seq>, is_back: bool) -> Range<Seq> {
+        let Range { start: from, end: to } = range;
+        let steps = |(_, events): (_, &EventIndex)| events.steps_max(wanted, from, to) as u64;
+        if from.until(to) <= STEPS_MAX || self.indexes(from, to).map(steps).sum::<u64>() <= STEPS_MAX {
+            return range;
+        }
+        if is_back { Seq::new(to.get() - STEPS_MAX)..to } else { from..Seq::new(from.get() + STEPS_MAX) }
+    }
+
+    /// Iterates over the retained, written events in `from..to` that match.
     pub(crate) fn matches<'a>(
         &'a self,
-        filter: &Filter,
+        wanted: Wanted<'_>,
         from: Seq,
         to: Seq,
     ) -> impl DoubleEndedIterator<Item = Extent<'a>> {
         let (from, to) = (from.max(self.first), to.min(self.written_end));
         self.indexes(from, to).flat_map(move |(segment, events)| {
-            let matches = events.matches(filter, from, to);
+            let matches = events.matches(wanted, from, to);
             matches.map(move |place| Extent { seq: place.seq, segment, offset: place.offset })
         })
     }
@@ -118,10 +142,12 @@ impl View<EventFraming> {
 
     /// Returns the exclusive end of a read that begins with the matching event `first`. The read covers the
     /// later matches before `limit` that are close, and all matches of their atomic batches.
-    pub(crate) fn read_end(&self, filter: &Filter, first: Seq, limit: Seq, span: ReadSpan) -> Seq {
+    pub(crate) fn read_end(&self, wanted: Wanted<'_>, first: Seq, limit: Seq, span: ReadSpan) -> Seq {
         let limit = self.segment_of(first).map_or(limit, |segment| segment.end.min(limit));
-        let matches = self.matches(filter, first, limit).map(|found| (found.seq, found.offset, found.end()));
+        let matches = self.matches(wanted, first, limit).map(|found| (found.seq, found.offset, found.end()));
         let end = span.last_of(matches).unwrap_or(first).next();
-        self.last_match(filter, end, self.batch_end(end).min(limit)).map_or(end, |last| last.seq.next())
+        self.matches(wanted, end, self.batch_end(end).min(limit))
+            .next_back()
+            .map_or(end, |last| last.seq.next())
     }
 }

@@ -14,7 +14,7 @@ use crate::names::FileName;
 use crate::{Framing, JournalName, SegmentId, Seq};
 
 /// The magic and the version of an index.
-const INDEX: u64 = u64::from_le_bytes(*b"SLIX\x01\0\0\0");
+const INDEX: u64 = u64::from_le_bytes(*b"SLIX\x02\0\0\0");
 
 /// The kind of a side file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -152,6 +152,11 @@ impl SegmentView {
         self.has_stored_index
     }
 
+    /// Whether [`StoredIndex::of`] would pack the index.
+    pub(crate) fn is_unpacked(&self) -> bool {
+        self.salt.is_some() && self.events().is_some_and(|events| !events.is_packed())
+    }
+
     /// Takes the index of a scan that has not read the events.
     pub(crate) fn take_stored(&mut self, stored: StoredIndex) {
         self.replace_index(stored);
@@ -200,6 +205,7 @@ impl<F: Framing> View<F> {
     pub(crate) fn sealed_mut(&mut self, id: SegmentId) -> Option<&mut SegmentView> {
         let at = self.segments.binary_search_by_key(&id, SegmentView::id).ok()?;
         let is_sealed = at + 1 < self.segments.len();
+        self.sealed = None;
         self.segments.get_mut(at).filter(|_| is_sealed)
     }
 

@@ -2,10 +2,10 @@
 
 use super::commit::Phase;
 use super::{Accepted, AppendError, Journal};
-use crate::framing::{BATCH_VERSION, records_in};
+use crate::framing::{BATCH_VERSION, TAGS_VERSION, records_in};
 use crate::{
-    CommitId, Condition, ConditionError, DraftError, EventDraft, EventFraming, Framing, LOST_TYPE,
-    PAYLOAD_BYTES_MAX, Seq, Timestamp, Unmet,
+    CommitId, Condition, ConditionError, DraftError, Drafts, EventDraft, EventFraming, Framing, LOST_TYPE,
+    PAYLOAD_BYTES_MAX, Query, Seq, Timestamp, Unmet, untagged,
 };
 
 impl<F: Framing> Journal<F> {
@@ -14,7 +14,7 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns a [`DraftError`] if the journal can never store the record.
     pub fn check(&self, draft: F::Draft<'_>) -> Result<(), DraftError> {
-        self.check_atomic(&[draft])
+        self.check_tagged(untagged::<F>(&[draft]))
     }
 
     /// Checks an atomic batch that will be appended later.
@@ -22,7 +22,7 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns a [`DraftError`] if the journal can never store the batch.
     #[doc(hidden)]
-    pub fn check_atomic(&self, drafts: &[F::Draft<'_>]) -> Result<(), DraftError> {
+    pub fn check_tagged<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<(), DraftError> {
         self.measure(drafts).map(drop)
     }
 
@@ -49,12 +49,25 @@ impl<F: Framing> Journal<F> {
         now: Timestamp,
         drafts: &[F::Draft<'_>],
     ) -> Result<Accepted, AppendError> {
-        let len = self.admit(drafts)?;
+        self.append_tagged(now, untagged::<F>(drafts))
+    }
+
+    /// Works like [`append_atomic`](Self::append_atomic). The first tag begins a segment of format version 4.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append`](Self::append). The journal has then accepted nothing.
+    #[doc(hidden)]
+    pub fn append_tagged<'a>(
+        &mut self,
+        now: Timestamp,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<Accepted, AppendError> {
+        let len = self.admit(drafts.clone())?;
         self.accept(now, drafts, len)
     }
 
     /// Returns the length of records that the journal can take now or later.
-    fn admit(&self, drafts: &[F::Draft<'_>]) -> Result<usize, AppendError> {
+    fn admit<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<usize, AppendError> {
         if let Some(poison) = self.poison {
             return Err(AppendError::Poisoned(poison));
         }
@@ -64,25 +77,28 @@ impl<F: Framing> Journal<F> {
         Ok(self.measure(drafts)?)
     }
 
-    fn measure(&self, drafts: &[F::Draft<'_>]) -> Result<usize, DraftError> {
+    fn measure<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<usize, DraftError> {
         let max = self.config.payload_bytes_max.min(PAYLOAD_BYTES_MAX);
-        let add =
-            |len: usize, draft: &F::Draft<'_>| F::measure(*draft, max).map(|one| len.saturating_add(one));
-        let len = drafts.iter().try_fold(0, add)?;
+        let add = |len: usize, draft| F::measure_tagged(draft, max).map(|one| len.saturating_add(one));
+        let len = drafts.clone().try_fold(0, add)?;
+        let is_version_1 = self.config.version == 1;
         match drafts.len() {
             0 => Err(DraftError::EmptyBatch),
+            _ if is_version_1 && needed_version::<F>(drafts) == TAGS_VERSION => {
+                Err(DraftError::TagsInVersion1)
+            }
             1 => Ok(len),
-            _ if self.config.version == 1 || !F::HAS_BATCHES => Err(DraftError::BatchInVersion1),
+            _ if is_version_1 || F::VERSION_MAX < BATCH_VERSION => Err(DraftError::BatchInVersion1),
             // A bus has room for the longest payload, and so for every batch.
             _ if len > max => Err(DraftError::BatchTooLong { len, max }),
             _ => Ok(len),
         }
     }
 
-    fn accept(
+    fn accept<'a>(
         &mut self,
         now: Timestamp,
-        drafts: &[F::Draft<'_>],
+        drafts: impl Drafts<'a, F>,
         len: usize,
     ) -> Result<Accepted, AppendError> {
         let end = self.next.get().checked_add(drafts.len() as u64).ok_or(AppendError::SequenceExhausted)?;
@@ -92,8 +108,9 @@ impl<F: Framing> Journal<F> {
         if pending > 0 && pending.saturating_add(len) > max {
             return Err(AppendError::Full { pending, max });
         }
-        if drafts.len() > 1 {
-            self.layout = F::layout(BATCH_VERSION);
+        let version = needed_version::<F>(drafts.clone());
+        if version > self.layout.version {
+            self.layout = F::layout(version);
         }
         let commit =
             self.queue.push::<F>(self.layout, (self.next, now), drafts, len, self.commit_bytes_max());
@@ -101,6 +118,12 @@ impl<F: Framing> Journal<F> {
         self.timers.activity();
         Ok(Accepted { seq: self.next.previous(), commit })
     }
+}
+
+/// Returns the oldest format version that can store a batch.
+fn needed_version<'a, F: Framing>(mut drafts: impl Drafts<'a, F>) -> u8 {
+    let for_len = if drafts.len() > 1 { BATCH_VERSION } else { 1 };
+    if drafts.any(|(_, tags)| !tags.is_empty()) { TAGS_VERSION } else { for_len }
 }
 
 impl Journal<EventFraming> {
@@ -115,7 +138,21 @@ impl Journal<EventFraming> {
         condition: &Condition,
         drafts: &[EventDraft<'_>],
     ) -> Result<Accepted, ConditionError> {
-        let len = self.admit(drafts)?;
+        self.append_tagged_if(now, condition, untagged::<EventFraming>(drafts))
+    }
+
+    /// Works like [`append_if`](Self::append_if) for events with tags.
+    ///
+    /// # Errors
+    /// Returns a [`ConditionError`]. The journal has then accepted nothing.
+    #[doc(hidden)]
+    pub fn append_tagged_if<'a>(
+        &mut self,
+        now: Timestamp,
+        condition: &Condition,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Accepted, ConditionError> {
+        let len = self.admit(drafts.clone())?;
         let conflict = match condition.check(&self.view) {
             Err(Unmet::Conflict { seq }) if seq >= self.view.durable_end() => {
                 Some((seq, self.written_commit))
@@ -127,6 +164,18 @@ impl Journal<EventFraming> {
         // Readers see the event only when it is durable. Until then, each retry would fail in the same way.
         self.sync_after = self.sync_after.max(Some(commit));
         Err(ConditionError::Pending { seq, commit })
+    }
+
+    /// Requests a sync if a matching event is written but not durable, and returns the commit to wait for. Under a
+    /// weak sync policy, that event is acknowledged, so a decision must see it.
+    #[doc(hidden)]
+    pub fn sync_matches(&mut self, query: &Query) -> Option<CommitId> {
+        let (from, end) = (self.view.durable_end(), self.view.written_end());
+        if from == end || self.view.is_indexed() && self.view.matching(query, from, end).next().is_none() {
+            return None;
+        }
+        self.sync_after = self.sync_after.max(Some(self.written_commit));
+        Some(self.written_commit)
     }
 
     /// Returns an event that contradicts the condition, but is not written yet and so not in the index.
@@ -142,11 +191,11 @@ impl Journal<EventFraming> {
         let in_flight = in_flight.map(|commit| (commit.commit, &commit.frames[..]));
         let queued = self.queue.iter().map(|commit| (commit.id, commit.records::<EventFraming>()));
         for (commit, frames) in in_flight.into_iter().chain(queued) {
-            for (_, _, event) in records_in::<EventFraming>(frames) {
+            for (_, frame, event) in records_in::<EventFraming>(frames) {
                 if event.event_type == LOST_TYPE {
                     return Err(Unmet::Unknown { through: event.seq });
                 }
-                if condition.filter().matches(&event) {
+                if condition.query().matches(&event, EventFraming::tags(frame)) {
                     return Ok(Some((event.seq, commit)));
                 }
             }

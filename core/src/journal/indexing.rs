@@ -1,7 +1,7 @@
 //! Adds the index of events to a running journal.
 
 use super::Journal;
-use crate::{EventFraming, IndexBuilder};
+use crate::{EventFraming, IndexBuilder, View};
 
 #[doc(hidden)]
 impl Journal<EventFraming> {
@@ -10,6 +10,12 @@ impl Journal<EventFraming> {
     pub fn index_builder(&mut self) -> Option<IndexBuilder> {
         self.config.index_events = true;
         self.view.index_builder(self.config.salt_seed)
+    }
+
+    /// Returns the view, prepared so that a selection searches the sealed segments without access to it.
+    pub fn view_to_search(&mut self) -> &View<EventFraming> {
+        self.view.share_sealed();
+        &self.view
     }
 
     /// Takes the index of a finished builder.

@@ -44,7 +44,7 @@ use crate::{
 pub struct Journal<F: Framing> {
     config: Config,
     view: View<F>,
-    /// How new records are encoded. The first atomic batch changes it.
+    /// How new records are encoded. The first atomic batch and the first tag change it.
     layout: Layout,
     active: Active,
     queue: Queue,

@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use bytes::BytesMut;
 
-use crate::{CommitId, Framing, Layout, Links, Seq, Timestamp};
+use crate::{CommitId, Drafts, Framing, Layout, Links, Seq, Timestamp};
 
 /// Minimum distance in bytes between two record positions that a commit stores for the sparse index.
 const POINT_STRIDE: usize = 64 * 1024;
@@ -70,11 +70,11 @@ impl Queue {
 
     /// Encodes an atomic batch of `len` bytes into the last commit. Starts a new commit if the last one would
     /// exceed `bytes_max`, or has another layout.
-    pub(super) fn push<F: Framing>(
+    pub(super) fn push<'a, F: Framing>(
         &mut self,
         layout: Layout,
         (seq, now): (Seq, Timestamp),
-        drafts: &[F::Draft<'_>],
+        drafts: impl Drafts<'a, F>,
         len: usize,
         bytes_max: usize,
     ) -> CommitId {
@@ -97,23 +97,18 @@ impl Queue {
             });
         }
         let Some(open) = self.commits.back_mut() else { return self.last_id };
-        for (index, draft) in drafts.iter().enumerate() {
+        let count = drafts.len();
+        for (index, draft) in drafts.enumerate() {
             let at = open.frames.len();
             if open.points.last().is_none_or(|(_, last)| at - last >= POINT_STRIDE) {
                 open.points.push((open.end, at));
             }
-            F::encode_linked(
-                (layout, Links::at(index, drafts.len())),
-                open.end,
-                now,
-                *draft,
-                &mut open.frames,
-            );
+            F::encode_tagged((layout, Links::at(index, count)), open.end, now, draft, &mut open.frames);
             open.end = open.end.next();
-            open.latest = open.latest.max(Some(F::time(*draft, now)));
+            open.latest = open.latest.max(Some(F::time(draft.0, now)));
             self.pending += open.frames.len() - at;
         }
-        if drafts.len() > 1 {
+        if count > 1 {
             open.batches.push(seq..open.end);
         }
         self.last_id

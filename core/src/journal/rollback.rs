@@ -72,9 +72,10 @@ impl<F: Framing> Journal<F> {
         let commit = self.queue.last_id().max(rollback.commit);
         self.queue.clear();
         self.next = rollback.first;
-        // If the first atomic batch got no segment, the journal stays readable for older releases.
-        if self.layout.has_batches() && !self.active.layout.has_batches() {
-            self.layout = F::layout(self.config.version);
+        // If the first atomic batch or the first tag got no segment, the journal stays readable for older releases.
+        if self.layout.has_batches() && self.layout.version > self.active.layout.version {
+            let keeps = self.active.layout.serves(self.config.version);
+            self.layout = if keeps { self.active.layout } else { F::layout(self.config.version) };
         }
         if self.active.preallocation == Preallocation::Idle {
             self.active.preallocation = Preallocation::Disabled;

@@ -4,16 +4,21 @@
 use super::Journal;
 use super::commit::Phase;
 use crate::side::{Fingerprint, SideFile, StoredIndex};
-use crate::{EventFraming, SegmentId, SegmentView};
+use crate::{Framing, SegmentId, SegmentView};
 
 #[doc(hidden)]
-impl Journal<EventFraming> {
+impl<F: Framing> Journal<F> {
     /// Returns the retained, sealed segments of more than `above` bytes for which this file is still to be written,
     /// newest first.
     pub fn without_side_file(&self, kind: SideFile, above: u64) -> impl Iterator<Item = &SegmentView> {
         let sealed =
             self.view.segments().rev().skip(1).take_while(|segment| segment.end() > self.view.first());
         sealed.filter(move |segment| segment.bytes() > above && segment.side_file(kind).is_none())
+    }
+
+    /// Returns the newest sealed segment whose index can be packed, and is not packed yet.
+    pub fn unpacked(&self) -> Option<&SegmentView> {
+        self.view.segments().rev().skip(1).find(|segment| segment.is_unpacked())
     }
 
     /// Whether these are all events of a sealed segment of more than `above` bytes, and no write of the file of
@@ -26,12 +31,13 @@ impl Journal<EventFraming> {
         })
     }
 
-    /// Replaces the index of a sealed segment with the same one in its packed form.
-    pub fn take_packed(&mut self, packed: StoredIndex) {
+    /// Replaces the index of a sealed segment with the same one in its packed form. Returns whether it has.
+    pub fn take_packed(&mut self, packed: StoredIndex) -> bool {
         let segment = self.view.sealed_mut(packed.fingerprint().segment());
-        if let Some(segment) = segment.filter(|segment| packed.equals(segment)) {
-            segment.replace_index(packed);
-        }
+        segment
+            .filter(|segment| packed.equals(segment))
+            .map(|segment| segment.replace_index(packed))
+            .is_some()
     }
 
     /// Reserves the room for a side file of a sealed segment, in place of any earlier one. Returns whether the

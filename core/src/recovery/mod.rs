@@ -30,7 +30,7 @@ use crate::{Answer, Config, Effect, Framing, IoFailure, Journal, Listing, Mark, 
 
 pub use salvage::{
     Cause, CorrectedBit, InvalidBytes, InvalidRange, SalvageStep, SalvagedSegment, SegmentSalvage,
-    cause_of_missing, first_despite_name, first_of_version_1, proven_first, wrong_header,
+    cause_of_missing, first_despite_name, first_of_version_1, newer_version, proven_first, wrong_header,
 };
 pub use scan::{
     Ahead, Proof, Refusal, Repair, Report, Scan, ScanOptions, ScanStep, SegmentReport, StartPoint, TornTail,

@@ -13,9 +13,9 @@ use strandline_core::side::{
 use strandline_core::{ReadError, Seq};
 
 use super::EventBus;
-use super::indexes::{RunningJournal, ask, store};
 use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile};
+use crate::journal::side_files::{RunningJournal, ask, store};
 use crate::store::inspect::segment_reader::SegmentReader;
 use crate::sync::{Locked, Mutex};
 

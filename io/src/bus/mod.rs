@@ -47,7 +47,6 @@ mod async_calls;
 mod error;
 mod history;
 pub(crate) mod identities;
-pub(crate) mod indexes;
 mod node;
 mod open;
 pub(crate) mod opening;

@@ -72,8 +72,9 @@ impl EventBus {
         let OpenedBus { events, records, restore, budget } =
             open_bus(directory.disk(), &settings, limits, SizeRules::default())?;
         let (records, subscriptions) =
-            Journal::start(records, records_lease, &budget.records_config(&settings.events))?;
-        let (events, report) = Journal::start(events, events_lease, &budget.events_config(&settings.events))?;
+            Journal::start(records, records_lease, &budget.records_config(&settings.events), None)?;
+        let (events, report) =
+            Journal::start(events, events_lease, &budget.events_config(&settings.events), None)?;
         let config = budget.config;
         let mut core = events.with_view(|view| restore.start(config, events.monotonic(), timestamp(), view));
         if settings.may_drop_at_open {

@@ -9,10 +9,10 @@ use strandline_core::directory::{
 };
 use strandline_core::{Config, EventFraming, JournalName, RecordFraming, SegmentId, Seq, Verify};
 
-use super::indexes::adopt_side_files;
 use super::settings::budget;
 use super::{BusOpenError, BusSettings};
 use crate::disk::Disk;
+use crate::journal::side_files::adopt_side_files;
 use crate::store::copy::split::split_segments;
 use crate::store::files::listing::ListingError;
 use crate::store::files::manifest::{read_manifest, unless_short};

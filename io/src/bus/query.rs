@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use strandline_core::ReadError;
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
+use strandline_core::{Query, ReadError, Tags};
 
 use super::EventBus;
 use crate::journal::read::open_journal::OpenJournalFiles;
@@ -49,16 +49,31 @@ impl EventBus {
         query: EventQuery,
         mut each: impl FnMut(Found<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
+        let by = query.filter.clone().into();
+        self.query_tagged(query, by, |found, _| each(found))
+    }
+
+    /// Works like [`query`](Self::query), but `by` takes the place of the filter, and `each` also gets the tags.
+    ///
+    /// # Errors
+    /// Returns the errors of [`query`](Self::query).
+    #[doc(hidden)]
+    pub fn query_tagged(
+        &self,
+        query: EventQuery,
+        by: Query,
+        mut each: impl FnMut(Found<'_>, Tags<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
         let events = self.events();
         let mut files = OpenJournalFiles::new(Arc::clone(events.shared()));
-        let mut cursor = files.with_view(|view| QueryCursor::new(query, view))?;
+        let mut cursor = files.with_view(|view| QueryCursor::new(query, view))?.by(by);
         loop {
             let passed = match events.with_view(|view| cursor.poll(view)) {
                 QueryStep::Events(batch) => {
-                    let mut matching = batch.records().filter(|event| cursor.query().matches(event));
-                    matching.try_for_each(|event| each(Found::Event(event)))
+                    let mut matching = batch.tagged().filter(|(event, tags)| cursor.selects(event, *tags));
+                    matching.try_for_each(|(event, tags)| each(Found::Event(event), tags))
                 }
-                QueryStep::Missing(gap) => each(Found::Missing(gap)),
+                QueryStep::Missing(gap) => each(Found::Missing(gap), Tags::NONE),
                 QueryStep::Read(request) => {
                     let answer = files.read(request);
                     if let Some(error) = events.with_view(|view| cursor.handle_read(answer, view))? {

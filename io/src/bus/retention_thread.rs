@@ -13,6 +13,7 @@ use super::{EventBusError, Inner};
 use crate::clock::timestamp;
 use crate::disk::Disk;
 use crate::journal::EVENT_JOURNAL;
+use crate::journal::side_files::tend_index;
 use crate::store::files::listing::files_of;
 #[cfg(test)]
 use crate::sync::THREADLESS;
@@ -61,7 +62,7 @@ impl Inner {
         let turn = self.events.wait_for_retention_work(next, may_block, resume);
         if turn == Turn::Worked {
             self.make_room();
-            while super::indexes::store_index(&**self.events.shared(), self.budget.side_files_above) {
+            while tend_index(&**self.events.shared(), self.budget.side_files_above) {
                 self.make_room();
             }
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use strandline_core::{Framing, Seq};
+use strandline_core::{Drafts, Framing, Seq};
 
 use crate::clock::timestamp;
 use crate::journal::Journal;
@@ -34,9 +34,9 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns an [`AppendAllError`] with the number of records that were acknowledged before the failure.
     #[doc(hidden)]
-    pub fn append_batches<'a>(
+    pub fn append_tagged_batches<'a>(
         &self,
-        batches: impl Iterator<Item = impl AsRef<[F::Draft<'a>]>>,
+        batches: impl Iterator<Item = impl Drafts<'a, F>>,
     ) -> Result<Option<Seq>, AppendAllError> {
         let shared = self.shared();
         let mut parts = Vec::new();
@@ -59,16 +59,16 @@ impl<F: Framing> Journal<F> {
 /// Passes the records to the core. If too many bytes wait for a commit, this blocks until there is room.
 fn accept<'a, F: Framing>(
     shared: &Shared<F>,
-    batches: impl Iterator<Item = impl AsRef<[F::Draft<'a>]>>,
+    batches: impl Iterator<Item = impl Drafts<'a, F>>,
     parts: &mut Vec<Part>,
 ) -> Result<(), AppendError> {
     let mut state = shared.try_lock()?;
     let mut now = timestamp();
     for batch in batches {
         loop {
-            match state.append_with_timestamp(now, batch.as_ref()) {
+            match state.append_with_timestamp(now, batch.clone()) {
                 Ok((last, commit)) => {
-                    note(parts, (batch.as_ref().len() as u64, last), commit);
+                    note(parts, (batch.len() as u64, last), commit);
                     break;
                 }
                 Err(refused @ AppendError::Full { .. }) => {

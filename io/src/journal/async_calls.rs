@@ -3,7 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::{Condition, EventDraft, Framing, ReadError, Seq};
+use strandline_core::{
+    Condition, Drafts, EventDraft, EventFraming, Framing, OwnedDraft, ReadError, Seq, untagged,
+};
 
 use crate::journal::atomic::batch_range;
 use crate::journal::error::AppendError;
@@ -116,12 +118,41 @@ impl EventJournal {
         condition: &Condition,
         drafts: &[EventDraft<'_>],
     ) -> Result<Range<Seq>, AppendError> {
+        self.append_drafts_async(Some(condition), || untagged::<EventFraming>(drafts)).await
+    }
+
+    /// Works like [`append_tagged`](Self::append_tagged) without blocking the thread. If the future is dropped
+    /// after its first poll, the whole batch may still be stored.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_tagged`](Self::append_tagged).
+    pub async fn append_tagged_async(
+        &self,
+        condition: Option<&Condition>,
+        drafts: &[OwnedDraft],
+    ) -> Result<Range<Seq>, AppendError> {
+        self.append_drafts_async(condition, || drafts.iter().map(OwnedDraft::parts)).await
+    }
+
+    async fn append_drafts_async<'a, D: Drafts<'a, EventFraming>>(
+        &self,
+        condition: Option<&Condition>,
+        drafts: impl Fn() -> D,
+    ) -> Result<Range<Seq>, AppendError> {
+        if condition.is_some() {
+            self.ensure_index_async().await?;
+        }
+        let append = || self.append_with_ticket(|state| state.append_if(condition, drafts()));
+        let last = self.append_with_room(append).await?;
+        Ok(batch_range(last, drafts().len()))
+    }
+
+    /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
+    pub(super) async fn ensure_index_async(&self) -> Result<(), AppendError> {
         if self.needs_index()? {
             let shared = Arc::clone(self.shared());
             self.shared().workers.run_in_turn(move || shared.ensure_index()).await?;
         }
-        let append = || self.append_with_ticket(|state| state.append_if(condition, drafts));
-        let last = self.append_with_room(append).await?;
-        Ok(batch_range(last, drafts.len()))
+        Ok(())
     }
 }

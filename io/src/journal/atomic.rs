@@ -3,7 +3,9 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::{Condition, ConditionError, EventDraft, EventFraming, Framing, Seq};
+use strandline_core::{
+    Condition, ConditionError, Drafts, EventDraft, EventFraming, Framing, OwnedDraft, Seq, untagged,
+};
 
 use crate::clock::timestamp;
 use crate::journal::error::AppendError;
@@ -41,13 +43,31 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns an [`AppendError`] if the journal can never store the batch, or has stopped.
     #[doc(hidden)]
-    pub fn check_atomic(&self, drafts: &[F::Draft<'_>]) -> Result<(), AppendError> {
+    pub fn check_tagged<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<(), AppendError> {
         self.shared().process.check()?;
         let mut state = self.shared().lock();
         if let Some(poisoned) = state.poisoned() {
             return Err(poisoned.into());
         }
-        Ok(state.core()?.check_atomic(drafts)?)
+        Ok(state.core()?.check_tagged(drafts)?)
+    }
+
+    /// Works like [`append_nowait_after`](Self::append_nowait_after) for an atomic batch.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    #[doc(hidden)]
+    pub fn append_tagged_after<'a>(
+        &self,
+        earlier: Option<&Ticket<F>>,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| {
+            // Rollbacks happen under the lock, so the earlier record cannot be rolled back between this check
+            // and the append.
+            earlier.and_then(Ticket::has_failed).map_or(Ok(()), Err)?;
+            state.append_tagged(drafts)
+        })
     }
 }
 
@@ -67,10 +87,33 @@ impl EventJournal {
         condition: &Condition,
         drafts: &[EventDraft<'_>],
     ) -> Result<Range<Seq>, AppendError> {
-        if self.needs_index()? {
+        self.append_drafts(Some(condition), untagged::<EventFraming>(drafts))
+    }
+
+    /// Appends events that can have tags as one [atomic batch](Self::append_atomic). With a condition, it works
+    /// like [`append_if`](Self::append_if). Most programs call [`decide`](Self::decide) instead.
+    ///
+    /// The first tag changes the journal to format version 4, which releases without tags refuse to open.
+    ///
+    /// # Errors
+    /// Returns the errors of `append_if`. If a tag is invalid, no event is appended.
+    pub fn append_tagged(
+        &self,
+        condition: Option<&Condition>,
+        drafts: &[OwnedDraft],
+    ) -> Result<Range<Seq>, AppendError> {
+        self.append_drafts(condition, drafts.iter().map(OwnedDraft::parts))
+    }
+
+    fn append_drafts<'a>(
+        &self,
+        condition: Option<&Condition>,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Range<Seq>, AppendError> {
+        if condition.is_some() && self.needs_index()? {
             self.ensure_index()?;
         }
-        let last = self.append_waiting(|state| state.append_if(condition, drafts))?;
+        let last = self.append_waiting(|state| state.append_if(condition, drafts.clone()))?;
         Ok(batch_range(last, drafts.len()))
     }
 
@@ -87,7 +130,20 @@ impl EventJournal {
         condition: &Condition,
         drafts: &[EventDraft<'_>],
     ) -> Result<Ticket<EventFraming>, AppendError> {
-        if self.needs_index()? {
+        self.append_tagged_nowait(Some(condition), untagged::<EventFraming>(drafts))
+    }
+
+    /// Works like [`append_tagged`](Self::append_tagged) without waiting for the commit.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append_if_nowait`](Self::append_if_nowait).
+    #[doc(hidden)]
+    pub fn append_tagged_nowait<'a>(
+        &self,
+        condition: Option<&Condition>,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Ticket<EventFraming>, AppendError> {
+        if condition.is_some() && self.needs_index()? {
             self.ensure_index()?;
         }
         self.append_with_ticket(|state| state.append_if(condition, drafts))
@@ -108,6 +164,10 @@ pub(crate) const fn batch_range(last: Seq, len: usize) -> Range<Seq> {
 
 impl<F: Framing> State<F> {
     pub(crate) fn append_atomic(&mut self, drafts: &[F::Draft<'_>]) -> Result<Pending, AppendError> {
+        self.append_tagged(untagged::<F>(drafts))
+    }
+
+    pub(crate) fn append_tagged<'a>(&mut self, drafts: impl Drafts<'a, F>) -> Result<Pending, AppendError> {
         // The clock is read under the lock, so that timestamps rise with the sequence numbers.
         let (last, commit) = self.append_with_timestamp(timestamp(), drafts)?;
         Ok(Pending::stored(last, Arc::clone(commit)))
@@ -115,12 +175,13 @@ impl<F: Framing> State<F> {
 }
 
 impl State<EventFraming> {
-    pub(crate) fn append_if(
+    pub(crate) fn append_if<'a>(
         &mut self,
-        condition: &Condition,
-        drafts: &[EventDraft<'_>],
+        condition: Option<&Condition>,
+        drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Pending, AppendError> {
-        match self.core()?.append_if(timestamp(), condition, drafts) {
+        let Some(condition) = condition else { return self.append_tagged(drafts) };
+        match self.core()?.append_tagged_if(timestamp(), condition, drafts) {
             Ok(accepted) => {
                 Ok(Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit))))
             }

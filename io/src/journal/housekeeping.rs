@@ -5,6 +5,7 @@
 //! - When the journal is idle, it writes a mark, which proves that the last records are durable.
 //! - It preallocates space, and prepares a spare: a file of zeros that becomes the next segment.
 //! - It removes trimmed segments.
+//! - It packs and stores the index of a sealed segment. In a bus, the retention thread does that.
 //!
 //! The thread sleeps until another thread wakes it or the core's next deadline is reached. Without work and
 //! without a deadline it retires, and the next wake-up starts a new one. So an idle journal has no thread. If
@@ -13,10 +14,11 @@
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
-use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId};
+use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId, SegmentView};
 
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{Parked, Shared, State};
+use crate::journal::side_files::tend_index;
 use crate::sync::MutexGuard;
 use crate::sync::thread::{self, ThreadId};
 use crate::threads::shifts::{Duty, IDLE, Shifts};
@@ -36,11 +38,13 @@ pub(crate) struct Housekeeping<F: Framing> {
     /// The journal's own thread, once it runs.
     thread: Option<ThreadId>,
     shifts: Shifts,
+    /// The segment that was active when the thread last looked for indexes to pack.
+    packed_before: Option<SegmentId>,
 }
 
 impl<F: Framing> Housekeeping<F> {
     pub(crate) fn new(shared: Weak<Shared<F>>, standby: Arc<Standby>) -> Self {
-        Self { shared, is_retired: true, thread: None, shifts: Shifts::new(standby) }
+        Self { shared, is_retired: true, thread: None, shifts: Shifts::new(standby), packed_before: None }
     }
 
     /// Whether the housekeeping may need the calling thread.
@@ -140,6 +144,10 @@ impl<F: Framing> Shared<F> {
             drop(state);
             // A failure is harmless, because the next segment then gets a new file.
             let _ = self.performer.prepare_spare(len);
+            state = self.lock();
+        } else if let Some(above) = self.side_files_above.filter(|_| state.has_unpacked_index()) {
+            drop(state);
+            while tend_index(self, above) {}
             state = self.lock();
         } else if state.leading {
             // The leader wakes this thread if it leaves any work behind, or if this thread would miss a
@@ -258,6 +266,14 @@ impl<F: Framing> State<F> {
     fn retire(&mut self) {
         self.parked = Parked::Forever;
         (self.housekeeping.is_retired, self.housekeeping.thread) = (true, None);
+    }
+
+    /// Whether a segment was sealed whose index is not packed yet. Returns `true` only once for each segment.
+    fn has_unpacked_index(&mut self) -> bool {
+        let active = self.view().segments().next_back().map(SegmentView::id);
+        std::mem::replace(&mut self.housekeeping.packed_before, active) != active
+            && self.poisoned().is_none()
+            && self.core().is_ok_and(|core| core.unpacked().is_some())
     }
 
     /// Returns the length of the spare file to prepare now, if any. Returns it only once for each active

@@ -6,6 +6,7 @@ pub(crate) mod atomic;
 pub(crate) mod backup;
 pub(crate) mod changes;
 pub(crate) mod commit;
+pub(crate) mod decide;
 pub(crate) mod error;
 pub(crate) mod housekeeping;
 mod index;
@@ -18,6 +19,7 @@ mod idle_tests;
 #[cfg(test)]
 mod open_directory_tests;
 pub(crate) mod shared;
+pub(crate) mod side_files;
 #[cfg(test)]
 mod tests;
 pub(crate) mod ticket;
@@ -27,7 +29,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::{
-    EventFraming, Framing, JournalName, Poison, ReadUpTo, RecordFraming, SegmentId, Seq, Shortage, View,
+    EventFraming, Framing, JournalName, Poison, ReadUpTo, RecordFraming, SegmentId, Seq, Shortage, Tags,
+    View, untagged,
 };
 
 use crate::journal::append_all::AppendAllError;
@@ -140,7 +143,9 @@ impl<F: Framing> Journal<F> {
         drafts: impl IntoIterator<Item = F::Draft<'a>>,
     ) -> Result<Option<Seq>, AppendAllError> {
         // The iterator may hold a large array. In a debug build, each move would copy it on the stack.
-        self.append_batches(drafts.into_iter().by_ref().map(|draft| [draft]))
+        self.append_tagged_batches(
+            drafts.into_iter().by_ref().map(|draft| std::iter::once((draft, Tags::NONE))),
+        )
     }
 
     /// Appends a record without waiting for its commit. The journal commits the record soon, even if no
@@ -174,12 +179,7 @@ impl<F: Framing> Journal<F> {
         earlier: &Ticket<F>,
         draft: F::Draft<'_>,
     ) -> Result<Ticket<F>, AppendError> {
-        self.append_with_ticket(|state| {
-            // Rollbacks happen under the lock, so the earlier record cannot be rolled back between this check
-            // and the append.
-            earlier.has_failed().map_or(Ok(()), Err)?;
-            state.append_atomic(&[draft])
-        })
+        self.append_tagged_after(Some(earlier), untagged::<F>(&[draft]))
     }
 
     /// Calls `accept` under the lock, and lets the housekeeping thread commit.
@@ -202,7 +202,7 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns an [`AppendError`] if the journal can never store the record, or does not accept records anymore.
     pub fn check(&self, draft: F::Draft<'_>) -> Result<(), AppendError> {
-        self.check_atomic(&[draft])
+        self.check_tagged(untagged::<F>(&[draft]))
     }
 
     /// Blocks until all appends and trims so far are durable, whatever the sync policy. This includes the

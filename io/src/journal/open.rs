@@ -9,6 +9,7 @@ use strandline_core::{Config, Framing, JournalName, Report};
 use crate::clock::seeded;
 use crate::journal::housekeeping::Housekeeping;
 use crate::journal::shared::Shared;
+use crate::journal::side_files::{STORED_ABOVE, adopt_side_files};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::store::files::directory::{Directory, Lease};
 use crate::store::open::error::OpenError;
@@ -54,7 +55,7 @@ impl<F: Framing> Journal<F> {
     /// that has lost durable records, until `strandline accept-loss` lets it continue without them.
     ///
     /// # Panics
-    /// Panics if `config` asks for a format version other than 1 or 2, or for a first sequence number that no
+    /// Panics if `config` asks for a format version other than 1 to 3, or for a first sequence number that no
     /// record can have.
     pub fn open_with(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
         Self::open_for(directory, name, config, Intent::default())
@@ -88,8 +89,12 @@ impl<F: Framing> Journal<F> {
     ) -> Result<(Self, Report), OpenError> {
         let (name, config) = (JournalName::parse(name)?, seeded(config));
         let lease = directory.lease(&name)?;
-        let opened = open_journal(directory.disk(), &name, config.clone(), intent)?;
-        Self::start(opened, lease, &config)
+        let mut opened = open_journal(directory.disk(), &name, config.clone(), intent)?;
+        let above = if config.index_events { STORED_ABOVE } else { u64::MAX };
+        if config.index_events {
+            adopt_side_files(&mut opened, above);
+        }
+        Self::start(opened, lease, &config, Some(above))
     }
 
     /// Starts the housekeeping of an open journal.
@@ -97,15 +102,17 @@ impl<F: Framing> Journal<F> {
         opened: Opened<F>,
         lease: Lease,
         config: &Config,
+        side_files_above: Option<u64>,
     ) -> Result<(Self, Report), OpenError> {
-        let Opened { core, performer, report, .. } = opened;
+        let Opened { core, performer, report, history, .. } = opened;
         let name = performer.journal().clone();
         if report.repair.copies_removed > 0 {
             tracing::info!("{name}: removed {} old copies of torn tails", report.repair.copies_removed);
         }
         let standby = Standby::get(&FOR_JOURNALS).map_err(OpenError::Thread)?;
         let shared = Arc::new_cyclic(|shared| {
-            Shared::new(core, performer, lease, config, Housekeeping::new(shared.clone(), standby))
+            let housekeeping = Housekeeping::new(shared.clone(), standby);
+            Shared::new((core, performer, history), lease, (config, side_files_above), housekeeping)
         });
         shared.wake_housekeeping(&mut shared.lock());
         Ok((Self { handle: Arc::new(Handle { shared, name }) }, report))

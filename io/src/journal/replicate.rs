@@ -1,6 +1,6 @@
 //! The append with which a node of a cluster records a batch of the shared log.
 
-use strandline_core::{Framing, Seq};
+use strandline_core::{Drafts, Framing, Seq};
 
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
@@ -13,11 +13,11 @@ impl<F: Framing> Journal<F> {
     /// # Errors
     /// Returns the errors of [`append_nowait_if_next`](Self::append_nowait_if_next).
     #[doc(hidden)]
-    pub fn append_atomic_at(&self, expected: Seq, drafts: &[F::Draft<'_>]) -> Result<Ticket<F>, AppendError> {
-        self.append_with_ticket(|state| match drafts.first() {
-            // This appends nothing, and chooses the error.
-            Some(first) if state.next_seq() != expected => state.append_if_next(expected, *first),
-            _ => state.append_atomic(drafts),
-        })
+    pub fn append_tagged_at<'a>(
+        &self,
+        expected: Seq,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<Ticket<F>, AppendError> {
+        self.append_with_ticket(|state| state.check_next(expected).and_then(|()| state.append_tagged(drafts)))
     }
 }

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use strandline_core::{
-    CommitId, Config, Effect, EffectId, Framing, Journal as Core, Monotonic, Output, Seq, Timestamp, View,
+    CommitId, Config, Drafts, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq,
+    Timestamp, View,
 };
 
 use crate::clock::Clock;
@@ -47,6 +48,10 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) workers: Arc<Workers>,
     pub(crate) process: Process,
     pub(crate) last_ends: LastEnds,
+    /// It changes only when a journal opens.
+    pub(crate) history: History,
+    /// The housekeeping stores the index of a segment with more bytes. `None` if it leaves the indexes to a bus.
+    pub(crate) side_files_above: Option<u64>,
 }
 
 /// A function to call if a journal stops after a failure.
@@ -166,10 +171,9 @@ pub(crate) struct Wakes {
 
 impl<F: Framing> Shared<F> {
     pub(crate) fn new(
-        core: Core<F>,
-        performer: Performer,
+        (core, performer, history): (Core<F>, Performer, History),
         lease: Lease,
-        config: &Config,
+        (config, side_files_above): (&Config, Option<u64>),
         housekeeping: Housekeeping<F>,
     ) -> Self {
         let counted = CommitCounter::from(core.view().written_end());
@@ -215,6 +219,8 @@ impl<F: Framing> Shared<F> {
             workers: Arc::default(),
             process: Process::current(),
             last_ends,
+            history,
+            side_files_above,
         }
     }
 
@@ -253,11 +259,16 @@ impl<F: Framing> Shared<F> {
     /// once usually gets it before a waiting thread. So a thread that appends many records could keep the
     /// leader waiting and the disk idle, until too many bytes wait for a commit.
     pub(crate) fn yield_to_leader<'a>(&'a self, state: MutexGuard<'a, State<F>>) -> MutexGuard<'a, State<F>> {
+        self.let_leader_pass(state);
+        self.lock()
+    }
+
+    /// Releases the lock, and returns when the leader does not wait for it.
+    pub(crate) fn let_leader_pass(&self, state: MutexGuard<'_, State<F>>) {
         drop(state);
         while self.leader_waits() {
             thread::yield_now();
         }
-        self.lock()
     }
 
     /// Whether the leader waits for the lock.
@@ -318,22 +329,28 @@ impl<F: Framing> State<F> {
         expected: Seq,
         draft: F::Draft<'_>,
     ) -> Result<Pending, AppendError> {
+        self.check_next(expected)?;
+        self.append_atomic(&[draft])
+    }
+
+    /// Fails unless the next record gets the `expected` number.
+    pub(crate) fn check_next(&self, expected: Seq) -> Result<(), AppendError> {
         let next = self.next_seq();
         // If the journal is poisoned or closed, the append reports that instead. The caller could not append
         // with another number either.
         if expected != next && self.poisoned().is_none() && !self.closing {
             return Err(AppendError::NotNext { expected, next });
         }
-        self.append_atomic(&[draft])
+        Ok(())
     }
 
     /// Appends an atomic batch with the timestamp `now` to the core. Returns the number of its last record.
-    pub(crate) fn append_with_timestamp(
+    pub(crate) fn append_with_timestamp<'a>(
         &mut self,
         now: Timestamp,
-        drafts: &[F::Draft<'_>],
+        drafts: impl Drafts<'a, F>,
     ) -> Result<(Seq, &Arc<SharedOutcome>), AppendError> {
-        let accepted = self.core()?.append_atomic(now, drafts)?;
+        let accepted = self.core()?.append_tagged(now, drafts)?;
         Ok((accepted.seq, self.note_accepted(accepted.commit)))
     }
 

@@ -181,7 +181,7 @@ fn check_batches<F: Known>(first: Seq, frames: &[(u64, Vec<u8>)]) {
     }
     let (mut batches, mut whole) = (WholeBatches::new(first), Vec::new());
     for (_, frame) in frames {
-        let numbers: Vec<_> = batches.push::<F>(frame).into_iter().map(|it| F::seq(it).get()).collect();
+        let numbers: Vec<_> = batches.push::<F>(frame).into_iter().map(|it| F::seq(it.0).get()).collect();
         whole.extend((!numbers.is_empty()).then_some(numbers));
     }
     let held_back = batches.finish(&mut SalvagedSegment::default(), first);

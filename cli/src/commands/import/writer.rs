@@ -156,7 +156,12 @@ impl Writer {
         let first = journal.durable_end().get();
         let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.as_draft()).collect();
         let mut rest = drafts.as_slice();
-        let appended = journal.append_batches(batches.into_iter().filter_map(|len| rest.split_off(..len)));
+        let appended = journal.append_tagged_batches(
+            batches
+                .into_iter()
+                .filter_map(|len| rest.split_off(..len))
+                .map(strandline::untagged::<EventFraming>),
+        );
         let count = appended.as_ref().map_or_else(|error| error.appended, |_| waiting.len() as u64);
         if count > 0 {
             self.summary.first.get_or_insert(first);

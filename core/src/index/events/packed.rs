@@ -12,16 +12,21 @@ use crate::{EventFraming, Framing as _, LOST_TYPE, Seq, Timestamp};
 impl EventIndex {
     pub(crate) fn packed(&self) -> Self {
         let [offsets, age_times, age_events] = self.numbers().map(Numbers::Packed);
-        let [sources, event_types, domains] = self.columns().map(Column::Packed);
-        Self { offsets, sources, event_types, domains, age_times, age_events, ..*self }
+        let [sources, event_types, domains, tags] = self.columns().map(Column::Packed);
+        Self { offsets, sources, event_types, domains, tags, age_times, age_events, ..*self }
+    }
+
+    pub(in crate::index) const fn is_packed(&self) -> bool {
+        matches!(self.offsets, Numbers::Packed(_))
     }
 
     fn numbers(&self) -> [Packed; 3] {
         [&self.offsets, &self.age_times, &self.age_events].map(Numbers::packed)
     }
 
-    fn columns(&self) -> [Arc<PackedColumn>; 3] {
-        [&self.sources, &self.event_types, &self.domains].map(Column::packed)
+    fn columns(&self) -> [Arc<PackedColumn>; 4] {
+        let columns = [&self.sources, &self.event_types, &self.domains, &self.tags];
+        columns.map(|column| column.packed(self.offsets.len()))
     }
 
     /// Identifies the events of the segment that begins with `first`.
@@ -49,9 +54,9 @@ impl EventIndex {
         let mut numbers = || Packed::decode(fields).map(Numbers::Packed);
         let (age_times, age_events) = (numbers()?, numbers()?);
         let mut column = || PackedColumn::decode(fields, offsets.len()).map(Arc::new);
-        let columns = [column()?, column()?, column()?];
+        let columns = [column()?, column()?, column()?, column()?];
         let has_lost = columns[1].find(LOST_TYPE.as_bytes()).is_some();
-        let ([sources, event_types, domains], offsets) =
+        let ([sources, event_types, domains, tags], offsets) =
             (columns.map(Column::Packed), Numbers::Packed(offsets));
         Some(Self {
             first,
@@ -59,7 +64,7 @@ impl EventIndex {
             sources,
             event_types,
             domains,
-            last_domain: None,
+            tags,
             age_times,
             age_events,
             earliest,

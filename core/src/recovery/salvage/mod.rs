@@ -23,7 +23,7 @@ pub use correct::CorrectedBit;
 use correct::{CORRECTED_LEN_MAX, correct};
 use runs::Runs;
 pub(super) use search::plausible_len;
-pub use start::{first_despite_name, first_of_version_1, proven_first};
+pub use start::{first_despite_name, first_of_version_1, newer_version, proven_first};
 
 use crate::framing::{Front, front};
 use crate::{Frame, Framing, Layout, Mark, ReadRequest, SegmentFile, Seq};
@@ -469,11 +469,10 @@ impl<F: Framing> SegmentSalvage<F> {
 /// Returns the layout that a frame states. Opaque records state no version, and the newest one reads those of
 /// all others.
 fn stated_layout<F: Framing>(frame: &[u8]) -> Layout {
-    F::layout(match F::stated_version(frame).filter(|_| F::HEADER_LEN == 0) {
-        Some(1) => 1,
-        Some(3) | None if F::HAS_BATCHES => 3,
-        _ => 2,
-    })
+    let Some(stated) = F::stated_version(frame).filter(|_| F::HEADER_LEN == 0) else {
+        return F::layout(F::VERSION_MAX);
+    };
+    F::layout(u8::try_from(stated).ok().filter(|version| (1..=F::VERSION_MAX).contains(version)).unwrap_or(2))
 }
 
 fn is_zero(bytes: &[u8]) -> bool {

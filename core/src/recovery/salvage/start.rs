@@ -20,6 +20,15 @@ pub fn proven_first<F: Framing>(head: &[u8]) -> Option<Seq> {
     }
 }
 
+/// Returns the version of a file that a later release has written. `head` is the beginning of the file. A salvage
+/// must refuse it, because all its records would count as lost.
+#[doc(hidden)]
+#[must_use]
+pub fn newer_version<F: Framing>(head: &[u8]) -> Option<u16> {
+    let is_proven = head.starts_with(&F::MAGIC) && F::proves_version(head);
+    F::stated_version(head).filter(|version| is_proven && *version > F::VERSION_MAX.into())
+}
+
 /// The number of version 1 events that are asked for the first number of their file.
 const WITNESSES_MAX: u64 = 64;
 

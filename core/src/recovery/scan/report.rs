@@ -167,7 +167,7 @@ pub enum Refusal {
     },
     /// This program does not support the format version.
     #[error(
-        "segment {segment}: format version {version} is not supported by this program, which reads 1 and 2; use a newer program"
+        "segment {segment}: format version {version} is not supported by this program, which reads events up to version 4 and opaque records up to version 3; use a newer program"
     )]
     UnsupportedVersion {
         /// The segment.

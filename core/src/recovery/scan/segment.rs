@@ -394,12 +394,8 @@ pub(super) fn read_head<F: Framing>(
         return Ok(ValidHead::without_mark(F::layout(1), first, 0));
     }
     let Some(stated) = F::stated_version(held) else { return Ok(Head::Short { version: 0 }) };
-    let version = match stated {
-        1 => 1,
-        2 => 2,
-        3 if F::HAS_BATCHES => 3,
-        version => return Err(Refusal::UnsupportedVersion { segment: id, version }),
-    };
+    let version = u8::try_from(stated).ok().filter(|version| (1..=F::VERSION_MAX).contains(version));
+    let version = version.ok_or(Refusal::UnsupportedVersion { segment: id, version: stated })?;
     let layout = F::layout(version);
     let first = match naming {
         Naming::Numbered => id.0,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::{
-    Batch, Cursor, CursorStep, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq,
+    Batch, Cursor, CursorStep, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq, Tags,
     Timestamp,
 };
 
@@ -65,6 +65,12 @@ impl OwnedEvent {
         self.as_event().source
     }
 
+    /// Returns the tags of the event.
+    #[must_use]
+    pub fn tags(&self) -> Tags<'_> {
+        EventFraming::tags(&self.frame)
+    }
+
     /// Returns the payload, exactly as it was appended.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
@@ -81,7 +87,8 @@ impl OwnedEvent {
 
 impl fmt::Debug for OwnedEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.as_event().fmt(f)
+        self.as_event().fmt(f)?;
+        if self.tags().is_empty() { Ok(()) } else { write!(f, " with the tags {:?}", self.tags()) }
     }
 }
 
@@ -102,6 +109,7 @@ impl Journal<EventFraming> {
     /// Iterates over the retained events in a range of sequence numbers, such as `..` or `seq..`. The
     /// iterator ends with the last event that was durable at the time of this call. Events that are trimmed
     /// before the iterator reaches them are skipped. To wait for new events, use a [`reader`](Self::reader).
+    /// To continue after a saved position, use [`matching`](Self::matching), which skips nothing.
     ///
     /// ```
     /// use strandline::{EventDraft, EventJournal};

@@ -1,16 +1,21 @@
-//! Iterates over the events of a journal that match a filter.
+//! Iterates over the events of a journal that match a query.
 
+use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
 
-use strandline_core::{EventFraming, Filter, ReadError, SelectionCursor, SelectionEnd, SelectionStep, Seq};
+use strandline_core::{
+    EventFraming, Filter, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep, Seq,
+};
 
 use crate::journal::Journal;
-use crate::journal::read::open_journal::OpenJournalFiles;
+use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
+use crate::journal::shared::Shared;
 use crate::threads::fork::empty_view;
 
-/// An iterator over the events that match a filter, oldest first. [`Journal::select`] creates it.
+/// An iterator over the events that match a filter, oldest first. [`Journal::select`] and
+/// [`Journal::matching`] create it.
 /// `.rev().take(n)` returns the last `n` events, newest first.
 ///
 /// A selection never leaves out a matching event silently. It returns an error when it reaches events that
@@ -18,10 +23,9 @@ use crate::threads::fork::empty_view;
 /// newest events of a trimmed journal can be read backwards without an error.
 ///
 /// The iterator reads files, which blocks the calling thread. It holds no lock meanwhile.
-#[derive(Debug)]
 #[must_use = "a selection reads nothing until it is iterated"]
 pub struct Selection {
-    files: OpenJournalFiles<EventFraming>,
+    shared: Arc<Shared<EventFraming>>,
     cursor: SelectionCursor,
     is_indexed: bool,
     /// Why the selection could not be made.
@@ -55,18 +59,50 @@ impl Journal<EventFraming> {
     /// # }
     /// ```
     pub fn select(&self, filter: Filter) -> Selection {
-        let files = OpenJournalFiles::new(Arc::clone(self.shared()));
-        let started = files.with_view(|view| (SelectionCursor::new(filter, view), view.is_indexed()));
-        let failed = started.as_ref().err().copied();
-        let (cursor, is_indexed) =
-            started.unwrap_or_else(|_| (SelectionCursor::new(Filter::all(), &empty_view()), true));
-        Selection { files, cursor, is_indexed, failed }
+        self.matching(filter)
+    }
+
+    /// Works like [`select`](Self::select) for a [`Query`](crate::Query), which can have tags and alternatives.
+    ///
+    /// With [`query.after(position)`](crate::Query::after), the selection starts after a saved position. Its first
+    /// item is the error of [`resume`](Self::resume) if the events up to there have changed.
+    pub fn matching(&self, query: impl Into<Scope>) -> Selection {
+        let (shared, (query, after)) = (Arc::clone(self.shared()), query.into().into_parts());
+        if shared.is_forked() {
+            let (cursor, failed) = (SelectionCursor::new(query, &empty_view()), Some(forked(Seq::ZERO)));
+            return Selection { shared, cursor, is_indexed: true, failed };
+        }
+        let state = shared.lock();
+        let (mut cursor, is_indexed) = (SelectionCursor::new(query, state.view()), state.view().is_indexed());
+        drop(state);
+        let after = after.map(|position| shared.history.resume(position, cursor.last_seen())).transpose();
+        // The first event can have the number 0.
+        after.into_iter().flatten().filter(|after| *after > Seq::ZERO).for_each(|after| cursor.after(after));
+        Selection { shared, cursor, is_indexed, failed: after.err() }
+    }
+
+    /// Returns the position of an event that you have read from this open journal. Save it instead of the number,
+    /// because a restore reuses numbers.
+    #[must_use]
+    pub fn position(&self, seq: Seq) -> Position {
+        self.shared().history.position(seq)
+    }
+
+    /// Checks a saved position, and returns its number. A [`reader`](Self::reader) continues with the next one.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if the events up to the position are not those
+    /// that were read. Discard everything that was computed from them.
+    pub fn resume(&self, position: Position) -> Result<Seq, ReadError> {
+        self.shared().history.resume(position, self.durable_end().previous())
     }
 }
 
 impl Selection {
     /// Leaves out the event `seq` and all earlier ones, for example because a saved state covers them. They
     /// may be trimmed or lost. If the journal ends before `seq`, the iterator returns [`ReadError::PastEnd`].
+    ///
+    /// After a restore, a number can name another event. So save a [`position`](Self::position) instead of a number.
     pub fn after(mut self, seq: Seq) -> Self {
         self.cursor.after(seq);
         self
@@ -96,6 +132,25 @@ impl Selection {
         self.cursor.last_seen()
     }
 
+    /// Returns [`last_seen`](Self::last_seen) with its history. Save it with a state that covers the whole
+    /// selection, and pass it to [`Query::after`](crate::Query::after).
+    #[must_use]
+    pub fn position(&self) -> Position {
+        self.shared.history.position(self.last_seen())
+    }
+
+    fn plan(&mut self, end: SelectionEnd) -> Result<(), ReadError> {
+        self.shared.process.check().map_err(|_| forked(Seq::ZERO))?;
+        let mut state = self.shared.lock();
+        match state.core() {
+            Ok(core) => self.cursor.plan(end, core.view_to_search())?,
+            Err(_) => self.cursor.plan(end, state.view())?,
+        }
+        // A long search takes the lock again and again.
+        self.shared.let_leader_pass(state);
+        Ok(())
+    }
+
     fn next_at(&mut self, end: SelectionEnd) -> Option<Result<OwnedEvent, ReadError>> {
         self.read_at(end).inspect_err(|_| self.cursor.abandon()).transpose()
     }
@@ -106,14 +161,25 @@ impl Selection {
             match self.cursor.poll(end) {
                 SelectionStep::Event(frame) => return Ok(Some(OwnedEvent { frame })),
                 SelectionStep::Plan if !self.is_indexed => {
-                    self.files.shared.ensure_index()?;
+                    self.shared.ensure_index()?;
                     self.is_indexed = true;
                 }
-                SelectionStep::Plan => self.files.with_view(|view| self.cursor.plan(end, view))??,
-                SelectionStep::Read(request) => self.cursor.handle_read(end, self.files.read(request)),
+                SelectionStep::Plan => self.plan(end)?,
+                SelectionStep::Read(request) => {
+                    self.cursor
+                        .handle_read(end, self.shared.performer.read_shared(&self.shared.process, request));
+                }
                 SelectionStep::End => return Ok(None),
             }
         }
+    }
+}
+
+impl fmt::Debug for Selection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = f.debug_struct("Selection");
+        out.field("journal", self.shared.performer.journal()).field("last_seen", &self.last_seen());
+        out.finish_non_exhaustive()
     }
 }
 

@@ -81,3 +81,9 @@ pub(crate) fn quoted(text: &OsStr) -> String {
         }
     }
 }
+
+/// Returns the number of files that the process may have open.
+pub(crate) fn open_files_max() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX)
+}

@@ -101,3 +101,8 @@ mod tests {
         assert_eq!(quoted(""), r#""""#);
     }
 }
+
+/// Returns the number of files that the process may have open. The real limit is in the millions.
+pub(crate) const fn open_files_max() -> usize {
+    1 << 16
+}

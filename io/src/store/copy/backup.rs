@@ -18,6 +18,7 @@ use crate::store::copy::error::BackupError;
 use crate::store::copy::held::Held;
 use crate::store::copy::read_back::{Written, verify};
 use crate::store::copy::stage::Stage;
+use crate::store::inspect::InspectError;
 use crate::store::inspect::as_opened::as_opened;
 use crate::store::inspect::reread::{ATTEMPTS_MAX, reread};
 use crate::store::inspect::survey::{Scanned, known_journals, survey_all};
@@ -276,6 +277,10 @@ impl CopyRequest {
             }
             (&Verdict::Refused(Refusal::Corrupt { segment, offset, .. }), _) => {
                 Err(BackupError::Corrupt { segment, offset })
+            }
+            (&Verdict::Refused(Refusal::UnsupportedVersion { segment, version }), _) => {
+                let file = survey.name.segment_file(segment);
+                Err(InspectError::UnknownVersion { file, version }.into())
             }
             (_, Some(segment)) => Err(BackupError::Corrupt { segment: segment.id, offset: segment.bytes }),
             (Verdict::Refused(refusal), _) => {

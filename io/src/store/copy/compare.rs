@@ -52,7 +52,7 @@ pub(super) fn compare_records<F: Copied>(
     let reader = source.reader(file.id.0.max(source.view.first()), ReadUpTo::Written);
     let mut ours = Fingerprints { reader, known: VecDeque::new() };
     let (mut has_equal, mut has_different, mut has_unknown) = (false, false, false);
-    let (found, search) = read_segment::<F, BackupError>((to, name), file, next, |found, _| {
+    let (found, search) = read_segment::<F, BackupError>((to, name), file, next, |found, frame| {
         has_unknown |= match &found {
             Salvaged::Unreadable { .. } => true,
             Salvaged::Invalid(range) => !range.is_zero,
@@ -63,7 +63,7 @@ pub(super) fn compare_records<F: Copied>(
                 ReadError::Failed { failure, .. } => BackupError::Copy { segment: file.id, failure },
                 _ => BackupError::Corrupt { segment: file.id, offset: 0 },
             })?;
-            let is_equal = known.map(|known| known == F::fingerprint(record));
+            let is_equal = known.map(|known| known == F::fingerprint(record, F::tags(frame)));
             has_equal |= is_equal == Some(true);
             has_different |= is_equal == Some(false);
         }
@@ -88,7 +88,8 @@ impl<F: Copied> Fingerprints<F> {
                 Some((known, fingerprint)) => return Ok((*known == seq).then_some(*fingerprint)),
                 None => {
                     let ReadStep::Records(batch) = self.reader.next_batch()? else { return Ok(None) };
-                    self.known.extend(batch.records().map(|record| (F::seq(record), F::fingerprint(record))));
+                    let known = |(record, tags)| (F::seq(record), F::fingerprint(record, tags));
+                    self.known.extend(batch.records().tagged().map(known));
                 }
             }
         }

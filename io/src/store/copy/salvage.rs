@@ -10,7 +10,7 @@ use strandline_core::names::FileName;
 use strandline_core::session::Setup;
 use strandline_core::{
     Config, CorrectedBit, EventFraming, FramingKind, InvalidRange, IoFailure, JournalName, ReadUpTo,
-    RecordFraming, ScanOptions, SegmentId, Seq, Timestamp,
+    RecordFraming, ScanOptions, SegmentId, Seq, Tags, Timestamp,
 };
 
 use crate::disk::Disk;
@@ -263,7 +263,7 @@ impl<'a, F: Copied> Writer<'a, F> {
             }
             let mut batches = WholeBatches::new(file.first());
             let (mut found, search) = source.read_frames::<F, _>(file, |found, frame| match found {
-                Salvaged::Record(record) if keeps_partial => self.take(&[record]),
+                Salvaged::Record(record) if keeps_partial => self.take(&[(record, F::tags(frame))]),
                 Salvaged::Record(_) => self.take(&batches.push::<F>(frame)),
                 other => {
                     self.note(&file.name, &other);
@@ -279,7 +279,7 @@ impl<'a, F: Copied> Writer<'a, F> {
             }
         }
         let placeholders = self.accounts.end_files().map_err(|error| self.impossible(error))?;
-        (0..placeholders).try_for_each(|_| self.append(&[F::lost(self.time)]))?;
+        (0..placeholders).try_for_each(|_| self.append(&[(F::lost(self.time), Tags::NONE)]))?;
 
         let mut summary = self.accounts.summary();
         (summary.corrected, summary.changed) = (self.corrected, self.changed);
@@ -320,26 +320,27 @@ impl<'a, F: Copied> Writer<'a, F> {
     }
 
     /// Copies the records of a whole batch.
-    fn take(&mut self, records: &[F::Record<'_>]) -> Result<(), BackupError> {
+    fn take<'r>(&mut self, records: &[(F::Record<'r>, Tags<'r>)]) -> Result<(), BackupError> {
         let mut copied = Vec::new();
-        for record in records {
+        for (record, tags) in records {
             self.tail = None;
-            let take = self.accounts.take::<F>(*record).map_err(|error| self.impossible(error))?;
+            let take = self.accounts.take::<F>(*record, *tags).map_err(|error| self.impossible(error))?;
             let time = F::as_event(record).map(|event| event.timestamp);
-            (0..take.placeholders).try_for_each(|_| self.append(&[F::lost(self.time.or(time))]))?;
+            (0..take.placeholders)
+                .try_for_each(|_| self.append(&[(F::lost(self.time.or(time)), Tags::NONE)]))?;
             if take.is_copied {
                 self.time = time;
-                copied.push(*record);
+                copied.push((*record, *tags));
             }
         }
         if copied.len() > 1 {
-            let drafts: Vec<_> = copied.iter().map(|record| F::draft(*record)).collect();
-            if self.journal()?.core.check_atomic(&drafts).is_ok() {
+            let drafts: Vec<_> = copied.iter().map(|(record, tags)| (F::draft(*record), *tags)).collect();
+            if self.journal()?.core.check_tagged(drafts.iter().copied()).is_ok() {
                 return self.append(&drafts);
             }
         }
-        copied.into_iter().try_for_each(|record| {
-            let (appended, change) = F::copy(record, |draft| self.append(&[draft]));
+        copied.into_iter().try_for_each(|(record, tags)| {
+            let (appended, change) = F::copy(record, tags, |draft, tags| self.append(&[(draft, tags)]));
             self.changed += u64::from(change.is_some());
             change.inspect(|change| (self.notes)(self.name, SalvageNote::Changed(change)));
             appended
@@ -360,10 +361,10 @@ impl<'a, F: Copied> Writer<'a, F> {
         }
     }
 
-    fn append(&mut self, drafts: &[F::Draft<'_>]) -> Result<(), BackupError> {
+    fn append<'r>(&mut self, drafts: &[(F::Draft<'r>, Tags<'r>)]) -> Result<(), BackupError> {
         let (config, to) = (self.config, self.to);
         let journal = self.journal()?;
-        let appended = journal.core.append_atomic(config.opened_at, drafts);
+        let appended = journal.core.append_tagged(config.opened_at, drafts.iter().copied());
         if journal.core.pending_bytes() >= config.commit_bytes_max {
             journal.drain().map_err(|poison| to.failed()(poison.failure))?;
         }

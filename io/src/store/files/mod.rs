@@ -10,6 +10,7 @@ mod name_tests;
 pub(crate) mod perform;
 #[cfg(test)]
 mod perform_tests;
+pub(crate) mod read_files;
 pub(crate) mod side_files;
 pub(crate) mod spare;
 pub(crate) mod switch;

@@ -15,6 +15,7 @@ use crate::disk::transfer::{read_full, write_all, write_zeros};
 use crate::disk::{Access, Disk, DiskFile, Named};
 use crate::store::files::extra_files::Temporaries;
 use crate::store::files::manifest::{OpenManifest, unless_short};
+use crate::store::files::read_files::ReadFiles;
 use crate::store::files::side_files::SideFiles;
 use crate::store::files::spare::Spare;
 use crate::sync::atomic::AtomicU32;
@@ -31,6 +32,7 @@ pub struct Performer {
     /// A file of zeros that was prepared in advance and can become the next segment.
     pub(crate) spare: Mutex<Option<Spare>>,
     files: Mutex<OpenFiles>,
+    pub(crate) read_files: Mutex<ReadFiles>,
     pub(crate) side_files: Mutex<SideFiles>,
     /// `None` if the journal was recovered without its manifest, or is closed.
     pub(crate) manifest: Mutex<Option<OpenManifest>>,
@@ -49,6 +51,7 @@ impl Performer {
             spare: Mutex::new(None),
             manifest: Mutex::new(None),
             files: Mutex::new(OpenFiles::new()),
+            read_files: Mutex::default(),
             side_files: Mutex::new(SideFiles::default()),
             copies_removed: AtomicU32::new(0),
         }
@@ -68,6 +71,10 @@ impl Performer {
         // to create. So remove that file, and try a failed write again.
         let is_short = result.is_err_and(|failure| failure.is_no_space());
         if is_short && self.discard_spare() && matches!(effect, Effect::Write { .. }) {
+            return self.perform_once(effect);
+        }
+        // The files of selections only make reads faster. An effect that lacks a file has changed no segment.
+        if result.is_err_and(|failure| failure.is_no_file()) && self.close_read_files() {
             return self.perform_once(effect);
         }
         result
@@ -126,6 +133,7 @@ impl Performer {
     /// Closes all files. They are opened again when needed.
     pub fn close_files(&self) {
         *self.files.locked() = OpenFiles::new();
+        self.end_read_files();
     }
 
     /// Opens the segment's file. If the file is shared through a hard or symbolic link, this replaces it with
@@ -141,7 +149,7 @@ impl Performer {
         let is_linked = |found: Option<Named>| found.is_some_and(|found| found.is_linked);
         if access == Access::ReadWrite && is_linked(self.disk.look_up(&name, &file).map_err(&opening)?) {
             files.forget(segment);
-            self.replace_by_copy(file, &name)?;
+            self.unshared(segment, || self.replace_by_copy(file, &name))?;
             file = self.disk.open(&name, access).map_err(&opening)?;
         }
         Ok(files.insert(OpenFile { segment, access, name, file }))
@@ -275,7 +283,8 @@ impl Performer {
         self.files.locked().forget(segment);
         self.remove_side_files(segment);
         let name = self.journal.segment_file(segment);
-        let removed = if keep { self.keep_old(segment, &name) } else { self.disk.remove(&name) };
+        let remove = || if keep { self.keep_old(segment, &name) } else { self.disk.remove(&name) };
+        let removed = self.unshared(segment, remove);
         match removed.map_err(failed(IoOperation::Remove)) {
             // A missing file counts as removed, but only a sync makes its removal durable.
             Err(failure) if failure.cause != IoCause::NotFound => Err(failure),

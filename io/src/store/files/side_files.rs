@@ -42,8 +42,8 @@ fn parse(entry: &Entry, journal: &JournalName) -> Option<(SegmentId, SideFile, u
 impl Performer {
     /// Reads the index of a segment of `bytes`. Returns `None` if it is missing or cannot be used.
     pub(crate) fn read_index(&self, segment: SegmentId, bytes: u64) -> Option<StoredIndex> {
-        // No index is much larger than its segment.
-        let bytes_max = bytes.saturating_mul(2).saturating_add(4096);
+        // Only short tags make an index larger than its segment.
+        let bytes_max = bytes.saturating_mul(4).saturating_add(4096);
         let file =
             read_whole(&*self.disk, &SideFile::Index.name(&self.journal, segment), bytes_max).ok()??;
         StoredIndex::decode(&file.into()).filter(|index| index.fingerprint().segment() == segment)
@@ -66,7 +66,7 @@ impl Performer {
         let written = write_parts(&*self.disk, &name, parts);
         if let Err(failure) = written {
             tracing::warn!(
-                "{name}: {failure}; the bus works without this file, and tries again when it next opens"
+                "{name}: {failure}; the journal works without this file, and tries again when it next opens"
             );
             self.discard(&name);
         }

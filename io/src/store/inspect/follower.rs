@@ -9,7 +9,8 @@ use bytes::Bytes;
 use strandline_core::directory::Manifest;
 use strandline_core::follow::{Files, Follow, FollowStep, Obstacle};
 use strandline_core::{
-    Framing, InvalidName, IoFailure, JournalName, Listing, ReadRequest, ReadUpTo, Refusal, Seq, TornTail,
+    Framing, InvalidName, IoFailure, JournalName, Listing, Position, ReadRequest, ReadUpTo, Refusal, Seq,
+    TornTail,
 };
 
 use crate::disk::Disk;
@@ -107,6 +108,21 @@ impl<F: Framing> Follower<F> {
         let mut files = FollowedFiles { disk, target, reader, unlisted: None };
         files.try_list()?;
         Ok(Self { core: Follow::new(from, until, files.manifest().as_ref()), files, pause: PAUSE_MIN })
+    }
+
+    /// Continues after a saved position, in place of the record `from`. If the records up to the position are not
+    /// those that were read, [`next_batch`](Self::next_batch) returns [`FollowError::Replaced`].
+    #[must_use]
+    pub fn resume(mut self, position: Position) -> Self {
+        self.core.resume(position);
+        self
+    }
+
+    /// Returns the position of a record that this follower has returned. Save it instead of the number, because a
+    /// restore reuses numbers.
+    #[must_use]
+    pub const fn position(&self, seq: Seq) -> Position {
+        self.core.position(seq)
     }
 
     /// Returns the next records. If there are none, checks the files until there are new ones or `timeout` has

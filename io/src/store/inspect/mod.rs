@@ -96,6 +96,17 @@ pub enum InspectError {
     /// The directory contains no segment of this journal.
     #[error("there is no journal {0} in this directory; check the name and the path")]
     NoJournal(JournalName),
+    /// A file cannot be salvaged or copied, because this release does not know its format.
+    #[error(
+        "{file} has format version {version}, which is not supported by this program; use a newer program. Nothing was changed"
+    )]
+    #[non_exhaustive]
+    UnknownVersion {
+        /// The name of the file.
+        file: String,
+        /// The version that it states.
+        version: u16,
+    },
 }
 
 impl<F: Framing> Inspection<F> {

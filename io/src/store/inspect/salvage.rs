@@ -9,7 +9,7 @@ use strandline_core::names::may_belong_to;
 use strandline_core::{
     CorrectedBit, EventFraming, FileKind, Framing, FramingKind, InvalidRange, IoCause, IoFailure,
     IoOperation, JournalName, RecordFraming, SalvageStep, SalvagedSegment, SegmentFile, SegmentId,
-    SegmentSalvage, Seq, first_despite_name, proven_first,
+    SegmentSalvage, Seq, first_despite_name, newer_version, proven_first,
 };
 
 use crate::disk::failure::failed;
@@ -90,7 +90,8 @@ impl JournalSalvage {
     /// Lists and identifies the files of a journal.
     ///
     /// # Errors
-    /// Returns an [`InspectError`] if there is no file of this journal, or one cannot be opened.
+    /// Returns an [`InspectError`] if there is no file of this journal, or one cannot be opened or has a
+    /// newer format.
     pub fn new(disk: Arc<dyn Disk>, journal: &JournalName) -> Result<Self, InspectError> {
         reread(&*disk, || Self::identify_files(Arc::clone(&disk), journal))
     }
@@ -99,6 +100,13 @@ impl JournalSalvage {
         let heads = heads(&*disk, journal)?;
         if heads.is_empty() {
             return Err(InspectError::NoJournal(journal.clone()));
+        }
+        for (entry, head) in &heads {
+            if let Some(version) =
+                newer_version::<EventFraming>(head).or(newer_version::<RecordFraming>(head))
+            {
+                return Err(InspectError::UnknownVersion { file: disk.real_name(&entry.name), version });
+            }
         }
         let kind = kind_of(&heads);
         let mut files: Vec<_> = heads.into_iter().map(|(entry, head)| identify(entry, &head, kind)).collect();
@@ -146,7 +154,7 @@ impl JournalSalvage {
     pub(crate) fn read_frames<F: Framing, E: From<InspectError>>(
         &self,
         file: &SalvageFile,
-        visit: impl FnMut(Salvaged<'_, F>, &[u8]) -> Result<(), E>,
+        visit: impl for<'a> FnMut(Salvaged<'a, F>, &'a [u8]) -> Result<(), E>,
     ) -> Result<(SalvagedSegment, SegmentSalvage<F>), E> {
         let first = file.first();
         let next = self.files.iter().filter_map(|file| file.proven_first).filter(|next| *next > first).min();
@@ -172,7 +180,7 @@ pub(crate) fn read_segment<F: Framing, E: From<InspectError>>(
     (disk, name): (&dyn Disk, &str),
     segment: SegmentFile,
     next: Option<Seq>,
-    mut visit: impl FnMut(Salvaged<'_, F>, &[u8]) -> Result<(), E>,
+    mut visit: impl for<'a> FnMut(Salvaged<'a, F>, &'a [u8]) -> Result<(), E>,
 ) -> Result<(SalvagedSegment, SegmentSalvage<F>), E> {
     let mut bytes = FileBytes { disk, file: open(disk, name)?, failures: vec![] };
     let mut salvage = SegmentSalvage::<F>::new(segment, segment.id.0, next);

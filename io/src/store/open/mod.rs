@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use strandline_core::directory::{Accepts, Fault, Intent, Keeper, ManifestFile, Opening, Survey, partners};
 use strandline_core::{
-    Completion, Config, EventFraming, Framing, FramingKind, IoFailure, IoOperation, Journal as Core,
+    Completion, Config, EventFraming, Framing, FramingKind, History, IoFailure, IoOperation, Journal as Core,
     JournalName, Output, Poison, ReadRequest, RecordFraming, RecoveryError, Report, Scan, ScanOptions,
     ScanStep, SegmentId, SegmentView, Verdict, Verify, View,
 };
@@ -48,6 +48,7 @@ pub struct Opened<F: Framing> {
     pub report: Report,
     /// The faults with which the journal was opened.
     pub faults: Vec<Fault>,
+    pub(crate) history: History,
 }
 
 /// Opens or creates a journal. It uses the seed and the time in `config` unchanged.
@@ -189,7 +190,7 @@ impl<F: Framing> Examined<F> {
             .map_err(|source| OpenError::Recovery { journal: survey.name.clone(), source })?;
         let noted = unless_short(performer.note(|keeper| keeper.note_end(report.end)));
         noted.map_err(step_failed(&survey.name, "write the manifest for", SegmentId(report.end)))?;
-        Ok(Opened { core, performer, report, faults: opening.faults })
+        Ok(Opened { core, performer, report, faults: opening.faults, history: opening.manifest.history })
     }
 }
 

@@ -1,9 +1,9 @@
-//! Keeps the indexes of sealed segments in side files. The simulator runs these steps too.
+//! Packs the indexes of sealed segments, and keeps them in side files. The simulator runs these steps too.
 
 use std::cell::RefCell;
 
 use strandline_core::side::{IdentityHead, SideFile, StoredIndex};
-use strandline_core::{EventFraming, Journal as Core, SegmentId, SegmentView};
+use strandline_core::{EventFraming, Framing, Journal as Core, SegmentId, SegmentView};
 
 use crate::disk::whole_file::read_whole;
 use crate::journal::shared::Shared;
@@ -11,21 +11,24 @@ use crate::store::files::perform::Performer;
 use crate::store::files::side_files::side_files;
 use crate::store::open::Opened;
 
-/// A journal of events that other threads may use between two calls.
-pub trait RunningJournal {
+/// A plain journal stores the index of a segment with more bytes. A shorter segment is read as quickly.
+pub(crate) const STORED_ABOVE: u64 = 64 * 1024;
+
+/// A journal that other threads may use between two calls.
+pub trait RunningJournal<F: Framing = EventFraming> {
     /// Returns the performer of its effects.
     fn performer(&self) -> &Performer;
 
     /// Calls `change` with the state machine, unless that must no longer be used.
-    fn with_core(&self, change: &mut dyn FnMut(&mut Core<EventFraming>));
+    fn with_core(&self, change: &mut dyn FnMut(&mut Core<F>));
 }
 
-impl RunningJournal for Shared<EventFraming> {
+impl<F: Framing> RunningJournal<F> for Shared<F> {
     fn performer(&self) -> &Performer {
         &self.performer
     }
 
-    fn with_core(&self, change: &mut dyn FnMut(&mut Core<EventFraming>)) {
+    fn with_core(&self, change: &mut dyn FnMut(&mut Core<F>)) {
         if let Ok(mut state) = self.try_lock() {
             state.core().into_iter().for_each(change);
         }
@@ -33,29 +36,29 @@ impl RunningJournal for Shared<EventFraming> {
 }
 
 /// A journal that only one thread uses.
-pub struct Unshared<'a>(&'a Performer, RefCell<&'a mut Core<EventFraming>>);
+pub struct Unshared<'a, F: Framing = EventFraming>(&'a Performer, RefCell<&'a mut Core<F>>);
 
-impl<'a> Unshared<'a> {
+impl<'a, F: Framing> Unshared<'a, F> {
     /// Borrows both parts of the journal.
-    pub const fn new(performer: &'a Performer, core: &'a mut Core<EventFraming>) -> Self {
+    pub const fn new(performer: &'a Performer, core: &'a mut Core<F>) -> Self {
         Self(performer, RefCell::new(core))
     }
 }
 
-impl RunningJournal for Unshared<'_> {
+impl<F: Framing> RunningJournal<F> for Unshared<'_, F> {
     fn performer(&self) -> &Performer {
         self.0
     }
 
-    fn with_core(&self, change: &mut dyn FnMut(&mut Core<EventFraming>)) {
+    fn with_core(&self, change: &mut dyn FnMut(&mut Core<F>)) {
         change(&mut self.1.borrow_mut());
     }
 }
 
 /// Returns the answer of the state machine, or the default if it must no longer be used.
-pub(super) fn ask<R: Default>(
-    journal: &dyn RunningJournal,
-    mut ask: impl FnMut(&mut Core<EventFraming>) -> R,
+pub(crate) fn ask<F: Framing, R: Default>(
+    journal: &dyn RunningJournal<F>,
+    mut ask: impl FnMut(&mut Core<F>) -> R,
 ) -> R {
     let mut answer = R::default();
     journal.with_core(&mut |core| answer = ask(core));
@@ -63,8 +66,8 @@ pub(super) fn ask<R: Default>(
 }
 
 /// Writes a side file of `len` bytes if there is room for it. Returns whether it was written.
-pub(super) fn store(
-    journal: &dyn RunningJournal,
+pub(crate) fn store<F: Framing>(
+    journal: &dyn RunningJournal<F>,
     (segment, kind): (SegmentId, SideFile),
     len: u64,
     mut parts: impl Iterator<Item = Vec<u8>>,
@@ -81,7 +84,7 @@ pub(super) fn store(
 
 /// Packs and stores the index of the newest segment of more than `above` bytes that has no such file. Returns
 /// whether a file was written.
-pub fn store_index(journal: &dyn RunningJournal, above: u64) -> bool {
+pub fn store_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> bool {
     let segment = ask(journal, |core| {
         core.without_side_file(SideFile::Index, above).find(|it| it.layout().has_marks()).cloned()
     });
@@ -92,9 +95,18 @@ pub fn store_index(journal: &dyn RunningJournal, above: u64) -> bool {
     store(journal, (index.fingerprint().segment(), SideFile::Index), len, parts.into_iter().map(Vec::from))
 }
 
+/// Works like [`store_index`], or else only packs an index. Returns whether it has done either.
+pub(crate) fn tend_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> bool {
+    let pack = || {
+        let packed = StoredIndex::of(&ask(journal, |core| core.unpacked().cloned())?)?;
+        Some(ask(journal, |core| core.take_packed(packed.clone())))
+    };
+    store_index(journal, above) || pack() == Some(true)
+}
+
 /// Counts the side files of a journal that was just opened. Removes those that are wrong or have no room, and
 /// stores the missing indexes of segments of more than `above` bytes.
-pub(super) fn adopt_side_files(Opened { core, performer, .. }: &mut Opened<EventFraming>, above: u64) {
+pub(crate) fn adopt_side_files<F: Framing>(Opened { core, performer, .. }: &mut Opened<F>, above: u64) {
     performer.begin_side_files();
     let mut files = side_files(&**performer.disk(), performer.journal());
     // An index saves the most time for its size.

@@ -1,0 +1,189 @@
+//! The tags of an event, and the draft that carries them.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+use core::iter::Skip;
+use core::str::Split;
+
+use super::event::check_label;
+use super::{DraftError, EventDraft, EventFraming, Framing};
+use crate::{PAYLOAD_BYTES_MAX, Timestamp};
+
+/// The most tags of one event: 128.
+pub const TAGS_MAX: usize = 128;
+/// The longest tag: 255 bytes.
+pub const TAG_BYTES_MAX: usize = 255;
+
+/// Precedes each stored tag. It is a control character, so no source and no tag contains it.
+pub(super) const TAG_START: char = '\x1f';
+
+/// The tags of an event, in the order in which they were added. A tag names something that the event
+/// concerns, such as `course:c1`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Tags<'a>(pub(crate) &'a str);
+
+impl<'a> Tags<'a> {
+    /// The tags of an event that has none.
+    pub const NONE: Self = Self("");
+
+    /// Iterates over the tags.
+    pub fn iter(self) -> impl Iterator<Item = &'a str> + Clone {
+        self.into_iter()
+    }
+
+    /// Whether one of the tags equals `tag`.
+    #[must_use]
+    pub fn contains(self, tag: &str) -> bool {
+        self.iter().any(|own| own == tag)
+    }
+
+    /// Whether there are no tags.
+    #[must_use]
+    pub const fn is_empty(self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the tags as they are stored: each one follows the byte `0x1f`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn as_stored(self) -> &'a str {
+        self.0
+    }
+
+    /// Reads the result of [`as_stored`](Self::as_stored). Returns `None` if it has text before the first tag.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_stored(stored: &'a str) -> Option<Self> {
+        (stored.is_empty() || stored.starts_with(TAG_START)).then_some(Self(stored))
+    }
+
+    pub(super) fn check(self) -> Result<(), DraftError> {
+        match self.iter().count() {
+            ..=TAGS_MAX => self.iter().try_for_each(|tag| check_label("tag", tag, TAG_BYTES_MAX)),
+            count => Err(DraftError::TooManyTags { count, max: TAGS_MAX }),
+        }
+    }
+}
+
+impl<'a> IntoIterator for Tags<'a> {
+    type Item = &'a str;
+    type IntoIter = Skip<Split<'a, char>>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.split(TAG_START).skip(1)
+    }
+}
+
+impl fmt::Debug for Tags<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(*self).finish()
+    }
+}
+
+/// The records of an atomic batch, each with its tags.
+#[doc(hidden)]
+pub trait Drafts<'a, F: Framing>: ExactSizeIterator<Item = (F::Draft<'a>, Tags<'a>)> + Clone {}
+
+impl<'a, F: Framing, T: ExactSizeIterator<Item = (F::Draft<'a>, Tags<'a>)> + Clone> Drafts<'a, F> for T {}
+
+/// Returns the records of a batch without tags.
+#[doc(hidden)]
+pub fn untagged<'a, F: Framing>(drafts: &[F::Draft<'a>]) -> impl Drafts<'a, F> {
+    drafts.iter().map(|draft| (*draft, Tags::NONE))
+}
+
+/// An event to append that owns its bytes, and can have tags.
+///
+/// ```
+/// use strandline_core::OwnedDraft;
+///
+/// let joined = OwnedDraft::new("joined", "/school", "{}").tag("course:c1").tag("student:s7");
+/// assert!(joined.tags().contains("student:s7"));
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnedDraft {
+    domain: u8,
+    event_type: String,
+    source: String,
+    tags: String,
+    payload: Vec<u8>,
+    timestamp: Option<Timestamp>,
+}
+
+impl OwnedDraft {
+    /// Creates an event of domain 1 with the time of the append. The limits are those of an [`EventDraft`].
+    #[must_use]
+    pub fn new(
+        event_type: impl Into<String>,
+        source: impl Into<String>,
+        payload: impl Into<Vec<u8>>,
+    ) -> Self {
+        let (event_type, source, payload) = (event_type.into(), source.into(), payload.into());
+        Self { domain: 1, event_type, source, tags: String::new(), payload, timestamp: None }
+    }
+
+    /// Adds a tag of 1 to 255 bytes without control characters. An event can have 128 tags. The append
+    /// checks these limits.
+    #[must_use]
+    pub fn tag(mut self, tag: &str) -> Self {
+        self.tags.push(TAG_START);
+        // With another control character in its place, the append refuses the tag instead of storing two.
+        self.tags.extend(tag.chars().map(|c| if c == TAG_START { '\0' } else { c }));
+        self
+    }
+
+    /// Adds several [tags](Self::tag).
+    #[must_use]
+    pub fn tagged(self, tags: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        tags.into_iter().fold(self, |draft, tag| draft.tag(tag.as_ref()))
+    }
+
+    /// Sets the time of the event, for events that happened before they are appended.
+    #[must_use]
+    pub fn at(self, timestamp: Timestamp) -> Self {
+        Self { timestamp: Some(timestamp), ..self }
+    }
+
+    /// Sets the domain, 1 to 255.
+    #[must_use]
+    pub fn domain(self, domain: u8) -> Self {
+        Self { domain, ..self }
+    }
+
+    /// Returns all fields except the tags, borrowed.
+    #[must_use]
+    pub fn as_draft(&self) -> EventDraft<'_> {
+        let Self { domain, event_type, source, payload, timestamp, .. } = self;
+        EventDraft { domain: *domain, event_type, source, payload, timestamp: *timestamp }
+    }
+
+    /// Returns the tags.
+    #[must_use]
+    pub fn tags(&self) -> Tags<'_> {
+        Tags(&self.tags)
+    }
+
+    /// Returns an item of [`Drafts`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parts(&self) -> (EventDraft<'_>, Tags<'_>) {
+        (self.as_draft(), self.tags())
+    }
+
+    /// Returns the length of the frame.
+    ///
+    /// # Errors
+    /// Returns a [`DraftError`] if no journal can store the event.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<usize, DraftError> {
+        EventFraming::measure_tagged(self.parts(), PAYLOAD_BYTES_MAX)
+    }
+}
+
+impl From<EventDraft<'_>> for OwnedDraft {
+    fn from(draft: EventDraft<'_>) -> Self {
+        let EventDraft { domain, event_type, source, payload, timestamp } = draft;
+        Self { domain, timestamp, ..Self::new(event_type, source, payload) }
+    }
+}

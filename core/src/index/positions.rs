@@ -1,0 +1,178 @@
+//! Sets of events in one segment, and the search in their unions and intersections. An event is named by its
+//! position, which counts from the segment's first event.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::numbers::Packed;
+
+/// Where the positions of a [`List`] are.
+#[derive(Clone, Copy)]
+pub(super) enum Stored<'a> {
+    /// Each position equals its index.
+    Run,
+    Plain(&'a [u32]),
+    Packed(&'a Packed),
+}
+
+/// Ascending positions.
+#[derive(Clone)]
+pub(super) struct List<'a> {
+    stored: Stored<'a>,
+    /// The indexes of the positions.
+    left: Range<usize>,
+}
+
+impl<'a> List<'a> {
+    pub(super) const fn new(stored: Stored<'a>, left: Range<usize>) -> Self {
+        Self { stored, left }
+    }
+
+    fn get(&self, at: usize) -> usize {
+        let position = match self.stored {
+            Stored::Run => return at,
+            Stored::Plain(positions) => positions.get(at).map(|position| u64::from(*position)),
+            Stored::Packed(positions) => positions.get(at),
+        };
+        position.and_then(|position| usize::try_from(position).ok()).unwrap_or(usize::MAX)
+    }
+
+    /// Drops the positions before `from`.
+    fn drop_before(&mut self, from: usize) {
+        self.left.start += count_while(self.len(), |n| self.get(self.left.start + n) < from);
+    }
+
+    /// Drops `end` and all later positions.
+    fn drop_from(&mut self, end: usize) {
+        self.left.end -= count_while(self.len(), |n| self.get(self.left.end - 1 - n) >= end);
+    }
+
+    pub(super) fn within(mut self, range: &Range<usize>) -> Self {
+        self.drop_before(range.start);
+        self.drop_from(range.end);
+        self
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.left.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
+        self.left.clone().map(|at| self.get(at))
+    }
+}
+
+/// Returns for how many of the numbers `0..len` the test holds, if these come first. The cost grows with the
+/// logarithm of the result, because most searches end nearby.
+fn count_while(len: usize, holds: impl Fn(usize) -> bool) -> usize {
+    let (mut low, mut high) = (0, 0);
+    while high < len && holds(high) {
+        (low, high) = (high + 1, high.saturating_mul(4).saturating_add(1).min(len));
+    }
+    while low < high {
+        let middle = low.midpoint(high);
+        if holds(middle) { low = middle + 1 } else { high = middle }
+    }
+    low
+}
+
+/// The events that match a query. A search drops the positions that it has passed, so that no later search
+/// looks at them again.
+pub(super) enum Set<'a> {
+    List(List<'a>),
+    /// The events in one of these sets.
+    Any(Vec<Self>),
+    /// The events in all of these sets.
+    All(Vec<Self>),
+}
+
+impl Set<'_> {
+    pub(super) const EMPTY: Self = Self::Any(Vec::new());
+
+    pub(super) fn or(self, other: Self) -> Self {
+        match self {
+            _ if other.len_max() == 0 => self,
+            Self::Any(sets) if sets.is_empty() => other,
+            Self::Any(mut sets) => {
+                sets.push(other);
+                Self::Any(sets)
+            }
+            one => Self::Any([one, other].into()),
+        }
+    }
+
+    pub(super) fn and(self, other: Self) -> Self {
+        match self {
+            Self::All(mut sets) => {
+                sets.push(other);
+                Self::All(sets)
+            }
+            one => Self::All([one, other].into()),
+        }
+    }
+
+    /// Returns a limit for the number of events, and so for the steps of a search. It is exact for one list,
+    /// and for a union of lists that share no event.
+    pub(super) fn len_max(&self) -> usize {
+        match self {
+            Self::List(list) => list.len(),
+            Self::Any(sets) => sets.iter().map(Self::len_max).fold(0, usize::saturating_add),
+            Self::All(sets) => sets.iter().map(Self::len_max).min().unwrap_or(0),
+        }
+    }
+
+    /// Returns the first event in `range`, or the last one if `is_back`.
+    pub(super) fn find(&mut self, mut range: Range<usize>, is_back: bool) -> Option<usize> {
+        match self {
+            Self::List(list) => {
+                let at = if is_back {
+                    list.drop_from(range.end);
+                    list.left.clone().next_back()
+                } else {
+                    list.drop_before(range.start);
+                    list.left.clone().next()
+                };
+                Some(list.get(at?)).filter(|found| range.contains(found))
+            }
+            Self::Any(sets) => sets.iter_mut().fold(None, |nearest, set| {
+                let Some(found) = set.find(range.clone(), is_back) else { return nearest };
+                range = if is_back { found + 1..range.end } else { range.start..found };
+                Some(found)
+            }),
+            // Each set in turn skips to the candidate of the one before it, until all have the same one.
+            Self::All(sets) => {
+                let (mut candidate, mut agreeing) = (None, 0);
+                for turn in (0..sets.len()).cycle() {
+                    let found = sets.get_mut(turn)?.find(range.clone(), is_back)?;
+                    agreeing = if candidate.replace(found) == Some(found) { agreeing + 1 } else { 1 };
+                    if agreeing == sets.len() {
+                        break;
+                    }
+                    range = if is_back { range.start..found + 1 } else { found..range.end };
+                }
+                candidate
+            }
+        }
+    }
+}
+
+/// Iterates over the events of a set in a range.
+pub(super) struct Matches<'a> {
+    pub(super) set: Set<'a>,
+    /// The positions that are not searched yet.
+    pub(super) range: Range<usize>,
+}
+
+impl Iterator for Matches<'_> {
+    type Item = usize;
+
+    fn next(&mut self) -> Option<usize> {
+        self.set.find(self.range.clone(), false).inspect(|found| self.range.start = found + 1)
+    }
+}
+
+impl DoubleEndedIterator for Matches<'_> {
+    fn next_back(&mut self) -> Option<usize> {
+        self.set.find(self.range.clone(), true).inspect(|found| self.range.end = *found)
+    }
+}

@@ -1,0 +1,109 @@
+//! The segment files that the selections of a journal share. The events of one entity are spread over many
+//! segments, and opening a file costs more than reading an event.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use strandline_core::{IoFailure, IoOperation, ReadRequest, SegmentId};
+
+use crate::disk::failure::failed;
+use crate::disk::transfer::read_full;
+use crate::disk::{Access, DiskFile};
+use crate::platform::open_files_max;
+use crate::store::files::perform::Performer;
+use crate::sync::Locked;
+use crate::threads::fork::Process;
+
+/// The number of such files in all journals of the process.
+static KEPT: AtomicUsize = AtomicUsize::new(0);
+
+/// A file's share of the limit: an eighth of the files that the process may open.
+struct Share;
+
+impl Share {
+    fn take() -> Option<Self> {
+        static MAX: OnceLock<usize> = OnceLock::new();
+        let max = *MAX.get_or_init(|| open_files_max() / 8);
+        let add = |kept| (kept < max).then_some(kept + 1);
+        KEPT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| Self)
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        KEPT.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The files that stay open for selections.
+#[derive(Default)]
+pub(crate) struct ReadFiles {
+    open: BTreeMap<SegmentId, (Arc<DiskFile>, Share)>,
+    /// The number of removals and replacements that have begun, and that have ended. A file that was opened during
+    /// one may have lost its name, and is not kept.
+    begun: u64,
+    ended: u64,
+    is_closed: bool,
+}
+
+impl Performer {
+    /// Returns the requested bytes, or fewer at the end of the file.
+    pub(crate) fn read_shared(&self, process: &Process, request: ReadRequest) -> Result<Bytes, IoFailure> {
+        let (file, mut bytes) = (self.file_to_read(process, request.segment)?, vec![0; request.len]);
+        let len =
+            read_full(&*self.disk, &file, request.offset, &mut bytes).map_err(failed(IoOperation::Read))?;
+        bytes.truncate(len);
+        Ok(bytes.into())
+    }
+
+    fn file_to_read(&self, process: &Process, segment: SegmentId) -> Result<Arc<DiskFile>, IoFailure> {
+        let files = process.try_lock(&self.read_files).ok();
+        if let Some((file, _)) = files.as_ref().and_then(|files| files.open.get(&segment)) {
+            return Ok(Arc::clone(file));
+        }
+        let before = files.map(|files| files.ended);
+        let name = self.journal.segment_file(segment);
+        let open = || self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open));
+        let again = |failure: IoFailure| {
+            if before.is_some() && failure.is_no_file() && self.close_read_files() {
+                open()
+            } else {
+                Err(failure)
+            }
+        };
+        let file = Arc::new(open().or_else(again)?);
+        if let Ok(mut files) = process.try_lock(&self.read_files)
+            && Some(files.begun) == before
+            && !files.is_closed
+            && let Some(share) = Share::take()
+        {
+            files.open.insert(segment, (Arc::clone(&file), share));
+        }
+        Ok(file)
+    }
+
+    /// Runs a removal or a replacement of a segment. A file that stayed open would keep its space, or miss new events.
+    pub(super) fn unshared<T>(&self, segment: SegmentId, change: impl FnOnce() -> T) -> T {
+        let mut files = self.read_files.locked();
+        files.begun += 1;
+        files.open.remove(&segment);
+        drop(files);
+        let result = change();
+        self.read_files.locked().ended += 1;
+        result
+    }
+
+    /// Closes the files, because another one cannot be opened. Returns whether there were any.
+    pub(super) fn close_read_files(&self) -> bool {
+        let open = std::mem::take(&mut self.read_files.locked().open);
+        !open.is_empty()
+    }
+
+    /// Keeps no file open from now on, because another writer may open the journal next.
+    pub(super) fn end_read_files(&self) {
+        self.read_files.locked().is_closed = true;
+        self.close_read_files();
+    }
+}
