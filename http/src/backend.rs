@@ -4,6 +4,7 @@ use std::future::Future;
 use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use strandline::bus::{
     self, AckRequest, EVENT_JOURNAL, EventBus, EventBusError, EventQuery, Found, Received, RetentionPlan,
     SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
@@ -11,10 +12,12 @@ use strandline::bus::{
 use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, ReadStep, ReadUpTo, Ticket};
 use strandline_core::bus::ConnectionStatus;
 use strandline_core::cluster::Health;
-use strandline_core::{Condition, Event, HistoryId, ReadError, Seq};
+use strandline_core::{Condition, DraftError, Event, HistoryId, OwnedDraft, Query, ReadError, Seq, Tags};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
+use crate::fetch::unreadable;
+use crate::problem::Problem;
 use crate::publish::{BatchError, OlderIds, event_identity};
 use crate::transport::BoxFuture;
 
@@ -50,6 +53,39 @@ pub trait Backend: Clone + Send + Sync + 'static {
         _condition: Option<&Condition>,
     ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
         Box::pin(std::future::ready(Err(BatchError::NotImplemented)))
+    }
+
+    /// Works like [`publish`](Self::publish), but the event can have tags.
+    ///
+    /// # Errors
+    /// The default refuses an event with tags with [`DraftError::TagsUnsupported`], and passes others to
+    /// `publish`.
+    fn publish_tagged(
+        &self,
+        event: &OwnedDraft,
+        previous: Option<&Self::Accepted>,
+    ) -> Result<Self::Accepted, AppendError> {
+        if !event.tags().is_empty() {
+            return Err(AppendError::Draft(DraftError::TagsUnsupported));
+        }
+        self.publish(event.as_draft(), previous)
+    }
+
+    /// Works like [`publish_atomic`](Self::publish_atomic), but the events can have tags, and the condition can
+    /// have any [query](Condition::query).
+    ///
+    /// The default refuses tags and queries with several items with [`BatchError::TagsNotImplemented`], and
+    /// passes other batches to `publish_atomic`.
+    fn publish_atomic_tagged(
+        &self,
+        events: &[OwnedDraft],
+        condition: Option<&Condition>,
+    ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
+        let is_plain = condition.is_none_or(|condition| condition.query().as_filter().is_some());
+        if !is_plain || events.iter().any(|event| !event.tags().is_empty()) {
+            return Box::pin(std::future::ready(Err(BatchError::TagsNotImplemented)));
+        }
+        self.publish_atomic(&events.iter().map(OwnedDraft::as_draft).collect::<Vec<_>>(), condition)
     }
 
     /// Waits until the bus has the event `sequence`, which a client received from another node. Gives up
@@ -171,6 +207,30 @@ pub trait Backend: Clone + Send + Sync + 'static {
         state: R,
         each: fn(&mut R, Found<'_>) -> ControlFlow<()>,
     ) -> impl Future<Output = Result<R, ReadError>> + Send;
+
+    /// Works like [`query`](Self::query), but `by` takes the place of `query.filter`, and `each` also gets the
+    /// tags of an event. The error is the answer to the client.
+    ///
+    /// The default refuses tags and queries with several items with status 501. It passes other queries to
+    /// `query`, and reports no tags. So implement this method if your bus can have events with tags.
+    fn query_tagged<R: Send + 'static>(
+        &self,
+        query: EventQuery,
+        by: Query,
+        state: R,
+        each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
+    ) -> impl Future<Output = Result<R, Problem>> + Send {
+        async move {
+            let Some(filter) = by.as_filter().cloned() else {
+                let detail = "the backend of this server has no tags or queries; implement `Backend::query_tagged`, or forward it to the bus";
+                return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
+            };
+            let query = EventQuery { filter, ..query };
+            let read =
+                self.query(query, (state, each), |(state, each), found| each(state, found, Tags::NONE));
+            read.await.map(|(state, _)| state).map_err(unreadable)
+        }
+    }
 }
 
 /// The ticket of an accepted event. This future returns the event's number when the event is durable, or an
@@ -245,11 +305,26 @@ impl Backend for EventBus {
             None => self.publish_atomic_nowait(events),
             Some(condition) => self.publish_if_nowait(condition, events),
         };
-        let count = events.len() as u64;
-        Box::pin(async move {
-            let end = ticket?.await?.next();
-            Ok(Seq::new(end.get() - count)..end)
-        })
+        numbers(ticket, events.len())
+    }
+
+    fn publish_tagged(
+        &self,
+        event: &OwnedDraft,
+        previous: Option<&Self::Accepted>,
+    ) -> Result<Self::Accepted, AppendError> {
+        self.events().append_tagged_after(previous, std::iter::once(event.parts()))
+    }
+
+    fn publish_atomic_tagged(
+        &self,
+        events: &[OwnedDraft],
+        condition: Option<&Condition>,
+    ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
+        numbers(
+            self.events().append_tagged_nowait(condition, events.iter().map(OwnedDraft::parts)),
+            events.len(),
+        )
     }
 
     async fn subscribe(&self, request: SubscribeRequest) -> Result<Self::Subscriber, EventBusError> {
@@ -378,6 +453,33 @@ impl Backend for EventBus {
         let bus = self.clone();
         blocking(move || Self::query(&bus, query, |found| each(&mut state, found)).map(|()| state)).await
     }
+
+    async fn query_tagged<R: Send + 'static>(
+        &self,
+        query: EventQuery,
+        by: Query,
+        mut state: R,
+        each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
+    ) -> Result<R, Problem> {
+        let _permit = READS.acquire().await;
+        let bus = self.clone();
+        blocking(move || {
+            let read = Self::query_tagged(&bus, query, by, |found, tags| each(&mut state, found, tags));
+            read.map(|()| state).map_err(unreadable)
+        })
+        .await
+    }
+}
+
+/// Waits until a batch of `count` events is durable, and returns their numbers.
+fn numbers(
+    ticket: Result<Ticket<EventFraming>, AppendError>,
+    count: usize,
+) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
+    Box::pin(async move {
+        let end = ticket?.await?.next();
+        Ok(Seq::new(end.get() - count as u64)..end)
+    })
 }
 
 /// Runs blocking work on a thread that may block. If the work panics, so does the caller.

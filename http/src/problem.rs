@@ -89,9 +89,10 @@ impl From<AppendError> for Problem {
             AppendError::Draft(DraftError::PayloadTooLong { .. } | DraftError::BatchTooLong { .. }) => {
                 StatusCode::PAYLOAD_TOO_LARGE
             }
-            AppendError::Draft(DraftError::BatchInVersion1) | AppendError::Unsupported => {
-                StatusCode::NOT_IMPLEMENTED
-            }
+            AppendError::Draft(
+                DraftError::BatchInVersion1 | DraftError::TagsInVersion1 | DraftError::TagsUnsupported,
+            )
+            | AppendError::Unsupported => StatusCode::NOT_IMPLEMENTED,
             AppendError::Conflict { .. } => StatusCode::CONFLICT,
             AppendError::Undecidable(Unmet::PastEnd { .. }) => StatusCode::UNPROCESSABLE_ENTITY,
             AppendError::Undecidable(_) => StatusCode::GONE,

@@ -33,6 +33,11 @@ pub enum BatchError {
         "the backend of this server has no atomic batches or conditions; implement `Backend::publish_atomic`, or forward it to the bus"
     )]
     NotImplemented,
+    /// The batch has tags or a query, and the backend does not implement [`Backend::publish_atomic_tagged`].
+    #[error(
+        "the backend of this server has no tags or queries; implement `Backend::publish_atomic_tagged`, or forward it to the bus"
+    )]
+    TagsNotImplemented,
 }
 
 impl BatchError {
@@ -127,7 +132,7 @@ pub(super) fn refusal(error: BatchError, problem: impl FnOnce(AppendError) -> Pr
         BatchError::Append(error @ AppendError::Conflict { seq }) => problem(error).with_conflict(seq),
         BatchError::Append(error) => problem(error).into_response(),
         BatchError::Duplicate { .. } => Problem::new(StatusCode::CONFLICT, error.to_string()).into_response(),
-        BatchError::NotImplemented => {
+        BatchError::NotImplemented | BatchError::TagsNotImplemented => {
             Problem::new(StatusCode::NOT_IMPLEMENTED, error.to_string()).into_response()
         }
     }
