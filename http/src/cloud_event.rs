@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::BadAttribute;
+pub use crate::tags::{BadTags, encode_tags};
 
 /// The only supported version. An object with another version is plain JSON.
 const SPEC_VERSION: &str = "1.0";
@@ -171,6 +172,12 @@ impl<'de> Visitor<'de> for MembersVisitor {
         }
         Ok(Members(members))
     }
+}
+
+/// Adds a member to a CloudEvent in JSON. The rest of the text does not change. `value` is JSON.
+pub(crate) fn with_member(json: &str, name: &str, value: &str) -> String {
+    let json = json.trim_end();
+    [json.strip_suffix('}').unwrap_or(json), ",\"", name, "\":", value, "}"].concat()
 }
 
 /// The source and the id of an event. Together they identify it.

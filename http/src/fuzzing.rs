@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 pub use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use strandline::bus::{EventQuery, Found, SubscribeRequest};
-use strandline_core::{Event, EventDraft, Seq, Timestamp};
+use strandline_core::{Condition, Event, OwnedDraft, Query, Seq, Tags, Timestamp};
 
 use crate::client::{ClientError, Received, missed, refusal, sse};
 use crate::fetch::batch::Batch;
@@ -16,22 +16,32 @@ use crate::{CompactRequest, Guard, Origin, Problem, follow, origin, parameters};
 /// The fields `id`, `event` and `data` of an SSE message.
 pub type SseMessage = (Option<String>, String, String);
 
-/// Parses a request to publish. Passes each event to `visit`, with its `id` if it is a CloudEvent.
+/// Parses a request to publish. Passes each event to `visit`, with its `id` if it is a CloudEvent. Returns
+/// the condition.
 pub fn publish(
     headers: &HeaderMap,
     query: &str,
     body: &[u8],
-    mut visit: impl FnMut(Option<&str>, EventDraft<'_>),
-) -> Result<(), Problem> {
-    let events = parse(headers, Some(query), body)?.events;
-    events.iter().for_each(|event| visit(event.id.as_deref(), event.draft()));
-    Ok(())
+    mut visit: impl FnMut(Option<&str>, &OwnedDraft),
+) -> Result<Option<Condition>, Problem> {
+    let publication = parse(headers, Some(query), body)?;
+    publication.events.iter().for_each(|event| visit(event.id.as_deref(), &event.draft));
+    Ok(publication.atomic.and_then(|atomic| atomic.condition))
+}
+
+/// Returns whether the client asks a server to confirm that it has tags, when it publishes this event.
+pub fn has_tags(event: &str) -> bool {
+    crate::tags::has_tags(event)
 }
 
 /// Parses a request for a page. Also returns its limit, and the link to the page after the event `last`.
-pub fn page_request(query: &str, now: Timestamp, last: Seq) -> Result<(EventQuery, usize, String), Problem> {
+pub fn page_request(
+    query: &str,
+    now: Timestamp,
+    last: Seq,
+) -> Result<(EventQuery, Query, usize, String), Problem> {
     let request = PageRequest::parse(Some(query), now)?;
-    Ok((request.to_query(), request.limit, request.next_page(last)))
+    Ok((request.to_query(), request.by.clone(), request.limit, request.next_page(last)))
 }
 
 /// Parses a request for a stream.
@@ -65,10 +75,10 @@ pub fn read_refusal(body: &[u8]) -> ClientError {
 }
 
 /// Encodes an event as an SSE message and as a page.
-pub fn deliver(event: Event<'_>) -> (Bytes, Vec<u8>) {
+pub fn deliver(event: Event<'_>, tags: Tags<'_>) -> (Bytes, Vec<u8>) {
     let mut page = Batch::new(1, usize::MAX);
-    let _ = page.add(Found::Event(event));
-    (follow::message::encode_event(&event), page.finish())
+    let _ = page.add(Found::Event(event), tags);
+    (follow::message::encode_event(&event, tags), page.finish())
 }
 
 /// Parses a stream that arrives in these pieces. Returns `None` if it is invalid.

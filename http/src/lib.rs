@@ -70,7 +70,9 @@ mod parameters;
 mod platform;
 mod problem;
 mod publish;
+mod query;
 mod server;
+mod tags;
 #[doc(hidden)]
 pub mod time;
 mod transport;

@@ -31,6 +31,10 @@ impl Parameters {
         self.0.iter().filter(move |(found, _)| found == name).map(|(_, value)| &**value)
     }
 
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.all(name).next().is_some()
+    }
+
     /// Returns the value of a parameter that may be present only once.
     pub(crate) fn one(&self, name: &str) -> Result<Option<&str>, Problem> {
         let mut all = self.all(name);
@@ -113,6 +117,25 @@ fn check_text(query: &[u8]) -> Result<(), Problem> {
         Ok(_) => Ok(()),
         Err(_) => Err(Problem::bad("the query is not percent-encoded UTF-8")),
     }
+}
+
+/// Decodes a percent-encoded value. `None` if the result is not valid UTF-8.
+pub(crate) fn unescaped(value: &[u8]) -> Option<String> {
+    let mut bytes = Vec::with_capacity(value.len());
+    let mut rest = value;
+    while let Some((byte, after)) = rest.split_first() {
+        rest = after;
+        if *byte == b'%' {
+            let (digits, after) = rest.split_at_checked(2)?;
+            // `from_str_radix` would accept a sign.
+            let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
+            bytes.push(u8::from_str_radix(digits, 16).ok()?);
+            rest = after;
+        } else {
+            bytes.push(*byte);
+        }
+    }
+    String::from_utf8(bytes).ok()
 }
 
 fn domain(value: &str) -> Result<u8, Problem> {

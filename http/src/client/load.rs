@@ -1,37 +1,63 @@
 //! Loads the events of an entity, with the condition under which a decision about them can be published.
 
 use axum::http::header::{ACCEPT, LINK};
-use strandline_core::HistoryId;
+use strandline_core::{Filter, HistoryId, Query};
 
 use super::missed::parse_page;
 use super::{Client, ClientError, Received};
 use crate::fetch::{BATCH, LAST_SEEN};
 use crate::history;
+use crate::query::{to_json, write_for_page};
 
 /// The number of events that a client requests at once.
 const PAGE_EVENTS: usize = 1_000;
 
-/// The condition that some sources have no event after a number. [`Client::load`] returns it, and
+/// The condition that some sources, or a query, have no event after a number. [`Client::load`] returns it, and
 /// [`Client::publish_if`] takes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unchanged {
-    pub(super) sources: Vec<String>,
+    /// `None` if no source is named.
+    query: Option<Query>,
     after: u64,
     history: Option<HistoryId>,
 }
 
 impl Unchanged {
     /// Requires that no event of `sources` has a higher number than `after`. With 0, they may have no event at
-    /// all. Without sources, `load` fails, and `publish_if` checks the sources that it writes.
+    /// all. Without sources, `load` fails, and `publish_if` checks the sources that it writes,
+    /// or fails if an event has tags.
     ///
     /// `history` is the history to which the number belongs. Without it, the server cannot notice that a
     /// restore has given the number to another event. The number 0 needs none.
     #[must_use]
     pub fn new(sources: &[&str], after: u64, history: Option<HistoryId>) -> Self {
-        Self { sources: sources.iter().map(ToString::to_string).collect(), after, history }
+        let filter = sources.iter().copied().fold(Filter::all(), Filter::source);
+        Self { query: (!sources.is_empty()).then(|| filter.into()), after, history }
     }
 
-    /// The number up to which the sources were read. Store it with a snapshot.
+    /// Works like [`new`](Self::new), but covers the events that match `query`. The server takes up to 256
+    /// items, with 48 KiB in a URL.
+    #[must_use]
+    pub fn matching(query: impl Into<Query>, after: u64, history: Option<HistoryId>) -> Self {
+        Self { query: Some(query.into()), after, history }
+    }
+
+    /// Returns the parameters of a publish. Older servers know those of a condition that has only sources.
+    pub(super) fn parameters(&self) -> String {
+        let mut parameters = form_urlencoded::Serializer::new(String::new());
+        let has_only_sources = |filter: &&Filter| {
+            filter.sources().len() > 0 && filter.event_types().len() + filter.domains().len() == 0
+        };
+        if let Some(query) = &self.query {
+            match query.as_filter().filter(has_only_sources) {
+                Some(filter) => parameters.extend_pairs(filter.sources().map(|it| ("unchanged_source", it))),
+                None => parameters.append_pair("unchanged_query", &to_json(query)),
+            };
+        }
+        parameters.append_pair("unchanged_after", &self.after.to_string()).finish()
+    }
+
+    /// The number up to which the events were read. Store it with a snapshot.
     #[must_use]
     pub const fn after(&self) -> u64 {
         self.after
@@ -53,7 +79,7 @@ struct Page {
 }
 
 impl Client {
-    /// Reads all events of the sources of `since` after its number. Returns their numbers and their JSON,
+    /// Reads all events that `since` covers after its number. Returns their numbers and their JSON,
     /// oldest first, and the condition that there is no later one. Pass that condition to
     /// [`publish_if`](Self::publish_if), which has an example, or to this call to get later events.
     ///
@@ -62,18 +88,16 @@ impl Client {
     /// the number belongs to another history. Returns another error if the server refuses the request or does
     /// not answer.
     pub async fn load(&self, since: &Unchanged) -> Result<(Vec<(u64, String)>, Unchanged), ClientError> {
-        if since.sources.is_empty() {
-            return Err(ClientError::NoSources);
-        }
+        let query = since.query.as_ref().ok_or(ClientError::NoSources)?;
         // The first page fixes the end. A node that is behind waits for the events before it answers the others.
-        let mut page = self.newest_page(since, None, since.history).await?;
-        let now = Unchanged { sources: since.sources.clone(), after: page.last_seen, history: page.history };
+        let mut page = self.newest_page(query, since.after, None, since.history).await?;
+        let now = Unchanged { query: since.query.clone(), after: page.last_seen, history: page.history };
         let (mut newest_first, mut before) = (Vec::new(), u64::MAX);
         while page.has_older {
             let oldest = page.events.first().map(|(number, _)| *number).filter(|number| *number < before);
             before = oldest.ok_or_else(|| ClientError::Answer("a page links to itself".into()))?;
             newest_first.extend(page.events.into_iter().rev());
-            page = self.newest_page(since, Some(before), now.history).await?;
+            page = self.newest_page(query, since.after, Some(before), now.history).await?;
         }
         page.events.extend(newest_first.into_iter().rev());
         Ok((page.events, now))
@@ -81,15 +105,17 @@ impl Client {
 
     async fn newest_page(
         &self,
-        since: &Unchanged,
+        query: &Query,
+        after: u64,
         before: Option<u64>,
         followed: Option<HistoryId>,
     ) -> Result<Page, ClientError> {
-        let query = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(before.map(|before| ("before", before.to_string())))
-            .extend_pairs(since.sources.iter().map(|source| ("source", source)))
-            .finish();
-        let path = &format!("/v1/events?last={PAGE_EVENTS}&after={}&{query}", since.after);
+        let path = &{
+            let mut parameters = form_urlencoded::Serializer::new(String::new());
+            parameters.extend_pairs(before.map(|before| ("before", before.to_string())));
+            write_for_page(&mut parameters, query);
+            format!("/v1/events?last={PAGE_EVENTS}&after={after}&{}", parameters.finish())
+        };
         let attempt =
             |node| self.long_answer(node, self.request_in(node, followed, path).header(ACCEPT, BATCH));
         let answer = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;

@@ -14,6 +14,7 @@ use super::route::{Failed, Route};
 use super::{ANSWER_BYTES_MAX, Client, ClientError, Reuse, Unchanged};
 use crate::fetch::BATCH;
 use crate::publish::KNOWN;
+use crate::tags::has_tags;
 
 /// The answer to a published event.
 #[derive(Deserialize)]
@@ -32,6 +33,10 @@ impl Client {
     /// answer is lost, the client sends the event again. The server recognises it by source and id, and
     /// stores it only once.
     ///
+    /// The tags of the event are in its attribute `strandlinetags`: see
+    /// [`encode_tags`](crate::cloud_event::encode_tags). A server without tags refuses such an event, here and in
+    /// a batch.
+    ///
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the event or does not answer. After
     /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), and after a status from 500
@@ -46,7 +51,7 @@ impl Client {
     pub(super) async fn publish_one(&self, event: &str) -> Result<(u64, u64), Failed> {
         let body = Bytes::copy_from_slice(event.as_bytes());
         let (Published { sequence }, known) =
-            self.post_events("/v1/events", None, "application/cloudevents+json", body).await?;
+            self.post_events(&path("", &[event]), None, "application/cloudevents+json", body).await?;
         Ok((sequence, known))
     }
 
@@ -65,7 +70,7 @@ impl Client {
         events: &[impl AsRef<str> + Sync],
     ) -> Result<(Vec<u64>, u64), Failed> {
         let (node, was_lost) = (route.node(), AtomicBool::new(false));
-        let head = self.request(node, Method::POST, "/v1/events").header(CONTENT_TYPE, BATCH);
+        let head = self.request(node, Method::POST, &path("", events)).header(CONTENT_TYPE, BATCH);
         let last = match route.attempt(self.post_once(node, head, batch_body(events), &was_lost)).await {
             Ok((PublishedBatch { sequences }, known)) if sequences.len() == events.len() => {
                 return Ok((sequences, known));
@@ -86,7 +91,7 @@ impl Client {
     /// [`Http`](ClientError::Http), the whole batch may have been published. Send the same events again to
     /// find out.
     pub async fn publish_atomic(&self, events: &[impl AsRef<str> + Sync]) -> Result<Range<u64>, ClientError> {
-        self.post_batch("/v1/events?atomic=true", None, batch_body(events)).await
+        self.post_batch(&path("atomic=true", events), None, batch_body(events)).await
     }
 
     /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if the condition holds. A
@@ -117,15 +122,10 @@ impl Client {
         condition: &Unchanged,
         events: &[impl AsRef<str> + Sync],
     ) -> Result<Range<u64>, ClientError> {
-        let query = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(condition.sources.iter().map(|source| ("unchanged_source", source)))
-            .append_pair("unchanged_after", &condition.after().to_string())
-            .finish();
-        self.post_batch(&format!("/v1/events?atomic=true&{query}"), condition.history(), batch_body(events))
-            .await
+        let path = path(&format!("atomic=true&{}", condition.parameters()), events);
+        self.post_batch(&path, condition.history(), batch_body(events)).await
     }
 
-    /// The terms are in the query, because every earlier server refuses a parameter that it does not know.
     async fn post_batch(
         &self,
         path: &str,
@@ -133,14 +133,7 @@ impl Client {
         body: Bytes,
     ) -> Result<Range<u64>, ClientError> {
         let answer = self.post_events(path, history, BATCH, body).await;
-        let (PublishedBatch { sequences }, _) = answer.map_err(|mut failed| {
-            if let ClientError::Refused { detail, .. } = &mut failed.last
-                && detail.starts_with("there is no parameter `atomic`")
-            {
-                *detail = "this server has no atomic batches or conditions; upgrade it".into();
-            }
-            failed.into_publish_error()
-        })?;
+        let (PublishedBatch { sequences }, _) = answer.map_err(Failed::into_publish_error)?;
         let numbers =
             sequences.first().map_or(0..0, |first| *first..first.saturating_add(sequences.len() as u64));
         if numbers.is_empty() || !numbers.clone().eq(sequences) {
@@ -190,6 +183,17 @@ impl Client {
             serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?,
             known,
         ))
+    }
+}
+
+/// Returns the path to which events are sent. The query has the terms and announces tags, because every earlier
+/// server refuses a parameter that it does not know. It would store the attribute, but no tags.
+fn path(terms: &str, events: &[impl AsRef<str>]) -> String {
+    match (terms, events.iter().any(|event| has_tags(event.as_ref()))) {
+        ("", false) => "/v1/events".into(),
+        ("", true) => "/v1/events?tagged=true".into(),
+        (_, false) => format!("/v1/events?{terms}"),
+        (_, true) => format!("/v1/events?{terms}&tagged=true"),
     }
 }
 

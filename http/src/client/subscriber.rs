@@ -38,7 +38,7 @@ pub enum Received {
         sequence: u64,
         /// The event type.
         event_type: String,
-        /// The CloudEvent in JSON.
+        /// The CloudEvent in JSON. [`CloudEvent::tags`](crate::cloud_event::CloudEvent::tags) returns its tags.
         data: String,
     },
     /// Events that are not delivered. A durable subscriber has to acknowledge

@@ -3,9 +3,9 @@
 use std::ops::{ControlFlow, RangeInclusive};
 
 use strandline::bus::Found;
-use strandline_core::Seq;
+use strandline_core::{Seq, Tags};
 
-use crate::cloud_event::{CloudEvent, Envelope};
+use crate::cloud_event::{CloudEvent, Envelope, with_member};
 use crate::follow::{Gap, to_json};
 
 /// The maximum length of a page in bytes. A longer event has a page for itself.
@@ -25,11 +25,11 @@ pub(super) struct Item {
     covers: RangeInclusive<Seq>,
 }
 
-impl From<Found<'_>> for Item {
-    fn from(found: Found<'_>) -> Self {
+impl Item {
+    pub(super) fn new(found: Found<'_>, tags: Tags<'_>) -> Self {
         match found {
             Found::Event(event) => {
-                Self { json: with_sequence(&to_json(&event), event.seq), covers: event.seq..=event.seq }
+                Self { json: with_sequence(&to_json(&event, tags), event.seq), covers: event.seq..=event.seq }
             }
             Found::Missing(gap) => {
                 let id = format!("{}-{}", gap.from, gap.to);
@@ -62,8 +62,8 @@ impl Batch {
     }
 
     /// Adds an event or a gap. Returns `Break` if the page has no room for it.
-    pub(crate) fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
-        let item = Item::from(found);
+    pub(crate) fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
+        let item = Item::new(found, tags);
         if !self.reserve(&item) {
             return ControlFlow::Break(());
         }
@@ -127,8 +127,7 @@ fn with_sequence(json: &str, seq: Seq) -> String {
     // Remove an older number. An event has one if a client copied it from a page and published it again.
     let copied = json.contains(SEQUENCE).then(|| CloudEvent::read(json)).flatten();
     let copied = copied.filter(|event| event.member(SEQUENCE).is_some()).map(|event| event.without(SEQUENCE));
-    let json = copied.as_deref().unwrap_or(json).trim_end();
-    json.strip_suffix('}').unwrap_or(json).to_string() + &sequence_member(seq.get())
+    with_member(copied.as_deref().unwrap_or(json), SEQUENCE, &format!("\"{seq}\""))
 }
 
 #[cfg(test)]
@@ -141,7 +140,7 @@ mod tests {
         let (seq, timestamp) = (Seq::new(seq), Timestamp::from_millis(0));
         let payload = payload.as_bytes();
         let event = Event { seq, timestamp, domain: 1, event_type: "t", source: "/s", payload };
-        batch.add(Found::Event(event)).is_continue()
+        batch.add(Found::Event(event), Tags::NONE).is_continue()
     }
 
     #[test]

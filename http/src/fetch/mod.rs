@@ -80,6 +80,13 @@ pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
 /// Adds a hint to the refusal of a stream. If the query is valid for a page, the client may have forgotten
 /// the header `Accept`.
 pub(crate) fn explain(refused: Problem, query: Option<&str>) -> Problem {
+    let has =
+        |name: &&str| form_urlencoded::parse(query.unwrap_or_default().as_bytes()).any(|(it, _)| it == *name);
+    if let Some(name) = ["tag", "query"].into_iter().find(has) {
+        return Problem::bad(format!(
+            "streams and subscriptions cannot select events by `{name}`; check the attribute `strandlinetags` of each event, or send the header `Accept: {BATCH}` to get a page of events"
+        ));
+    }
     if Parameters::parse(query, PARAMETERS).is_err() {
         return refused;
     }
@@ -124,10 +131,9 @@ pub(crate) async fn answer<S: Backend>(
     };
     let batch = Batch::new(request.limit, BYTES_MAX);
     let batch = match request.is_backwards && query.after <= Some(last) {
-        true => newest::read(backend, &query, batch).await,
-        false => backend.query(query, batch, Batch::add).await,
+        true => newest::read(backend, &query, &request.by, batch).await?,
+        false => backend.query_tagged(query, request.by.clone(), batch, Batch::add).await?,
     };
-    let batch = batch.map_err(unreadable)?;
     let parameter = followed.and(backend.history()).map(|id| format!("&history={id}")).unwrap_or_default();
     let (beyond, relation) =
         if request.is_backwards { (batch.previous_before(), "prev") } else { (batch.next_after(), "next") };

@@ -7,10 +7,11 @@
 use std::ops::ControlFlow;
 
 use strandline::bus::{EventQuery, Found};
-use strandline_core::{ReadError, Seq};
+use strandline_core::{Query, Seq, Tags};
 
 use super::batch::{Batch, Item};
 use crate::backend::Backend;
+use crate::problem::Problem;
 
 /// The events and gaps in a range of numbers, unless they are too many.
 struct Part {
@@ -21,8 +22,8 @@ struct Part {
 }
 
 impl Part {
-    fn add(&mut self, found: Found<'_>) -> ControlFlow<()> {
-        let item = Item::from(found);
+    fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
+        let item = Item::new(found, tags);
         self.bytes += item.json.len();
         self.items.push(item);
         if self.has_too_many() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -38,8 +39,9 @@ impl Part {
 pub(super) async fn read<S: Backend>(
     backend: &S,
     query: &EventQuery,
+    by: &Query,
     mut page: Batch,
-) -> Result<Batch, ReadError> {
+) -> Result<Batch, Problem> {
     let (from, mut end) = (query.after.unwrap_or_default().next(), query.before.unwrap_or_default());
     // One more event shows whether there is an earlier page.
     let mut width = page.room().0 as u64 + 1;
@@ -53,7 +55,7 @@ pub(super) async fn read<S: Backend>(
         let range = EventQuery { after: Some(start.previous()), before: Some(end), ..query.clone() };
         let (events, bytes) = page.room();
         let part = Part { items: Vec::new(), bytes: 0, max: (2 * (events + 1), bytes) };
-        let part = backend.query(range, part, Part::add).await?;
+        let part = backend.query_tagged(range, by.clone(), part, Part::add).await?;
         if part.has_too_many() && start.next() < end {
             floor = Some(start.max(backend.first().previous()).min(end.previous()));
         } else {

@@ -3,10 +3,11 @@
 use form_urlencoded::Serializer;
 use jiff::SignedDuration;
 use strandline::bus::EventQuery;
-use strandline_core::{Filter, Seq, Timestamp};
+use strandline_core::{Filter, Query, Seq, Timestamp};
 
 use crate::parameters::{Parameters, sequence, write_filter};
 use crate::problem::Problem;
+use crate::query::{of_page, write_for_page};
 use crate::time::{EPOCH, TimeParser};
 
 /// The first and the last time whose year has four digits, the last one at the offset -25:00.
@@ -14,8 +15,10 @@ const EARLIEST: Timestamp = Timestamp::from_millis(-377_705_116_800_000);
 const LATEST: Timestamp = Timestamp::from_millis(253_402_300_799_999 + 25 * 3_600_000);
 
 /// The query parameters of a request for a page.
-pub(crate) const PARAMETERS: &[&str] =
-    &["after", "before", "limit", "last", "since", "until", "source", "type", "domain", "history"];
+pub(crate) const PARAMETERS: &[&str] = &[
+    "after", "before", "limit", "last", "since", "until", "source", "type", "domain", "tag", "query",
+    "history",
+];
 
 /// The default number of events in a page.
 const LIMIT_DEFAULT: usize = 1_000;
@@ -32,7 +35,7 @@ pub(crate) struct PageRequest {
     pub(crate) limit: usize,
     /// Whether the page has the newest events of the range instead of the oldest.
     pub(crate) is_backwards: bool,
-    filter: Filter,
+    pub(crate) by: Query,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
 }
@@ -63,7 +66,7 @@ impl PageRequest {
             before,
             limit,
             is_backwards: last.is_some(),
-            filter: parameters.filter()?,
+            by: of_page(&parameters)?,
             since: time("since")?,
             until: time("until")?,
         })
@@ -80,12 +83,13 @@ impl PageRequest {
         Self { before: Some(self.before.map_or(end, |before| before.min(end))), ..self }
     }
 
+    /// Returns the range of numbers and times. [`by`](Self::by) takes the place of its filter.
     pub(crate) fn to_query(&self) -> EventQuery {
-        let Self { after, before, ref filter, since, until, .. } = *self;
+        let Self { after, before, since, until, .. } = *self;
         let ever = Timestamp::from_millis(i64::MIN)..Timestamp::from_millis(i64::MAX);
         let times = since.unwrap_or(ever.start)..until.unwrap_or(ever.end);
         let times = (since.is_some() || until.is_some()).then_some(times);
-        EventQuery { after, before, filter: filter.clone(), times }
+        EventQuery { after, before, filter: Filter::all(), times }
     }
 
     /// Returns the URL of the page that continues beyond the event `seq`, in the direction of this request. It
@@ -106,7 +110,7 @@ impl PageRequest {
         for (name, time) in [("since", self.since), ("until", self.until)] {
             query.extend_pairs(time.and_then(write_time).map(|time| (name, time)));
         }
-        write_filter(&mut query, &self.filter);
+        write_for_page(&mut query, &self.by);
         format!("?{}", query.finish())
     }
 }

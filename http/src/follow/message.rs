@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use strandline::bus::{GapReason, SubscriptionGap};
-use strandline_core::{Event, RESERVED_TYPES, Seq};
+use strandline_core::{Event, RESERVED_TYPES, Seq, Tags};
 
-use crate::cloud_event::{CloudEvent, Envelope};
+use crate::cloud_event::{CloudEvent, Envelope, with_member};
 use crate::fetch::GAP_TYPE;
+use crate::tags::{self, TAGS};
 
 /// The id of the position before the first event. A plain 0 would ask for all retained events, and hide a gap.
 pub(crate) const BEFORE_FIRST: &str = "00";
@@ -34,8 +35,8 @@ fn encode(id: Option<Seq>, kind: &str, data: &str) -> Bytes {
 }
 
 /// Encodes an event. The same event always gives the same bytes.
-pub(crate) fn encode_event(event: &Event<'_>) -> Bytes {
-    encode(Some(event.seq), message_type(event.event_type), &to_json(event))
+pub(crate) fn encode_event(event: &Event<'_>, tags: Tags<'_>) -> Bytes {
+    encode(Some(event.seq), message_type(event.event_type), &to_json(event, tags))
 }
 
 /// Returns the type of the message that delivers an event of this type.
@@ -45,12 +46,20 @@ pub(crate) fn message_type(event_type: &str) -> &str {
     if event_type.starts_with(RESERVED_TYPES) { "message" } else { event_type }
 }
 
-/// Returns an event as a CloudEvent in JSON. The text of a published CloudEvent does not change.
-pub(crate) fn to_json<'a>(event: &Event<'a>) -> Cow<'a, str> {
-    match std::str::from_utf8(event.payload) {
-        Ok(text) if CloudEvent::read(text).is_some() => text.into(),
-        _ => wrapped(event).into(),
+/// Returns an event as a CloudEvent in JSON, whose attribute has the stored tags. The text of a stored
+/// CloudEvent changes only if it names other tags, by which no query would find it.
+pub(crate) fn to_json<'a>(event: &Event<'a>, stored: Tags<'_>) -> Cow<'a, str> {
+    let text = std::str::from_utf8(event.payload).ok();
+    let json = match text.and_then(|text| Some((text, CloudEvent::read(text)?))) {
+        Some((text, read)) if read.tags().is_ok_and(|named| named.iter().eq(stored)) => return text.into(),
+        Some((text, read)) if read.member(TAGS).is_none() => Cow::from(text),
+        Some((_, read)) => read.without(TAGS).into(),
+        None => wrapped(event).into(),
+    };
+    if stored.is_empty() {
+        return json;
     }
+    with_member(&json, TAGS, &serde_json::Value::from(tags::join(stored.iter())).to_string()).into()
 }
 
 fn wrapped(event: &Event<'_>) -> String {

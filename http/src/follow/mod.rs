@@ -307,7 +307,7 @@ impl<S: Backend> EventStream<S> {
     fn encode(&mut self, received: Result<Received, ReadError>) -> Result<Option<Bytes>, NoRoom> {
         Ok(match received {
             Ok(Received::Events(batch)) => {
-                self.streams.metrics.delivered.inc_by(self.queue.push(batch.events())?);
+                self.streams.metrics.delivered.inc_by(self.queue.push(batch.tagged())?);
                 self.reported = Some(batch.last());
                 self.mode.deliver();
                 self.queue.next_piece()?

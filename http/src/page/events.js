@@ -128,6 +128,7 @@ function eventRow(message, at) {
     element('span', 'type', string(event.get('type')) ?? message.type),
     element('span', 'source', string(event.get('source')) ?? ''),
     element('span', 'preview', preview(event)),
+    ...tags(string(event.get('strandlinetags'))),
   );
   details.append(summary);
   // Create the details only when the user opens them.
@@ -136,6 +137,22 @@ function eventRow(message, at) {
   });
   made.append(details);
   return made;
+}
+
+/** Returns one element with all tags, or none. */
+function tags(joined) {
+  if (!joined) return [];
+  const made = element('span', 'tags');
+  made.append(...joined.split(' ').map((tag) => element('span', 'tag', decoded(tag))));
+  return [made];
+}
+
+function decoded(tag) {
+  try {
+    return decodeURIComponent(tag);
+  } catch {
+    return tag; // an older node of a cluster does not check the attribute
+  }
 }
 
 function preview(event) {

@@ -7,17 +7,24 @@ const form = byId('publish');
 const outcome = byId('publish-outcome');
 
 /** Returns the event in JSON. Inserts the data as text, so that numbers keep all digits. */
-function cloudEvent(id, data) {
+function cloudEvent(id, tags, data) {
   const attributes = {
     specversion: '1.0',
     id,
     source: form.elements.source.value,
     type: form.elements.type.value,
     time: new Date().toISOString(),
+    strandlinetags: tags || undefined,
   };
   if (data === '') return JSON.stringify(attributes);
   const head = JSON.stringify({ ...attributes, datacontenttype: 'application/json' });
   return `${head.slice(0, -1)},"data":${data}}`;
+}
+
+/** Returns the attribute for the tags in the form. */
+function joinedTags() {
+  const tags = form.elements.tags.value.split('\n').map((tag) => tag.trim()).filter((tag) => tag !== '');
+  return tags.map((tag) => tag.replace(/[% ]/g, encodeURIComponent)).join(' ');
 }
 
 function newId() {
@@ -44,7 +51,9 @@ function report(text, isProblem) {
 
 async function publish(id, data) {
   const headers = { 'Content-Type': 'application/cloudevents+json' };
-  const response = await request('v1/events', { method: 'POST', headers, body: cloudEvent(id, data) });
+  const tags = joinedTags();
+  const path = tags === '' ? 'v1/events' : 'v1/events?tagged=true';
+  const response = await request(path, { method: 'POST', headers, body: cloudEvent(id, tags, data) });
   const { sequence } = await response.json();
   const words = response.status === 201 ? 'Published as' : 'Already published as';
   report(`${words} ${count(sequence)}.`, false);

@@ -5,12 +5,13 @@ use std::ops::Range;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use strandline::AppendError;
-use strandline_core::{Condition, DraftError, Filter, HistoryId, Seq, Unmet};
+use strandline_core::{Condition, DraftError, Filter, HistoryId, Query, Seq, Unmet};
 
 use super::parse::Incoming;
 use crate::backend::Backend;
 use crate::parameters::{Parameters, sequence};
 use crate::problem::Problem;
+use crate::query;
 
 /// The reason why an atomic batch was not published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,7 +62,7 @@ pub(super) type Outcome = Result<(Range<Seq>, bool), BatchError>;
 /// The terms of an atomic request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Atomic {
-    pub(super) condition: Option<Condition>,
+    pub(crate) condition: Option<Condition>,
 }
 
 impl Atomic {
@@ -72,14 +73,12 @@ impl Atomic {
                 Problem::bad("`unchanged_after` is not a sequence number; use the number of the last event that you have read, or 0 if there was none")
             })
         });
-        let (after, named) = (after.transpose()?, parameters.texts("unchanged_source")?);
-        if after.is_none() && !named.is_empty() {
-            return Err(Problem::bad("`unchanged_source` has no effect alone; add `unchanged_after`"));
+        let after = after.transpose()?;
+        if let (None, Some(name)) = (after, SCOPES.into_iter().find(|name| parameters.has(name))) {
+            return Err(Problem::bad(format!("`{name}` has no effect alone; add `unchanged_after`")));
         }
         // Only plain JSON takes these from the query. Beside a CloudEvent, they look like a part of the condition.
-        let is_ignored = |name: &&str| {
-            events.iter().any(|event| event.id.is_some()) && parameters.all(name).next().is_some()
-        };
+        let is_ignored = |name: &&str| events.iter().any(|event| event.id.is_some()) && parameters.has(name);
         if let Some(name) = after.and_then(|_| ["source", "type"].into_iter().find(is_ignored)) {
             return Err(Problem::bad(format!(
                 "`{name}` has no effect on a CloudEvent or its condition; remove it, and name each source to check in `unchanged_source`"
@@ -100,9 +99,9 @@ impl Atomic {
         if events.is_empty() {
             return Err(AppendError::Draft(DraftError::EmptyBatch).into());
         }
-        let sources = if named.is_empty() { events.iter().map(Incoming::source).collect() } else { named };
-        let filter = || sources.iter().fold(Filter::all(), |filter, source| filter.source(source));
-        Ok(Some(Self { condition: after.map(|after| Condition::unchanged(filter(), after)) }))
+        let condition =
+            after.map(|after| scope(parameters, events).map(|query| Condition::unmatched(query, after)));
+        Ok(Some(Self { condition: condition.transpose()? }))
     }
 
     /// The number of the condition.
@@ -124,6 +123,36 @@ impl Atomic {
             )
         })
     }
+}
+
+/// The parameters that name the events which a condition covers.
+const SCOPES: [&str; 3] = ["unchanged_source", "unchanged_tag", "unchanged_query"];
+
+/// Returns the events that a condition covers. Refuses a request that can be read in two ways, because a
+/// condition that covers too little passes without a sign.
+fn scope(parameters: &Parameters, events: &[Incoming]) -> Result<Query, Problem> {
+    if let Some(query) =
+        query::from_json(parameters, "unchanged_query", &["unchanged_source", "unchanged_tag"])?
+    {
+        return Ok(query);
+    }
+    let named = parameters.texts("unchanged_source")?;
+    let sources = match (parameters.all("unchanged_tag").count(), named.is_empty()) {
+        (0, false) => named,
+        (0, true) if !events.iter().any(Incoming::has_tags) => events.iter().map(Incoming::source).collect(),
+        (0, true) => {
+            return Err(Problem::bad(
+                "`unchanged_after` alone checks the sources of the events, and not their tags; name what you have read in `unchanged_tag`, `unchanged_query` or `unchanged_source`",
+            ));
+        }
+        (1, true) => return query::tagged(Filter::all(), parameters, "unchanged_tag"),
+        _ => {
+            return Err(Problem::bad(
+                r#"`unchanged_tag` beside another tag or a source can mean events with both, or with either; send `unchanged_query` with [{"tags":["a","b"]}] for both, or [{"tags":["a"]},{"tags":["b"]}] for either"#,
+            ));
+        }
+    };
+    Ok(Query::of(sources.into_iter().fold(Filter::all(), Filter::source)))
 }
 
 /// Returns the answer to a batch that was not published.

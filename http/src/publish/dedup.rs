@@ -10,7 +10,7 @@ use futures_util::future::{FutureExt as _, Shared};
 use sha2::{Digest as _, Sha256};
 use strandline::AppendError;
 use strandline_core::side::Identity;
-use strandline_core::{Condition, Event, ReadError, Seq};
+use strandline_core::{Condition, Event, OwnedDraft, ReadError, Seq};
 use tokio::sync::oneshot;
 
 use super::atomic::{self, BatchError};
@@ -211,7 +211,7 @@ impl Published {
     pub(super) fn publish<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
-        (events, sought): (&[Incoming], &Sought),
+        (events, sought): (&[OwnedDraft], &Sought),
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
         for chunk in events.get(progress.receipts.len()..)?.chunks(CHUNK_EVENTS_MAX) {
@@ -226,7 +226,7 @@ impl Published {
     fn publish_chunk<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
-        (events, sought): (&[Incoming], &Sought),
+        (events, sought): (&[OwnedDraft], &Sought),
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
         let is_ordered = sought.identities.len() > 1;
@@ -252,7 +252,7 @@ impl Published {
                 }
                 (None, Some(index)) => Err((index, false)),
                 (None, None) => {
-                    let accepted = backend.publish(event.draft(), progress.previous.as_ref());
+                    let accepted = backend.publish_tagged(event, progress.previous.as_ref());
                     let Ok(accepted) = accepted.map_err(|error| progress.refused = Some(error)) else {
                         break;
                     };
@@ -280,7 +280,7 @@ impl Published {
     pub(super) fn publish_atomic<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
-        (events, sought): (&[Incoming], &Sought),
+        (events, sought): (&[OwnedDraft], &Sought),
         condition: Option<&Condition>,
     ) -> Attempt {
         let (identities, mut seen) = (&sought.identities, HashSet::new());
@@ -310,8 +310,7 @@ impl Published {
         if let Some(index) = numbers.iter().position(Option::is_some).filter(|_| backend.health().is_none()) {
             return Attempt::Done(Err(BatchError::Duplicate { index }));
         }
-        let drafts: Vec<_> = events.iter().map(Incoming::draft).collect();
-        let stored = backend.publish_atomic(&drafts, condition);
+        let stored = backend.publish_atomic_tagged(events, condition);
         let new =
             identities.iter().zip(numbers).map(|(identity, number)| identity.filter(|_| number.is_none()));
         Attempt::Submitted(self.record_batch(&mut known, stored, new.collect()))

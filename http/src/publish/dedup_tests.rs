@@ -23,6 +23,10 @@ fn parsed(events: impl Iterator<Item = String>) -> Vec<Incoming> {
     parse(&HeaderMap::from_iter([(CONTENT_TYPE, batch)]), None, body.as_bytes()).unwrap().events
 }
 
+fn drafts(events: &[Incoming]) -> Vec<OwnedDraft> {
+    events.iter().map(|event| event.draft.clone()).collect()
+}
+
 /// A bus whose event 1 has the source `/a`.
 struct Bus(Arc<Published>, EventBus, #[expect(dead_code, reason = "deleted last")] TempDir);
 
@@ -39,13 +43,13 @@ impl Bus {
         events: &[Incoming],
         progress: &mut Progress<EventBus>,
     ) -> Option<BoxFuture<'static, ()>> {
-        self.0.publish(&self.1, (events, &Sought::new(events)), progress)
+        self.0.publish(&self.1, (&drafts(events), &Sought::new(events)), progress)
     }
 
     fn attempt(&self, ids: &[u8], after: u64) -> Attempt {
         let condition = Condition::unchanged(Filter::all().source("/a"), Seq::new(after));
         let events = events(ids);
-        self.0.publish_atomic(&self.1, (&events, &Sought::new(&events)), Some(&condition))
+        self.0.publish_atomic(&self.1, (&drafts(&events), &Sought::new(&events)), Some(&condition))
     }
 
     fn submit(&self, ids: &[u8], after: u64) -> Decided {

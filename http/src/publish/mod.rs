@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use serde::Serialize;
-use strandline::AppendError;
+use strandline::{AppendError, OwnedDraft};
 
 use crate::backend::{Backend, blocking};
 use crate::body::ReceivedBody;
@@ -38,7 +38,8 @@ const PARSED_INLINE_BYTES_MAX: usize = 64 << 10;
 /// A request until the bus has its events.
 struct Request<S: Backend> {
     server: Arc<ServerState<S>>,
-    publication: Publication,
+    events: Vec<OwnedDraft>,
+    atomic: Option<Atomic>,
     sought: Sought,
     progress: Progress<S>,
     /// Counts towards the limit of all bodies while the request waits for another request.
@@ -67,17 +68,18 @@ pub(crate) async fn publish<S: Backend>(
     let body = shared.bodies.read(&headers, body).await?;
     let (is_long, server) = (body.bytes.len() > PARSED_INLINE_BYTES_MAX, Arc::clone(&shared));
     let parse = move || {
-        let publication = parse::parse(&headers, uri.query(), &body.bytes)?;
+        let Publication { events, is_batch, atomic } = parse::parse(&headers, uri.query(), &body.bytes)?;
         let mut foreign = None;
-        if let Some(atomic) = publication.atomic.as_ref().filter(|atomic| atomic.after().is_some()) {
+        if let Some(atomic) = atomic.as_ref().filter(|atomic| atomic.after().is_some()) {
             foreign = atomic.foreign(&server.backend, history::followed(&headers, None, parse::KNOWN)?);
         }
-        let sought = Sought::new(&publication.events);
-        Ok::<_, Problem>((Request { server, publication, sought, progress: Progress::new(), body }, foreign))
+        let sought = Sought::new(&events);
+        let events = events.into_iter().map(|event| event.draft).collect();
+        let request = Request { server, events, atomic, sought, progress: Progress::new(), body };
+        Ok::<_, Problem>((request, is_batch, foreign))
     };
-    let (mut request, foreign) = if is_long { blocking(parse).await } else { parse() }?;
-    let Publication { is_batch, .. } = request.publication;
-    let (sequences, are_new) = match (&request.publication.atomic, foreign) {
+    let (mut request, is_batch, foreign) = if is_long { blocking(parse).await } else { parse() }?;
+    let (sequences, are_new) = match (&request.atomic, foreign) {
         // A stored batch is answered as such, or its client would decide again and store it twice.
         (_, Some(foreign)) => {
             let stored = shared.published.stored(&shared.backend, &mut request.sought).await;
@@ -116,22 +118,18 @@ impl<S: Backend> Request<S> {
             }
             let blocked;
             (blocked, self) = self
-                .run(|Self { server, publication, sought, progress, .. }| {
-                    server.published.publish(&server.backend, (&publication.events, sought), progress)
+                .run(|Self { server, events, sought, progress, .. }| {
+                    server.published.publish(&server.backend, (events, sought), progress)
                 })
                 .await;
             let Some(other) = blocked else { break Ok(()) };
             other.await;
         };
         let Self {
-            server,
-            publication,
-            progress: Progress { receipts, refused, owned: _owned, .. },
-            body,
-            ..
+            server, events, progress: Progress { receipts, refused, owned: _owned, .. }, body, ..
         } = self;
-        let (accepted, total) = (receipts.len(), publication.events.len());
-        drop((publication, body));
+        let (accepted, total) = (receipts.len(), events.len());
+        drop((events, body));
         let mut sequences = Vec::with_capacity(accepted);
         let (mut are_new, mut failed) = (0, None);
         for receipt in receipts {
@@ -156,14 +154,14 @@ impl<S: Backend> Request<S> {
     /// Publishes all events or none. Returns their numbers, and how many are new.
     async fn publish_atomic(mut self) -> Result<Result<(Vec<u64>, u64), BatchError>, Problem> {
         let server = Arc::clone(&self.server);
-        let after = self.publication.atomic.as_ref().and_then(Atomic::after);
+        let after = self.atomic.as_ref().and_then(Atomic::after);
         let outcome = loop {
             server.published.look_up(&mut self.sought).await.map_err(unreadable)?;
             let attempt;
             (attempt, self) = self
-                .run(|Self { server, publication, sought, .. }| {
-                    let condition = publication.atomic.as_ref().and_then(|atomic| atomic.condition.as_ref());
-                    server.published.publish_atomic(&server.backend, (&publication.events, sought), condition)
+                .run(|Self { server, events, atomic, sought, .. }| {
+                    let condition = atomic.as_ref().and_then(|atomic| atomic.condition.as_ref());
+                    server.published.publish_atomic(&server.backend, (events, sought), condition)
                 })
                 .await;
             match attempt {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use axum::http::header::CONTENT_ENCODING;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::Deserializer as _;
@@ -13,29 +13,37 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use strandline::AppendError;
-use strandline_core::{EventDraft, EventFraming, Framing as _, PAYLOAD_BYTES_MAX};
+use strandline_core::OwnedDraft;
 
 use super::atomic::Atomic;
 use super::validate;
 use crate::body::text;
 use crate::cloud_event::{CloudEvent, Members};
-use crate::parameters::{Parameters, header};
+use crate::parameters::{Parameters, header, unescaped};
 use crate::problem::Problem;
 
 /// A valid event that is ready to be published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Incoming {
-    event_type: String,
-    source: String,
-    domain: u8,
+    pub(crate) draft: OwnedDraft,
     /// The `id` of a CloudEvent. Together with the source, it identifies an event that was published before.
     pub(crate) id: Option<String>,
-    payload: Vec<u8>,
 }
 
 /// The query parameters of a request to publish.
-pub(super) const KNOWN: &[&str] =
-    &["type", "source", "domain", "atomic", "unchanged_after", "unchanged_source"];
+pub(super) const KNOWN: &[&str] = &[
+    "type",
+    "source",
+    "domain",
+    "atomic",
+    "tag",
+    "tagged",
+    "unchanged_after",
+    "unchanged_source",
+    "unchanged_tag",
+    "unchanged_query",
+];
+const TAGS_HEADER: HeaderName = HeaderName::from_static("ce-strandlinetags");
 const SUPPORTED_TYPES: &str = "use application/cloudevents+json, application/cloudevents-batch+json, headers `ce-...`, or application/json with ?type= and ?source=";
 
 /// A request to publish.
@@ -44,7 +52,7 @@ pub(crate) struct Publication {
     pub(crate) events: Vec<Incoming>,
     /// Whether the body is an array.
     pub(super) is_batch: bool,
-    pub(super) atomic: Option<Atomic>,
+    pub(crate) atomic: Option<Atomic>,
 }
 
 enum ParsedBody {
@@ -56,17 +64,16 @@ impl Incoming {
     /// Refuses an event that the journal cannot store. Otherwise, the journal would refuse this event only
     /// after the earlier events of the same batch were published.
     fn checked(self) -> Result<Self, Problem> {
-        EventFraming::measure(self.draft(), PAYLOAD_BYTES_MAX).map_err(AppendError::Draft)?;
+        self.draft.check().map_err(AppendError::Draft)?;
         Ok(self)
     }
 
     pub(crate) fn source(&self) -> &str {
-        &self.source
+        self.draft.as_draft().source
     }
 
-    pub(crate) fn draft(&self) -> EventDraft<'_> {
-        let Self { event_type, source, domain, payload, .. } = self;
-        EventDraft { domain: *domain, ..EventDraft::new(event_type, source, payload) }
+    pub(super) fn has_tags(&self) -> bool {
+        !self.draft.tags().is_empty()
     }
 
     /// Parses a CloudEvent in JSON. The stored payload is the same text, byte for byte.
@@ -78,15 +85,11 @@ impl Incoming {
                 "the event is not a CloudEvent; add `specversion` \"1.0\", `id`, `source` and `type`",
             )
         })?;
+        // The tags come first, because their error explains what to send instead of an array.
+        let tags = event.tags().map_err(|error| Problem::bad(error.to_string()))?;
         validate::check(&event).map_err(|error| Problem::bad(error.to_string()))?;
-        let incoming = Self {
-            event_type: event.event_type.to_string(),
-            source: event.source.to_string(),
-            domain,
-            id: Some(event.id().to_string()),
-            payload: text.as_bytes().to_vec(),
-        };
-        incoming.checked()
+        let draft = OwnedDraft::new(&*event.event_type, &*event.source, text).domain(domain).tagged(tags);
+        Self { draft, id: Some(event.id().to_string()) }.checked()
     }
 }
 
@@ -97,7 +100,29 @@ pub(crate) fn parse(headers: &HeaderMap, query: Option<&str>, body: &[u8]) -> Re
         ParsedBody::One(event) => (vec![event], false),
         ParsedBody::Batch(events) => (events, true),
     };
+    check_tags(headers, &parameters, &events)?;
     Ok(Publication { atomic: Atomic::parse(&parameters, &events)?, events, is_batch })
+}
+
+/// Refuses tags in a place from which the format of the request does not take them.
+fn check_tags(headers: &HeaderMap, parameters: &Parameters, events: &[Incoming]) -> Result<(), Problem> {
+    // This parameter has no effect here. An older server refuses it, instead of ignoring the tags.
+    if parameters.one("tagged")?.is_some_and(|value| value != "true") {
+        return Err(Problem::bad("the parameter `tagged` is not valid; use `true`, or remove it"));
+    }
+    if parameters.has("tag") && events.iter().any(|event| event.id.is_some()) {
+        return Err(Problem::bad(
+            "`tag` has no effect on a CloudEvent or its condition; put its tags into the attribute `strandlinetags`, and a tag to check into `unchanged_tag`",
+        ));
+    }
+    // A client may repeat the attributes of a structured event in headers.
+    let has_header = headers.get(TAGS_HEADER).is_some_and(|value| !matches!(value.as_bytes(), b"" | b"\"\""));
+    if has_header && !events.iter().all(Incoming::has_tags) {
+        return Err(Problem::bad(
+            "the header `ce-strandlinetags` has an effect only in binary mode; use the attribute `strandlinetags` of a CloudEvent, or `?tag=` for other JSON",
+        ));
+    }
+    Ok(())
 }
 
 fn parse_body(headers: &HeaderMap, parameters: &Parameters, body: &[u8]) -> Result<ParsedBody, Problem> {
@@ -192,14 +217,9 @@ fn plain(parameters: &Parameters, text: &str, domain: u8) -> Result<Incoming, Pr
     if members.is_some_and(|members| !matches!(CloudEvent::from_members(members), Ok(None))) {
         return Err(Problem::bad("the body is a CloudEvent; send it as application/cloudevents+json"));
     }
-    let incoming = Incoming {
-        event_type: parameters.required("type", hint)?.to_string(),
-        source: parameters.required("source", hint)?.to_string(),
-        domain,
-        id: None,
-        payload: text.as_bytes().to_vec(),
-    };
-    incoming.checked()
+    let draft =
+        OwnedDraft::new(parameters.required("type", hint)?, parameters.required("source", hint)?, text);
+    Incoming { draft: draft.domain(domain).tagged(parameters.texts("tag")?), id: None }.checked()
 }
 
 /// Parses an event in binary mode. The headers contain the attributes, and the body is the data.
@@ -282,23 +302,4 @@ fn unquoted(value: &[u8]) -> Option<Cow<'_, [u8]>> {
             }
         }
     }
-}
-
-/// Decodes a percent-encoded value. `None` if the result is not valid UTF-8.
-fn unescaped(value: &[u8]) -> Option<String> {
-    let mut bytes = Vec::with_capacity(value.len());
-    let mut rest = value;
-    while let Some((byte, after)) = rest.split_first() {
-        rest = after;
-        if *byte == b'%' {
-            let (digits, after) = rest.split_at_checked(2)?;
-            // `from_str_radix` would accept a sign.
-            let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.starts_with('+'))?;
-            bytes.push(u8::from_str_radix(digits, 16).ok()?);
-            rest = after;
-        } else {
-            bytes.push(*byte);
-        }
-    }
-    String::from_utf8(bytes).ok()
 }

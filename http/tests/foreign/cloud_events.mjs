@@ -19,7 +19,7 @@ function event(id, rest) {
 }
 
 const data = {price: 1.5, text: 'hä 🌊\n\u2028', none: null, list: [[], {}, false]}
-const full = {subject: 'order/1', dataschema: 'https://example.com/schema#1', comexampleext1: 'value'}
+const full = {subject: 'order/1', dataschema: 'https://example.com/schema#1', comexampleext1: 'value', strandlinetags: 'order:1 user:7'}
 const json = {...full, datacontenttype: 'application/json', data}
 const bytes = {...full, datacontenttype: 'application/octet-stream', data: everyByte}
 const sent = [
@@ -45,6 +45,9 @@ assert.deepEqual(await publish(batch, 201), {sequences: [10, 11]})
 // The library does not percent-encode headers. The server refuses a value that it cannot decode.
 const refused = await publish(HTTP.binary(event(12, {...json, subject: 'é 100 %'})), 400)
 assert.match(refused.detail, /ce-subject/)
+
+const tagged = await fetch(`${events}?tag=user:7&tag=order:1`, {headers: {accept: 'application/cloudevents-batch+json'}})
+assert.deepEqual((await tagged.json()).map(one => one.id), sent.map(one => one.id))
 
 const found = await new Promise((resolve, reject) => {
   const source = new EventSource(`${events}?last_sequence=0`)

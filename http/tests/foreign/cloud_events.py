@@ -4,7 +4,7 @@ import http.client
 import json
 import sys
 from datetime import datetime, timedelta, timezone
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 from cloudevents.core.bindings.http import HTTPMessage, from_structured, to_binary, to_structured
 from cloudevents.core.formats.json import JSONFormat
@@ -63,12 +63,14 @@ def read_back(text):
     return from_structured(HTTPMessage({"content-type": FORMAT.get_content_type()}, text.encode()), FORMAT)
 
 
+TAGS = ["course:c1", "100 % \u20ac, +"]
 FULL = {
     "subject": 'Stra\u00dfe "1" / 100 % \u20ac \U0001f30a',
     "time": TIME,
     "dataschema": "https://example.com/schema#1",
     "comexampleext1": "a, b; c=\"d\"",
     "z9": "x\\y",
+    "strandlinetags": " ".join(map(quote, TAGS)),
 }
 OBJECT = {"price": 1.5, "big": 2**70, "text": "h\u00e4 \U0001f30a\n\r\u2028", "none": None, "list": [[], {}, False]}
 
@@ -120,6 +122,14 @@ for sequence, (sent, (fields, text)) in enumerate(zip(published, messages(0)), 1
     if isinstance(sent.get_data(), dict):
         assert found.get_data()["big"] == 2**70 and found.get_data()["list"][2] is False
 assert sequence == len(published) == last + 3
+
+# Both modes have stored the same tags.
+reader = connection()
+query = quote(json.dumps([{"tags": TAGS}, {"tags": ["absent"]}]))
+reader.request("GET", f"/v1/events?query={query}", headers={"Accept": "application/cloudevents-batch+json"})
+selected = [one["id"] for one in json.loads(reader.getresponse().read())]
+reader.close()
+assert selected == [one.get_id() for one in published if one.get_extension("strandlinetags")] != [], selected
 
 # The library can also read an event that was published as plain JSON.
 plain = connection()

@@ -17,4 +17,5 @@ mod publishing; // Publishing events.
 mod reconnecting;
 mod restoring; // Subscribers of a bus that was restored from a backup.
 mod server; // Helpers: a server for each test, and a plain client.
+mod tags; // Tags and queries.
 mod wrapping; // Backends of other programs.

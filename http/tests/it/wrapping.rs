@@ -1,4 +1,4 @@
-//! A backend that was written before the trait had atomic batches.
+//! A backend that was written before the trait had atomic batches and tags.
 
 use std::ops::ControlFlow;
 
@@ -6,8 +6,8 @@ use strandline::bus::{
     AckRequest, EventBus, EventBusError, EventQuery, Found, RetentionPlan, SubscribeRequest, SubscriptionId,
     SubscriptionStatus, TrimLimits,
 };
-use strandline::{AppendError, Event, EventDraft, ReadError, Seq};
-use strandline_http::client::{Client, ClientError};
+use strandline::{AppendError, Event, EventDraft, Filter, Query, ReadError, Seq};
+use strandline_http::client::{Client, ClientError, Unchanged};
 use strandline_http::{Backend, ConnectionLimits, JournalStatus, Server, ServerSettings};
 use tokio::net::TcpListener;
 
@@ -58,8 +58,7 @@ impl Backend for Wrapper {
     }
 }
 
-#[test]
-fn a_backend_without_batches_refuses_them() {
+fn with_wrapper<T: Future<Output = ()>>(test: impl FnOnce(Client) -> T) {
     with_stopped_clock(async {
         let root = tempfile::tempdir().unwrap();
         let server = Server::on(Wrapper(EventBus::open(root.path()).unwrap()), ServerSettings::default())
@@ -70,10 +69,45 @@ fn a_backend_without_batches_refuses_them() {
         tokio::spawn(async move {
             server.serve(listener, ConnectionLimits::default(), std::future::pending()).await
         });
+        test(client).await;
+    });
+}
+
+#[test]
+fn a_backend_without_batches_refuses_them() {
+    with_wrapper(|client| async move {
         let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
         let refused = client.publish_atomic(&[1, 2].map(event)).await.unwrap_err();
         assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
         assert!(refused.to_string().contains("implement `Backend::publish_atomic`"), "{refused}");
         assert_eq!(client.publish(&event(2)).await.unwrap(), 1);
+    });
+}
+
+#[test]
+fn a_backend_without_tags_refuses_them_and_their_queries() {
+    with_wrapper(|client| async move {
+        let plain = r#"{"specversion":"1.0","id":"1","source":"/a","type":"t"}"#;
+        assert_eq!(client.publish(&plain.replace("/a", "/c")).await.unwrap(), 1);
+        let tagged = plain.replace('}', r#","strandlinetags":"a"}"#);
+        let mut refusals = vec![
+            client.publish(&tagged).await.unwrap_err(),
+            client.publish_atomic(&[&tagged]).await.unwrap_err(),
+        ];
+        for query in
+            [Query::tagged("a"), Query::of(Filter::all().source("/a")).or(Filter::all().event_type("t"))]
+        {
+            let unchanged = Unchanged::matching(query, 0, None);
+            refusals.push(client.publish_if(&unchanged, &[plain]).await.unwrap_err());
+            refusals.push(client.load(&unchanged).await.unwrap_err());
+        }
+        for refused in refusals {
+            assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
+            assert!(refused.to_string().contains("tags"), "{refused}");
+        }
+        assert_eq!(client.publish(plain).await.unwrap(), 2);
+        for (source, count) in [("/a", 1), ("/b", 0)] {
+            assert_eq!(client.load(&Unchanged::new(&[source], 0, None)).await.unwrap().0.len(), count);
+        }
     });
 }

@@ -257,6 +257,22 @@ fn published_numbers_keep_their_digits_and_invalid_data_is_reported() {
 }
 
 #[test]
+fn tags_from_the_form_are_stored_and_shown_as_text() {
+    with_page(Running::new(), |running, page| {
+        let tags = ["course:c1", "100%20 ä", "<img src=x onerror=globalThis.ran=1>"];
+        page.wait_for("document.getElementById('status').dataset.state === 'listening'");
+        page.fill("#publish [name=type]", "joined");
+        page.fill("#publish [name=source]", "/school");
+        page.fill("#publish [name=tags]", &(tags.join("\n") + "\n"));
+        page.submit("#publish");
+        page.wait_for("document.querySelector('#events .event') !== null");
+        assert_eq!(page.texts("#events .tag"), tags);
+        assert_eq!(page.evaluate("document.images.length + ':' + String(globalThis.ran)"), "0:undefined");
+        running
+    });
+}
+
+#[test]
 fn a_subscription_is_removed_after_a_confirmation() {
     let running = Running::new();
     running.subscribe("ledger");

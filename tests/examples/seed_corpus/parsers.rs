@@ -11,6 +11,7 @@ const EVENT: &str = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","t
 pub(super) fn http(folder: &Path) -> Outcome {
     let binary = "\nce-specversion:1.0\nce-id:\"1\"\nce-source:/%C3%A4\nce-type:t\ncontent-type:";
     let gap = r#"{"specversion":"1.0","id":"1","source":"/v1/events","type":"strandline.gap","data":{"from":1,"to":2,"count":2,"reason":"expired","resume_after":2}"#;
+    let query = r#"[{"tags":["a","b"],"domains":[1]},{"types":["t"],"sources":["s"]}]"#;
     let numbered = r#","strandlineseq":"2"}]"#;
     let inputs: &[(&str, u8, &[&str])] = &[
         ("structured", 0, &["domain=2\ncontent-type:application/cloudevents+json\n\n", EVENT]),
@@ -20,6 +21,20 @@ pub(super) fn http(folder: &Path) -> Outcome {
         ("binary-bytes", 0, &[binary, "image/png\n\n\0\x01"]),
         ("plain", 0, &["type=a+b&source=%2Fs\ncontent-type:application/json\n\n{\"a\":1}"]),
         ("page-by-number", 2, &["after=3&before=9&limit=20&type=a%26b&source=s&domain=2"]),
+        (
+            "tagged",
+            0,
+            &["unchanged_after=1&unchanged_query=", query, binary, "text/plain\nce-strandlinetags:a b%2520c"],
+        ),
+        (
+            "tagged-plain",
+            0,
+            &[
+                "type=t&source=s&tag=a+b&tag=c&unchanged_tag=c&unchanged_after=0\ncontent-type:application/json\n\n1",
+            ],
+        ),
+        ("page-by-tag", 2, &["last=2&tag=a+b&tag=c&type=t"]),
+        ("page-by-query", 2, &["query=", query]),
         ("page-by-time", 2, &["since=1h&until=2026-01-02T03:04:05.0005Z"]),
         ("subscribe", 3, &["subscription=a&last_sequence=3&delivered=4&type=t"]),
         ("reconnect", 3, &["subscription=a&ack=auto\nlast-event-id:5"]),

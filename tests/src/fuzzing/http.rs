@@ -10,7 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use strandline::bus::EventQuery;
-use strandline::core::{EventDraft, EventFraming, Filter, Framing, PAYLOAD_BYTES_MAX, Seq, Timestamp};
+use strandline::core::{EventDraft, EventFraming, Filter, Framing, PAYLOAD_BYTES_MAX, Query, Seq, Timestamp};
 use strandline_http::encoding::utf8_text;
 use strandline_http::fuzzing::{self as parsers, HeaderMap, HeaderName, HeaderValue};
 use strandline_http::{Guard, Problem, event_identity};
@@ -87,6 +87,28 @@ impl<'a> Request<'a> {
         let filter = self.values("source").iter().fold(filter, |all, it| all.source(it));
         self.values("domain").iter().fold(filter, |all, it| all.domain(it.parse().expect("a domain")))
     }
+
+    /// Returns the query in the parameter `json`, or else the filter with the tags in the parameter `tag`.
+    fn query(&self, json: &str, filter: Filter, tag: &str) -> Query {
+        let with_tags =
+            |filter, tags: Vec<String>| tags.iter().fold(Query::of(filter), |all, it| all.tag(it));
+        let Some(json) = self.value(json) else { return with_tags(filter, self.values(tag)) };
+        assert!(filter.is_all() && self.values(tag).is_empty(), "a parameter was ignored");
+        let item = |item: serde_json::Map<String, Value>| {
+            assert!(
+                item.keys().all(|name| ["types", "sources", "domains", "tags"].contains(&&**name)),
+                "{json}"
+            );
+            let list = |name| item.get(name).map_or(&[][..], |list| list.as_array().expect("a list")).iter();
+            let texts = |name| list(name).map(|it| it.as_str().expect("a text"));
+            let filter =
+                texts("sources").fold(texts("types").fold(Filter::all(), Filter::event_type), Filter::source);
+            let domains = list("domains").map(|it| it.to_string().parse().expect("a domain"));
+            with_tags(domains.fold(filter, Filter::domain), texts("tags").map(Into::into).collect())
+        };
+        let items: Vec<_> = serde_json::from_str(&json).expect("a query is an array of objects");
+        items.into_iter().map(item).reduce(Query::or).expect("a query has an item")
+    }
 }
 
 /// A simple second decoder for percent-encoded text.
@@ -107,13 +129,19 @@ fn unmarked(body: &[u8]) -> &[u8] {
 }
 
 fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
-    let mut payloads = Vec::new();
-    parsers::publish(&request.headers, request.query, request.body, |id, draft| {
+    let (mut payloads, mut written, mut has_tags) = (Vec::new(), Filter::all(), false);
+    let condition = parsers::publish(&request.headers, request.query, request.body, |id, owned| {
+        let (draft, tags) = (owned.as_draft(), Vec::from_iter(owned.tags()));
+        owned.check().expect("accepted tags can be stored");
+        written = std::mem::take(&mut written).source(draft.source);
+        has_tags |= !tags.is_empty();
         EventFraming::measure(draft, PAYLOAD_BYTES_MAX).expect("an accepted event can be stored");
         assert_eq!(u64::from(draft.domain), request.number("domain").unwrap_or(1));
         if let Some(id) = id {
-            check_cloud_event(id, draft);
+            check_cloud_event(id, draft, &tags);
+            assert!(request.values("tag").is_empty(), "a tag was ignored");
         } else {
+            assert_eq!(request.values("tag"), tags);
             assert_eq!(request.values("type"), [draft.event_type]);
             assert_eq!(request.values("source"), [draft.source]);
         }
@@ -124,9 +152,20 @@ fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
             event_identity(event.to_string().as_bytes())
         });
         assert!(id.is_none() || event_identity(draft.payload) == identity, "the identity changed");
-        check_delivery(draft, id.is_some());
+        check_delivery(draft, owned.tags(), id.is_some());
         payloads.push(draft.payload.to_vec());
     })?;
+    let named = request.values("unchanged_source").iter().fold(Filter::all(), |all, it| all.source(it));
+    let mut covered = request.query("unchanged_query", named, "unchanged_tag");
+    if ["unchanged_source", "unchanged_tag", "unchanged_query"].iter().all(|it| request.values(it).is_empty())
+    {
+        assert!(condition.is_none() || !has_tags, "the condition ignores the tags");
+        covered = written.into();
+    } else {
+        assert!(condition.is_some(), "a condition was ignored");
+    }
+    let wanted = request.number("unchanged_after").map(|after| (after, &covered));
+    assert_eq!(condition.as_ref().map(|it| (it.after().get(), it.query())), wanted);
     let content_type = request.header("content-type").unwrap_or_default().to_ascii_lowercase();
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
     if media_type == "application/cloudevents-batch+json" {
@@ -142,9 +181,13 @@ fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
 }
 
 /// Checks an accepted event against the rules of CloudEvents 1.0.
-fn check_cloud_event(id: &str, draft: EventDraft<'_>) {
+fn check_cloud_event(id: &str, draft: EventDraft<'_>, tags: &[&str]) {
+    let text = str::from_utf8(draft.payload).expect("JSON is text");
+    assert_eq!(parsers::has_tags(text), !tags.is_empty(), "the client misjudges {text}");
     // `Value` cannot represent all JSON, for example half a surrogate pair.
     let Ok(event) = serde_json::from_slice::<Value>(draft.payload) else { return };
+    let joined = event["strandlinetags"].as_str().unwrap_or_default();
+    assert_eq!(joined.split_terminator(' ').map(unescape).collect::<Vec<_>>(), tags);
     for (name, wanted) in
         [("specversion", "1.0"), ("id", id), ("type", draft.event_type), ("source", draft.source)]
     {
@@ -189,8 +232,8 @@ fn check_binary(request: &Request<'_>, payload: &[u8]) {
 
 fn check_page_request(request: &Request<'_>) -> Result<(), Problem> {
     let (now, last) = (Timestamp::from_millis(1_800_000_000_000), Seq::new(7));
-    let (query, limit, link) = parsers::page_request(request.query, now, last)?;
-    assert_eq!(query.filter, request.filter());
+    let (query, by, limit, link) = parsers::page_request(request.query, now, last)?;
+    assert_eq!(by, request.query("query", request.filter(), "tag"));
     assert_eq!(query.after.unwrap_or_default().get(), request.number("after").unwrap_or(0));
     assert_eq!(query.before.map(Seq::get), request.number("before"));
     assert_eq!(
@@ -206,8 +249,8 @@ fn check_page_request(request: &Request<'_>) -> Result<(), Problem> {
     }
     let next = parsers::page_request(&link[1..], Timestamp::default(), last);
     let wanted = match request.value("last") {
-        Some(_) => (EventQuery { before: Some(last), ..query }, limit, link),
-        None => (EventQuery { after: Some(last), ..query }, limit, link),
+        Some(_) => (EventQuery { before: Some(last), ..query }, by, limit, link),
+        None => (EventQuery { after: Some(last), ..query }, by, limit, link),
     };
     assert_eq!(next, Ok(wanted), "the next page selects other events");
     Ok(())
@@ -217,7 +260,7 @@ fn check_subscribe(request: &Request<'_>) -> Result<(), Problem> {
     let link = format!("{}/v1", parsers::prefix(&request.headers)?).replace('\\', "/").replace('\t', "");
     assert!(link.starts_with('/') && !link.starts_with("//") && !link.contains(['?', '#']), "{link}");
     let parsed = parsers::subscribe(&request.headers, request.query)?;
-    assert_eq!(parsed.filter, request.filter());
+    assert_eq!(Query::of(parsed.filter), request.query("query", request.filter(), "tag"));
     assert_eq!(parsed.name.as_deref(), request.value("subscription").as_deref());
     let is_explicit = parsed.name.is_some() && request.value("ack").as_deref() != Some("auto");
     let wanted = match request.header("last-event-id") {

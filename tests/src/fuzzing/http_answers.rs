@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use strandline::core::{Event, EventDraft, Seq, Timestamp};
+use strandline::core::{Event, EventDraft, Seq, Tags, Timestamp};
 use strandline_http::client::Received;
 use strandline_http::cloud_event::CloudEvent;
 use strandline_http::fuzzing::{SseMessage, deliver, read_page, read_refusal, read_stream};
@@ -66,22 +66,23 @@ pub(super) fn check_refusal(body: &[u8]) {
     }
 }
 
-/// Checks that a subscriber receives a published event unchanged, from a stream and from a page.
-pub(super) fn check_delivery(draft: EventDraft<'_>, is_cloud_event: bool) {
+/// Checks that a subscriber receives a published event unchanged and with its tags, from a stream and from a
+/// page.
+pub(super) fn check_delivery(draft: EventDraft<'_>, tags: Tags<'_>, is_cloud_event: bool) {
     let EventDraft { domain, event_type, source, payload, .. } = draft;
-    let (stream, page) = deliver(Event {
-        seq: Seq::new(7),
-        timestamp: Timestamp::default(),
-        domain,
-        event_type,
-        source,
-        payload,
-    });
+    let stored =
+        Event { seq: Seq::new(7), timestamp: Timestamp::default(), domain, event_type, source, payload };
+    let (stream, page) = deliver(stored, tags);
     let messages = read_stream([&*stream]).expect("a valid stream");
     let [(id, name, streamed)] = &messages[..] else { panic!("one event became {messages:?}") };
     assert_eq!((id.as_deref(), name.as_str()), (Some("7"), event_type));
     let event = CloudEvent::read(streamed).expect("a subscriber receives CloudEvents");
     assert_eq!((&*event.event_type, &*event.source), (event_type, source));
+    assert_eq!(event.tags().expect("valid tags"), Vec::from_iter(tags));
+    // The library can store the same payload with other tags.
+    let (untagged, _) = deliver(stored, Tags::NONE);
+    let untagged = read_stream([&*untagged]).expect("a valid stream");
+    assert_eq!(CloudEvent::read(&untagged[0].2).map(|event| event.tags()), Some(Ok(Vec::new())));
     let delivered = if is_cloud_event { streamed } else { event.data().expect("JSON is data").get() };
     assert_eq!(delivered.trim(), String::from_utf8_lossy(payload).replace(['\r', '\n'], " ").trim());
 

@@ -37,6 +37,8 @@ const LAST_WAIT: Duration = Duration::from_millis(700);
 /// batch when that one is durable. If an answer is lost, it sends the events again, and the server publishes
 /// each one only once.
 ///
+/// The attribute "strandlinetags" of a CloudEvent has its tags. A server without tags refuses such an event.
+///
 /// If you run `pub` again with the same input, the server recognises CloudEvents by their id and source, and
 /// does not publish them twice; "known" then counts them. Other lines are new events in every run.
 ///

@@ -136,6 +136,29 @@ async fn a_server_without_batches_is_not_believed_to_be_atomic() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_request_with_tags_has_the_parameter_that_an_older_server_refuses() {
+    let older = Problem(400, r#"{"detail":"there is no parameter `tagged`; use type, source, domain"}"#);
+    for (event, count) in [
+        (r#"{"strandlinetags":"a"}"#, 5),
+        (r#"{"strandline\u0074ags":"a"}"#, 5),
+        (r#"{"strandlinetags":""}"#, 0),
+        (r#"{"data":{"strandlinetags":"a"}}"#, 0),
+    ] {
+        let (client, [a]) = nodes([&vec![older.clone(); 5]]);
+        let unchanged = Unchanged::new(&["/a"], 0, None);
+        for error in [
+            client.publish(event).await.unwrap_err(),
+            client.publish_atomic(&["{}", event]).await.unwrap_err(),
+            client.publish_if(&unchanged, &[event]).await.unwrap_err(),
+            super::Batcher::new(client.clone()).publish(&[event, "{}"]).await.unwrap_err(),
+        ] {
+            assert!(error.to_string().contains("has no tags or queries; upgrade it"), "{error}");
+        }
+        assert_eq!((a.count("tagged=true"), a.count("unchanged_source=%2Fa")), (count, 1), "{event}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_rules_for_several_nodes_do_not_apply_to_one_server() {
     let (client, [a]) =
         nodes([&[Slow(20, SEVEN), Status(507), Silence, subscribed(1, ENDED), subscribed(2, "")]]);

@@ -1,0 +1,95 @@
+//! Writes and reads the attribute of a CloudEvent that contains its tags.
+
+use std::borrow::Cow;
+
+use serde_json::value::RawValue;
+use strandline_core::{DraftError, OwnedDraft, TAGS_MAX};
+
+use crate::cloud_event::{CloudEvent, Members, text};
+use crate::parameters::unescaped;
+
+/// The name of the attribute.
+pub(crate) const TAGS: &str = "strandlinetags";
+
+/// The reason why the attribute `strandlinetags` is not valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BadTags {
+    /// The value is not a string. CloudEvents has no arrays.
+    #[error(
+        "the attribute `strandlinetags` is not a string; join the percent-encoded tags with spaces, as in \"course:c1 student:s7\""
+    )]
+    NotString,
+    /// A tag is not percent-encoded UTF-8.
+    #[error(
+        "tag {index} of `strandlinetags`, counted from 0, is not percent-encoded UTF-8; write a percent sign as %25"
+    )]
+    Encoding {
+        /// The position of the tag, counted from 0.
+        index: usize,
+    },
+    /// No event can have these tags.
+    #[error("the attribute `strandlinetags`, with one space between tags: {0}")]
+    Invalid(DraftError),
+}
+
+/// Returns the value of the attribute `strandlinetags` for these tags.
+///
+/// ```
+/// use strandline_http::cloud_event::{CloudEvent, encode_tags};
+///
+/// let tags = encode_tags(&["course:c1", "room:Main Hall"])?;
+/// assert_eq!(tags, "course:c1 room:Main%20Hall");
+/// let event = serde_json::json!({
+///     "specversion": "1.0", "id": "1", "source": "/school", "type": "defined", "strandlinetags": tags
+/// });
+/// let text = event.to_string();
+/// assert_eq!(CloudEvent::read(&text).unwrap().tags()?, ["course:c1", "room:Main Hall"]);
+/// # Ok::<_, Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Errors
+/// Returns a [`DraftError`] if the tags are too many, or if one is empty, too long or has a control character.
+pub fn encode_tags(tags: &[impl AsRef<str>]) -> Result<String, DraftError> {
+    check(tags).map(|()| join(tags.iter().map(AsRef::as_ref)))
+}
+
+pub(crate) fn join<'a>(tags: impl Iterator<Item = &'a str>) -> String {
+    tags.map(|tag| tag.replace('%', "%25").replace(' ', "%20")).collect::<Vec<_>>().join(" ")
+}
+
+/// Checks that an event can have all of these tags.
+pub(crate) fn check(tags: &[impl AsRef<str>]) -> Result<(), DraftError> {
+    OwnedDraft::new("t", "s", []).tagged(tags).check().map(drop)
+}
+
+impl CloudEvent<'_> {
+    /// Returns the tags in the attribute `strandlinetags`, in their order. An event without it has none.
+    ///
+    /// # Errors
+    /// Returns [`BadTags`] if the attribute is not valid. A server with tags delivers no such event.
+    pub fn tags(&self) -> Result<Vec<String>, BadTags> {
+        let Some(value) = self.member(TAGS).filter(|value| !is_blank(value)) else { return Ok(Vec::new()) };
+        let joined: Cow<'_, str> = text(value).ok_or(BadTags::NotString)?;
+        // Count first, because many short tags would need far more memory than their text.
+        let count = joined.split(' ').count();
+        if count > TAGS_MAX {
+            return Err(BadTags::Invalid(DraftError::TooManyTags { count, max: TAGS_MAX }));
+        }
+        let decode =
+            |(index, tag): (usize, &str)| unescaped(tag.as_bytes()).ok_or(BadTags::Encoding { index });
+        let tags = joined.split(' ').enumerate().map(decode).collect::<Result<Vec<_>, _>>()?;
+        check(&tags).map(|()| tags).map_err(BadTags::Invalid)
+    }
+}
+
+fn is_blank(value: &RawValue) -> bool {
+    matches!(value.get(), "null" | "\"\"")
+}
+
+/// Returns whether an event in JSON has tags, valid or not. Most events without tags are not parsed.
+pub(crate) fn has_tags(event: &str) -> bool {
+    // A name can have escapes.
+    (event.contains(TAGS) || event.contains("\\u00"))
+        && Members::parse(event).is_ok_and(|members| members.get(TAGS).is_some_and(|value| !is_blank(value)))
+}
