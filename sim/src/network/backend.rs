@@ -15,11 +15,12 @@ use strandline::bus::{
     TrimLimits,
 };
 use strandline::{AppendError, EventDraft, Poisoned};
-use strandline_core::bus::{SubscriptionId, Urgency};
+use strandline_core::bus::{QueryCursor, QueryStep, SubscriptionId, Urgency};
 use strandline_core::{
-    Accepted, CommitId, Condition, ConditionError, Event, Output, ReadError, Seq, Shortage,
+    Accepted, CommitId, Condition, ConditionError, Event, Output, OwnedDraft, Query, ReadError, Seq,
+    Shortage, Tags,
 };
-use strandline_http::{Backend, BatchError, JournalStatus};
+use strandline_http::{Backend, BatchError, JournalStatus, Problem};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -235,6 +236,36 @@ impl Inner {
 }
 
 impl State {
+    /// Calls `take` for every event that `by` selects in the range of `query`, until it breaks.
+    fn query(
+        &self,
+        query: EventQuery,
+        by: Query,
+        mut take: impl FnMut(Found<'_>, Tags<'_>) -> ControlFlow<()>,
+    ) -> Result<(), Stopped> {
+        let (events, view) = (&self.machine.events, self.machine.events.journal.view());
+        let mut cursor = QueryCursor::new(query, view).by(by);
+        loop {
+            let taken = match cursor.poll(view) {
+                QueryStep::Events(batch) => {
+                    let mut selected = batch.tagged().filter(|(event, tags)| cursor.selects(event, *tags));
+                    selected.try_for_each(|(event, tags)| take(Found::Event(event), tags))
+                }
+                QueryStep::Missing(gap) => take(Found::Missing(gap), Tags::NONE),
+                QueryStep::Read(request) => {
+                    cursor
+                        .handle_read(Ok(events.read(request)?), view)
+                        .map_err(|error| Stopped(error.to_string()))?;
+                    ControlFlow::Continue(())
+                }
+                QueryStep::End => return Ok(()),
+            };
+            if taken.is_break() {
+                return Ok(());
+            }
+        }
+    }
+
     /// Returns the outcome of an event. `None` if its commit has not ended.
     fn outcome(&self, accepted: Accepted) -> Option<Result<Seq, AppendError>> {
         let (_, shortage) = self.ended.iter().find(|(up_to, _)| *up_to >= accepted.commit)?;
@@ -281,29 +312,38 @@ impl Backend for SimBackend {
         event: EventDraft<'_>,
         previous: Option<&SimAccepted>,
     ) -> Result<SimAccepted, AppendError> {
+        self.publish_tagged(&event.into(), previous)
+    }
+
+    fn publish_tagged(
+        &self,
+        event: &OwnedDraft,
+        previous: Option<&SimAccepted>,
+    ) -> Result<SimAccepted, AppendError> {
         let mut state = self.inner.now();
         if state.is_over {
             return Err(AppendError::Closed);
         }
         previous.and_then(|previous| state.outcome(previous.accepted)).transpose()?;
         let wall = state.machine.wall();
-        let accepted = state.machine.events.journal.append(wall, event)?;
+        let accepted = state.machine.events.journal.append_tagged(wall, std::iter::once(event.parts()))?;
         self.inner.wake(state);
         Ok(SimAccepted { accepted, inner: Arc::clone(&self.inner), outcome: None })
     }
 
-    fn publish_atomic(
+    fn publish_atomic_tagged(
         &self,
-        events: &[EventDraft<'_>],
+        events: &[OwnedDraft],
         condition: Option<&Condition>,
     ) -> Pin<Box<dyn Future<Output = Result<Range<Seq>, BatchError>> + Send>> {
         let mut state = self.inner.now();
         let (wall, is_over) = (state.machine.wall(), state.is_over);
         let journal = &mut state.machine.events.journal;
+        let drafts = events.iter().map(OwnedDraft::parts);
         let accepted = match condition {
             _ if is_over => Err(strandline_core::AppendError::Closed.into()),
-            None => journal.append_atomic(wall, events).map_err(ConditionError::from),
-            Some(condition) => journal.append_if(wall, condition, events),
+            None => journal.append_tagged(wall, drafts).map_err(ConditionError::from),
+            Some(condition) => journal.append_tagged_if(wall, condition, drafts),
         };
         self.inner.wake(state);
         let (inner, count) = (Arc::clone(&self.inner), events.len() as u64);
@@ -465,6 +505,22 @@ impl Backend for SimBackend {
     ) -> Result<R, ReadError> {
         self.inner.takes_time().await;
         let read = self.inner.lock().machine.events.query(query, |found| each(&mut state, found));
+        if self.inner.disk.is_crashed() {
+            return pending().await;
+        }
+        read.expect("the events of a running bus can be read");
+        Ok(state)
+    }
+
+    async fn query_tagged<R: Send + 'static>(
+        &self,
+        query: EventQuery,
+        by: Query,
+        mut state: R,
+        each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
+    ) -> Result<R, Problem> {
+        self.inner.takes_time().await;
+        let read = self.inner.lock().query(query, by, |found, tags| each(&mut state, found, tags));
         if self.inner.disk.is_crashed() {
             return pending().await;
         }

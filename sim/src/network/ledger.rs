@@ -30,13 +30,14 @@ impl SharedLedger {
 pub(super) struct Sent {
     pub(super) id: String,
     pub(super) source: &'static str,
-    /// The CloudEvent in JSON.
+    pub(super) tag: Option<&'static str>,
+    /// The CloudEvent in JSON. The server would deliver another text if the journal had lost the tag.
     pub(super) text: String,
     /// The text of the next event of its atomic batch.
     pub(super) next: Option<String>,
     /// Whether it is not the first event of its atomic batch.
     pub(super) is_later: bool,
-    /// The number after which no event of the source may have come.
+    /// The number after which no event with the tag may have come, or else none of the source.
     pub(super) unchanged_after: Option<u64>,
 }
 
@@ -215,6 +216,14 @@ impl Ledger {
         }
     }
 
+    /// Returns whether the condition of `sent` covers the event with this text.
+    fn covers(&self, sent: &Sent, text: &str) -> bool {
+        let matches = |other: &Sent| {
+            if sent.tag.is_some() { other.tag == sent.tag } else { other.source == sent.source }
+        };
+        self.sent.get(text).is_some_and(matches)
+    }
+
     /// Checks the batch and the condition of a new event.
     fn check_terms(&mut self, number: u64, sent: &Sent) {
         if self.next_in_batch(number - 1) != sent.is_later.then_some(&*sent.text) {
@@ -222,7 +231,7 @@ impl Ledger {
         }
         let is_stale = |after: u64| {
             let mut unseen = self.events.range(after + 1..).take_while(|(other, _)| **other < number);
-            unseen.any(|(_, (_, source))| *source == sent.source)
+            unseen.any(|(_, (text, _))| self.covers(sent, text))
         };
         if sent.unchanged_after.is_some_and(is_stale) || self.conflicts.contains(&sent.id) {
             self.report_violation(format!("N8: event {number} was stored although its condition is false"));
@@ -232,7 +241,7 @@ impl Ledger {
     /// Notes that a publisher got a conflict with an event, for the batch that begins with `sent`.
     pub(super) fn conflicted(&mut self, sent: &Sent, number: u64) {
         self.note(format_args!("conflict {} {number}", sent.id));
-        let matches = self.events.get(&number).is_some_and(|(_, source)| *source == sent.source);
+        let matches = self.events.get(&number).is_some_and(|(text, _)| self.covers(sent, text));
         if !matches || sent.unchanged_after.is_none_or(|after| number <= after) {
             self.report_violation(format!(
                 "N8: {} conflicts with {number}, which is not a durable event of its condition",

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use strandline_core::Query;
 use strandline_http::client::{Client, ClientError, Unchanged};
 use tokio::time::{sleep, timeout};
 
@@ -100,12 +101,14 @@ impl Publisher {
             let source = SOURCES[choice.random_range(0..SOURCES.len())];
             let id = format!("p{}-{number}-{index}", self.number);
             let data = "x".repeat(choice.random_range(0..100 / len));
+            let tag = [None, Some("a"), None, Some("b")][choice.random_range(0..4)];
+            let attribute = tag.map(|tag| format!(r#""strandlinetags":"{tag}","#)).unwrap_or_default();
             let text = format!(
-                r#"{{"specversion":"1.0","id":"{id}","source":"{source}","type":"t","data":"{data}"}}"#
+                r#"{{"specversion":"1.0","id":"{id}","source":"{source}","type":"t",{attribute}"data":"{data}"}}"#
             );
             events.last_mut().into_iter().for_each(|before| before.next = Some(text.clone()));
             let unchanged_after = unchanged_after.filter(|_| index == 0);
-            events.push(Sent { id, source, text, next: None, is_later: index > 0, unchanged_after });
+            events.push(Sent { id, source, tag, text, next: None, is_later: index > 0, unchanged_after });
         }
         events
     }
@@ -115,12 +118,16 @@ impl Publisher {
     }
 }
 
-/// Publishes the events of a request. A condition covers the source of the first one.
+/// Publishes the events of a request. A condition covers the tag of the first one, or else its source.
 async fn publish(client: &Client, events: &[Sent]) -> Result<Range<u64>, ClientError> {
     let texts: Vec<_> = events.iter().map(|event| &*event.text).collect();
     match (events[0].unchanged_after, &*texts) {
         (Some(after), _) => {
-            client.publish_if(&Unchanged::new(&[events[0].source], after, None), &texts).await
+            let unchanged = match events[0].tag {
+                Some(tag) => Unchanged::matching(Query::tagged(tag), after, None),
+                None => Unchanged::new(&[events[0].source], after, None),
+            };
+            client.publish_if(&unchanged, &texts).await
         }
         (None, [text]) => client.publish(text).await.map(|number| number..number + 1),
         (None, _) => client.publish_atomic(&texts).await,
