@@ -66,6 +66,26 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ),
 ];
 
+/// Requests after those above, which only a server with tags gets.
+const WITH_TAGS: &[(&str, &str, &str)] = &[
+    (
+        "POST /v1/events?tagged=true&unchanged_tag=a&unchanged_after=24",
+        ONE,
+        r#"{"specversion":"1.0","id":"t","source":"/s","type":"t","strandlinetags":"a b"}"#,
+    ),
+    (
+        "POST /v1/events?type=t&source=/t&tag=a&unchanged_query=[%7B%22tags%22:[%22c%22]%7D]&unchanged_after=24",
+        JSON,
+        "{}",
+    ),
+    ("GET /v1/events?tag=a&tag=b", PAGE, ""),
+    (
+        "GET /v1/events?query=[%7B%22tags%22:[%22b%22],%22types%22:[%22t%22],%22sources%22:[%22/s%22],%22domains%22:[1]%7D]",
+        PAGE,
+        "",
+    ),
+];
+
 pub(super) fn probe(programs: &Path, facts: &mut Facts) {
     let mut place = Place::with_data("648618e7");
     place.programs = programs.into();
@@ -82,7 +102,9 @@ pub(super) fn probe(programs: &Path, facts: &mut Facts) {
     if stream.text.contains("strandline-history: ") {
         facts.insert("header of a stream: strandline-history".into());
     }
-    for request in REQUESTS {
+    let has_tags =
+        Answer::request(&address, ("HEAD /v1/events?tag=a", PAGE, "")).finish().0.contains(" 200 ");
+    for request in REQUESTS.iter().chain(WITH_TAGS.iter().filter(|_| has_tags)) {
         let (head, body) = Answer::request(&address, *request).finish();
         note_answer(*request, &head, &body, facts);
         let route = request.0.split('?').next().unwrap();
