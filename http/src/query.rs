@@ -63,7 +63,7 @@ pub(crate) fn tagged(filter: Filter, parameters: &Parameters, name: &str) -> Res
         .map_err(|why| Problem::bad(format!("the parameter `{name}`: {why}")))
 }
 
-/// Parses the JSON in the parameter `name`, if it is present. Refuses it beside a parameter in `others`.
+/// Parses the JSON in the parameter `name`, if it is present. Refuses it with a parameter in `others`.
 pub(crate) fn from_json(
     parameters: &Parameters,
     name: &str,

@@ -148,7 +148,7 @@ fn scope(parameters: &Parameters, events: &[Incoming]) -> Result<Query, Problem>
         (1, true) => return query::tagged(Filter::all(), parameters, "unchanged_tag"),
         _ => {
             return Err(Problem::bad(
-                r#"`unchanged_tag` beside another tag or a source can mean events with both, or with either; send `unchanged_query` with [{"tags":["a","b"]}] for both, or [{"tags":["a"]},{"tags":["b"]}] for either"#,
+                r#"`unchanged_tag` with another tag or a source can mean events with both, or with either; send `unchanged_query` with [{"tags":["a","b"]}] for both, or [{"tags":["a"]},{"tags":["b"]}] for either"#,
             ));
         }
     };

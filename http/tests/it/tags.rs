@@ -301,7 +301,8 @@ fn the_client_loads_and_publishes_by_a_query_and_reads_tags() {
         // None of these may become a condition on the sources alone.
         let other = Filter::all().source("/other");
         for (id, query) in [(4, Filter::all().into()), (5, Query::of(other).or(Query::tagged("c2")))] {
-            let refused = client.publish_if(&Unchanged::matching(query, 8, None), &[event(id, "")]).await;
+            let elsewhere = [event(id, "").replace("/s", "/new")];
+            let refused = client.publish_if(&Unchanged::matching(query, 8, None), &elsewhere).await;
             assert!(matches!(refused, Err(ClientError::Conflict { sequence: 9 })), "{refused:?}");
         }
         let narrow = Unchanged::matching(Filter::all().source("/s").event_type("note"), 6, None);
