@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use strandline_core::cluster::{
-    Activity, AppendFailure, Health, LogReader as _, LogState, LogUnavailable, Monitor, PositionError,
-    RecordId, SharedLog, Status, find_position, reread,
+    Activity, AppendFailure, Features, Health, LogReader as _, LogState, LogUnavailable, Monitor,
+    PositionError, RecordId, SharedLog, Status, find_position, reread,
 };
 use strandline_core::{Monotonic, Seq};
 use tokio::time::{sleep, sleep_until};
@@ -61,8 +61,8 @@ pub(crate) enum LinkEvent {
     /// The report of a node.
     Status {
         status: Status,
-        #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only a bus has batches"))]
-        reads_batches: bool,
+        #[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only a bus has features"))]
+        features: Features,
     },
     /// Another message of a node.
     Message(Bytes),
@@ -231,7 +231,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 self.monitor.handle_health(&status, &health);
             }
         }
-        LinkEvent::Status { status, reads_batches: Health::states_batches(&message) }
+        LinkEvent::Status { status, features: Health::features(&message) }
     }
 
     /// Waits for the next event, but for a record only if `reads`. Dropping the future loses no event.

@@ -98,7 +98,7 @@
     <field name="instance" id="1" type="uint64" offset="0"/>
     <field name="firstEvent" id="2" type="uint64" offset="8"/>
     <field name="previous" id="3" type="uint32" offset="16"/>
-    <!-- Each one is a message Event or ContinuedEvent. The last one is an Event. -->
+    <!-- Each one is a message Event, ContinuedEvent or TaggedEvent. The last one ends its atomic batch. -->
     <group name="events" id="4" blockLength="0" dimensionType="groupSizeEncoding">
       <data name="event" id="5" type="varBytes"/>
     </group>
@@ -161,7 +161,7 @@
     </group>
     <data name="name" id="6" type="varString"/>
   </sbe:message>
-  <!-- Like Event, but the next event of the record belongs to the same atomic batch. An Event ends the batch. -->
+  <!-- Like Event, but the next event of the record belongs to the same atomic batch. -->
   <sbe:message name="ContinuedEvent" id="14" blockLength="9">
     <field name="time" id="1" type="int64" offset="0"/>
     <field name="domain" id="2" type="uint8" offset="8"/>
@@ -171,7 +171,19 @@
   </sbe:message>
   <!-- Follows Health in the same message between nodes. Nothing stores it. A node that omits it has no features. -->
   <sbe:message name="Features" id="15" blockLength="8">
-    <!-- Bit 0: the node reads ContinuedEvent. Ignore unknown bits. -->
+    <!-- Bit 0: the node reads ContinuedEvent. Bit 1: it reads TaggedEvent. Ignore unknown bits. -->
     <field name="features" id="1" type="uint64" offset="0"/>
+  </sbe:message>
+  <!-- An event with at least one tag. -->
+  <sbe:message name="TaggedEvent" id="16" blockLength="10">
+    <field name="time" id="1" type="int64" offset="0"/>
+    <field name="domain" id="2" type="uint8" offset="8"/>
+    <!-- 1 if the next event of the record belongs to the same atomic batch. Otherwise 0. -->
+    <field name="continues" id="3" type="uint8" offset="9"/>
+    <data name="type" id="4" type="varString"/>
+    <data name="source" id="5" type="varString"/>
+    <!-- The byte 0x1f and a tag, for each tag in its order. -->
+    <data name="tags" id="6" type="varString"/>
+    <data name="payload" id="7" type="varBytes"/>
   </sbe:message>
 </sbe:messageSchema>

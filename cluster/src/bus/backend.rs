@@ -8,14 +8,14 @@ use strandline::bus::{
     AckMode, AckRequest, AcknowledgeError, EventBus, EventBusError, EventQuery, Found, GapReason,
     RetentionPlan, SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
-use strandline::{AppendError, CommitCounts, Condition, EventDraft, Seq};
+use strandline::{AppendError, CommitCounts, Condition, EventDraft, OwnedDraft, Query, Seq, Tags};
 use strandline_core::cluster::{Health, SubscriptionChange};
 use strandline_core::{Event, HistoryId, ReadError};
-use strandline_http::{Backend, BatchError, JournalStatus, ThreadedSubscriber};
+use strandline_http::{Backend, BatchError, JournalStatus, Problem, ThreadedSubscriber};
 use tokio::time::timeout;
 
 use super::requests::Change;
-use super::{EventTicket, ReplicatedBus};
+use super::{EventTicket, ReplicatedBus, untagged};
 
 /// The time for which a request waits for an event of another node, before this one asks the log.
 const CATCH_UP: Duration = Duration::from_millis(100);
@@ -24,9 +24,20 @@ impl Backend for ReplicatedBus {
     type Accepted = EventTicket;
     type Subscriber = ThreadedSubscriber;
 
-    fn publish(&self, event: EventDraft<'_>, _: Option<&Self::Accepted>) -> Result<EventTicket, AppendError> {
-        // The node appends all events in order, and never rolls one back.
-        Self::publish(self, event)
+    fn publish(
+        &self,
+        event: EventDraft<'_>,
+        previous: Option<&EventTicket>,
+    ) -> Result<EventTicket, AppendError> {
+        self.publish_after((event, Tags::NONE), previous)
+    }
+
+    fn publish_tagged(
+        &self,
+        event: &OwnedDraft,
+        previous: Option<&EventTicket>,
+    ) -> Result<EventTicket, AppendError> {
+        self.publish_after(event.parts(), previous)
     }
 
     fn publish_atomic(
@@ -34,7 +45,15 @@ impl Backend for ReplicatedBus {
         events: &[EventDraft<'_>],
         condition: Option<&Condition>,
     ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
-        Box::pin(self.publish_batch(events, condition))
+        Box::pin(self.publish_batch(&untagged(events), condition))
+    }
+
+    fn publish_atomic_tagged(
+        &self,
+        events: &[OwnedDraft],
+        condition: Option<&Condition>,
+    ) -> BoxFuture<'static, Result<Range<Seq>, BatchError>> {
+        Box::pin(Self::publish_tagged(self, condition, events))
     }
 
     async fn catch_up(&self, sequence: Seq) {
@@ -176,5 +195,15 @@ impl Backend for ReplicatedBus {
         each: fn(&mut R, Found<'_>) -> ControlFlow<()>,
     ) -> Result<R, ReadError> {
         Backend::query(self.local(), query, state, each).await
+    }
+
+    async fn query_tagged<R: Send + 'static>(
+        &self,
+        query: EventQuery,
+        by: Query,
+        state: R,
+        each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
+    ) -> Result<R, Problem> {
+        Backend::query_tagged(self.local(), query, by, state, each).await
     }
 }

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use strandline::bus::{EventBus, EventBusError, Subscriber};
-use strandline::{AppendError, EventDraft, Seq};
+use strandline::{AppendError, EventDraft, OwnedDraft, Seq, Tags};
 use strandline_core::cluster::{
-    BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_batch, encode_event,
+    BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_batch, encode_in_batch,
 };
 use strandline_core::{DraftError, Monotonic};
 use strandline_http::{Backend, BatchError, event_identity};
@@ -34,7 +34,7 @@ use crate::vitals::{DEADLINE, Vitals};
 use crate::{Background, Cluster};
 use node::Node;
 use recorder::Recorder;
-use requests::{Change, ChangeRequest, EventAnswer, Request, Requests};
+use requests::{Change, ChangeRequest, EventAnswer, Request, Requests, Run};
 
 /// The longest time for which a start waits until the node has caught up.
 const JOIN_WITHIN: Duration = Duration::from_secs(10);
@@ -111,7 +111,7 @@ impl Stop {
 /// event is then also durable on this node. After 20 seconds, it returns [`AppendError::Unconfirmed`].
 #[derive(Clone, Debug)]
 #[must_use = "the event may not be published yet"]
-pub struct EventTicket(Shared<Answered>);
+pub struct EventTicket(Shared<Answered>, Option<Arc<Run>>);
 
 /// Receives the number of an event, or of the first one of a batch.
 type Answered = oneshot::Receiver<Result<Seq, BatchError>>;
@@ -129,6 +129,13 @@ impl Future for EventTicket {
     }
 }
 
+/// An event to publish, with its tags.
+type Parts<'a> = (EventDraft<'a>, Tags<'a>);
+
+fn untagged<'a>(events: &[EventDraft<'a>]) -> Vec<Parts<'a>> {
+    events.iter().map(|event| (*event, Tags::NONE)).collect()
+}
+
 impl ReplicatedBus {
     /// Publishes an event. If it is a CloudEvent that any node has published before, returns the number that
     /// it has.
@@ -136,10 +143,20 @@ impl ReplicatedBus {
     /// # Errors
     /// Returns an [`AppendError`] if the node does not accept the event.
     pub fn publish(&self, event: EventDraft<'_>) -> Result<EventTicket, AppendError> {
+        self.publish_after((event, Tags::NONE), None)
+    }
+
+    /// Publishes an event, unless `previous` is refused. The node appends all events in order.
+    fn publish_after(
+        &self,
+        event: Parts<'_>,
+        previous: Option<&EventTicket>,
+    ) -> Result<EventTicket, AppendError> {
         self.admit(&[event])?;
-        let event = encode_event(event, strandline::timestamp());
-        let receiver = self.submit(event.len(), |answer| Request::Publish(event, answer))?;
-        Ok(EventTicket(receiver.shared()))
+        let run = previous.and_then(|it| it.1.clone()).or_else(|| (!event.1.is_empty()).then(Arc::default));
+        let event = encode_in_batch(event, strandline::timestamp(), false);
+        let receiver = self.submit(event.len(), run.clone(), |answer| Request::Publish(event, answer))?;
+        Ok(EventTicket(receiver.shared(), run))
     }
 
     /// Publishes an atomic batch: every node stores all events with adjacent numbers, or none. The node takes
@@ -154,7 +171,7 @@ impl ReplicatedBus {
         &self,
         events: &[EventDraft<'_>],
     ) -> impl Future<Output = Result<Range<Seq>, BatchError>> + Send + use<> {
-        self.publish_batch(events, None)
+        self.publish_batch(&untagged(events), None)
     }
 
     /// Publishes a batch like [`publish_atomic`](Self::publish_atomic), but only if the condition holds for
@@ -173,19 +190,33 @@ impl ReplicatedBus {
         condition: &strandline::Condition,
         events: &[EventDraft<'_>],
     ) -> impl Future<Output = Result<Range<Seq>, BatchError>> + Send + use<> {
-        self.publish_batch(events, Some(condition))
+        self.publish_batch(&untagged(events), Some(condition))
+    }
+
+    /// Publishes events that can have tags, as one [atomic batch](Self::publish_atomic). A condition works as
+    /// in [`publish_if`](Self::publish_if).
+    ///
+    /// # Errors
+    /// Returns [`DraftError::TagsUnsupported`] for tags while another node runs a release without them. Other
+    /// errors are those of `publish_if`.
+    pub fn publish_tagged(
+        &self,
+        condition: Option<&strandline::Condition>,
+        events: &[OwnedDraft],
+    ) -> impl Future<Output = Result<Range<Seq>, BatchError>> + Send + use<> {
+        self.publish_batch(&events.iter().map(OwnedDraft::parts).collect::<Vec<_>>(), condition)
     }
 
     fn publish_batch(
         &self,
-        events: &[EventDraft<'_>],
+        events: &[Parts<'_>],
         condition: Option<&strandline::Condition>,
     ) -> impl Future<Output = Result<Range<Seq>, BatchError>> + Send + use<> {
         let submit = || {
             let encoded = encode_batch(events, strandline::timestamp())?;
             self.admit(events)?;
             let (len, condition) = (encoded.iter().map(Bytes::len).sum(), condition.cloned().map(Box::new));
-            self.submit(len, |answer| Request::Batch(encoded, condition, answer))
+            self.submit(len, None, |answer| Request::Batch(encoded, condition, answer))
         };
         let (receiver, count) = (submit(), events.len() as u64);
         // The future must not keep the node open.
@@ -204,12 +235,12 @@ impl ReplicatedBus {
     }
 
     /// Refuses events that this node could not record, now or ever.
-    fn admit(&self, events: &[EventDraft<'_>]) -> Result<(), AppendError> {
-        if let Some(len) = events.iter().map(|event| event.payload.len()).find(|len| *len > COMMAND_BYTES_MAX)
-        {
+    fn admit(&self, events: &[Parts<'_>]) -> Result<(), AppendError> {
+        let len = |(event, tags): &Parts<'_>| event.payload.len() + tags.as_stored().len();
+        if let Some(len) = events.iter().map(len).find(|len| *len > COMMAND_BYTES_MAX) {
             return Err(AppendError::Draft(DraftError::PayloadTooLong { len, max: COMMAND_BYTES_MAX }));
         }
-        self.shared.bus.events().check_tagged(strandline::untagged::<strandline::EventFraming>(events))?;
+        self.shared.bus.events().check_tagged(events.iter().copied())?;
         match self.shared.vitals.refusal() {
             None => Ok(()),
             Some(Condition::DiskFull) => Err(AppendError::NoSpace),
@@ -221,6 +252,7 @@ impl ReplicatedBus {
     fn submit(
         &self,
         len: usize,
+        run: Option<Arc<Run>>,
         request: impl FnOnce(EventAnswer) -> Request,
     ) -> Result<Answered, AppendError> {
         let (shared, (sender, receiver)) = (&self.shared, oneshot::channel());
@@ -230,6 +262,7 @@ impl ReplicatedBus {
             deadline: Instant::now() + DEADLINE,
             len,
             waiting: Arc::clone(&shared.waiting),
+            run,
         };
         if pending > WAITING_BYTES_MAX {
             return Err(AppendError::Full { pending, max: WAITING_BYTES_MAX });
@@ -304,7 +337,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         );
         remember_events(&bus, &mut replica)?;
         let mut member = BusMember::new(replica);
-        bus.with_core(|_, events| member.remember_batches(events));
+        bus.with_core(|_, events| member.remember_features(events));
         let (bus, began) = (self.start_bus(bus, member)?, Instant::now());
         while bus.health().condition == Condition::CatchingUp && began.elapsed() < JOIN_WITHIN {
             thread::sleep(Duration::from_millis(5));

@@ -24,7 +24,8 @@ impl OwnBus for Own<'_> {
             if batch_end < next {
                 batch_end = view.batch_end(next);
             }
-            Ok((event.seq(), encode_in_batch(event.as_event().into(), event.timestamp(), next < batch_end)))
+            let draft = (event.as_event().into(), event.tags());
+            Ok((event.seq(), encode_in_batch(draft, event.timestamp(), next < batch_end)))
         })
     }
 

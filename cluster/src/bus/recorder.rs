@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use strandline::bus::{EventBus, EventBusError};
-use strandline::{AppendError, DraftError, EventDraft, Seq, timestamp};
-use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, batches, compare, decode_event};
+use strandline::{AppendError, DraftError, EventDraft, Seq, Tags, timestamp};
+use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, batches, compare, decode_tagged};
 use tokio::sync::{mpsc, watch};
 
 use super::Stop;
@@ -135,7 +135,7 @@ impl Recorder {
         for batch in batches(new) {
             drafts.clear();
             for event in batch {
-                drafts.push(decode_event(event).map_err(|error| Failure::Stopped(error.to_string()))?);
+                drafts.push(decode_tagged(event).map_err(|error| Failure::Stopped(error.to_string()))?);
             }
             last = Some(self.append(Seq::new(number), &drafts, last)?);
             number += batch.len() as u64;
@@ -148,20 +148,14 @@ impl Recorder {
     fn append(
         &self,
         number: Seq,
-        drafts: &[EventDraft<'_>],
+        drafts: &[(EventDraft<'_>, Tags<'_>)],
         previous: Option<Ticket>,
     ) -> Result<Ticket, AppendError> {
-        match (
-            self.bus
-                .events()
-                .append_tagged_at(number, strandline::untagged::<strandline::EventFraming>(drafts)),
-            previous,
-        ) {
+        let append = || self.bus.events().append_tagged_at(number, drafts.iter().copied());
+        match (append(), previous) {
             (Err(AppendError::Full { .. }), Some(previous)) => {
                 previous.wait()?;
-                self.bus
-                    .events()
-                    .append_tagged_at(number, strandline::untagged::<strandline::EventFraming>(drafts))
+                append()
             }
             (appended, _) => appended,
         }

@@ -1,14 +1,14 @@
 //! The requests of this node's clients, until they are answered.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
 use strandline::bus::{AckRequest, EventBus, EventBusError, SubscribeRequest, Subscriber};
-use strandline::{AppendError, Condition, Seq};
-use strandline_core::cluster::{BatchRefused, BusMember, SubscriptionChange, Token};
+use strandline::{AppendError, Condition, DraftError, Seq};
+use strandline_core::cluster::{BatchRefused, BusMember, Features, SubscriptionChange, Token};
 use strandline_http::BatchError;
 use tokio::sync::oneshot;
 
@@ -42,6 +42,15 @@ pub(super) struct EventAnswer {
     pub(super) deadline: Instant,
     pub(super) len: usize,
     pub(super) waiting: Arc<AtomicUsize>,
+    pub(super) run: Option<Arc<Run>>,
+}
+
+/// A tagged event, and the events that its publisher sends after it without waiting. An older node can cause
+/// the refusal of a tagged event, and no later event may be published without it.
+#[derive(Debug, Default)]
+pub(super) struct Run {
+    first: OnceLock<Token>,
+    refusal: OnceLock<BatchError>,
 }
 
 impl EventAnswer {
@@ -64,14 +73,22 @@ pub(super) struct Requests {
     pub(super) changes: HashMap<Token, ChangeRequest>,
     /// The changes that wait until the node has joined.
     held: VecDeque<ChangeRequest>,
-    /// The last node that was logged as too old for batches.
-    older_node: Option<Box<str>>,
+    /// The last node that was logged as too old, with the features that it lacked.
+    older_node: Option<(Box<str>, Features)>,
 }
 
 impl Requests {
     pub(super) fn take(&mut self, request: Request, member: &mut BusMember) {
         match request {
-            Request::Publish(event, answer) => _ = self.events.insert(member.publish(event), answer),
+            Request::Publish(event, mut answer) => {
+                let run = answer.run.as_deref();
+                if let Some(error) = run.and_then(|run| run.refusal.get()) {
+                    return answer.send(Err(*error));
+                }
+                let token = member.publish(event, run.and_then(|run| run.first.get().copied()));
+                run.inspect(|run| _ = run.first.set(token));
+                self.events.insert(token, answer);
+            }
             Request::Batch(events, condition, answer) => {
                 self.events
                     .insert(member.publish_batch(events, condition.map(|condition| *condition)), answer);
@@ -110,17 +127,24 @@ impl Requests {
         let error = match refused {
             BatchRefused::Unmet(unmet) => AppendError::from(unmet).into(),
             BatchRefused::Duplicate(index) => BatchError::Duplicate { index },
-            BatchRefused::OlderNode(node) => {
-                if self.older_node.replace(node.clone()).as_ref() != Some(&node) {
-                    let node = node.escape_debug();
+            BatchRefused::OlderNode(node, lacks) => {
+                let (what, error) = match lacks.contains(Features::TAGS) {
+                    true => ("events with tags", DraftError::TagsUnsupported.into()),
+                    false => ("atomic batches and conditions", AppendError::Unsupported),
+                };
+                let older = (node, lacks);
+                if self.older_node.as_ref() != Some(&older) {
+                    let node = older.0.escape_debug();
                     tracing::warn!(
-                        "refusing atomic batches and conditions, because node `{node}` runs an older release; upgrade it"
+                        "refusing {what}, because node `{node}` runs an older release; upgrade it"
                     );
                 }
-                AppendError::Unsupported.into()
+                self.older_node = Some(older);
+                error.into()
             }
         };
         if let Some(mut answer) = self.events.remove(&token) {
+            answer.run.iter().for_each(|run| _ = run.refusal.set(error));
             answer.send(Err(error));
         }
     }

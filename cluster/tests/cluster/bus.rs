@@ -2,6 +2,7 @@
 
 mod atomic;
 mod operating;
+mod tags;
 
 use strandline::bus::{EventBus, SubscribeRequest};
 use strandline::{EventDraft, ReadStep, ReadUpTo, Seq};
@@ -47,6 +48,15 @@ impl Nodes {
 
     fn open(&self, node: usize) -> ReplicatedBus {
         self.try_open(node).unwrap()
+    }
+
+    #[cfg(feature = "nats")]
+    fn open_with(&self, servers: &strandline_testkit::Servers, node: usize) -> ReplicatedBus {
+        use strandline_cluster::nats::{NatsSettings, connect, connect_options};
+
+        let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
+        let cluster = connect(&servers.addresses(), connect_options(), ("bus", &node.to_string()), settings);
+        cluster.unwrap().bus(EventBus::open(self.directories[node].path()).unwrap()).unwrap()
     }
 }
 

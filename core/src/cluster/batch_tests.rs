@@ -1,15 +1,16 @@
-//! Atomic batches and conditions at one node, with a log that the test controls.
+//! Atomic batches, tags and conditions at one node, with a log that the test controls.
 
-use alloc::vec;
+use alloc::{format, vec};
 use core::ops::Range;
 
 use super::super::{
     EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, batches, decode_event,
-    encode_batch, recall,
+    decode_tagged, encode_batch, recall,
 };
 use super::*;
 use crate::bus::{BusConfig, Restore};
-use crate::{DraftError, EventDraft, Filter, ReadError, Timestamp};
+use crate::sbe::SbeError;
+use crate::{DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Tags, Timestamp};
 
 const FIRST: Seq = Seq::new(1);
 const WALL: Timestamp = Timestamp::from_millis(0);
@@ -22,11 +23,17 @@ struct Node {
     answers: Vec<(Token, Result<Seq, BatchRefused>)>,
 }
 
-/// Returns a batch. The name of an event is its identity, and begins with its source.
-fn batch(names: &str) -> Vec<Bytes> {
-    let drafts: Vec<_> =
-        names.split(' ').map(|name| EventDraft::new("t", &name[..1], name.as_bytes())).collect();
-    encode_batch(&drafts, WALL).unwrap()
+/// Returns a batch. The name of an event is its identity, and begins with its source. A `#` precedes each tag.
+fn batch(events: &str) -> Vec<Bytes> {
+    let draft = |event: &str| {
+        OwnedDraft::new("t", &event[..1], event.split('#').next().unwrap()).tagged(event.split('#').skip(1))
+    };
+    let drafts: Vec<_> = events.split(' ').map(draft).collect();
+    encode_batch(&drafts.iter().map(OwnedDraft::parts).collect::<Vec<_>>(), WALL).unwrap()
+}
+
+fn older(lacks: Features) -> Result<Seq, BatchRefused> {
+    Err(BatchRefused::OlderNode("b".into(), lacks))
 }
 
 fn conflict(seq: u64) -> Result<Seq, BatchRefused> {
@@ -46,6 +53,10 @@ impl Node {
         self.member.publish_batch(batch(names), Some(condition))
     }
 
+    fn publish(&mut self, event: &str, run: Option<Token>) -> Token {
+        self.member.publish(batch(event).remove(0), run)
+    }
+
     /// Returns the events of the record that the node appends, with a bar between batches.
     fn poll(&mut self) -> Option<alloc::string::String> {
         while let Some(step) = self.member.poll(self.now) {
@@ -58,7 +69,7 @@ impl Node {
             }
         }
         let Ok(LogRecord::Events(block)) = LogRecord::decode(self.appending.as_ref()?) else { panic!() };
-        let name = |event| str::from_utf8(decode_event(event).unwrap().payload).unwrap();
+        let name = |event| str::from_utf8(decode_tagged(event).unwrap().0.payload).unwrap();
         let names =
             batches(&block.events).map(|batch| batch.iter().map(|it| name(it)).collect::<Vec<_>>().join(" "));
         Some(names.collect::<Vec<_>>().join("|"))
@@ -89,16 +100,16 @@ impl Node {
         core::mem::take(&mut self.answers)
     }
 
-    fn hear(&mut self, instance: u64, reads_batches: bool) {
+    fn hear(&mut self, instance: u64, reads: Features) {
         let status = Status { node: "b".into(), instance, ..self.member.replica.status() };
-        self.member.handle_features(self.now, &status, reads_batches);
+        self.member.handle_features(self.now, &status, reads);
     }
 
     /// Returns whether the node refuses a batch because of node b.
     fn refuses(&mut self) -> bool {
         let token = self.publish_if("z1 z2", 0);
         let refuses = self.poll().is_none();
-        let expected = refuses.then(|| (token, Err(BatchRefused::OlderNode("b".into()))));
+        let expected = refuses.then(|| (token, older(Features::BATCHES)));
         assert_eq!(self.answers.pop(), expected);
         refuses
     }
@@ -155,13 +166,13 @@ fn a_batch_with_a_known_or_repeated_event_is_refused() {
 fn an_older_node_blocks_batches_until_it_is_upgraded_gone_or_stopped_anyway() {
     let blocked = || {
         let mut node = Node::new();
-        node.hear(1, false);
+        node.hear(1, Features::NONE);
         assert!(node.refuses());
         node
     };
     let mut upgraded = blocked();
-    upgraded.hear(2, true);
-    upgraded.hear(1, false);
+    upgraded.hear(2, Features::BATCHES);
+    upgraded.hear(1, Features::NONE);
     assert!(!upgraded.refuses());
 
     let mut gone = blocked();
@@ -174,33 +185,117 @@ fn an_older_node_blocks_batches_until_it_is_upgraded_gone_or_stopped_anyway() {
 
     let mut stopped = blocked();
     stopped.read_other(batch("a1 a2")).unwrap();
-    stopped.hear(2, false);
+    stopped.hear(2, Features::NONE);
     assert!(!stopped.refuses());
 }
 
 #[test]
-fn a_node_that_joins_listens_before_its_first_batch() {
-    let mut node = Node::new();
-    let mut bus = Restore::new().start(BusConfig::default(), node.now, WALL, &View::empty(FIRST));
-    let after = node.member.replica.log_end();
-    let joining =
-        Joining { after, resumes_at: Some(FIRST), has_begun: true, log_end: FIRST, log_start: FIRST };
-    node.member.join(node.now, joining, &mut bus, FIRST);
-    node.publish_if("a1 a2", 0);
-    assert_eq!(node.poll().unwrap(), "");
-    node.wins();
-    assert_eq!(node.poll(), None);
-    node.now = node.now.after(1_000);
-    assert_eq!(node.poll().unwrap(), "a1 a2");
+fn a_node_that_joins_listens_before_its_first_batch_or_tag() {
+    for (events, expected) in [("a1 a2", "a1 a2"), ("a1#x", "a1")] {
+        let mut node = Node::new();
+        let mut bus = Restore::new().start(BusConfig::default(), node.now, WALL, &View::empty(FIRST));
+        let after = node.member.replica.log_end();
+        let joining =
+            Joining { after, resumes_at: Some(FIRST), has_begun: true, log_end: FIRST, log_start: FIRST };
+        node.member.join(node.now, joining, &mut bus, FIRST);
+        _ = if events.contains(' ') { node.publish_if(events, 0) } else { node.publish(events, None) };
+        assert_eq!(node.poll().unwrap(), "");
+        node.wins();
+        assert_eq!(node.poll(), None);
+        node.now = node.now.after(1_000);
+        assert_eq!(node.poll().unwrap(), expected);
+    }
 }
 
 #[test]
-fn only_a_report_with_features_states_batches() {
+fn a_node_without_tags_blocks_only_tagged_events_and_the_rest_of_their_run() {
+    let mut node = Node::new();
+    node.hear(1, Features::BATCHES);
+    let tagged = node.publish("a1#x", None);
+    node.publish("b1", None);
+    let later = node.publish("a2", Some(tagged));
+    let in_batch = node.member.publish_batch(batch("c1 c2#x"), None);
+    node.member.publish_batch(batch("d1 d2"), Some(Condition::unmatched(Query::tagged("x"), Seq::ZERO)));
+    assert_eq!(node.poll().unwrap(), "b1|d1 d2");
+    node.answers.sort_by_key(|(token, _)| *token);
+    assert_eq!(
+        core::mem::take(&mut node.answers),
+        [tagged, later, in_batch].map(|it| (it, older(Features::TAGS)))
+    );
+
+    // A batch in the log does not stop node b. A tagged event does.
+    node.wins();
+    let tagged = node.publish("a1#x", None);
+    assert_eq!((node.poll(), node.answers.pop()), (None, Some((tagged, older(Features::TAGS)))));
+    node.read_other(batch("e1#x")).unwrap();
+    node.member.publish_batch(batch("c1 c2#x"), None);
+    assert_eq!(node.poll().unwrap(), "c1 c2");
+}
+
+#[test]
+fn a_node_that_a_batch_has_stopped_does_not_block_tags() {
+    let mut node = Node::new();
+    node.read_other(batch("a1 a2")).unwrap();
+    node.hear(1, Features::NONE);
+    node.publish("b1#x", None);
+    assert_eq!(node.poll().unwrap(), "b1");
+}
+
+#[test]
+fn a_query_is_judged_against_the_tags_of_unrecorded_events() {
+    let from = |source| Query::of(Filter::all().source(source));
+    for (query, after, expected) in [
+        (Query::tagged("x"), 0, Some(2)),
+        (Query::tagged("x"), 2, None),
+        (Query::tagged("y").tag("x"), 0, Some(1)),
+        (Query::tagged("x").tag("z"), 0, None),
+        (Query::tagged("z").or(Query::tagged("y")), 0, Some(3)),
+        (Query::tagged("z").or(from("b")), 0, Some(2)),
+        (from("b").tag("y"), 0, None),
+        (Query::tagged("a"), 0, None),
+        (from("x"), 0, None),
+        (Query::of(Filter::all().event_type("t")), 0, Some(4)),
+    ] {
+        let mut node = Node::new();
+        node.read_other(batch("a1#x#y b1#x c1#y d1")).unwrap();
+        let token = node
+            .member
+            .publish_batch(batch("e1"), Some(Condition::unmatched(query.clone(), Seq::new(after))));
+        assert_eq!(node.poll().is_none(), expected.is_some(), "{query:?}");
+        assert_eq!(node.answers_when_stored(), Vec::from_iter(expected.map(|seq| (token, conflict(seq)))));
+    }
+}
+
+#[test]
+fn a_tagged_event_has_its_own_id_and_only_one_encoding() {
+    let events = batch("a1#y#x a1#y#x");
+    let golden =
+        b"\x0a\0\x10\0\x87\x1c\0\0\0\0\0\0\0\0\0\0\x01\x01\x01\0t\x01\0a\x04\0\x1fy\x1fx\x02\0\0\0a1";
+    let with = |range: Range<usize>, bytes: &[u8]| {
+        Bytes::from([&golden[..range.start], bytes, &golden[range.end..]].concat())
+    };
+    assert_eq!(events, [with(17..18, &[1]), with(17..18, &[0])]);
+    assert!(decode_tagged(golden).unwrap().1.iter().eq(["y", "x"]));
+    // An earlier release has only this decoder.
+    assert_eq!(decode_event(golden), Err(SbeError::Template { template: 16, version: 0, known: 0 }));
+    let read = |events: &[Bytes]| Node::new().read_other(events.to_vec());
+    assert!(matches!(read(&events[..1]), Err(ReplicaError::Invalid { .. })));
+    let tags = [&b"\0\0"[..], b"\x01\0x"].map(|tags| with(24..30, tags));
+    for invalid in tags.into_iter().chain([with(17..18, &[2])]) {
+        assert!(matches!(read(&[invalid, events[1].clone()]), Err(ReplicaError::Invalid { .. })));
+    }
+}
+
+#[test]
+fn only_a_report_of_this_release_states_all_features() {
     let status = Node::new().member.replica.status();
     let message = Health::new(super::super::Condition::Ready, "").encode_after(&status);
     let (earlier, features) = message.split_at(message.len() - 16);
-    assert_eq!(features, b"\x08\0\x0f\0\x87\x1c\0\0\x01\0\0\0\0\0\0\0");
-    assert_eq!([&message, earlier, &status.encode()].map(Health::states_batches), [true, false, false]);
+    assert_eq!(features, b"\x08\0\x0f\0\x87\x1c\0\0\x03\0\0\0\0\0\0\0");
+    assert_eq!(
+        [&message, earlier, &status.encode()].map(Health::features),
+        [Features::ALL, Features::NONE, Features::NONE]
+    );
 }
 
 #[test]
@@ -230,9 +325,15 @@ impl OwnBus for Stored {
 #[test]
 fn no_record_gets_a_part_of_a_batch() {
     let payload = vec![0; 300_000];
-    let long = |len| encode_batch(&vec![EventDraft::new("t", "a", &payload); len], WALL);
+    let long = |len| encode_batch(&vec![(EventDraft::new("t", "a", &payload), Tags::NONE); len], WALL);
     assert_eq!(long(0), Err(DraftError::EmptyBatch));
     assert!(matches!(long(4), Err(DraftError::BatchTooLong { max: 921_600, .. })));
+    let tagged = OwnedDraft::new("t", "a", &*payload).tagged((0..32).map(|tag| format!("{tag:255}")));
+    assert!(long(3).is_ok());
+    assert_eq!(
+        encode_batch(&[tagged.parts(); 3], WALL),
+        Err(DraftError::BatchTooLong { len: 924_678, max: 921_600 })
+    );
     let pair = long(2).unwrap();
     let mut node = Node::new();
     (0..2).for_each(|_| _ = node.member.publish_batch(pair.clone(), None));

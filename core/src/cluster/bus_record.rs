@@ -7,10 +7,11 @@ use alloc::vec::Vec;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::record::SCHEMA;
+use super::support::Features;
 use super::tail::BLOCK_BYTES;
 use crate::bus::record::{get_filter, put_filter};
 use crate::sbe::{Fields, LEN_MAX, SbeError, Template, put_data, put_long_data};
-use crate::{DraftError, Event, EventDraft, Filter, Seq, Timestamp};
+use crate::{DraftError, Event, EventDraft, Filter, Seq, Tags, Timestamp};
 
 pub(crate) const EVENTS: Template = Template { id: 7, block_len: 20 };
 pub(crate) const EVENT: Template = Template { id: 8, block_len: 9 };
@@ -20,6 +21,10 @@ pub(crate) const REMOVED: Template = Template { id: 11, block_len: 0 };
 /// An event that is not the last of its atomic batch. It has its own id, so that a node of an earlier
 /// release stops before the record.
 pub(crate) const CONTINUED_EVENT: Template = Template { id: 14, block_len: 9 };
+/// An event with tags, in an atomic batch or not. It has its own id for the same reason.
+pub(crate) const TAGGED_EVENT: Template = Template { id: 16, block_len: 10 };
+/// The offset of the field `continues` in a tagged event.
+const CONTINUES_AT: usize = 9;
 /// The value of an optional field that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -90,19 +95,35 @@ impl EventBlock {
 /// Returns the bytes of an event in the log. `timestamp` is the time of the event if the draft has none.
 #[must_use]
 pub fn encode_event(draft: EventDraft<'_>, timestamp: Timestamp) -> Bytes {
-    encode_in_batch(draft, timestamp, false)
+    encode_in_batch((draft, Tags::NONE), timestamp, false)
 }
 
 /// Returns the bytes of an event in the log. If `continues`, another event of its atomic batch follows.
 #[must_use]
-pub fn encode_in_batch(draft: EventDraft<'_>, timestamp: Timestamp, continues: bool) -> Bytes {
+pub fn encode_in_batch(
+    (draft, tags): (EventDraft<'_>, Tags<'_>),
+    timestamp: Timestamp,
+    continues: bool,
+) -> Bytes {
     let EventDraft { domain, event_type, source, payload, timestamp: own } = draft;
-    let mut out = BytesMut::with_capacity(event_type.len() + source.len() + payload.len() + 25);
-    SCHEMA.put_header(if continues { CONTINUED_EVENT } else { EVENT }, &mut out);
+    let template = match (tags.is_empty(), continues) {
+        (true, false) => EVENT,
+        (true, true) => CONTINUED_EVENT,
+        (false, _) => TAGGED_EVENT,
+    };
+    let tags = tags.as_stored();
+    let mut out = BytesMut::with_capacity(event_type.len() + source.len() + tags.len() + payload.len() + 28);
+    SCHEMA.put_header(template, &mut out);
     out.put_i64_le(own.unwrap_or(timestamp).as_millis());
     out.put_u8(domain);
+    if template == TAGGED_EVENT {
+        out.put_u8(continues.into());
+    }
     put_data(event_type.as_bytes(), &mut out);
     put_data(source.as_bytes(), &mut out);
+    if template == TAGGED_EVENT {
+        put_data(tags.as_bytes(), &mut out);
+    }
     put_long_data(payload, &mut out);
     out.freeze()
 }
@@ -111,9 +132,11 @@ pub fn encode_in_batch(draft: EventDraft<'_>, timestamp: Timestamp, continues: b
 ///
 /// # Errors
 /// Returns a [`DraftError`] if the batch is empty, or does not fit into one record.
-pub fn encode_batch(drafts: &[EventDraft<'_>], timestamp: Timestamp) -> Result<Vec<Bytes>, DraftError> {
-    let encode =
-        |(draft, count): (&EventDraft<'_>, usize)| encode_in_batch(*draft, timestamp, count < drafts.len());
+pub fn encode_batch(
+    drafts: &[(EventDraft<'_>, Tags<'_>)],
+    timestamp: Timestamp,
+) -> Result<Vec<Bytes>, DraftError> {
+    let encode = |(draft, count): (&_, usize)| encode_in_batch(*draft, timestamp, count < drafts.len());
     let events: Vec<_> = drafts.iter().zip(1..).map(encode).collect();
     match (events.len(), len_in_record(&events)) {
         (0, _) => Err(DraftError::EmptyBatch),
@@ -130,7 +153,17 @@ pub(super) fn len_in_record<'a>(parts: impl IntoIterator<Item = &'a Bytes>) -> u
 /// Returns whether another event of the same atomic batch follows this encoded event.
 #[must_use]
 pub fn continues(event: &[u8]) -> bool {
-    SCHEMA.open(event, &[CONTINUED_EVENT]).is_ok()
+    features_of(event).contains(Features::BATCHES)
+}
+
+/// Returns the features that a node needs to read an encoded event.
+pub(super) fn features_of(event: &[u8]) -> Features {
+    match SCHEMA.open(event, &[CONTINUED_EVENT, TAGGED_EVENT]) {
+        Ok((CONTINUED_EVENT, ..)) => Features::BATCHES,
+        Ok((_, block, _)) if block.rest.get(CONTINUES_AT) == Some(&1) => Features::TAGS | Features::BATCHES,
+        Ok(_) => Features::TAGS,
+        Err(_) => Features::NONE,
+    }
 }
 
 /// Splits encoded events into their atomic batches. Any other event forms its own batch.
@@ -138,16 +171,34 @@ pub fn batches(events: &[Bytes]) -> impl Iterator<Item = &[Bytes]> {
     events.split_inclusive(|event| !continues(event))
 }
 
-/// Decodes an event of the log.
+/// Decodes an event of the log that has no tags.
+///
+/// # Errors
+/// Returns an [`SbeError`] if the bytes are not an event, or the event has tags.
+pub fn decode_event(bytes: &[u8]) -> Result<EventDraft<'_>, SbeError> {
+    SCHEMA.open(bytes, &[EVENT, CONTINUED_EVENT])?;
+    decode_tagged(bytes).map(|(draft, _)| draft)
+}
+
+/// Decodes any event of the log, with its tags.
 ///
 /// # Errors
 /// Returns an [`SbeError`] if the bytes are not an event.
-pub fn decode_event(bytes: &[u8]) -> Result<EventDraft<'_>, SbeError> {
-    let (_, mut block, mut rest) = SCHEMA.open(bytes, &[EVENT, CONTINUED_EVENT])?;
+pub fn decode_tagged(bytes: &[u8]) -> Result<(EventDraft<'_>, Tags<'_>), SbeError> {
+    let (template, mut block, mut rest) = SCHEMA.open(bytes, &[EVENT, CONTINUED_EVENT, TAGGED_EVENT])?;
     let timestamp = Some(Timestamp::from_millis(block.i64("time")?));
     let domain = block.u8("domain")?;
-    let (event_type, source) = (rest.text("type")?, rest.text("source")?);
-    Ok(EventDraft { domain, event_type, source, payload: rest.long_data("payload")?, timestamp })
+    let (event_type, source, mut tags) = (rest.text("type")?, rest.text("source")?, Tags::NONE);
+    if template == TAGGED_EVENT {
+        // A node compares the bytes of events, so each event must have only one encoding.
+        if let value @ 2.. = block.u8("end of the batch")? {
+            return Err(SbeError::Value { field: "end of the batch", value });
+        }
+        tags = Tags::from_stored(rest.text("tags")?)
+            .filter(|tags| !tags.is_empty())
+            .ok_or(SbeError::Short("tags"))?;
+    }
+    Ok((EventDraft { domain, event_type, source, payload: rest.long_data("payload")?, timestamp }, tags))
 }
 
 impl<'a> From<Event<'a>> for EventDraft<'a> {

@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::bus_record::{EventBlock, continues, decode_event};
+use super::bus_record::{EventBlock, continues, decode_tagged, features_of};
 use super::judge::{BatchRefused, Judge};
 use super::log::{AppendFailure, RecordId};
-use super::outbox::{Identify, Outbox, Taken, Token, Tokens};
+use super::outbox::{Identify, Outbox, Taken, Token, Tokens, needs_judge};
 use super::position::LogEnd;
 use super::record::{Checked, LogRecord, Role, Status};
 use super::support::Support;
@@ -159,7 +159,7 @@ impl BusReplica {
     /// Publishes an [encoded](super::encode_event) event. [`BusStep::Apply`] or [`BusStep::Repeated`] reports
     /// its number.
     pub fn publish(&mut self, token: Token, event: Bytes) {
-        self.outbox.push_events(token, [event], None);
+        self.outbox.push_events((token, token), [event], None);
     }
 
     /// Changes a subscription on all nodes. `change` is an encoded
@@ -206,18 +206,19 @@ impl BusReplica {
         !self.outbox.is_empty() && !self.tail.appends() && !has_lost && self.may_append(now)
     }
 
-    /// Whether the next record must wait for a judge of its batches.
+    /// Whether the next record must wait for a judge of its events.
     pub(super) fn needs_judge(&self, now: Monotonic) -> bool {
-        !self.support.is_listening(now) && self.outbox.has_batch()
+        let needs = self.outbox.needs();
+        !self.support.is_listening(now, needs) && needs_judge(needs, self.support.settled)
     }
 
-    /// Moves events and changes from the outbox to a new record. Returns the batches that need no record.
+    /// Moves events and changes from the outbox to a new record. Returns the judged ones that need no record.
     pub(super) fn fill_block(
         &mut self,
         now: Monotonic,
         judge: Option<Judge<'_>>,
     ) -> Vec<(Token, Result<Seq, BatchRefused>)> {
-        let Taken { events, changes, repeated, judged } = self.outbox.take(judge);
+        let Taken { events, changes, repeated, judged } = self.outbox.take(self.support.settled, judge);
         self.steps.extend(
             repeated
                 .into_iter()
@@ -311,12 +312,11 @@ impl BusReplica {
         if block.events.last().is_some_and(|event| continues(event)) {
             return Err(ReplicaError::Invalid { position, error: SbeError::Short("atomic batch") });
         }
-        if block.events.iter().any(|event| continues(event)) {
-            self.support.settle();
-        }
+        block.events.iter().for_each(|event| self.support.settle(features_of(event)));
         self.tail.end.next_command = block.end();
         for (event, number) in block.events.iter().zip(block.first.get()..) {
-            let event = decode_event(event).map_err(|error| ReplicaError::Invalid { position, error })?;
+            let (event, _) =
+                decode_tagged(event).map_err(|error| ReplicaError::Invalid { position, error })?;
             self.outbox.remember(Seq::new(number), event.payload);
         }
         let mut tokens = Tokens::default();

@@ -6,13 +6,12 @@ use alloc::vec::Vec;
 use bytes::{BufMut as _, Bytes, BytesMut};
 
 use super::record::{SCHEMA, Status};
+use super::support::Features;
 use crate::bus::record::{group, put_group};
 use crate::sbe::{SbeError, Template, put_data};
 
 pub(super) const HEALTH: Template = Template { id: 12, block_len: 9 };
 pub(super) const FEATURES: Template = Template { id: 15, block_len: 8 };
-/// The bit of a node that reads atomic batches in the log.
-const ATOMIC_BATCHES: u64 = 1;
 
 /// Whether a node can store events or commands, or why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +102,7 @@ impl Health {
         put_data(self.reason.as_bytes(), &mut out);
         put_data(self.warning.as_deref().unwrap_or_default().as_bytes(), &mut out);
         SCHEMA.put_header(FEATURES, &mut out);
-        out.put_u64_le(ATOMIC_BATCHES);
+        out.put_u64_le(Features::ALL.0);
         out.freeze()
     }
 
@@ -116,13 +115,13 @@ impl Health {
         Self::decode_with_rest(message).map(|(health, _)| health)
     }
 
-    /// Returns whether the sender of a message states that it reads atomic batches.
+    /// Returns the features that the sender of a message states.
     #[doc(hidden)]
     #[must_use]
-    pub fn states_batches(message: &[u8]) -> bool {
+    pub fn features(message: &[u8]) -> Features {
         let features = Self::decode_with_rest(message)
             .and_then(|(_, rest)| SCHEMA.open(rest, &[FEATURES])?.1.u64("features"));
-        features.is_ok_and(|features| features & ATOMIC_BATCHES != 0)
+        features.map_or(Features::NONE, Features)
     }
 
     fn decode_with_rest(message: &[u8]) -> Result<(Self, &[u8]), SbeError> {

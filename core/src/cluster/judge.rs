@@ -1,4 +1,4 @@
-//! Decides whether a node of a bus may append an atomic batch after the last record that it has read.
+//! Decides whether a node of a bus may append an atomic batch, or tags, after the last record that it has read.
 //!
 //! The log accepts the new record only directly after that one. So a condition that holds here also holds in
 //! the log. If another node is faster, the batch is judged again.
@@ -9,18 +9,19 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::bus_record::decode_event;
-use crate::{Condition, EventFraming, Seq, Unmet, View};
+use super::bus_record::decode_tagged;
+use super::support::Features;
+use crate::{Condition, EventFraming, Filter, Seq, Unmet, View};
 
-/// The reason why an atomic batch was not published.
+/// The reason why an event or an atomic batch was not published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchRefused {
     /// The condition does not hold, or cannot be decided.
     Unmet(Unmet),
     /// The event at this index has the identity of another event, and the batch as a whole is not a repetition.
     Duplicate(usize),
-    /// The node with this name runs a release without batches.
-    OlderNode(Box<str>),
+    /// The node with this name runs a release without these features.
+    OlderNode(Box<str>, Features),
 }
 
 /// What to do with a batch that was not published before.
@@ -36,25 +37,32 @@ pub(super) enum Ruling {
 /// All events before the place of the next batch.
 pub(super) struct Judge<'a> {
     stored: &'a View<EventFraming>,
-    /// The events that the journal may not have yet, by their sources and in the order of their numbers.
+    /// The events that the journal may not have yet, in the order of their numbers. Each one is listed under
+    /// its source, and under each of its tags.
     recent: BTreeMap<Box<str>, Vec<(Seq, Bytes)>>,
     /// The number of the first event of the new record.
     first: Seq,
     /// The number of the next event of the new record.
     next: Seq,
-    older_node: Option<Box<str>>,
+    /// The other nodes, with the features that they read.
+    readers: Vec<(Box<str>, Features)>,
 }
 
 impl<'a> Judge<'a> {
     /// Creates a judge of a record that begins with the event `first`.
-    pub(super) fn new(stored: &'a View<EventFraming>, first: Seq, older_node: Option<&str>) -> Self {
-        Self { stored, recent: BTreeMap::new(), first, next: first, older_node: older_node.map(Into::into) }
+    pub(super) fn new(
+        stored: &'a View<EventFraming>,
+        first: Seq,
+        readers: Vec<(Box<str>, Features)>,
+    ) -> Self {
+        Self { stored, recent: BTreeMap::new(), first, next: first, readers }
     }
 
     /// Adds an event of the log that the node has read, but not recorded.
     pub(super) fn add_read(&mut self, number: Seq, event: &Bytes) {
-        if let Ok(draft) = decode_event(event) {
-            self.recent.entry(draft.source.into()).or_default().push((number, event.clone()));
+        let Ok((draft, tags)) = decode_tagged(event) else { return };
+        for label in tags.iter().chain([draft.source]) {
+            self.recent.entry(label.into()).or_default().push((number, event.clone()));
         }
     }
 
@@ -64,11 +72,11 @@ impl<'a> Judge<'a> {
         self.next = self.next.next();
     }
 
-    /// Judges a batch. `is_current` states whether an append of this node has succeeded since it got the
-    /// batch.
-    pub(super) fn rule(&self, condition: Option<&Condition>, is_current: bool) -> Ruling {
-        if let Some(node) = &self.older_node {
-            return Ruling::Refuse(BatchRefused::OlderNode(node.clone()));
+    /// Judges events that need these features. `is_current` states whether an append of this node has
+    /// succeeded since it got them.
+    pub(super) fn rule(&self, needs: Features, condition: Option<&Condition>, is_current: bool) -> Ruling {
+        if let Some((node, reads)) = self.readers.iter().find(|(_, reads)| !reads.contains(needs)) {
+            return Ruling::Refuse(BatchRefused::OlderNode(node.clone(), needs.without(*reads)));
         }
         let Some(condition) = condition else { return Ruling::Append };
         let refuse = |unmet| Ruling::Refuse(BatchRefused::Unmet(unmet));
@@ -90,17 +98,24 @@ impl<'a> Judge<'a> {
 
     /// Returns the last of the recent events that breaks a condition.
     fn last_conflict(&self, condition: &Condition) -> Option<Seq> {
-        let filter = condition.filter();
+        let query = condition.query();
         let matches = |event: &Bytes| {
-            decode_event(event).is_ok_and(|it| filter.selects(it.domain, it.source, it.event_type))
+            decode_tagged(event)
+                .is_ok_and(|(it, tags)| query.selects(it.domain, it.source, it.event_type, tags))
         };
         let last = |events: &Vec<(Seq, Bytes)>| {
             let mut later = events.iter().rev().take_while(|(number, _)| *number > condition.after());
             later.find(|(_, event)| matches(event)).map(|(number, _)| *number)
         };
-        match filter.sources().len() {
-            0 => self.recent.values().filter_map(last).max(),
-            _ => filter.sources().filter_map(|source| last(self.recent.get(source)?)).max(),
-        }
+        let last_of_item = |(filter, tags): (&Filter, &[Box<str>])| {
+            let rarest =
+                tags.iter().map(|tag| self.recent.get(tag)).min_by_key(|events| events.map(Vec::len));
+            match (rarest, filter.sources().len()) {
+                (Some(events), _) => last(events?),
+                (None, 0) => self.recent.values().filter_map(last).max(),
+                (None, _) => filter.sources().filter_map(|source| last(self.recent.get(source)?)).max(),
+            }
+        };
+        query.items().filter_map(last_of_item).max()
     }
 }

@@ -18,6 +18,7 @@ use super::log::RecordId;
 use super::monitor::Activity;
 use super::outbox::{Batch, Token, Tokens};
 use super::record::Status;
+use super::support::Features;
 use crate::bus::record::LogPlace;
 use crate::bus::shared::Step;
 use crate::bus::{EventBus, SubscribeError, SubscribeRequest};
@@ -70,7 +71,7 @@ pub enum MemberStep {
     Share,
     /// Call [`BusMember::judge`], before anything else.
     Judge,
-    /// The batch is not published.
+    /// The event or batch is not published.
     Refused(Token, BatchRefused),
 }
 
@@ -109,22 +110,26 @@ impl BusMember {
     pub fn run_alone(&mut self, joining: Joining, bus: &mut EventBus, journal_end: Seq) {
         bus.confirm_loss();
         self.replica.restart(joining.after, journal_end);
-        self.replica.support.settle();
+        self.replica.support.settle(Features::ALL);
         self.phase = Phase::Joined;
     }
 
-    /// Notes whether the journal had got an atomic batch before the node started.
-    pub fn remember_batches(&mut self, stored: &View<EventFraming>) {
-        if stored.segments().any(|segment| segment.layout().has_batches()) {
-            self.replica.support.settle();
+    /// Notes the features that the journal had used before the node started.
+    pub fn remember_features(&mut self, stored: &View<EventFraming>) {
+        for layout in stored.segments().map(|segment| segment.layout()) {
+            if layout.has_tags() {
+                self.replica.support.settle(Features::TAGS);
+            }
+            if layout.has_batches() {
+                self.replica.support.settle(Features::BATCHES);
+            }
         }
     }
 
-    /// Takes the report of a node, and whether it [states](super::Health::states_batches) that it reads
-    /// batches.
-    pub fn handle_features(&mut self, now: Monotonic, status: &Status, reads_batches: bool) {
+    /// Takes the report of a node, and the [features](super::Health::features) that it reads.
+    pub fn handle_features(&mut self, now: Monotonic, status: &Status, reads: Features) {
         if status.node != self.replica.node {
-            self.replica.support.hear(now, status, reads_batches);
+            self.replica.support.hear(now, status, reads);
         }
     }
 
@@ -151,10 +156,11 @@ impl BusMember {
         self.unapplied.len()
     }
 
-    /// Publishes an encoded event.
-    pub fn publish(&mut self, event: Bytes) -> Token {
+    /// Publishes an encoded event. `run` is the token of an earlier event. If that one or another of its run
+    /// is refused while this one waits, so is this one.
+    pub fn publish(&mut self, event: Bytes, run: Option<Token>) -> Token {
         self.newest += 1;
-        self.replica.publish(self.newest, event);
+        self.replica.outbox.push_events((self.newest, run.unwrap_or(self.newest)), [event], None);
         self.newest
     }
 
@@ -165,7 +171,7 @@ impl BusMember {
             condition.as_ref().is_some_and(|it| it.after() >= self.replica.log_end().next_command);
         let probe = is_unread.then(|| self.change(&SubscriptionChange::nothing()));
         self.newest += 1;
-        self.replica.outbox.push_events(self.newest, events, Some(Batch { condition, probe }));
+        self.replica.outbox.push_events((self.newest, self.newest), events, Some(Batch { condition, probe }));
         self.newest
     }
 
@@ -175,7 +181,7 @@ impl BusMember {
             return;
         }
         let first = self.replica.log_end().next_command;
-        let mut judge = Judge::new(stored, first, self.replica.support.older_node(now));
+        let mut judge = Judge::new(stored, first, self.replica.support.readers(now));
         for Unapplied { first, events, .. } in &self.unapplied {
             events
                 .iter()
@@ -356,7 +362,10 @@ mod tests {
         let mut member = member(1);
         read_removal(&mut member);
         member.change(&ack());
-        assert_eq!(member.replica.outbox.take(None).changes, [SubscriptionChange::nothing().encode()]);
+        assert_eq!(
+            member.replica.outbox.take(Features::NONE, None).changes,
+            [SubscriptionChange::nothing().encode()]
+        );
     }
 
     #[test]
@@ -365,13 +374,13 @@ mod tests {
         let identify = |payload: &[u8]| Some([payload.first().copied()?; 16]);
         let mut member = BusMember::new(BusReplica::new(("a", 1), identify, log, Seq::new(1), START));
         let event = encode_event(EventDraft::new("t", "s", b"1"), Timestamp::from_millis(0));
-        let token = member.publish(event.clone());
+        let token = member.publish(event.clone(), None);
         let (first, events) = (Seq::new(1), vec![event.clone()]);
         let block = EventBlock { previous: 0, instance: 2, first, events, changes: vec![] };
         member.replica.handle_record(START, first, &LogRecord::Events(block).encode()).unwrap();
         member.replica.handle_recorded(Seq::new(2), Seq::new(2));
-        member.publish(event);
-        let taken = member.replica.outbox.take(None);
+        member.publish(event, None);
+        let taken = member.replica.outbox.take(Features::NONE, None);
         assert_eq!((taken.repeated, taken.events.len()), (vec![(token, first)], 1));
     }
 
@@ -402,7 +411,10 @@ mod tests {
         let (mut member, removed) = (member(1), SubscriptionChange::Removed { name: "x".into() });
         let [.., abandoned] = [ack(), ack(), removed, ack(), ack()].map(|change| member.change(&change));
         assert!(member.cancel(abandoned));
-        assert_eq!([(); 3].map(|()| member.replica.outbox.take(None).changes.len()), [2, 1, 1]);
+        assert_eq!(
+            [(); 3].map(|()| member.replica.outbox.take(Features::NONE, None).changes.len()),
+            [2, 1, 1]
+        );
     }
 
     #[test]

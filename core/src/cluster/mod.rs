@@ -22,7 +22,7 @@
 //! | `by_client.rs` | a map by the names of clients |
 //! | `bus_replica.rs` | the decisions of a node of an event bus |
 //! | `outbox.rs` | what a node of an event bus has to append, and which events were published before |
-//! | `judge.rs`, `support.rs` | whether it may append an atomic batch: the condition, and the releases of the others |
+//! | `judge.rs`, `support.rs` | whether it may append an atomic batch or tags: the condition, and the releases of the others |
 //! | `join.rs`, `member.rs` | whether a bus belongs to a log, and how its node joins |
 //! | `join_session.rs` | whether a session belongs to a log |
 //! | `changes.rs` | what a record does to the subscriptions |
@@ -66,7 +66,7 @@ pub use tail::ReplicaError;
 pub use {
     crate::bus::record::LogPlace,
     crate::bus::shared::ChangeRefused,
-    bus_record::{batches, continues, encode_batch, encode_in_batch},
+    bus_record::{batches, continues, decode_tagged, encode_batch, encode_in_batch},
     changes::{AppliedChanges, ReadBlock},
     join::{JoinError, Joining, OwnBus, compare, join_bus, recall},
     join_session::{OwnCommands, begin_session_log, compare_commands, join_session, recall_commands},
@@ -75,4 +75,5 @@ pub use {
     membership::{ClusterAddress, Membership},
     monitor::{Activity, Monitor},
     position::{begin_log, reread},
+    support::Features,
 };

@@ -8,8 +8,9 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::bus_record::{EventBlock, SubscriptionChange, decode_event, len_in_record};
+use super::bus_record::{EventBlock, SubscriptionChange, decode_tagged, features_of, len_in_record};
 use super::judge::{BatchRefused, Judge, Ruling};
+use super::support::Features;
 use super::tail::BLOCK_BYTES;
 use crate::{Condition, Seq};
 
@@ -52,7 +53,7 @@ pub(super) struct Taken {
     pub(super) changes: Vec<Bytes>,
     /// Events that were published before, with their numbers. They are not in the record.
     pub(super) repeated: Vec<(Token, Seq)>,
-    /// Batches that are not in the record: the first number of a repeated one, or the reason for a refusal.
+    /// Judged events that are not in the record: the first number of a repeated batch, or the reason for a refusal.
     pub(super) judged: Vec<(Token, Result<Seq, BatchRefused>)>,
 }
 
@@ -62,6 +63,10 @@ struct Waiting {
     token: Token,
     events: Vec<WaitingEvent>,
     batch: Option<Batch>,
+    /// The features that all nodes must have.
+    needs: Features,
+    /// The token of the first event of its run. If an event is refused, so is the rest of its run.
+    run: Token,
     /// Whether it is left out of the record that the node appends, and only keeps its place in the order.
     is_deferred: bool,
 }
@@ -118,6 +123,11 @@ impl Waiting {
     }
 }
 
+/// Returns whether events with these needs must wait for a judge. A batch always does, for its condition.
+pub(super) const fn needs_judge(needs: Features, settled: Features) -> bool {
+    needs.contains(Features::BATCHES) || !settled.contains(needs)
+}
+
 /// The size of a new record.
 #[derive(Default)]
 struct Size {
@@ -171,24 +181,26 @@ impl Outbox {
         self.events.is_empty() && self.changes.is_empty()
     }
 
-    /// Whether an atomic batch waits.
-    pub(super) fn has_batch(&self) -> bool {
-        self.events.iter().any(|waiting| waiting.batch.is_some())
+    /// Returns the features that the waiting events need.
+    pub(super) fn needs(&self) -> Features {
+        self.events.iter().fold(Features::NONE, |needs, waiting| needs | waiting.needs)
     }
 
     /// Adds one event, or the events of a batch.
     pub(super) fn push_events(
         &mut self,
-        token: Token,
+        (token, run): (Token, Token),
         events: impl IntoIterator<Item = Bytes>,
         batch: Option<Batch>,
     ) {
         let identified = |bytes: Bytes| {
-            let identity = decode_event(&bytes).ok().and_then(|event| (self.identify)(event.payload));
+            let identity = decode_tagged(&bytes).ok().and_then(|(event, _)| (self.identify)(event.payload));
             WaitingEvent { bytes, identity, dropped_as: None }
         };
-        let events = events.into_iter().map(identified).collect();
-        self.events.push_back(Waiting { token, events, batch, is_deferred: false });
+        let events: Vec<_> = events.into_iter().map(identified).collect();
+        let needs = if batch.is_some() { Features::BATCHES } else { Features::NONE };
+        let needs = events.iter().fold(needs, |needs, event| needs | features_of(&event.bytes));
+        self.events.push_back(Waiting { token, events, batch, needs, run, is_deferred: false });
     }
 
     pub(super) fn push_change(&mut self, token: Token, parts: Vec<Bytes>) {
@@ -236,13 +248,14 @@ impl Outbox {
         }
     }
 
-    /// Moves waiting events and changes to a new record. Without a judge, it ends before the first batch.
-    pub(super) fn take(&mut self, judge: Option<Judge<'_>>) -> Taken {
+    /// Moves waiting events and changes to a new record. Without a judge, it ends before the first event
+    /// that needs one.
+    pub(super) fn take(&mut self, settled: Features, judge: Option<Judge<'_>>) -> Taken {
         let mut size = Size::default();
         self.sent = (Vec::new(), self.take_changes(&mut size));
         let changes = self.sent.1.iter().flat_map(|change| change.parts.iter().cloned()).collect();
         let mut taken = Taken { events: Vec::new(), changes, repeated: Vec::new(), judged: Vec::new() };
-        self.take_events(judge, size, &mut taken);
+        self.take_events(settled, judge, size, &mut taken);
         taken
     }
 
@@ -262,12 +275,18 @@ impl Outbox {
         changes
     }
 
-    fn take_events(&mut self, mut judge: Option<Judge<'_>>, mut size: Size, taken: &mut Taken) {
+    fn take_events(
+        &mut self,
+        settled: Features,
+        mut judge: Option<Judge<'_>>,
+        mut size: Size,
+        taken: &mut Taken,
+    ) {
         let mut identities = BTreeSet::new();
         while let Some(waiting) = self.events.front() {
-            let token = waiting.token;
+            let Waiting { token, needs, run, .. } = *waiting;
             let ruling = match (waiting.repeats(&self.known), &waiting.batch, &judge) {
-                (_, Some(_), None) => break,
+                (.., None) if needs_judge(needs, settled) => break,
                 (Ok(Some(number)), batch, _) => {
                     match batch {
                         Some(_) => taken.judged.push((token, Ok(number))),
@@ -282,12 +301,19 @@ impl Outbox {
                 (_, Some(batch), Some(judge)) => {
                     let mut unconfirmed = self.sent.1.iter().chain(&self.changes);
                     let is_current = batch.probe.is_none_or(|probe| unconfirmed.all(|it| it.token != probe));
-                    judge.rule(batch.condition.as_ref(), is_current)
+                    judge.rule(needs, batch.condition.as_ref(), is_current)
                 }
-                (_, None, _) => Ruling::Append,
+                (_, None, Some(judge)) => judge.rule(needs, None, true),
+                (.., None) => Ruling::Append,
             };
             match ruling {
                 Ruling::Wait => break,
+                Ruling::Refuse(refused @ BatchRefused::OlderNode(..)) => {
+                    let rest = self.events.iter().filter(|it| it.run == run);
+                    taken.judged.extend(rest.map(|it| (it.token, Err(refused.clone()))));
+                    self.events.retain(|it| it.run != run);
+                    continue;
+                }
                 Ruling::Refuse(refused) => {
                     taken.judged.push((token, Err(refused)));
                     self.events.pop_front();

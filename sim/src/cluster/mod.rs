@@ -14,6 +14,7 @@
 //! | C8 | a node without a log is not ready, and all are ready after the last fault |
 //! | C9 | at every moment, each journal has all events of an atomic batch next to each other, or none |
 //! | C10 | no condition passes on stale state; a conflict names an event that its node has, and never follows the batch itself |
+//! | C11 | every event has the tags that its publisher gave it, and each node finds it by them |
 //!
 //! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a
 //! model. It loses answers, appends records after their senders have given up, and gives stale answers. It

@@ -127,6 +127,7 @@ pub(super) fn records(folder: &Path) -> Outcome {
         ("cluster-subscribed", &[&message(7303, 9, 9, &filter)]),
         ("cluster-acknowledged", &[&message(7303, 10, 8, &[text])]),
         ("cluster-removed", &[&message(7303, 11, 0, &[text])]),
+        ("cluster-tagged-event", &[&message(7303, 16, 10, &[text, text, b"\x04\0\x1fa\x1fb", long])]),
     ];
     inputs.iter().try_for_each(|(name, records)| write(folder, name, &[&records.join(SEPARATOR)]))
 }

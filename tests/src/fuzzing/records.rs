@@ -5,8 +5,8 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use strandline::core::cluster::{
-    Health, LogRecord, Membership, Numbered, NumberedCommand, Status, SubscriptionChange, continues,
-    decode_event, encode_in_batch,
+    Features, Health, LogRecord, Membership, Numbered, NumberedCommand, Status, SubscriptionChange,
+    continues, decode_event, decode_tagged, encode_in_batch,
 };
 use strandline::core::copy::Switch;
 use strandline::core::directory::ManifestFile;
@@ -30,7 +30,9 @@ const CODECS: [Codec; 7] = [
     |bytes| SubscriptionChange::decode(bytes).map(|it| described(&it, it.encode())),
     |bytes| {
         let continues = continues(bytes);
-        decode_event(bytes)
+        let untagged = decode_tagged(bytes).ok().filter(|(_, tags)| tags.is_empty());
+        assert_eq!(decode_event(bytes).ok(), untagged.map(|(draft, _)| draft), "tags were dropped");
+        decode_tagged(bytes)
             .map(|it| described(&(it, continues), encode_in_batch(it, Timestamp::default(), continues)))
     },
     |bytes| {
@@ -54,9 +56,11 @@ pub(super) fn run(mut bytes: &[u8]) {
     check_directory_files(records[0]);
     if let (Ok(status), Ok(health)) = (Status::decode(records[0]), Health::decode_after_status(records[0])) {
         assert_eq!(Health::decode_after_status(&health.encode_after(&status)), Ok(health.clone()));
-        assert!(Health::states_batches(&health.encode_after(&status)));
+        assert_eq!(Health::features(&health.encode_after(&status)), Features::ALL);
     }
-    assert!(!Health::states_batches(records[0]) || Health::decode_after_status(records[0]).is_ok());
+    assert!(
+        Health::features(records[0]) == Features::NONE || Health::decode_after_status(records[0]).is_ok()
+    );
 }
 
 /// Decodes a manifest, a membership and a switch. They also get the right checksum, which a fuzzer would

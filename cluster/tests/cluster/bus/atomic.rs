@@ -72,15 +72,9 @@ fn writers_at_all_nodes_never_append_on_stale_state() {
 #[cfg(feature = "nats")]
 #[test]
 fn writers_at_all_nodes_never_append_on_stale_state_with_nats() {
-    use strandline_cluster::nats::{NatsSettings, connect, connect_options};
-
     let servers = strandline_testkit::Servers::start(strandline_testkit::need!(Nats), "always");
     let nodes = Nodes::new(3);
-    check_competition(&[0, 1, 2].map(|node| {
-        let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
-        let cluster = connect(&servers.addresses(), connect_options(), ("bus", &node.to_string()), settings);
-        cluster.unwrap().bus(EventBus::open(nodes.directories[node].path()).unwrap()).unwrap()
-    }));
+    check_competition(&[0, 1, 2].map(|node| nodes.open_with(&servers, node)));
 }
 
 #[test]

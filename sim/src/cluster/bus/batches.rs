@@ -1,19 +1,22 @@
-//! The atomic batches and conditions of the simulated publishers, and their oracle.
+//! The atomic batches, tags and conditions of the simulated publishers, and their oracle.
 //!
-//! Each event states in its type where it stands in its batch, and under which condition it was published. So
-//! the oracle needs only a journal, and does not rely on the boundaries that the nodes store.
+//! Each event states in its type where it stands in its batch, which tags it has, and under which condition it
+//! was published. So the oracle needs only a journal, and relies neither on the boundaries that the nodes store
+//! nor on their queries.
 
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::cluster::{BatchRefused, BusMember, Token, decode_event, encode_batch};
-use strandline_core::{Condition, EventDraft, Filter, Seq, Timestamp, Unmet};
+use strandline_core::cluster::{BatchRefused, BusMember, Token, decode_tagged, encode_batch};
+use strandline_core::{Condition, EventDraft, Filter, OwnedDraft, Query, Seq, Timestamp, Unmet};
 
 use super::clients::Waiting;
-use super::node::WALL;
+use super::node::{BusNode, WALL};
 use super::{BusWorld, Event};
 
 const ACCOUNTS: [&str; 2] = ["/accounts/1", "/accounts/2"];
+/// A set of tags has one bit for each of these. They are not sorted, and one is also a source.
+const TAGS: [&str; 3] = ["student 7", "course:1", ACCOUNTS[0]];
 /// A number that no run reaches.
 const PAST_END: u64 = 1 << 40;
 
@@ -23,14 +26,58 @@ pub(super) struct Order {
     pub(super) source: &'static str,
     /// The number of events. `None` for one event outside of a batch.
     pub(super) len: Option<usize>,
-    /// The number of the condition, which covers `source`.
-    pub(super) after: Option<u64>,
+    /// The set of tags of the first event. Each further event shifts it by one bit.
+    pub(super) tags: u64,
+    /// The events that the condition covers, and its number.
+    pub(super) condition: Option<(Covers, u64)>,
+}
+
+/// The events that a condition covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Covers {
+    /// Those with the source of the order.
+    Source,
+    /// Those with the last tag.
+    Tag,
+    /// Those with the first two tags, and those with the source of the order and the last tag.
+    Alternatives,
+}
+
+impl Covers {
+    const ALL: [Self; 3] = [Self::Source, Self::Tag, Self::Alternatives];
+
+    fn condition(self, source: &str, after: Seq) -> Condition {
+        let filter = Filter::all().source(source);
+        match self {
+            Self::Source => Condition::unchanged(filter, after),
+            Self::Tag => Condition::unmatched(Query::tagged(TAGS[2]), after),
+            Self::Alternatives => Condition::unmatched(
+                Query::tagged(TAGS[0]).tag(TAGS[1]).or(Query::of(filter).tag(TAGS[2])),
+                after,
+            ),
+        }
+    }
+
+    fn includes(self, source: &str, event: &Bytes) -> bool {
+        let event = decoded(event);
+        let (has_source, tags) = (event.source == source, terms(&event).tags);
+        match self {
+            Self::Source => has_source,
+            Self::Tag => tags & 0b100 != 0,
+            Self::Alternatives => tags & 0b011 == 0b011 || has_source && tags & 0b100 != 0,
+        }
+    }
+}
+
+fn tags_in(set: u64) -> impl Iterator<Item = &'static str> {
+    TAGS.into_iter().zip(0..).filter(move |(_, bit)| set >> bit & 1 == 1).map(|(tag, _)| tag)
 }
 
 /// How often each outcome occurred.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Outcomes {
-    conflicts: u64,
+    /// The conflicts of each kind of condition.
+    conflicts: [u64; Covers::ALL.len()],
     past_end: u64,
     duplicates: u64,
 }
@@ -43,33 +90,47 @@ impl Order {
     }
 
     fn encode_payloads(self, payloads: &[String], time: Timestamp) -> Vec<Bytes> {
-        let after = self.after.map_or_else(String::new, |after| format!(" {after}"));
-        let types: Vec<_> =
-            (1..=payloads.len()).map(|at| format!("{at} {}{after}", payloads.len())).collect();
-        let draft = |(event_type, payload)| EventDraft::new(event_type, self.source, str::as_bytes(payload));
-        let drafts: Vec<_> =
-            types.iter().map(String::as_str).zip(payloads.iter().map(String::as_str)).map(draft).collect();
-        encode_batch(&drafts, time).expect("the batch is short")
+        let condition = self
+            .condition
+            .map_or_else(String::new, |(covers, after)| format!(" {} {after}", covers as usize));
+        let draft = |(index, payload): (usize, &String)| {
+            let tags = self.tags >> index;
+            let event_type = format!("{} {} {tags}{condition}", index + 1, payloads.len());
+            OwnedDraft::new(event_type, self.source, payload.as_str()).tagged(tags_in(tags))
+        };
+        let drafts: Vec<_> = payloads.iter().enumerate().map(draft).collect();
+        encode_batch(&drafts.iter().map(OwnedDraft::parts).collect::<Vec<_>>(), time)
+            .expect("the batch is short")
     }
 
     pub(super) fn publish(self, member: &mut BusMember, mut events: Vec<Bytes>) -> Token {
-        let condition = |after| Condition::unchanged(Filter::all().source(self.source), Seq::new(after));
+        let condition = self.condition.map(|(covers, after)| covers.condition(self.source, Seq::new(after)));
         match self.len {
-            None => member.publish(events.remove(0)),
-            Some(_) => member.publish_batch(events, self.after.map(condition)),
+            None => member.publish(events.remove(0), None),
+            Some(_) => member.publish_batch(events, condition),
         }
     }
 }
 
-/// Returns the place of an event in its batch, counted from 1, the length of the batch, and its condition.
-fn terms(event: &EventDraft<'_>) -> (u64, u64, Option<u64>) {
+/// The statements in the type of an event.
+struct Terms {
+    /// The place of the event in its batch, counted from 1.
+    at: u64,
+    len: u64,
+    tags: u64,
+    condition: Option<(Covers, u64)>,
+}
+
+fn terms(event: &EventDraft<'_>) -> Terms {
     let mut numbers =
         event.event_type.split(' ').map(|number| number.parse().expect("an order wrote the type"));
-    (numbers.next().unwrap_or(1), numbers.next().unwrap_or(1), numbers.next())
+    let [at, len, tags] = [(); 3].map(|()| numbers.next().expect("an order wrote the type"));
+    let covers = numbers.next().and_then(|number| Covers::ALL.into_iter().find(|it| *it as u64 == number));
+    Terms { at, len, tags, condition: covers.zip(numbers.next()) }
 }
 
 fn decoded(event: &Bytes) -> EventDraft<'_> {
-    decode_event(event).expect("the event is valid")
+    decode_tagged(event).expect("the event is valid").0
 }
 
 fn name<'a>(event: &EventDraft<'a>) -> Option<&'a [u8]> {
@@ -80,15 +141,17 @@ fn name<'a>(event: &EventDraft<'a>) -> Option<&'a [u8]> {
 pub(super) fn check_batches(journal: &[Bytes], old: usize) -> Result<(), String> {
     let mut before = old.checked_sub(1).map(|index| decoded(&journal[index]));
     for (event, index) in journal[old..].iter().map(decoded).zip(old..) {
-        let ((at, _, after), number) = (terms(&event), index + 1);
-        let due =
-            before.map(|before| terms(&before)).filter(|(at, len, _)| at < len).map_or(1, |it| it.0 + 1);
+        let (Terms { at, tags, condition, .. }, number) = (terms(&event), index + 1);
+        if !decode_tagged(&journal[index]).is_ok_and(|(_, found)| found.iter().eq(tags_in(tags))) {
+            return Err(format!("C11: event {number} has other tags than its publisher gave it"));
+        }
+        let due = before.map(|before| terms(&before)).filter(|it| it.at < it.len).map_or(1, |it| it.at + 1);
         if at != due || at > 1 && before.as_ref().and_then(name) != name(&event) {
             return Err(format!("C9: event {number} is not next to the others of its batch"));
         }
-        if let Some(after) = after.filter(|_| at == 1) {
+        if let Some((covers, after)) = condition.filter(|_| at == 1) {
             let unseen = usize::try_from(after).ok().and_then(|after| journal.get(after..index));
-            if unseen.is_none_or(|unseen| unseen.iter().any(|other| decoded(other).source == event.source)) {
+            if unseen.is_none_or(|unseen| unseen.iter().any(|other| covers.includes(event.source, other))) {
                 return Err(format!(
                     "C10: event {number} was stored although its condition after {after} is false"
                 ));
@@ -97,11 +160,23 @@ pub(super) fn check_batches(journal: &[Bytes], old: usize) -> Result<(), String>
         before = Some(event);
     }
     match before.map(|last| terms(&last)) {
-        Some((at, len, _)) if at < len => {
+        Some(Terms { at, len, .. }) if at < len => {
             Err(format!("C9: a journal ends with {at} of {len} events of a batch"))
         }
         _ => Ok(()),
     }
+}
+
+/// Checks that the index of a node has exactly the events of each tag.
+pub(super) fn check_index(node: &BusNode) -> Result<(), String> {
+    for (tag, bit) in TAGS.into_iter().zip(0..) {
+        let has_tag = |(event, _): &(&Bytes, u64)| terms(&decoded(event)).tags >> bit & 1 == 1;
+        let expected = node.journal.iter().zip(1..).filter(has_tag).map(|(_, number)| Seq::new(number));
+        if !node.index.view().matching(&Query::tagged(tag), Seq::new(1), node.end()).eq(expected) {
+            return Err(format!("C11: {} finds other events with the tag {tag}", node.name));
+        }
+    }
+    Ok(())
 }
 
 impl BusWorld<'_> {
@@ -109,17 +184,16 @@ impl BusWorld<'_> {
     pub(super) fn order(&mut self, publisher: usize, number: u64) -> Order {
         let mut choice = ChaCha8Rng::seed_from_u64(self.scenario.seed ^ (number << 8) ^ publisher as u64);
         let (source, len) = (ACCOUNTS[choice.random_range(0..ACCOUNTS.len())], choice.random_range(1..5));
+        let tags = if choice.random() { choice.random_range(1..8) } else { 0 };
         match choice.random_range(0..4) {
-            0 => Order { source, len: None, after: None },
-            1 => Order { source, len: Some(len), after: None },
+            0 => Order { source, len: None, tags, condition: None },
+            1 => Order { source, len: Some(len), tags, condition: None },
             _ => {
                 // The publisher reads at any node, so the one that gets the order may be behind.
                 let read = self.nodes[self.random.random_range(0..self.nodes.len())].journal.len() as u64;
-                Order {
-                    source,
-                    len: Some(len),
-                    after: Some(*self.reads.entry((publisher, number)).or_insert(read)),
-                }
+                let after = *self.reads.entry((publisher, number)).or_insert(read);
+                let covers = Covers::ALL[choice.random_range(0..Covers::ALL.len())];
+                Order { source, len: Some(len), tags, condition: Some((covers, after)) }
             }
         }
     }
@@ -127,11 +201,11 @@ impl BusWorld<'_> {
     /// Sends a batch that must be refused: it has an event of an answered order, or names a future event.
     pub(super) fn misuse(&mut self, publisher: usize, number: u64) {
         let new = format!("x{publisher},{number}");
-        let (payloads, after) = match self.random.random() {
+        let (payloads, condition) = match self.random.random() {
             true => (vec![new, format!("p{publisher},{number}")], None),
-            false => (vec![new], Some(PAST_END)),
+            false => (vec![new], Some((Covers::Source, PAST_END))),
         };
-        let order = Order { source: ACCOUNTS[0], len: Some(payloads.len()), after };
+        let order = Order { source: ACCOUNTS[0], len: Some(payloads.len()), tags: 0, condition };
         let node = &mut self.nodes[self.random.random_range(0..self.scenario.nodes)];
         if let Some(member) = &mut node.member {
             let token = order.publish(member, order.encode_payloads(&payloads, WALL));
@@ -151,20 +225,20 @@ impl BusWorld<'_> {
                 Some(Waiting::Publisher {
                     publisher,
                     number,
-                    order: Order { source, after: Some(after), .. },
+                    order: Order { source, condition: Some((covers, after)), .. },
                 }),
                 BatchRefused::Unmet(Unmet::Conflict { seq }),
             ) => {
                 let index = |number| usize::try_from(number).unwrap_or(usize::MAX);
                 let unseen = node.journal.get(index(after)..index(seq.get())).unwrap_or_default();
                 let own = format!("p{publisher},{number}");
-                if unseen.last().is_none_or(|event| decoded(event).source != source) {
+                if unseen.last().is_none_or(|event| !covers.includes(source, event)) {
                     return Err(format!("C10: {} cannot show its conflict with event {seq}", node.name));
                 }
                 if unseen.iter().any(|event| decoded(event).payload == own.as_bytes()) {
                     return Err(format!("C10: {own} conflicts with event {seq}, although it is stored"));
                 }
-                self.outcomes.conflicts += 1;
+                self.outcomes.conflicts[covers as usize] += 1;
                 if self.reads.get(&(publisher, number)) == Some(&after) {
                     self.reads.remove(&(publisher, number));
                     self.schedule.add(self.random.random_range(1..50), Event::Publish { publisher, number });
@@ -178,6 +252,8 @@ impl BusWorld<'_> {
 
 #[cfg(test)]
 mod tests {
+    use strandline_core::cluster::encode_event;
+
     use super::*;
     use crate::cluster::ClusterScenario;
     use crate::trace::Trace;
@@ -190,15 +266,18 @@ mod tests {
         let mut world = BusWorld::new(&scenario, &mut trace);
         world.run(scenario.healed_at).unwrap();
         let Outcomes { conflicts, past_end, duplicates } = world.outcomes;
-        assert!(conflicts > 0 && past_end > 0 && duplicates > 0, "{:?}", world.outcomes);
-        let is_conditional_batch = |event| matches!(terms(&decoded(event)), (2, _, Some(_)));
+        assert!(!conflicts.contains(&0) && past_end > 0 && duplicates > 0, "{:?}", world.outcomes);
+        let is_conditional_batch =
+            |event| matches!(terms(&decoded(event)), Terms { at: 2, tags: 1.., condition: Some(_), .. });
         assert!(world.nodes.iter().all(|node| node.journal.iter().any(is_conditional_batch)));
     }
 
     #[test]
     fn the_oracle_finds_broken_batches_and_stale_conditions() {
-        let order =
-            |name, len, after| Order { source: ACCOUNTS[0], len: Some(len), after }.encode(name, WALL);
+        let order = |name, len, after: Option<u64>| {
+            let condition = after.map(|after| (Covers::Source, after));
+            Order { source: ACCOUNTS[0], len: Some(len), tags: 0, condition }.encode(name, WALL)
+        };
         let (a, b) = (order("a", 2, None), order("b", 2, None));
         let verdict =
             |parts: &[&[Bytes]]| check_batches(&parts.concat(), 0).map_err(|why| why[..3].to_string());
@@ -209,5 +288,15 @@ mod tests {
         for after in [1, 3] {
             assert_eq!(verdict(&[&a, &order("c", 1, Some(after))]), Err("C10".into()));
         }
+    }
+
+    #[test]
+    fn the_oracle_finds_lost_tags_and_stale_conditions_on_tags() {
+        let order =
+            |tags, condition| Order { source: ACCOUNTS[0], len: Some(1), tags, condition }.encode("a", WALL);
+        let verdict = |events: &[Bytes]| check_batches(events, 0).map_err(|why| why[..3].to_string());
+        let after = |tags| verdict(&[order(tags, None), order(0, Some((Covers::Alternatives, 0)))].concat());
+        assert_eq!([0b001, 0b011, 0b100].map(after), [Ok(()), Err("C10".into()), Err("C10".into())]);
+        assert_eq!(verdict(&[encode_event(decoded(&order(1, None)[0]), WALL)]), Err("C11".into()));
     }
 }

@@ -145,7 +145,8 @@ impl BusWorld<'_> {
         let node = &mut self.nodes[at];
         if Membership::new(ClusterAddress::default()).leave(Ok(running), node.end()).is_ok() {
             for _ in 0..self.random.random_range(0..3) {
-                let order = Order { source: "/shop", len: Some(self.random.random_range(1..4)), after: None };
+                let (len, tags) = (self.random.random_range(1..4), self.random.random_range(0..8));
+                let order = Order { source: "/shop", len: Some(len), tags, condition: None };
                 node.append(&order.encode(&format!("alone {}", node.end()), WALL));
             }
         }

@@ -12,11 +12,11 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
-    AppendFailure, BusReplica, Condition, JoinError, MemberStep, PositionError, RecordId, ReplicaError,
-    SharedLog as _, Status, Token, decode_event, recall, reread,
+    AppendFailure, BusReplica, Condition, Features, JoinError, MemberStep, PositionError, RecordId,
+    ReplicaError, SharedLog as _, Status, Token, decode_tagged, recall, reread,
 };
 
-use self::batches::Outcomes;
+use self::batches::{Outcomes, check_index};
 use self::clients::{Subscriber, Waiting};
 use self::faults::Doomed;
 use self::node::BusNode;
@@ -205,7 +205,10 @@ impl<'a> BusWorld<'a> {
             Event::Status { to, status } => {
                 let now = self.time();
                 self.nodes[to].monitor.handle_status(now, &status);
-                self.nodes[to].reading().into_iter().for_each(|it| it.handle_features(now, &status, true));
+                self.nodes[to]
+                    .reading()
+                    .into_iter()
+                    .for_each(|it| it.handle_features(now, &status, Features::ALL));
                 self.tell(to, |replica, now| replica.handle_status(now, &status))?;
             }
             Event::Record { node, instance } if self.nodes[node].instance == instance => {
@@ -402,6 +405,7 @@ impl<'a> BusWorld<'a> {
             if !longest.journal.starts_with(&node.journal) {
                 return Err(format!("C3: {} and {} have different events", node.name, longest.name));
             }
+            check_index(node)?;
             let mut positions = node.positions();
             positions.retain(|name, _| name.starts_with('o'));
             if positions != self.operated {
@@ -416,7 +420,7 @@ impl<'a> BusWorld<'a> {
         }
         let mut published = BTreeMap::new();
         for (event, number) in longest.journal.iter().zip(1_u64..) {
-            let payload = decode_event(event).map_err(|error| format!("C0: {error}"))?.payload;
+            let payload = decode_tagged(event).map_err(|error| format!("C0: {error}"))?.0.payload;
             if let Some(first) = published.insert(payload, number) {
                 return Err(format!("C2: the events {first} and {number} are the same"));
             }

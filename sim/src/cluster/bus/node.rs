@@ -7,7 +7,7 @@ use bytes::Bytes;
 use strandline_core::bus::{BusConfig, BusRequest, EventBus, Restore};
 use strandline_core::cluster::{
     BusMember, BusReplica, Condition, Identity, JoinError, LogEnd, LogPlace, Monitor, OwnBus, ReadBlock,
-    Status, Token, batches, compare, decode_event, join_bus,
+    Status, Token, batches, compare, decode_tagged, join_bus,
 };
 use strandline_core::{
     Answer, Completion, Config, EventFraming, Journal, Listing, Monotonic, Output, ReadError, Recovery,
@@ -142,10 +142,10 @@ impl BusNode {
         let mut replica =
             BusReplica::new((&self.name, self.instance), identify, LogEnd::default(), self.end(), now);
         for (event, number) in self.journal.iter().zip(1..) {
-            replica.remember(Seq::new(number), decode_event(event).map_or(&[][..], |event| event.payload));
+            replica.remember(Seq::new(number), decode_tagged(event).map_or(&[][..], |it| it.0.payload));
         }
         let mut member = BusMember::new(replica);
-        member.remember_batches(self.index.view());
+        member.remember_features(self.index.view());
         (self.member, self.monitor, self.searches) = (Some(member), Monitor::default(), true);
     }
 
@@ -206,9 +206,8 @@ impl BusNode {
     pub(super) fn append(&mut self, events: &[Bytes]) {
         self.journal.extend_from_slice(events);
         for batch in batches(events) {
-            let drafts: Vec<_> =
-                batch.iter().map(|event| decode_event(event).expect("the event is valid")).collect();
-            self.index.append_atomic(WALL, &drafts).expect("there is room");
+            let drafts = batch.iter().map(|event| decode_tagged(event).expect("the event is valid"));
+            self.index.append_tagged(WALL, drafts).expect("there is room");
         }
         while let Some(output) = self.index.poll_output() {
             if let Output::Effect { id, .. } = output {

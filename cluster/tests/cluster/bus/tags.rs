@@ -1,0 +1,156 @@
+//! Tags, and conditions on them, on several nodes.
+
+use std::ops::ControlFlow;
+
+use strandline::bus::EventQuery;
+use strandline::{AppendError, Condition, DraftError, OwnedDraft, Query};
+use strandline_cluster::core::{Health, Status};
+use strandline_cluster::{COMMAND_BYTES_MAX, Network as _};
+use strandline_http::{Backend, BatchError};
+
+use super::*;
+
+/// Returns an event with these tags.
+fn draft(tags: &str) -> OwnedDraft {
+    OwnedDraft::new("joined", "/school", "{}").tagged(tags.split_whitespace())
+}
+
+/// Returns the tags of each event, once the node has `count` events.
+fn tags(bus: &ReplicatedBus, count: usize) -> Vec<String> {
+    events(bus, count);
+    let events = bus.local().events().events(..);
+    events.map(|event| event.unwrap().tags().iter().collect::<Vec<_>>().join(" ")).collect()
+}
+
+/// Lets two students at each node join a course that has three places.
+async fn compete(buses: &[ReplicatedBus], course: String) {
+    let mut students = tokio::task::JoinSet::new();
+    for (student, bus) in buses.iter().chain(buses).cloned().enumerate() {
+        let (query, joined) = (Query::tagged(&course), [draft(&format!("student:{student} {course}"))]);
+        students.spawn(async move {
+            loop {
+                let members = bus.local().events().matching(&query);
+                let unchanged = Condition::unmatched(query.clone(), members.last_seen());
+                if members.count() >= 3 {
+                    return;
+                }
+                match bus.publish_tagged(Some(&unchanged), &joined).await {
+                    Ok(_) => return,
+                    Err(BatchError::Append(AppendError::Conflict { .. })) => {}
+                    Err(error) => panic!("{error}"),
+                }
+            }
+        });
+    }
+    students.join_all().await;
+}
+
+fn check_competition(open: impl Fn(usize) -> ReplicatedBus) {
+    let (buses, runtime) = ([0, 1, 2].map(&open), Runtime::new().unwrap());
+    (0..5).for_each(|course| runtime.block_on(compete(&buses, format!("course:{course}"))));
+    let expected = tags(&buses[0], 15);
+    let courses = expected.iter().map(|tags| tags.split_once(' ').unwrap().1);
+    assert!(courses.eq((0..15).map(|index| format!("course:{}", index / 3))), "{expected:?}");
+    assert!(buses.iter().all(|bus| tags(bus, 15) == expected));
+    drop(buses);
+    // Node 0 compares its journal with the log, and node 3 begins with an empty one.
+    assert_eq!([0, 3].map(|node| tags(&open(node), 15)), [expected.clone(), expected]);
+}
+
+#[test]
+fn writers_at_all_nodes_keep_a_limit_that_a_tag_covers() {
+    let nodes = Nodes::new(4);
+    check_competition(|node| nodes.open(node));
+}
+
+#[cfg(feature = "nats")]
+#[test]
+fn writers_at_all_nodes_keep_a_limit_that_a_tag_covers_with_nats() {
+    let servers = strandline_testkit::Servers::start(strandline_testkit::need!(Nats), "always");
+    let nodes = Nodes::new(4);
+    check_competition(|node| nodes.open_with(&servers, node));
+}
+
+#[test]
+fn events_from_before_the_cluster_from_a_lost_record_and_from_a_run_alone_keep_their_tags() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let append_alone = |tags| {
+        let alone = EventBus::open(nodes.directories[0].path()).unwrap();
+        alone.events().append_tagged(None, &[draft(tags)]).unwrap();
+    };
+    append_alone("before");
+    let a = nodes.open(0);
+    strandline::restore_directory(nodes.directories[0].path(), nodes.directories[1].path(), None).unwrap();
+    let end = nodes.log.end();
+    runtime.block_on(a.publish_tagged(None, &["z a", "", "ö"].map(draft))).unwrap();
+    drop(a);
+    nodes.log.lose_after(end);
+    append_alone("alone");
+    let (a, b) = (nodes.open(0), nodes.open(1));
+    runtime.block_on(Backend::publish_tagged(&a, &draft("a"), None).unwrap()).unwrap();
+    assert_eq!(tags(&b, 6), ["before", "z a", "", "ö", "alone", "a"]);
+    assert_eq!(b.local().events().view().batch_start(Seq::new(4)), Seq::new(2));
+    let found = b.query_tagged(EventQuery::default(), Query::tagged("a"), Vec::new(), |found, _, tags| {
+        found.push(tags.iter().count());
+        ControlFlow::Continue(())
+    });
+    assert_eq!(runtime.block_on(found).unwrap(), [2, 1]);
+}
+
+#[test]
+fn a_node_whose_event_has_other_tags_is_refused() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let event = |tags| [draft(tags).at(strandline::Timestamp::from_millis(1))];
+    let a = nodes.open(0);
+    runtime.block_on(a.publish_tagged(None, &event("a"))).unwrap();
+    EventBus::open(nodes.directories[1].path()).unwrap().events().append_tagged(None, &event("b")).unwrap();
+    let error = nodes.try_open(1).err().unwrap();
+    assert!(error.starts_with("event 1 in the journal differs"), "{error}");
+}
+
+#[test]
+fn tags_count_towards_the_limit_of_an_event() {
+    let (nodes, runtime) = (Nodes::new(1), Runtime::new().unwrap());
+    let (a, max) = (nodes.open(0), COMMAND_BYTES_MAX);
+    let publish = |tag| {
+        runtime.block_on(a.publish_tagged(None, &[OwnedDraft::new("t", "/s", vec![0; max - 2]).tag(tag)]))
+    };
+    assert_eq!(
+        publish("ab"),
+        Err(AppendError::from(DraftError::PayloadTooLong { len: max + 1, max }).into())
+    );
+    assert!(matches!(
+        publish("\n"),
+        Err(BatchError::Append(AppendError::Draft(DraftError::LabelControl { .. })))
+    ));
+    assert_eq!(publish("a"), Ok(Seq::new(1)..Seq::new(2)));
+}
+
+#[test]
+fn tags_and_the_events_after_them_are_refused_while_an_older_node_reports() {
+    let (nodes, runtime) = (Nodes::new(2), Runtime::new().unwrap());
+    let (a, unsupported) = (nodes.open(0), AppendError::from(DraftError::TagsUnsupported));
+    runtime.block_on(async {
+        let older = Status { node: "node 1".into(), instance: 1, ..a.status().unwrap() };
+        let report = Health::new(strandline_cluster::core::Condition::Ready, "").encode_after(&older);
+        // The release before tags states only bit 0.
+        nodes.network.send([&report[..report.len() - 8], &1_u64.to_le_bytes()].concat().into()).await;
+        wait_until("the older node is missing", || !a.health().missing.is_empty());
+        assert_eq!(a.publish_atomic_tagged(&["", "a"].map(draft), None).await, Err(unsupported.into()));
+
+        let publish =
+            |tags, previous: Option<&_>| Backend::publish_tagged(&a, &draft(tags), previous).unwrap();
+        let first = publish("", None);
+        let tagged = publish("a", Some(&first));
+        let waiting = publish("", Some(&tagged));
+        assert_eq!([first.await, tagged.await], [Ok(Seq::new(1)), Err(unsupported)]);
+        let late = Backend::publish(&a, draft("").as_draft(), Some(&waiting)).unwrap();
+        assert_eq!([waiting.await, late.await], [Err(unsupported), Err(unsupported)]);
+
+        let absent = Condition::unmatched(Query::tagged("a"), Seq::ZERO);
+        a.publish_tagged(Some(&absent), &["", ""].map(draft)).await.unwrap();
+    });
+    let b = nodes.open(1);
+    wait_until("tags are accepted", || runtime.block_on(a.publish_tagged(None, &[draft("a")])).is_ok());
+    assert_eq!(tags(&b, 4), ["", "", "", "a"]);
+}
