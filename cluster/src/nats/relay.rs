@@ -14,8 +14,8 @@ use super::{NatsError, create};
 
 /// The time before the next attempt if the stream accepts no events.
 const RETRY: Duration = Duration::from_millis(500);
-/// The space for the headers of a message, in bytes.
-const HEADERS_MAX: usize = 8 << 10;
+/// The space for the headers that the client adds to a message, and for its subject, in bytes.
+const ADDED_BYTES_MAX: usize = 1 << 10;
 
 /// Copies events into a stream. The number of an event is its number in the stream. So the last number of the
 /// stream shows where to continue, and no event is copied twice, even by two relays at the same time.
@@ -36,6 +36,16 @@ pub struct RelayedEvent {
     pub headers: HeaderMap,
     /// The payload.
     pub payload: Bytes,
+}
+
+impl RelayedEvent {
+    /// Returns the length of the message without the parts that the client adds.
+    fn len(&self) -> usize {
+        let lines =
+            self.headers.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value)));
+        let headers = lines.map(|(name, value)| AsRef::<str>::as_ref(name).len() + value.as_str().len() + 4);
+        self.payload.len() + headers.sum::<usize>()
+    }
 }
 
 impl Relay {
@@ -109,11 +119,11 @@ impl Relay {
     /// stream was deleted or refuses an event for good. All earlier events are copied.
     pub async fn copy(&mut self, events: &[RelayedEvent]) -> Result<(), NatsError> {
         let max = self.api.client().max_payload();
-        let too_long = events.iter().position(|event| event.payload.len() + HEADERS_MAX > max);
+        let too_long = events.iter().position(|event| event.len() + ADDED_BYTES_MAX > max);
         let (events, rest) = events.split_at(too_long.unwrap_or(events.len()));
         self.copy_all(events).await?;
         match rest.first() {
-            Some(event) => Err(NatsError::TooLong { event: event.number, found: event.payload.len(), max }),
+            Some(event) => Err(NatsError::TooLong { event: event.number, found: event.len(), max }),
             None => Ok(()),
         }
     }
@@ -181,6 +191,10 @@ fn is_final(error: &async_nats::Error) -> bool {
     let refusal = error.source().and_then(|source| source.downcast_ref::<jetstream::Error>());
     matches!(
         refusal.map(jetstream::Error::error_code),
-        Some(ErrorCode::STREAM_SEALED | ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)
+        Some(
+            ErrorCode::STREAM_SEALED
+                | ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM
+                | ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM
+        )
     )
 }
