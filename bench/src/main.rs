@@ -6,6 +6,7 @@
 
 mod accounts;
 mod appends;
+mod entities;
 mod growth;
 mod network;
 mod report;
@@ -25,14 +26,17 @@ fn main() -> Result<()> {
         [] => (None, ""),
         _ => bail!("the arguments are [--chart FILE] [WORD], or --growth"),
     };
-    let mut rows =
-        [appends::rows(), accounts::rows(), network::rows()].into_iter().flatten().collect::<Vec<_>>();
+    let mut rows = [appends::rows(), accounts::rows(), entities::rows(), network::rows()]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>();
     rows.retain(|row| row.name.contains(word));
     ensure!(!rows.is_empty(), "no row has {word:?} in its name");
     println!("{}", report::HEAD);
     let mut results = Vec::new();
-    for row in &rows {
-        let result = report::Summary::new(row, &row.run()?);
+    // A finished row is dropped, and with the last row of a size its stores.
+    for row in rows {
+        let result = report::Summary::new(&row, &row.run()?);
         println!("{result}");
         results.push(result);
     }

@@ -31,8 +31,9 @@ impl Spread {
 }
 
 /// The results of a row.
-pub struct Summary<'a> {
-    row: &'a Row,
+pub struct Summary {
+    name: String,
+    unit: &'static str,
     ours: Figures,
     /// The fastest is first.
     others: Vec<Figures>,
@@ -40,8 +41,8 @@ pub struct Summary<'a> {
     ratio: Spread,
 }
 
-impl<'a> Summary<'a> {
-    pub fn new(row: &'a Row, samples: &[Vec<Sample>]) -> Self {
+impl Summary {
+    pub fn new(row: &Row, samples: &[Vec<Sample>]) -> Self {
         let figures = |at: usize| Figures {
             name: row.contenders[at].0,
             rate: Spread::of(samples[at].iter().map(|sample| sample.rate)).expect("there are rounds"),
@@ -52,7 +53,13 @@ impl<'a> Summary<'a> {
         others.sort_by(|one, other| figures(*other).rate.median.total_cmp(&figures(*one).rate.median));
         let ratios = samples[0].iter().zip(&samples[others[0]]).map(|(ours, best)| ours.rate / best.rate);
         let ratio = Spread::of(ratios).expect("there are rounds");
-        Self { row, ours: figures(0), others: others.into_iter().map(figures).collect(), ratio }
+        Self {
+            name: row.name.clone(),
+            unit: row.unit,
+            ours: figures(0),
+            others: others.into_iter().map(figures).collect(),
+            ratio,
+        }
     }
 }
 
@@ -71,18 +78,22 @@ impl fmt::Display for Figures {
     }
 }
 
-impl fmt::Display for Summary<'_> {
+impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { row: Row { name, unit, .. }, ours, others, ratio: Spread { low, median, high } } = self;
-        let rest: Vec<_> =
-            others[1..].iter().map(|it| format!("{} {}", it.name, short(it.rate.median))).collect();
+        let Self { name, unit, ours, others, ratio: Spread { low, median, high } } = self;
+        let rest: Vec<_> = others[1..]
+            .iter()
+            .map(|it| {
+                format!("{} {} ({:.2})", it.name, short(it.rate.median), ours.rate.median / it.rate.median)
+            })
+            .collect();
         write!(f, "| {name} | {unit} | {ours} | {} {} ", others[0].name, others[0])?;
         write!(f, "| **{median:.2}** ({low:.2} to {high:.2}) | {} |", rest.join(", "))
     }
 }
 
 /// Draws the ratio of each row as a bar on a logarithmic scale.
-pub fn chart(results: &[Summary<'_>]) -> String {
+pub fn chart(results: &[Summary]) -> String {
     let x = |ratio: f64| 620.0 + 80.0 * ratio.log2().clamp(-2.5, 2.9);
     let (even, height) = (x(1.0), 50 + 24 * results.len());
     let mut svg = format!(
@@ -91,8 +102,8 @@ pub fn chart(results: &[Summary<'_>]) -> String {
 <text x="{even}" y="20" text-anchor="middle">Strandline's rate, divided by that of the best other</text>
 "##
     );
-    for (at, Summary { row, others, ratio, .. }) in results.iter().enumerate() {
-        let (y, end, name) = (36 + 24 * at, x(ratio.median), row.name.replace('`', ""));
+    for (at, Summary { name, others, ratio, .. }) in results.iter().enumerate() {
+        let (y, end, name) = (36 + 24 * at, x(ratio.median), name.replace('`', ""));
         let colour = if ratio.median >= 1.0 { "#2a7ab0" } else { "#d9822b" };
         let _ = writeln!(
             svg,

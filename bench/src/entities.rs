@@ -1,0 +1,152 @@
+//! Loads entities and decides on them, beside Tephra and an indexed SQLite table.
+//!
+//! Each entity has ten events, shuffled over the store. Each of 1,000 groups has events of many entities, and one
+//! more entity has 10,000 events. Tephra has no sources, so it always names an entity by a tag.
+
+mod stores;
+
+use std::cell::{OnceCell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Instant;
+use std::{fs, io};
+
+use anyhow::{Result, ensure};
+use tempfile::TempDir;
+
+use crate::rounds::{Row, Sample, in_threads};
+use stores::{Kind, Store};
+
+const EVENTS_EACH: usize = 10;
+const GROUPS: u32 = 1_000;
+/// The entity with many events.
+const LONG: u32 = u32::MAX;
+const LONG_EVENTS: usize = 10_000;
+
+/// An event: its entity, and its group.
+type Fact = (u32, u32);
+/// Measures one round on the store, which has these events.
+type Work = fn(&Filled, &[Fact]) -> Result<Sample>;
+
+pub fn rows() -> Vec<Row> {
+    let works: [(&str, &str, bool, Work); 7] = [
+        ("load", "loads/s", true, load),
+        ("open and load", "opens/min", true, reopen),
+        ("load 10,000 events", "loads/s", false, load_long),
+        ("load the last event", "loads/s", false, load_last),
+        ("load by two tags", "loads/s", false, load_both),
+        // These come last, because they add events.
+        ("decide, 1 thread", "appends/s", true, |filled, facts| decide(filled, facts, 1)),
+        ("decide, 8 threads", "appends/s", true, |filled, facts| decide(filled, facts, 8)),
+    ];
+    let mut rows = Vec::new();
+    for (size, events) in [("100k", 100_000), ("1M", 1_000_000), ("10M", 10_000_000)] {
+        let facts = Rc::new(std::cell::LazyCell::new(move || facts(events)));
+        let [by_source, by_tag, tephra, sqlite] = [Kind::BySource, Kind::ByTag, Kind::Tephra, Kind::Sqlite]
+            .map(|kind| Rc::new((kind, OnceCell::new())));
+        for (name, unit, has_sources, work) in works {
+            for (by, ours) in
+                [("source", &by_source), ("tag", &by_tag)].into_iter().skip((!has_sources).into())
+            {
+                let mut row = Row::new(format!("{size} events by {by}: {name}"), unit);
+                for (contender, store) in [("Strandline", ours), ("Tephra", &tephra), ("SQLite", &sqlite)] {
+                    let (store, facts) = (Rc::clone(store), Rc::clone(&facts));
+                    row = row.with(contender, move |_| work(Filled::once(&store, &facts)?, &facts));
+                }
+                rows.push(row);
+            }
+        }
+    }
+    rows
+}
+
+fn facts(events: usize) -> Vec<Fact> {
+    let mut random = fastrand::Rng::with_seed(1);
+    let entities = (0..).flat_map(|entity| [entity; EVENTS_EACH]).take(events).chain([LONG; LONG_EVENTS]);
+    let mut facts: Vec<_> = entities.map(|entity| (entity, random.u32(..GROUPS))).collect();
+    random.shuffle(&mut facts);
+    facts
+}
+
+/// A store that is filled once for all rows of its size.
+struct Filled {
+    kind: Kind,
+    /// `None` while it is closed.
+    store: RefCell<Option<Box<dyn Store>>>,
+    directory: TempDir,
+}
+
+impl Filled {
+    fn once<'a>((kind, cell): &'a (Kind, OnceCell<Self>), facts: &[Fact]) -> Result<&'a Self> {
+        if let Some(filled) = cell.get() {
+            return Ok(filled);
+        }
+        let directory = tempfile::tempdir_in(".")?;
+        let store = kind.open(directory.path())?;
+        facts.chunks(store.fill_len()).try_for_each(|facts| store.fill(facts))?;
+        drop(store);
+        // A store may have dropped its new files from the page cache.
+        read_all(directory.path())?;
+        let store = RefCell::new(Some(kind.open(directory.path())?));
+        Ok(cell.get_or_init(|| Self { kind: *kind, store, directory }))
+    }
+
+    /// Calls `call` again and again in each thread, with a random event of an ordinary entity.
+    fn repeat(
+        &self,
+        (facts, threads): (&[Fact], u64),
+        call: impl Fn(&dyn Store, Fact) -> Result<()> + Sync,
+    ) -> Result<Sample> {
+        let store = self.store.borrow();
+        let (store, call) = (store.as_deref().expect("the store is open"), &call);
+        in_threads(threads, |_| Ok(move || call(store, any(facts))))
+    }
+}
+
+fn read_all(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return fs::read_dir(path)?.try_for_each(|entry| read_all(&entry?.path()));
+    }
+    Ok(io::copy(&mut fs::File::open(path)?, &mut io::sink()).map(drop)?)
+}
+
+fn any(facts: &[Fact]) -> Fact {
+    let mut random = std::iter::repeat_with(|| facts[fastrand::usize(..facts.len())]);
+    random.find(|(entity, _)| *entity != LONG).expect("the iterator has no end")
+}
+
+fn expect(found: usize, wanted: impl std::ops::RangeBounds<usize>) -> Result<()> {
+    ensure!(wanted.contains(&found), "the store has returned {found} events");
+    Ok(())
+}
+
+fn load(filled: &Filled, facts: &[Fact]) -> Result<Sample> {
+    filled.repeat((facts, 1), |store, (entity, _)| expect(store.load(entity, None)?, EVENTS_EACH..))
+}
+
+fn load_long(filled: &Filled, facts: &[Fact]) -> Result<Sample> {
+    filled.repeat((facts, 1), |store, _| expect(store.load(LONG, None)?, LONG_EVENTS..=LONG_EVENTS))
+}
+
+fn load_last(filled: &Filled, facts: &[Fact]) -> Result<Sample> {
+    filled.repeat((facts, 1), |store, _| expect(store.load_last(LONG)?, 1..=1))
+}
+
+fn load_both(filled: &Filled, facts: &[Fact]) -> Result<Sample> {
+    filled
+        .repeat((facts, 1), |store, (entity, group)| expect(store.load(entity, Some(group))?, 1..EVENTS_EACH))
+}
+
+fn decide(filled: &Filled, facts: &[Fact], threads: u64) -> Result<Sample> {
+    filled.repeat((facts, threads), |store, fact| expect(store.decide(fact)?, EVENTS_EACH..))
+}
+
+fn reopen(filled: &Filled, facts: &[Fact]) -> Result<Sample> {
+    drop(filled.store.take());
+    let start = Instant::now();
+    let store = filled.kind.open(filled.directory.path())?;
+    expect(store.load(any(facts).0, None)?, EVENTS_EACH..)?;
+    let elapsed = start.elapsed();
+    filled.store.replace(Some(store));
+    Ok(Sample::new(60.0, elapsed, Vec::new()))
+}

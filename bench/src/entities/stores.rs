@@ -1,0 +1,239 @@
+//! The stores of entities. Every append is durable, and every load reads the payloads.
+
+use std::hint::black_box;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard};
+
+use anyhow::Result;
+use rusqlite::{Connection, Params};
+use strandline::{Config, Directory, EventJournal, Filter, OwnedDraft, Query, Verify};
+use tephra::{AppendCondition, EventType, Position, QueryItem, SegmentConfig, SegmentSet, Tag, Tags};
+
+use super::Fact;
+use crate::stores::{record, sqlite};
+
+/// Each call returns the number of events that it has loaded.
+pub trait Store: Sync {
+    /// The number of events for one call of [`fill`](Self::fill).
+    fn fill_len(&self) -> usize {
+        10_000
+    }
+    fn fill(&self, facts: &[Fact]) -> Result<()>;
+    /// Loads the events of an entity, or only those in one group.
+    fn load(&self, entity: u32, group: Option<u32>) -> Result<usize>;
+    fn load_last(&self, entity: u32) -> Result<usize>;
+    /// Loads the entity, and appends the event unless the entity has changed. Repeats after a conflict.
+    fn decide(&self, fact: Fact) -> Result<usize>;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    BySource,
+    ByTag,
+    Tephra,
+    Sqlite,
+}
+
+impl Kind {
+    pub fn open(self, path: &Path) -> Result<Box<dyn Store>> {
+        Ok(match self {
+            Self::BySource | Self::ByTag => {
+                let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
+                Box::new(Ours(EventJournal::open_with(&Directory::open(path)?, "events", config)?.0, self))
+            }
+            Self::Tephra => {
+                // The size of segments is the one of its README.
+                let segments = SegmentSet::open(path, SegmentConfig::new(256 << 20))?;
+                let (writer, handle) = tephra::WriteCoordinator::start(segments, Default::default())?;
+                Box::new(Tephra(handle, Mutex::new(Some(writer))))
+            }
+            Self::Sqlite => {
+                let connection = sqlite(path)?;
+                connection.execute_batch(
+                    "PRAGMA cache_size = -262144;
+                     CREATE TABLE IF NOT EXISTS events (seq INTEGER PRIMARY KEY, entity TEXT, grp TEXT, payload BLOB);
+                     CREATE INDEX IF NOT EXISTS by_entity ON events (entity)",
+                )?;
+                Box::new(Sqlite(Mutex::new(connection)))
+            }
+        })
+    }
+}
+
+fn entity_name(entity: u32) -> String {
+    format!("account:{entity}")
+}
+
+fn group_name(group: u32) -> String {
+    format!("group:{group}")
+}
+
+struct Ours(EventJournal, Kind);
+
+impl Ours {
+    fn draft(&self, (entity, group): Fact) -> OwnedDraft {
+        match self.1 {
+            Kind::ByTag => {
+                OwnedDraft::new("posted", "/bank", record()).tagged([entity_name(entity), group_name(group)])
+            }
+            _ => OwnedDraft::new("posted", entity_name(entity), record()),
+        }
+    }
+
+    fn query(&self, entity: u32) -> Query {
+        match self.1 {
+            Kind::ByTag => Query::tagged(&entity_name(entity)),
+            _ => Filter::all().source(&entity_name(entity)).into(),
+        }
+    }
+}
+
+fn count(
+    mut events: impl Iterator<Item = Result<strandline::OwnedEvent, strandline::ReadError>>,
+) -> Result<usize> {
+    events.try_fold(0, |count, event| Ok(count + usize::from(!black_box(event?.payload()).is_empty())))
+}
+
+impl Store for Ours {
+    fn fill(&self, facts: &[Fact]) -> Result<()> {
+        let drafts: Vec<_> = facts.iter().map(|fact| self.draft(*fact)).collect();
+        Ok(self.0.append_tagged(None, &drafts).map(drop)?)
+    }
+
+    fn load(&self, entity: u32, group: Option<u32>) -> Result<usize> {
+        count(
+            self.0
+                .matching(group.into_iter().fold(self.query(entity), |query, it| query.tag(&group_name(it)))),
+        )
+    }
+
+    fn load_last(&self, entity: u32) -> Result<usize> {
+        count(self.0.matching(self.query(entity)).rev().take(1))
+    }
+
+    fn decide(&self, fact: Fact) -> Result<usize> {
+        let mut loaded = 0;
+        self.0.decide(self.query(fact.0), |events| {
+            loaded = events.iter().filter(|event| !black_box(event.payload()).is_empty()).count();
+            anyhow::Ok(vec![self.draft(fact)])
+        })?;
+        Ok(loaded)
+    }
+}
+
+struct Tephra(tephra::WriteHandle, Mutex<Option<tephra::WriteCoordinator>>);
+
+impl Tephra {
+    fn tags(entity: u32, group: Option<u32>) -> Result<Tags> {
+        let names = [Some(entity_name(entity)), group.map(group_name)].into_iter().flatten();
+        Ok(Tags::new(names.map(Tag::new).collect::<Result<Vec<_>, _>>()?)?)
+    }
+
+    fn query(entity: u32, group: Option<u32>) -> Result<tephra::Query> {
+        Ok(tephra::Query::item(QueryItem::with_tags(Self::tags(entity, group)?)))
+    }
+
+    fn event((entity, group): Fact) -> Result<tephra::Event> {
+        Ok(tephra::Event::new(&EventType::new("posted")?, &Self::tags(entity, Some(group))?, record())?)
+    }
+
+    fn count(mut reads: tephra::read::Reads) -> Result<usize> {
+        let mut count = 0;
+        while let Some(read) = reads.next() {
+            count += usize::from(!black_box(read?.event.data()).is_empty());
+        }
+        Ok(count)
+    }
+}
+
+impl Store for Tephra {
+    fn fill(&self, facts: &[Fact]) -> Result<()> {
+        Ok(self.0.append(facts.iter().copied().map(Self::event).collect::<Result<_>>()?, None).map(drop)?)
+    }
+
+    fn load(&self, entity: u32, group: Option<u32>) -> Result<usize> {
+        Self::count(self.0.read(&Self::query(entity, group)?, Position::ZERO, None))
+    }
+
+    fn load_last(&self, entity: u32) -> Result<usize> {
+        Self::count(self.0.read_back(&Self::query(entity, None)?, Position::MAX, Some(1)))
+    }
+
+    fn decide(&self, fact: Fact) -> Result<usize> {
+        loop {
+            let query = Self::query(fact.0, None)?;
+            let reads = self.0.read(&query, Position::ZERO, None);
+            let (condition, loaded) =
+                (AppendCondition::new(query).after(reads.watermark()), Self::count(reads)?);
+            match self.0.append(vec![Self::event(fact)?], Some(condition)) {
+                Err(tephra::AppendError::Conflict { .. }) => {}
+                appended => return Ok(appended.map(|_| loaded)?),
+            }
+        }
+    }
+}
+
+impl Drop for Tephra {
+    fn drop(&mut self) {
+        self.1.get_mut().expect("no thread panics").take().map(tephra::WriteCoordinator::shutdown);
+    }
+}
+
+/// Its threads share one connection, which is faster than one for each.
+struct Sqlite(Mutex<Connection>);
+
+impl Sqlite {
+    fn lock(&self) -> MutexGuard<'_, Connection> {
+        self.0.lock().expect("no thread panics")
+    }
+
+    fn select(connection: &Connection, rest: &str, values: impl Params) -> Result<usize> {
+        let mut select =
+            connection.prepare_cached(&format!("SELECT payload FROM events WHERE entity = ? {rest}"))?;
+        let (mut rows, mut count) = (select.query(values)?, 0);
+        while let Some(row) = rows.next()? {
+            count += usize::from(!black_box(row.get_ref(0)?.as_blob()?).is_empty());
+        }
+        Ok(count)
+    }
+
+    fn insert(connection: &Connection, (entity, group): Fact) -> Result<()> {
+        let mut insert =
+            connection.prepare_cached("INSERT INTO events (entity, grp, payload) VALUES (?, ?, ?)")?;
+        Ok(insert.execute((entity_name(entity), group_name(group), record())).map(drop)?)
+    }
+}
+
+impl Store for Sqlite {
+    /// Each transaction rewrites most pages of the index.
+    fn fill_len(&self) -> usize {
+        1_000_000
+    }
+
+    fn fill(&self, facts: &[Fact]) -> Result<()> {
+        let mut connection = self.lock();
+        let transaction = connection.transaction()?;
+        facts.iter().try_for_each(|fact| Self::insert(&transaction, *fact))?;
+        Ok(transaction.commit()?)
+    }
+
+    fn load(&self, entity: u32, group: Option<u32>) -> Result<usize> {
+        match group.map(group_name) {
+            Some(group) => {
+                Self::select(&self.lock(), "AND grp = ? ORDER BY seq", [entity_name(entity), group])
+            }
+            None => Self::select(&self.lock(), "ORDER BY seq", [entity_name(entity)]),
+        }
+    }
+
+    fn load_last(&self, entity: u32) -> Result<usize> {
+        Self::select(&self.lock(), "ORDER BY seq DESC LIMIT 1", [entity_name(entity)])
+    }
+
+    /// The lock of the connection takes the place of a condition.
+    fn decide(&self, fact: Fact) -> Result<usize> {
+        let connection = self.lock();
+        let loaded = Self::select(&connection, "ORDER BY seq", [entity_name(fact.0)])?;
+        Self::insert(&connection, fact).map(|()| loaded)
+    }
+}
