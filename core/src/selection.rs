@@ -175,6 +175,9 @@ impl SelectionCursor {
             return SelectionStep::Plan;
         }
         if let Some((end, range, sealed)) = self.deferred.take() {
+            if end == SelectionEnd::Oldest && self.plan_events.is_none() {
+                sealed.prefetch((&self.query).into(), range.start, range.end);
+            }
             self.search(end, range, &sealed);
         }
         let is_planned = self.unplanned.is_empty();

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use strandline::core::LOST_TYPE;
 use strandline::{
-    AppendError, Condition, Config, Directory, Event, EventDraft, EventJournal, Filter, OpenError, ReadError,
-    Seq,
+    AppendError, Config, Directory, Event, EventJournal, Filter, Loaded, OpenError, OwnedDraft, OwnedEvent,
+    Query, Seq,
 };
 
 /// An event of an account. The source of the event is the name of the account.
@@ -27,8 +27,6 @@ pub(crate) enum BankError {
     #[error("event {0} is not a posting: {1}")]
     Foreign(Seq, serde_json::Error),
     #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
     Append(#[from] AppendError),
 }
 
@@ -38,20 +36,24 @@ impl Posting {
         if event.event_type == LOST_TYPE {
             return Err(BankError::Lost(event.seq));
         }
-        Ok(
-            match serde_json::from_slice(event.payload)
-                .map_err(|error| BankError::Foreign(event.seq, error))?
-            {
-                Self::Opened { balance } => balance,
-                Self::Debited { amount, .. } => -i64::from(amount),
-                Self::Credited { amount, .. } => i64::from(amount),
-            },
-        )
+        let posting = serde_json::from_slice(event.payload);
+        Ok(match posting.map_err(|error| BankError::Foreign(event.seq, error))? {
+            Self::Opened { balance } => balance,
+            Self::Debited { amount, .. } => -i64::from(amount),
+            Self::Credited { amount, .. } => i64::from(amount),
+        })
     }
 
-    fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a posting has only numbers and texts")
+    fn draft(&self, event_type: &str, account: &str) -> OwnedDraft {
+        OwnedDraft::new(event_type, account, serde_json::to_vec(self).expect("a posting is valid JSON"))
     }
+}
+
+/// Returns the balance of an account after these events.
+pub(crate) fn balance(events: &[OwnedEvent], account: &str) -> Result<i64, BankError> {
+    let mut own = events.iter().filter(|event| event.source() == account).peekable();
+    own.peek().ok_or_else(|| BankError::Unknown(account.into()))?;
+    own.map(|event| Posting::change(&event.as_event())).sum()
 }
 
 /// Clones use the same journal.
@@ -70,26 +72,9 @@ impl Bank {
 
     /// Opens an account, unless it exists.
     pub(crate) async fn open_account(&self, name: &str, balance: i64) -> Result<(), BankError> {
-        let is_new = Condition::unchanged(Filter::all().source(name), Seq::ZERO);
-        let opened = Posting::Opened { balance }.encode();
-        match self.journal.append_if_async(&is_new, &[EventDraft::new("account.opened", name, &opened)]).await
-        {
-            Ok(_) | Err(AppendError::Conflict { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Returns the balance of an account, and the condition that it is still current.
-    pub(crate) async fn load(&self, name: &str) -> Result<(i64, Condition), BankError> {
-        let account = Filter::all().source(name);
-        let history = self.journal.select(account.clone());
-        let unchanged = Condition::unchanged(account, history.last_seen());
-        let events = self.journal.collect_async(history).await?;
-        if events.is_empty() {
-            return Err(BankError::Unknown(name.into()));
-        }
-        let balance = events.iter().map(|event| Posting::change(&event.as_event())).sum::<Result<_, _>>()?;
-        Ok((balance, unchanged))
+        let opened = || Posting::Opened { balance }.draft("account.opened", name);
+        let rule = |events: &Loaded| Ok(if events.is_empty() { vec![opened()] } else { vec![] });
+        self.journal.decide_async(Filter::all().source(name), rule).await.map(drop)
     }
 
     /// Moves money, and never overdraws `from`. Returns the number of the credit, which is then durable.
@@ -100,26 +85,18 @@ impl Bank {
         amount: u32,
         memo: &str,
     ) -> Result<Seq, BankError> {
-        if self.journal.collect_async(self.journal.select(Filter::all().source(to)).take(1)).await?.is_empty()
-        {
-            return Err(BankError::Unknown(to.into()));
-        }
-        let debit = Posting::Debited { amount, memo: memo.into() }.encode();
-        let credit = Posting::Credited { amount, memo: memo.into() }.encode();
-        let both = [
-            EventDraft::new("account.debited", from, &debit),
-            EventDraft::new("account.credited", to, &credit),
-        ];
-        loop {
-            // The decision depends only on the account that pays, so the condition covers only that one.
-            let (balance, unchanged) = self.load(from).await?;
-            if balance < i64::from(amount) {
+        // Of the account that receives, only the existence matters. So its other transfers cause no conflict.
+        let exists = Filter::all().source(to).event_type("account.opened");
+        let stored = self.journal.decide_async(Query::of(exists).or(Filter::all().source(from)), |events| {
+            balance(events, to)?;
+            if balance(events, from)? < i64::from(amount) {
                 return Err(BankError::TooLittle(from.into()));
             }
-            match self.journal.append_if_async(&unchanged, &both).await {
-                Err(AppendError::Conflict { .. }) => {} // another task was faster: decide again
-                appended => return Ok(appended?.end.previous()),
-            }
-        }
+            Ok(vec![
+                Posting::Debited { amount, memo: memo.into() }.draft("account.debited", from),
+                Posting::Credited { amount, memo: memo.into() }.draft("account.credited", to),
+            ])
+        });
+        Ok(stored.await?.end.previous())
     }
 }

@@ -6,10 +6,15 @@ use strandline_sim::{Application, Options, Promises, explore_application};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-use crate::bank::{Bank, BankError};
+use crate::bank::{Bank, BankError, balance};
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     Builder::new_current_thread().build().expect("a runtime").block_on(work)
+}
+
+fn balances(bank: &Bank) -> Result<(i64, i64), BankError> {
+    let events: Vec<_> = bank.journal.events(..).collect::<Result<_, _>>().expect("the journal is sound");
+    Ok((balance(&events, "ann")?, balance(&events, "bob")?))
 }
 
 /// Opens two accounts and moves money between them.
@@ -42,7 +47,7 @@ impl Application for Transfers {
         let sum = block_on(async {
             bank.open_account("ann", 100).await?;
             bank.open_account("bob", 0).await?;
-            Ok::<_, BankError>(bank.load("ann").await?.0 + bank.load("bob").await?.0)
+            balances(&bank).map(|(ann, bob)| ann + bob)
         });
         match sum {
             Ok(100) => Ok(()),
@@ -73,6 +78,6 @@ async fn eight_writers_never_overdraw_one_account() -> anyhow::Result<()> {
     };
     let errors = (0..8).map(|_| drain(bank.clone())).collect::<JoinSet<_>>().join_all().await;
     assert!(errors.iter().all(|error| matches!(error, BankError::TooLittle(_))), "{errors:?}");
-    assert_eq!((bank.load("ann").await?.0, bank.load("bob").await?.0), (1, 99));
+    assert_eq!(balances(&bank)?, (1, 99));
     Ok(bank.journal.close_async().await?)
 }

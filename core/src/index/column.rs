@@ -61,6 +61,18 @@ impl Column {
         }
     }
 
+    /// Reads the first byte of the entries that [`find`](Self::find) would search in each column.
+    pub(super) fn prefetch<'a>(columns: impl Iterator<Item = &'a Self>, text: &[u8]) {
+        let (mut hashed, mut all) = (None, 0);
+        for column in columns {
+            let Self::Packed(column) = column else { continue };
+            let known = hashed.filter(|(seed, _)| *seed == column.seed);
+            let (_, hash) = *hashed.insert(known.unwrap_or_else(|| (column.seed, hash(column.seed, text))));
+            all ^= column.candidates(hash).and_then(<[u8]>::first).unwrap_or(&0);
+        }
+        core::hint::black_box(all);
+    }
+
     /// Packs the column of a segment with this number of events.
     pub(super) fn packed(&self, events: usize) -> Arc<PackedColumn> {
         match self {

@@ -387,6 +387,19 @@ impl View<EventFraming> {
         })
     }
 
+    /// Loads the memory that a search in `from..to` will need first. The processor waits for many of these loads at
+    /// once, and for those of the search only one after the other.
+    pub(crate) fn prefetch(&self, wanted: Wanted<'_>, from: Seq, to: Seq) {
+        for (filter, tags) in wanted.items() {
+            let Some(text) = tags.first().map(|tag| &**tag).or_else(|| filter.sources().next()) else {
+                continue;
+            };
+            let columns =
+                self.indexes(from, to).map(|(_, it)| if tags.is_empty() { &it.sources } else { &it.tags });
+            Column::prefetch(columns, text.as_bytes());
+        }
+    }
+
     /// The indexes of the segments that overlap `from..to`.
     pub(crate) fn indexes(
         &self,

@@ -1,20 +1,24 @@
 //! A [`Column`](super::column::Column) that no longer grows. Its bytes are the same in memory and in a file.
 //!
-//! A load asks every segment for its texts, and most segments lack them. So the texts are sorted into buckets by
-//! their hashes, and a byte of each hash rules out nearly all of them without a look at the text.
+//! A load asks every segment for its texts, and waits mostly for the memory. So one look at a bucket rules out
+//! nearly every absent text, and a rare text has its positions next to it.
 
 use alloc::vec;
 use alloc::vec::Vec;
-use core::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 
 use super::column::{hash, number};
 use super::numbers::{Fields, Packed, Parts};
 use super::positions::{List, Stored};
 
 /// The average number of texts in a bucket.
-const BUCKET_TEXTS: usize = 4;
+const BUCKET_TEXTS: usize = 7;
+const BUCKET_LEN: usize = 16;
+/// The most positions that an entry has itself.
+const INLINE_MAX: u8 = 8;
+/// Stands in place of a length or a count that follows in more bytes.
+const LONG: u8 = u8::MAX;
 
 /// One field of all events of a sealed segment.
 #[derive(Debug)]
@@ -22,15 +26,10 @@ pub(super) struct PackedColumn {
     pub(super) seed: u64,
     /// The number of events.
     events: usize,
-    /// For each bucket, the number of texts up to its end.
-    bucket_ends: Packed,
-    /// For each text, the lowest byte of its hash.
-    checks: Bytes,
-    /// For each text, its end in `texts`, and the end of its events in `positions`.
-    text_ends: Packed,
-    position_ends: Packed,
-    texts: Bytes,
-    /// A text that all events have has no positions.
+    /// For each bucket, the [`bits`] of all its texts, and the offset of its first entry.
+    buckets: Bytes,
+    /// Each text with its positions, or with their place in `positions`.
+    entries: Bytes,
     positions: Packed,
 }
 
@@ -41,93 +40,130 @@ impl PackedColumn {
         hashes: &[u64],
         get: impl Fn(usize) -> Option<(&'a [u8], List<'a>)>,
     ) -> Self {
-        let (bucket_ends, sorted) = sort_into_buckets(hashes);
-        let (mut texts, mut positions) = (Vec::new(), Vec::new());
-        let mut ends = Vec::with_capacity(sorted.len());
-        for (text, list) in sorted.iter().filter_map(|id| get(*id as usize)) {
-            texts.extend_from_slice(text);
-            positions.extend(list.iter().take_while(|_| list.len() < events).map(number));
-            ends.push((texts.len() as u64, positions.len() as u64));
+        let (ends, sorted) = sort_into_buckets(hashes);
+        let (mut buckets, mut entries, mut positions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut start = 0;
+        for end in ends {
+            let ids = sorted.get(core::mem::replace(&mut start, end)..end).unwrap_or_default();
+            buckets.put_u64_le(ids.iter().fold(0, |all, (_, hash)| all | bits(*hash)));
+            buckets.put_u64_le(entries.len() as u64);
+            for (text, list) in ids.iter().filter_map(|(id, _)| get(*id)) {
+                put_text(text, &mut entries);
+                put_list(&list, events, &mut entries, &mut positions);
+            }
         }
-        Self {
-            seed,
-            events,
-            bucket_ends: Packed::new(bucket_ends.into_iter().map(u64::from)),
-            checks: sorted.iter().filter_map(|id| hashes.get(*id as usize).copied().map(check)).collect(),
-            text_ends: Packed::new(ends.iter().map(|(text, _)| *text)),
-            position_ends: Packed::new(ends.iter().map(|(_, positions)| *positions)),
-            texts: texts.into_boxed_slice().into(),
-            positions: Packed::new(positions.into_iter().map(u64::from)),
-        }
+        let [buckets, entries] = [buckets, entries].map(|bytes| bytes.into_boxed_slice().into());
+        Self { seed, events, buckets, entries, positions: Packed::new(positions.into_iter().map(u64::from)) }
     }
 
     /// Returns the events that have a text.
     pub(super) fn find(&self, wanted: &[u8]) -> Option<List<'_>> {
-        let hash = hash(self.seed, wanted);
-        let ids = part(&self.bucket_ends, bucket(hash, self.bucket_ends.len()))?;
-        let mut similar = self.checks.get(ids.clone())?.iter().zip(ids).filter(|(it, _)| **it == check(hash));
-        similar.find(|(_, id)| self.text(*id) == Some(wanted)).and_then(|(_, id)| self.list(id))
+        let mut entries = self.candidates(hash(self.seed, wanted))?;
+        core::iter::from_fn(|| self.take_entry(&mut entries)).find(|(text, _)| *text == wanted).map(|it| it.1)
+    }
+
+    /// Returns the entries among which a text with this hash is. `None` if the column certainly lacks it.
+    pub(super) fn candidates(&self, hash: u64) -> Option<&[u8]> {
+        let mut fields = self.buckets.get(bucket(hash, self.buckets.len() / BUCKET_LEN) * BUCKET_LEN..)?;
+        if fields.try_get_u64_le().ok()? & bits(hash) != bits(hash) {
+            return None;
+        }
+        let mut next = || usize::try_from(fields.try_get_u64_le().ok()?).ok();
+        let (start, _, end) = (next()?, next(), next());
+        self.entries.get(start..end.unwrap_or(self.entries.len()))
     }
 
     /// Iterates over the texts and their events.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], List<'_>)> {
-        (0..self.checks.len()).map_while(|id| self.text(id).zip(self.list(id)))
+        let mut entries = &self.entries[..];
+        core::iter::from_fn(move || self.take_entry(&mut entries))
     }
 
-    fn text(&self, id: usize) -> Option<&[u8]> {
-        self.texts.get(part(&self.text_ends, id)?)
-    }
-
-    fn list(&self, id: usize) -> Option<List<'_>> {
-        let part = part(&self.position_ends, id).filter(|part| part.end <= self.positions.len())?;
-        Some(match part.len() {
+    fn take_entry<'a>(&'a self, rest: &mut &'a [u8]) -> Option<(&'a [u8], List<'a>)> {
+        let len = match rest.try_get_u8().ok()? {
+            LONG => rest.try_get_u16_le().ok()?,
+            len => len.into(),
+        };
+        let text = rest.split_off(..len.into())?;
+        let list = match rest.try_get_u8().ok()? {
             0 => List::new(Stored::Run, 0..self.events),
-            _ => List::new(Stored::Packed(&self.positions), part),
-        })
+            LONG => {
+                let start = usize::try_from(rest.try_get_u64_le().ok()?).ok()?;
+                let end = start.checked_add(rest.try_get_u32_le().ok()? as usize)?;
+                List::new(Stored::Packed(&self.positions), start..end.min(self.positions.len()).max(start))
+            }
+            count => {
+                let (count, width) = (usize::from(count), width(self.events));
+                List::new(Stored::Inline(rest.split_off(..count * width)?, width), 0..count)
+            }
+        };
+        Some((text, list))
     }
 
     pub(super) fn encode(&self, out: &mut Parts) {
-        let lists = [&self.bucket_ends, &self.text_ends, &self.position_ends, &self.positions];
-        lists.iter().for_each(|numbers| numbers.encode(out));
         out.number(self.seed);
-        out.bytes(&self.checks);
-        out.bytes(&self.texts);
+        out.bytes(&self.buckets);
+        out.bytes(&self.entries);
+        self.positions.encode(out);
     }
 
     pub(super) fn decode(fields: &mut Fields, events: usize) -> Option<Self> {
-        let mut next = || Packed::decode(fields);
-        let (bucket_ends, text_ends, position_ends, positions) = (next()?, next()?, next()?, next()?);
-        let (seed, checks, texts) = (fields.number()?, fields.bytes()?, fields.bytes()?);
-        Some(Self { seed, events, bucket_ends, checks, text_ends, position_ends, texts, positions })
+        let (seed, buckets, entries) = (fields.number()?, fields.bytes()?, fields.bytes()?);
+        Some(Self { seed, events, buckets, entries, positions: Packed::decode(fields)? })
     }
 }
 
-/// Returns the range that ends with the number at this index, and begins with the one before it.
-fn part(ends: &Packed, at: usize) -> Option<Range<usize>> {
-    let start = at.checked_sub(1).map_or(Some(0), |before| ends.get(before))?;
-    Some(usize::try_from(start).ok()?..usize::try_from(ends.get(at)?).ok()?).filter(|it| it.start <= it.end)
+fn put_text(text: &[u8], entries: &mut Vec<u8>) {
+    let short = u8::try_from(text.len()).unwrap_or(LONG);
+    entries.put_u8(short);
+    if short == LONG {
+        // A frame has the length of the text in as many bytes.
+        entries.put_u16_le(u16::try_from(text.len()).unwrap_or(u16::MAX));
+    }
+    entries.put_slice(text);
+}
+
+fn put_list(list: &List<'_>, events: usize, entries: &mut Vec<u8>, positions: &mut Vec<u32>) {
+    match u8::try_from(list.len()) {
+        _ if list.len() == events => entries.put_u8(0),
+        Ok(count @ 1..=INLINE_MAX) => {
+            entries.put_u8(count);
+            list.iter().for_each(|at| entries.put_uint_le(at as u64, width(events)));
+        }
+        _ => {
+            entries.put_u8(LONG);
+            entries.put_u64_le(positions.len() as u64);
+            entries.put_u32_le(number(list.len()));
+            positions.extend(list.iter().map(number));
+        }
+    }
+}
+
+/// The bytes of a position in an entry.
+const fn width(events: usize) -> usize {
+    (usize::BITS - events.leading_zeros()).div_ceil(8) as usize
 }
 
 fn bucket(hash: u64, buckets: usize) -> usize {
     usize::try_from((u128::from(hash) * buckets as u128) >> 64).unwrap_or(0)
 }
 
-const fn check(hash: u64) -> u8 {
-    let [lowest, ..] = hash.to_le_bytes();
-    lowest
+/// Returns the four bits that a text sets in the Bloom filter of its bucket.
+const fn bits(hash: u64) -> u64 {
+    1 << (hash & 63) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63) | 1 << (hash >> 18 & 63)
 }
 
-/// Returns the end of each bucket, and the indexes of the hashes in the order of their buckets.
-fn sort_into_buckets(hashes: &[u64]) -> (Vec<u32>, Vec<u32>) {
+/// Returns the end of each bucket, and the hashes with their indexes in the order of their buckets.
+fn sort_into_buckets(hashes: &[u64]) -> (Vec<usize>, Vec<(usize, u64)>) {
     let buckets = hashes.len().div_ceil(BUCKET_TEXTS);
-    let (mut next, mut sorted) = (vec![0; buckets], vec![0; hashes.len()]);
+    let (mut next, mut sorted) = (vec![0; buckets], vec![(0, 0); hashes.len()]);
     for hash in hashes {
         next.get_mut(bucket(*hash, buckets)).into_iter().for_each(|count| *count += 1);
     }
-    next.iter_mut().fold(0, |start: u32, count| start + core::mem::replace(count, start));
-    for (hash, id) in hashes.iter().zip(0..) {
+    next.iter_mut().fold(0, |start: usize, count| start + core::mem::replace(count, start));
+    for (id, hash) in hashes.iter().enumerate() {
         let Some(at) = next.get_mut(bucket(*hash, buckets)) else { continue };
-        sorted.get_mut(*at as usize).into_iter().for_each(|place| *place = id);
+        sorted.get_mut(*at).into_iter().for_each(|place| *place = (id, *hash));
         *at += 1;
     }
     (next, sorted)

@@ -12,6 +12,8 @@ pub(super) enum Stored<'a> {
     /// Each position equals its index.
     Run,
     Plain(&'a [u32]),
+    /// Each position has this many bytes, the lowest first.
+    Inline(&'a [u8], usize),
     Packed(&'a Packed),
 }
 
@@ -32,6 +34,9 @@ impl<'a> List<'a> {
         let position = match self.stored {
             Stored::Run => return at,
             Stored::Plain(positions) => positions.get(at).map(|position| u64::from(*position)),
+            Stored::Inline(bytes, width) => bytes
+                .get(at * width..(at + 1) * width)
+                .map(|bytes| bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte))),
             Stored::Packed(positions) => positions.get(at),
         };
         position.and_then(|position| usize::try_from(position).ok()).unwrap_or(usize::MAX)

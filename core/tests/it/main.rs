@@ -32,5 +32,6 @@ mod selecting;
 mod session;
 mod side_files;
 mod state;
+mod tags;
 mod unmarked;
 mod waiting;

@@ -139,6 +139,9 @@ impl World {
         let mut expected = self.expected(select, (after, before));
         self.append(&[(0, 0)], 1, false);
         self.finish_index();
+        if select.after.is_multiple_of(2) {
+            self.journal.view_to_search();
+        }
         for is_newest in select.ends.iter().cycle() {
             let end = if *is_newest { SelectionEnd::Newest } else { SelectionEnd::Oldest };
             let found = self.next(&mut cursor, end).transpose().map(|found| {

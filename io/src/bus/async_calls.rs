@@ -51,11 +51,11 @@ impl EventBus {
     ///
     /// # Errors
     /// Returns the errors of [`decide`](Self::decide).
-    pub async fn decide_async<T, E: From<AppendError>>(
+    pub async fn decide_async<E: From<AppendError>>(
         &self,
         query: impl Into<Scope>,
-        rule: impl FnMut(&Loaded, &mut Vec<OwnedDraft>) -> Result<T, E>,
-    ) -> Result<T, E> {
+        rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
         self.inner.events.decide_async(query, rule).await
     }
 

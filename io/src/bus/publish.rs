@@ -69,11 +69,11 @@ impl EventBus {
     ///
     /// # Errors
     /// Returns the errors of that call.
-    pub fn decide<T, E: From<AppendError>>(
+    pub fn decide<E: From<AppendError>>(
         &self,
         query: impl Into<Scope>,
-        rule: impl FnMut(&Loaded, &mut Vec<OwnedDraft>) -> Result<T, E>,
-    ) -> Result<T, E> {
+        rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
         self.inner.events.decide(query, rule)
     }
 

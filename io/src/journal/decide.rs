@@ -1,9 +1,9 @@
 //! Loads events, lets a rule decide, and appends its events unless the loaded ones have changed.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-use strandline_core::{Condition, OwnedDraft, Position, Query, Scope, Seq};
+use strandline_core::{Condition, EventFraming, OwnedDraft, Position, Query, Scope, Seq};
 
 use crate::journal::EventJournal;
 use crate::journal::error::AppendError;
@@ -60,7 +60,7 @@ impl<'a> Decision<'a> {
     }
 
     /// Returns a ticket that completes when all acknowledged events of the query are durable, and so can be read.
-    fn unsynced(&self) -> Result<Option<Ticket<strandline_core::EventFraming>>, AppendError> {
+    fn unsynced(&self) -> Result<Option<Ticket<EventFraming>>, AppendError> {
         let shared = self.journal.shared();
         let mut state = shared.try_lock()?;
         state.poisoned().map_or(Ok(()), Err)?;
@@ -80,39 +80,39 @@ impl<'a> Decision<'a> {
         Condition::unmatched(self.query.clone(), self.loaded.position.seq())
     }
 
-    /// Returns whether an append has stored the events. `false` if another attempt can help.
-    fn is_stored<T>(&self, appended: Result<T, AppendError>) -> Result<bool, AppendError> {
-        match appended {
-            // No condition can state that the event 0 was read, so its conflict would repeat for ever.
-            Err(AppendError::Conflict { seq }) if seq > self.loaded.position.seq() => Ok(false),
-            other => other.map(|_| true),
-        }
+    /// The result of a rule without events.
+    const fn nothing(&self) -> Range<Seq> {
+        self.loaded.position.seq().next()..self.loaded.position.seq().next()
+    }
+
+    /// Whether another attempt can help. No condition can state that the event 0 was read, so a conflict with that
+    /// event would repeat for ever.
+    fn is_outdated(&self, appended: &Result<Range<Seq>, AppendError>) -> bool {
+        matches!(appended, Err(AppendError::Conflict { seq }) if *seq > self.loaded.position.seq())
     }
 }
 
 impl EventJournal {
-    /// Loads the events that match a query, calls `rule` with them, and appends the events that the rule pushes as
+    /// Loads the events that match a query, calls `rule` with them, and appends the events that the rule returns as
     /// one atomic batch. If another writer has appended a matching event meanwhile, nothing is appended, and the
     /// rule is called again with all events. So it should have no other effects.
     ///
-    /// Returns the result of the last call of the rule, when its events are acknowledged. If the rule fails or
-    /// pushes no event, nothing is appended. The journal is not locked while the rule runs.
+    /// Returns the numbers of the new events when they are acknowledged. The range is empty if the rule has returned
+    /// none. The journal is not locked while the rule runs.
     ///
     /// ```
     /// use strandline::{AppendError, EventJournal, OwnedDraft, Query};
     ///
     /// fn claim(journal: &EventJournal, name: &str) -> Result<bool, AppendError> {
-    ///     let tag = format!("name:{name}");
-    ///     journal.decide(Query::tagged(&tag), |claims, new| {
-    ///         if claims.is_empty() {
-    ///             new.push(OwnedDraft::new("name.claimed", "/users", "{}").tag(&tag));
-    ///         }
-    ///         Ok(claims.is_empty())
-    ///     })
+    ///     let claimed = OwnedDraft::new("name.claimed", "/users", "{}").tag(name);
+    ///     let stored = journal.decide(Query::tagged(name), |claims| {
+    ///         Ok::<_, AppendError>(if claims.is_empty() { vec![claimed.clone()] } else { vec![] })
+    ///     })?;
+    ///     Ok(!stored.is_empty())
     /// }
     /// # let root = tempfile::tempdir().unwrap();
     /// # let journal = EventJournal::open(root.path()).unwrap();
-    /// # assert_eq!([claim(&journal, "ann"), claim(&journal, "ann")], [Ok(true), Ok(false)]);
+    /// # assert_eq!([claim(&journal, "name:ann"), claim(&journal, "name:ann")], [Ok(true), Ok(false)]);
     /// ```
     ///
     /// To start from a saved state, pass [`query.after(position)`](Query::after).
@@ -120,21 +120,24 @@ impl EventJournal {
     /// # Errors
     /// Returns the error of the rule, or one of [`append_tagged`](Self::append_tagged) other than a conflict.
     /// [`AppendError::Unreadable`] has the error of the [selection](Self::matching).
-    pub fn decide<T, E: From<AppendError>>(
+    pub fn decide<E: From<AppendError>>(
         &self,
         query: impl Into<Scope>,
-        mut rule: impl FnMut(&Loaded, &mut Vec<OwnedDraft>) -> Result<T, E>,
-    ) -> Result<T, E> {
+        mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
         let mut decision = Decision::new(self, query.into());
         loop {
             decision.unsynced()?.map(Ticket::wait).transpose()?;
             for event in decision.select() {
                 decision.loaded.events.push(event.map_err(AppendError::from)?);
             }
-            let mut new = Vec::new();
-            let value = rule(&decision.loaded, &mut new)?;
-            if new.is_empty() || decision.is_stored(self.append_tagged(Some(&decision.condition()), &new))? {
-                return Ok(value);
+            let new = rule(&decision.loaded)?;
+            if new.is_empty() {
+                return Ok(decision.nothing());
+            }
+            let appended = self.append_tagged(Some(&decision.condition()), &new);
+            if !decision.is_outdated(&appended) {
+                return Ok(appended?);
             }
         }
     }
@@ -144,11 +147,11 @@ impl EventJournal {
     ///
     /// # Errors
     /// Returns the errors of [`decide`](Self::decide).
-    pub async fn decide_async<T, E: From<AppendError>>(
+    pub async fn decide_async<E: From<AppendError>>(
         &self,
         query: impl Into<Scope>,
-        mut rule: impl FnMut(&Loaded, &mut Vec<OwnedDraft>) -> Result<T, E>,
-    ) -> Result<T, E> {
+        mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
         let mut decision = Decision::new(self, query.into());
         loop {
             if let Some(durable) = decision.unsynced()? {
@@ -157,12 +160,13 @@ impl EventJournal {
             self.ensure_index_async().await?;
             let events = self.collect_async(decision.select()).await.map_err(AppendError::from)?;
             decision.loaded.events.extend(events);
-            let mut new = Vec::new();
-            let value = rule(&decision.loaded, &mut new)?;
-            if new.is_empty()
-                || decision.is_stored(self.append_tagged_async(Some(&decision.condition()), &new).await)?
-            {
-                return Ok(value);
+            let new = rule(&decision.loaded)?;
+            if new.is_empty() {
+                return Ok(decision.nothing());
+            }
+            let appended = self.append_tagged_async(Some(&decision.condition()), &new).await;
+            if !decision.is_outdated(&appended) {
+                return Ok(appended?);
             }
         }
     }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod corpus;
+mod deciding;
 mod disk_conformance;
 mod every_bit;
 mod every_bit_of_a_directory;

@@ -2,6 +2,8 @@
 
 pub(crate) mod background_read;
 pub(crate) mod open_journal;
+#[cfg(test)]
+mod query_tests;
 pub(crate) mod reader;
 pub(crate) mod record_iter;
 pub(crate) mod selection;

@@ -166,8 +166,7 @@ impl Selection {
                 }
                 SelectionStep::Plan => self.plan(end)?,
                 SelectionStep::Read(request) => {
-                    self.cursor
-                        .handle_read(end, self.shared.performer.read_shared(&self.shared.process, request));
+                    self.cursor.handle_read(end, self.shared.performer.read_shared(request));
                 }
                 SelectionStep::End => return Ok(None),
             }

@@ -74,7 +74,7 @@ impl Performer {
             return self.perform_once(effect);
         }
         // The files of selections only make reads faster. An effect that lacks a file has changed no segment.
-        if result.is_err_and(|failure| failure.is_no_file()) && self.close_read_files() {
+        if result.is_err_and(|failure| failure.is_no_file()) && self.close_read_files() > 0 {
             return self.perform_once(effect);
         }
         result

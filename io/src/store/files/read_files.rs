@@ -13,8 +13,7 @@ use crate::disk::transfer::read_full;
 use crate::disk::{Access, DiskFile};
 use crate::platform::open_files_max;
 use crate::store::files::perform::Performer;
-use crate::sync::Locked;
-use crate::threads::fork::Process;
+use crate::sync::{Locked, MutexGuard};
 
 /// The number of such files in all journals of the process.
 static KEPT: AtomicUsize = AtomicUsize::new(0);
@@ -50,16 +49,16 @@ pub(crate) struct ReadFiles {
 
 impl Performer {
     /// Returns the requested bytes, or fewer at the end of the file.
-    pub(crate) fn read_shared(&self, process: &Process, request: ReadRequest) -> Result<Bytes, IoFailure> {
-        let (file, mut bytes) = (self.file_to_read(process, request.segment)?, vec![0; request.len]);
+    pub(crate) fn read_shared(&self, request: ReadRequest) -> Result<Bytes, IoFailure> {
+        let (file, mut bytes) = (self.file_to_read(request.segment)?, vec![0; request.len]);
         let len =
             read_full(&*self.disk, &file, request.offset, &mut bytes).map_err(failed(IoOperation::Read))?;
         bytes.truncate(len);
         Ok(bytes.into())
     }
 
-    fn file_to_read(&self, process: &Process, segment: SegmentId) -> Result<Arc<DiskFile>, IoFailure> {
-        let files = process.try_lock(&self.read_files).ok();
+    fn file_to_read(&self, segment: SegmentId) -> Result<Arc<DiskFile>, IoFailure> {
+        let files = self.read_files_if_free();
         if let Some((file, _)) = files.as_ref().and_then(|files| files.open.get(&segment)) {
             return Ok(Arc::clone(file));
         }
@@ -67,14 +66,14 @@ impl Performer {
         let name = self.journal.segment_file(segment);
         let open = || self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open));
         let again = |failure: IoFailure| {
-            if before.is_some() && failure.is_no_file() && self.close_read_files() {
+            if before.is_some() && failure.is_no_file() && self.close_read_files() > 0 {
                 open()
             } else {
                 Err(failure)
             }
         };
         let file = Arc::new(open().or_else(again)?);
-        if let Ok(mut files) = process.try_lock(&self.read_files)
+        if let Some(mut files) = self.read_files_if_free()
             && Some(files.begun) == before
             && !files.is_closed
             && let Some(share) = Share::take()
@@ -82,6 +81,11 @@ impl Performer {
             files.open.insert(segment, (Arc::clone(&file), share));
         }
         Ok(file)
+    }
+
+    /// Never waits, because a forked process would wait for ever. The caller can open a file of its own instead.
+    fn read_files_if_free(&self) -> Option<MutexGuard<'_, ReadFiles>> {
+        self.read_files.try_lock().ok()
     }
 
     /// Runs a removal or a replacement of a segment. A file that stayed open would keep its space, or miss new events.
@@ -95,10 +99,10 @@ impl Performer {
         result
     }
 
-    /// Closes the files, because another one cannot be opened. Returns whether there were any.
-    pub(super) fn close_read_files(&self) -> bool {
+    /// Closes the files, because another one cannot be opened. Returns their number.
+    pub(crate) fn close_read_files(&self) -> usize {
         let open = std::mem::take(&mut self.read_files.locked().open);
-        !open.is_empty()
+        open.len()
     }
 
     /// Keeps no file open from now on, because another writer may open the journal next.
