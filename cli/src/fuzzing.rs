@@ -1,6 +1,6 @@
 //! Opens the private parsers to the fuzz targets. This module is not a part of the stable API.
 
-use strandline_core::{Event, EventDraft, EventFraming, Timestamp};
+use strandline_core::{Event, EventFraming, OwnedDraft, Tags, Timestamp};
 use strandline_http::time::TimeParser;
 
 use crate::commands::import::line::Fields;
@@ -21,11 +21,11 @@ pub fn import<T>(
     line: &[u8],
     type_member: Option<&str>,
     time_member: Option<&str>,
-    visit: impl FnOnce(Option<u64>, EventDraft<'_>) -> T,
+    visit: impl FnOnce(Option<u64>, &OwnedDraft) -> T,
 ) -> Result<Option<T>, String> {
     let imported =
         fields(type_member, time_member).parse(Place::FIRST, line, true).map_err(|bad| bad.to_string())?;
-    Ok(imported.map(|imported| visit(imported.sequence, imported.event.as_draft())))
+    Ok(imported.map(|imported| visit(imported.sequence, &imported.event)))
 }
 
 /// Returns the place that `import` gives a line in its atomic batch, and the length of the batch.
@@ -44,13 +44,13 @@ fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {
 }
 
 /// Returns the line that `export` prints, without its line feed.
-pub fn export(event: &Event<'_>) -> Vec<u8> {
-    serde_json::to_vec(&ExportedEvent::new(event)).expect("every event can be exported")
+pub fn export(event: &Event<'_>, tags: Tags<'_>) -> Vec<u8> {
+    serde_json::to_vec(&ExportedEvent::new(event, tags)).expect("every event can be exported")
 }
 
 /// Returns the line that `cat` prints, without its line feed.
-pub fn cat(event: Event<'_>) -> Vec<u8> {
+pub fn cat(event: Event<'_>, tags: Tags<'_>) -> Vec<u8> {
     let mut line = Vec::new();
-    EventFraming::print_json(event, &mut line).expect("every event can be printed");
+    EventFraming::print_json(event, tags, &mut line).expect("every event can be printed");
     line
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{CopyKind, CopyRequest, manifest_of};
 use strandline::{BackupError, JournalBackup, open_to_read};
-use strandline_core::{EventFraming, FramingKind, IoCause, Seq};
+use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Verdict};
 
 use crate::input::filter_flags::ZoneFlag;
 use crate::input::source::Source;
@@ -101,8 +101,10 @@ fn end(flags: &RestoreFlags, until: &str) -> Result<Seq, Failure> {
         )));
     };
     if let Ok(last) = until.parse::<u64>() {
-        let end = events.inspect_end::<EventFraming>()?.report.end;
-        if Seq::new(last) < end {
+        let report = events.inspect_end::<EventFraming>()?.report;
+        let end = report.end;
+        // The event may follow a refused segment, which the copy then reports.
+        if Seq::new(last) < end || matches!(report.verdict, Verdict::Refused(_)) {
             return Ok(Seq::new(last).next());
         }
         return Err(Failure::cannot_run(anyhow::anyhow!(

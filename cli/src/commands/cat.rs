@@ -5,21 +5,22 @@ use std::io::{self, Write};
 use clap::Args;
 use strandline::ReadStep;
 use strandline_core::directory::Missing;
-use strandline_core::{EventFraming, Filter, FramingKind, RecordFraming, Seq};
+use strandline_core::{EventFraming, FramingKind, Query, RecordFraming, Seq};
 
 use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Format, Printable, Selector, print};
+use crate::output::records::{Format, Printable, Selector, Tagged, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 
 /// Print the records of a journal.
 ///
-/// Events are printed as {"sequence","time","domain","type","source","data"}. For a CloudEvent, "data"
-/// contains the data of the CloudEvent, and "attributes" its other attributes. Opaque records, which are only
-/// bytes, are printed as {"seq","payload"}, with the payload in Base64. "payload_utf8" repeats a payload that
-/// is text. To copy events, use `export`, which also keeps atomic batches.
+/// Events are printed as {"sequence","time","domain","type","source","data"}. An event with tags also has
+/// "tags". For a CloudEvent, "data" contains the data of the CloudEvent, and "attributes" its other
+/// attributes. Opaque records, which are only bytes, are printed as {"seq","payload"}, with the payload in
+/// Base64. "payload_utf8" repeats a payload that is text. To copy events, use `export`, which also keeps
+/// atomic batches.
 ///
 /// Every record is verified before it is printed. A corrupt journal is printed up to the corruption. The
 /// command changes nothing, and works while another process writes to the journal. It then also prints
@@ -34,7 +35,7 @@ pub(crate) struct Flags {
 
 /// Prints the selected records.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let Selection { source, filter, format } = Selection::check(&flags.selection)?;
+    let Selection { source, query, format } = Selection::check(&flags.selection)?;
     let mut out = Output::new(format);
     let range = &flags.range;
     match source.kind() {
@@ -42,19 +43,19 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             "{} holds opaque records, which have no time; remove --since and --until",
             source.name()
         ))),
-        FramingKind::Record => print_each::<RecordFraming>(&source, &filter, range, format, &mut out),
-        FramingKind::Event => print_each::<EventFraming>(&source, &filter, range, format, &mut out),
+        FramingKind::Record => print_each::<RecordFraming>(&source, &query, range, format, &mut out),
+        FramingKind::Event => print_each::<EventFraming>(&source, &query, range, format, &mut out),
     }
 }
 
 fn print_each<F: Printable>(
     source: &Source,
-    filter: &Filter,
+    query: &Query,
     range: &RangeFlags,
     format: Format,
     out: &mut impl Write,
 ) -> Result<Outcome, Failure> {
-    print_range::<F, _>(source, filter, range, out, |selected, out| {
+    print_range::<F, _>(source, query, range, out, |selected, out| {
         selected.records.iter().take(selected.wanted).try_for_each(|record| print::<F>(*record, format, out))
     })
 }
@@ -68,14 +69,14 @@ pub(crate) struct Selected<'a, R> {
     pub(crate) is_whole: bool,
 }
 
-/// Prints a range of the records that match a filter. Reports records that are missing, and the verdict on
+/// Prints a range of the records that match a query. Reports records that are missing, and the verdict on
 /// the journal.
 pub(crate) fn print_range<F: Printable, W: Write>(
     source: &Source,
-    filter: &Filter,
+    query: &Query,
     flags: &RangeFlags,
     out: &mut W,
-    mut print: impl FnMut(Selected<'_, F::Record<'_>>, &mut W) -> io::Result<()>,
+    mut print: impl FnMut(Selected<'_, Tagged<'_, F>>, &mut W) -> io::Result<()>,
 ) -> Result<Outcome, Failure> {
     let times = flags.time.check()?;
     let from = flags.after.map(|after| Seq::new(after).next());
@@ -85,16 +86,17 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     let may_skip = source.manifest().is_none_or(|manifest| !manifest.is_salvaged);
     let mut reader = source.read::<F>(from, times.since.filter(|_| may_skip))?;
     let (mut left, mut has_read, mut outcome) = (flags.limit.unwrap_or(u64::MAX), false, Outcome::Sound);
-    let mut selector = Selector::new(filter, times);
+    let mut selector = Selector::new(query, times);
     while left > 0 {
         let next = reader.next_seq();
         match reader.next_batch() {
             ReadStep::Records(batch) => {
                 let (mut all, mut records, mut is_whole) = (batch.records(), Vec::new(), true);
                 let is_wanted = |record| durable_end.is_none_or(|end| F::seq(record) < end);
-                while let Some((links, record)) =
-                    all.next_linked().filter(|(_, it)| left > 0 && is_wanted(*it))
+                while let Some((frame, record)) =
+                    all.next_frame().filter(|(_, it)| left > 0 && is_wanted(*it))
                 {
+                    let (links, record) = (F::links(frame), (record, F::tags(frame)));
                     let is_selected = selector.selects::<F>(record);
                     is_whole &= is_selected && links.previous != records.is_empty();
                     records.extend(is_selected.then_some(record));

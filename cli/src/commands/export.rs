@@ -16,7 +16,8 @@ use crate::output::terminal::Output;
 ///
 /// Every line is one event: {"sequence","time","domain","type","source"} and one more member with the
 /// payload. This member is "data" if the payload is JSON, "text" if it is other text, and "data_base64"
-/// otherwise. `import` gives back the same events with their numbers and times.
+/// otherwise. An event with tags also has "tags". `import` gives back the same events with their numbers,
+/// times and tags.
 ///
 /// The events of an atomic batch also have a member such as `"batch":[1,2]`, for the first of two. --limit ends
 /// only after a whole batch.
@@ -32,7 +33,7 @@ pub(crate) struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let (source, filter) = flags.journal.open()?;
+    let (source, query) = flags.journal.open()?;
     if source.kind() == FramingKind::Record {
         return Err(Failure::cannot_run(anyhow::anyhow!(
             "{} holds opaque records, not events; print them with `strandline cat`, or copy them with `strandline backup`",
@@ -41,22 +42,22 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     let mut out = Output::new(Format::Jsonl);
     let mut divided = 0_u64;
-    let outcome =
-        print_range::<EventFraming, _>(&source, &filter, &flags.range, &mut out, |selected, out| {
-            let len = selected.records.len();
-            divided += u64::from(len > 0 && !selected.is_whole);
-            let ends = selected.records.first().zip(selected.records.last());
-            let start = ends
-                .filter(|(first, last)| first.seq.until(last.seq) >= len as u64)
-                .map(|(first, _)| first.seq.get());
-            (1..).zip(selected.records).try_for_each(|(place, event)| {
-                let mut exported = ExportedEvent::new(event);
-                exported.batch = (len > 1).then_some((place, len));
-                exported.batch_start = start;
-                serde_json::to_writer(&mut *out, &exported)?;
-                out.write_all(b"\n")
-            })
-        });
+    let outcome = print_range::<EventFraming, _>(&source, &query, &flags.range, &mut out, |selected, out| {
+        let len = selected.records.len();
+        divided += u64::from(len > 0 && !selected.is_whole);
+        let ends =
+            selected.records.first().zip(selected.records.last()).map(|(first, last)| (first.0, last.0));
+        let start = ends
+            .filter(|(first, last)| first.seq.until(last.seq) >= len as u64)
+            .map(|(first, _)| first.seq.get());
+        (1..).zip(selected.records).try_for_each(|(place, (event, tags))| {
+            let mut exported = ExportedEvent::new(event, *tags);
+            exported.batch = (len > 1).then_some((place, len));
+            exported.batch_start = start;
+            serde_json::to_writer(&mut *out, &exported)?;
+            out.write_all(b"\n")
+        })
+    });
     if divided > 0 {
         warn(format_args!(
             "{}: atomic batches of which the flags select only a part: {divided}",

@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 use strandline::{Inspection, ReadStep};
-use strandline_core::bus::{BusConfig, GapReason};
+use strandline_core::bus::{BusConfig, GapReason, SubscriptionGap};
 use strandline_core::directory::Missing;
-use strandline_core::{Event, EventFraming, Filter, Framing as _, ReadUpTo, Seq, Verdict};
+use strandline_core::{Event, EventFraming, Framing as _, Query, ReadUpTo, Seq, Tags, Verdict, View};
 
-use crate::input::filter_flags::{FilterFlags, TimeFlags, Times};
+use crate::input::filter_flags::{QueryFlags, TimeFlags, Times};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome};
 use crate::output::records::{Format, print};
@@ -41,7 +41,7 @@ pub(crate) struct Flags {
     #[command(flatten)]
     time: TimeFlags,
     #[command(flatten)]
-    filter: FilterFlags,
+    query: QueryFlags,
     /// Maximum number of events; more are reported as a gap; has no effect with --until
     #[arg(long, value_name = "N", default_value_t = BusConfig::default().replay_events_max)]
     limit: u64,
@@ -57,8 +57,8 @@ struct GapLine {
 
 /// Prints the missed events, or a gap.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let (source, times, filter) =
-        (&Source::events(&flags.directory)?, flags.time.check()?, &flags.filter.filter());
+    let (source, times, query) =
+        (&Source::events(&flags.directory)?, flags.time.check()?, &flags.query.query());
     let time = times.since;
     // Nothing before the first missed event is read, so the command works even if older events are corrupt.
     let from = flags.after.filter(|after| *after > 0).map(|after| Seq::new(after).next());
@@ -74,7 +74,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         // reason past_end.
         return Ok(report_verdict(source, &inspection));
     }
-    let missed = match view.replay_after(last, filter, limit) {
+    let missed = match missed_after(view, last, &flags.query, limit) {
         Ok(missed) => missed.start.max(since)..missed.end,
         Err(mut gap) => {
             if gap.reason == GapReason::PastEnd {
@@ -87,39 +87,60 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         }
     };
     let mut out = Output::new(flags.output);
-    let printed = print_missed(source, &inspection, (missed, filter, &times), flags.output, &mut out);
+    let printed = print_missed(source, &inspection, (missed, query, &times), flags.output, &mut out);
     out.flush()?;
     let printed = printed?;
     let outcome = report_verdict(source, &inspection);
     Ok(printed.and(outcome))
 }
 
+/// Decides as a bus does, but only events with the tags count towards the limit.
+fn missed_after(
+    view: &View<EventFraming>,
+    last: Seq,
+    flags: &QueryFlags,
+    limit: u64,
+) -> Result<Range<Seq>, SubscriptionGap> {
+    let query = flags.query();
+    match view.replay_after(last, &flags.without_tags(), limit) {
+        Err(gap) if gap.reason == GapReason::TooMany && query.as_filter().is_none() => {
+            let missed = gap.from..gap.to.next();
+            let count = view.matching(&query, missed.start, missed.end).count() as u64;
+            let is_exact = view.first_lost(missed.start, missed.end).is_none();
+            if count <= limit {
+                Ok(missed)
+            } else {
+                Err(SubscriptionGap { count: is_exact.then_some(count), ..gap })
+            }
+        }
+        decided => decided,
+    }
+}
+
 /// Prints the events. Returns [`Outcome::Problem`] if one may be lost, or retention removed some meanwhile.
 fn print_missed(
     source: &Source,
     inspection: &Inspection<EventFraming>,
-    (missed, filter, times): (Range<Seq>, &Filter, &Times),
+    (missed, query, times): (Range<Seq>, &Query, &Times),
     format: Format,
     out: &mut impl Write,
 ) -> Result<Outcome, Failure> {
     let view = &inspection.view;
     let lost = view.first_lost(missed.start, missed.end);
-    let hidden =
-        lost.filter(|lost| times.since.is_some() || view.first_match(filter, lost.start, lost.end).is_none());
+    let hidden = lost
+        .filter(|lost| times.since.is_some() || view.matching(query, lost.start, lost.end).next().is_none());
     let mut outcome = Outcome::lacking(None, hidden.map(|lost| Missing::MayMatch(lost.start)));
-    let (Some(first), Some(last)) = (
-        view.first_match(filter, missed.start, missed.end),
-        view.last_match(filter, missed.start, missed.end),
-    ) else {
-        return Ok(outcome);
-    };
-    let mut reader = inspection.reader(first.seq, ReadUpTo::Written);
-    while reader.next_seq() <= last.seq {
+    let mut matches = view.matching(query, missed.start, missed.end);
+    let Some(first) = matches.next() else { return Ok(outcome) };
+    let last = matches.next_back().unwrap_or(first);
+    let mut reader = inspection.reader(first, ReadUpTo::Written);
+    while reader.next_seq() <= last {
         match reader.next_batch() {
             Ok(ReadStep::Records(batch)) => {
-                let selected =
-                    |event: &Event<'_>| filter.matches(event) && times.select(Some(event.timestamp));
-                for event in batch.records().filter(selected) {
+                let selected = |(event, tags): &(Event<'_>, Tags<'_>)| {
+                    query.matches(event, *tags) && times.select(Some(event.timestamp))
+                };
+                for event in batch.tagged().filter(selected) {
                     print::<EventFraming>(event, format, out)?;
                 }
             }

@@ -18,7 +18,8 @@ use crate::output::terminal::print_json;
 /// Copy every valid record of a corrupt directory into a new one, which opens like any other.
 ///
 /// Finds the records before and after the corruption, and corrects single flipped bits. Each record keeps its
-/// number, time, type, source, domain and payload. The command changes nothing in DIR. Stop its writer first.
+/// number, time, type, source, tags, domain and payload. The command changes nothing in DIR. Stop its writer
+/// first.
 ///
 /// Lost records keep their numbers. Subscribers get a gap for a lost event. In a journal of opaque records,
 /// which are only bytes, an empty record takes the place of a lost one. Only the output of this command shows

@@ -5,12 +5,12 @@ use std::io::Write;
 
 use clap::Args;
 use strandline::{FollowError, InspectError, Inspection, ReadStep, VerifyingReader};
-use strandline_core::{EventFraming, Filter, FramingKind, ReadUpTo, RecordFraming, Report, Seq, Verdict};
+use strandline_core::{EventFraming, FramingKind, ReadUpTo, RecordFraming, Report, Seq, Verdict};
 
-use crate::input::filter_flags::{Selection, SelectionFlags, Times};
+use crate::input::filter_flags::{Selection, SelectionFlags, Times, selects_all};
 use crate::input::following::Following;
 use crate::outcome::{Failure, Outcome};
-use crate::output::records::{Printable, Selector, is_lost, print};
+use crate::output::records::{Printable, Selector, Tagged, is_lost, is_match, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 
@@ -89,11 +89,11 @@ fn first_of_last<F: Printable>(
     lines: usize,
     end: Seq,
 ) -> Result<(Seq, Option<Inspection<F>>), Failure> {
-    let Selection { source, filter, .. } = selection;
+    let Selection { source, query, .. } = selection;
     let (mut count, mut searched) = (lines as u64, None);
     loop {
         let from = Seq::new(end.get().saturating_sub(count));
-        if *filter == Filter::all() || lines == 0 {
+        if selects_all(query) || lines == 0 {
             return Ok((from, None));
         }
         let mut reader = source.read::<F>(Some(from), None)?;
@@ -102,7 +102,8 @@ fn first_of_last<F: Printable>(
         while reader.next_seq() < end {
             match reader.next_batch() {
                 ReadStep::Records(batch) => {
-                    last.extend(batch.records().filter(|record| F::matches(*record, filter)).map(F::seq));
+                    let matches = batch.records().tagged().filter(|record| is_match::<F>(*record, query));
+                    last.extend(matches.map(|(record, _)| F::seq(record)));
                     last.drain(..last.len().saturating_sub(lines));
                     lost = lost.or_else(|| batch.records().find(|record| is_lost::<F>(*record)).map(F::seq));
                 }
@@ -121,16 +122,16 @@ fn first_of_last<F: Printable>(
 }
 
 fn print_new_records<F: Printable>(
-    Selection { source, filter, format }: &Selection,
+    Selection { source, query, format }: &Selection,
     mut following: Following<'_, F>,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
-    let mut selector = Selector::new(filter, Times::default());
+    let mut selector = Selector::new(query, Times::default());
     let reason = loop {
         let next = following.next_seq();
         match following.next_batch(true) {
             Ok(ReadStep::Records(batch)) => {
-                for record in batch.records().filter(|record| selector.selects::<F>(*record)) {
+                for record in batch.records().tagged().filter(|record| selector.selects::<F>(*record)) {
                     print::<F>(record, *format, out)?;
                 }
                 out.flush()?;
@@ -166,21 +167,21 @@ fn print_new_records<F: Printable>(
 /// Prints the records before `end` and flushes the output. Stops at corruption. Reports the records that
 /// retention removed before they were read.
 fn print_last<F: Printable>(
-    Selection { source, filter, format }: &Selection,
+    Selection { source, query, format }: &Selection,
     reader: &mut VerifyingReader<F>,
     end: Seq,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
     let (mut has_read, mut outcome, mut selector) =
-        (false, Outcome::Sound, Selector::new(filter, Times::default()));
+        (false, Outcome::Sound, Selector::new(query, Times::default()));
     while reader.next_seq() < end {
         let next = reader.next_seq();
         match reader.next_batch() {
             ReadStep::Records(batch) => {
                 has_read = true;
                 let is_selected =
-                    |record: &F::Record<'_>| F::seq(*record) < end && selector.selects::<F>(*record);
-                for record in batch.records().filter(is_selected) {
+                    |record: &Tagged<'_, F>| F::seq(record.0) < end && selector.selects::<F>(*record);
+                for record in batch.records().tagged().filter(is_selected) {
                     print::<F>(record, *format, out)?;
                 }
             }

@@ -1,7 +1,7 @@
 //! Parses lines of JSON as events for `record`, `import` and `pub`, and reports why a line is invalid.
 
 use serde_json::value::RawValue;
-use strandline_core::{DraftError, EventDraft, EventFraming, Framing, PAYLOAD_BYTES_MAX, Timestamp};
+use strandline_core::{DraftError, EventDraft, EventFraming, Framing, OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use crate::input::json_text::cause;
 use crate::input::values::explain::Bad;
@@ -29,33 +29,6 @@ impl Defaults {
         let draft =
             EventDraft { domain: self.domain, ..EventDraft::new(&self.event_type, &self.source, b"") };
         EventFraming::measure(draft, PAYLOAD_BYTES_MAX).map(|_| self)
-    }
-}
-
-/// An event to append that owns its texts and its payload.
-#[derive(Debug)]
-pub(crate) struct OwnedDraft {
-    pub(crate) domain: u8,
-    pub(crate) event_type: String,
-    pub(crate) source: String,
-    pub(crate) payload: Vec<u8>,
-    pub(crate) timestamp: Option<Timestamp>,
-}
-
-impl OwnedDraft {
-    pub(crate) fn new(draft: EventDraft<'_>) -> Self {
-        Self {
-            domain: draft.domain,
-            event_type: draft.event_type.to_string(),
-            source: draft.source.to_string(),
-            payload: draft.payload.to_vec(),
-            timestamp: draft.timestamp,
-        }
-    }
-
-    pub(crate) fn as_draft(&self) -> EventDraft<'_> {
-        let Self { domain, event_type, source, payload, timestamp } = self;
-        EventDraft { domain: *domain, event_type, source, payload, timestamp: *timestamp }
     }
 }
 
@@ -115,6 +88,15 @@ impl<'a> EventLine<'a> {
             None => (&self.defaults.event_type, &self.defaults.source),
         };
         EventDraft { domain: self.defaults.domain, ..EventDraft::new(event_type, source, self.payload) }
+    }
+
+    /// Returns the event with its tags, if it is a CloudEvent that states some, as a server would store it.
+    pub(crate) fn tagged(&self) -> Result<Option<OwnedDraft>, Bad> {
+        let tags = self.cloud_event.as_ref().map(CloudEvent::tags).transpose().map_err(Bad::new)?;
+        let Some(tags) = tags.filter(|tags| !tags.is_empty()) else { return Ok(None) };
+        let event = OwnedDraft::from(self.draft()).tagged(tags);
+        event.check().map_err(Bad::new)?;
+        Ok(Some(event))
     }
 }
 

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use strandline_core::{Event, EventDraft, Timestamp};
+use strandline_core::{Event, OwnedDraft, Tags, Timestamp};
 use strandline_http::time::TimeParser;
 
 use crate::output::records::rfc3339;
@@ -27,6 +27,9 @@ pub(crate) struct ExportedEvent<'a> {
     event_type: Cow<'a, str>,
     #[serde(borrow)]
     source: Cow<'a, str>,
+    /// A release without tags refuses the line, because it does not know this member.
+    #[serde(default, borrow, skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<Cow<'a, str>>,
     /// The place of the event in its atomic batch, and the length of the batch: `[1,2]` is the first of two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) batch: Option<(usize, usize)>,
@@ -50,7 +53,7 @@ fn present<'de: 'a, 'a, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 }
 
 impl<'a> ExportedEvent<'a> {
-    pub(crate) fn new(event: &Event<'a>) -> Self {
+    pub(crate) fn new(event: &Event<'a>, tags: Tags<'a>) -> Self {
         let time = rfc3339(event.timestamp);
         let text = std::str::from_utf8(event.payload).ok();
         let data = text.and_then(|text| {
@@ -68,6 +71,7 @@ impl<'a> ExportedEvent<'a> {
             domain: event.domain,
             event_type: event.event_type.into(),
             source: event.source.into(),
+            tags: tags.iter().map(Into::into).collect(),
             batch: None,
             batch_start: None,
             data,
@@ -77,7 +81,7 @@ impl<'a> ExportedEvent<'a> {
     }
 
     /// Returns the payload, or `None` if it is missing or not valid.
-    pub(crate) fn payload(&self) -> Option<Cow<'_, [u8]>> {
+    fn payload(&self) -> Option<Cow<'_, [u8]>> {
         match (self.data, &self.text, &self.data_base64) {
             (Some(data), None, None) => Some(data.get().as_bytes().into()),
             (None, Some(text), None) => Some(text.as_bytes().into()),
@@ -95,11 +99,10 @@ impl<'a> ExportedEvent<'a> {
         }
     }
 
-    /// Returns the event to append, or `None` if its time is not valid. `payload` is the result of
-    /// [`Self::payload`].
-    pub(crate) fn draft<'b>(&'b self, payload: &'b [u8]) -> Option<EventDraft<'b>> {
-        let draft = EventDraft::new(&self.event_type, &self.source, payload).at(self.timestamp()?);
-        Some(EventDraft { domain: self.domain, ..draft })
+    /// Returns the event to append, or `None` if its time or its payload is not valid.
+    pub(crate) fn draft(&self) -> Option<OwnedDraft> {
+        let draft = OwnedDraft::new(&*self.event_type, &*self.source, self.payload()?);
+        Some(draft.at(self.timestamp()?).domain(self.domain).tagged(&self.tags))
     }
 }
 
@@ -128,12 +131,12 @@ mod tests {
                 let timestamp = Timestamp::from_millis(ms);
                 let (event_type, source) = ("t\"", "/ä");
                 let event = Event { seq: Seq::new(7), timestamp, domain: 3, event_type, source, payload };
-                let line = serde_json::to_string(&ExportedEvent::new(&event)).unwrap();
+                let line = serde_json::to_string(&ExportedEvent::new(&event, Tags::NONE)).unwrap();
                 assert!(line.contains(&format!("\"{member}\":")) && !line.contains('\n'), "{line}");
                 assert_eq!(line.contains("\"time\":null"), ms > never, "{line}");
                 let read: ExportedEvent<'_> = serde_json::from_str(&line).unwrap();
-                let read_payload = read.payload().unwrap();
-                let draft = read.draft(&read_payload).unwrap();
+                let owned = read.draft().unwrap();
+                let draft = owned.as_draft();
                 assert_eq!((read.sequence, draft.payload, draft.timestamp), (7, payload, Some(timestamp)));
                 assert_eq!((draft.domain, draft.event_type, draft.source), (3, event_type, source));
             }

@@ -5,7 +5,7 @@ use std::sync::Once;
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use strandline_core::{Filter, FramingKind, Timestamp};
+use strandline_core::{DraftError, Filter, FramingKind, OwnedDraft, Query, Timestamp};
 use strandline_http::time::{Doubt, Reading, TimeParser, parse_zone};
 
 use crate::input::source::Source;
@@ -34,6 +34,37 @@ impl FilterFlags {
         let filter = self.sources.iter().fold(filter, |filter, source| filter.source(source));
         self.event_types.iter().fold(filter, |filter, event_type| filter.event_type(event_type))
     }
+}
+
+/// The flags that choose events in files. A subscription cannot have tags, so `sub` lacks `--tag`.
+#[derive(Args)]
+#[group(skip)]
+pub(crate) struct QueryFlags {
+    #[command(flatten)]
+    filter: FilterFlags,
+    /// Only events with this tag; if it is repeated, only events with all of them
+    #[arg(long = "tag", value_name = "TAG", value_parser = parse_tag)]
+    tags: Vec<String>,
+}
+
+impl QueryFlags {
+    pub(crate) fn query(&self) -> Query {
+        self.tags.iter().fold(Query::of(self.without_tags()), |query, tag| query.tag(tag))
+    }
+
+    pub(crate) fn without_tags(&self) -> Filter {
+        self.filter.filter()
+    }
+}
+
+/// Refuses a tag that no event can have, such as an empty variable of a script.
+fn parse_tag(tag: &str) -> Result<String, DraftError> {
+    OwnedDraft::new("t", "s", "").tag(tag).check().map(|_| tag.into())
+}
+
+/// Returns whether the query selects every event.
+pub(crate) fn selects_all(query: &Query) -> bool {
+    query.as_filter() == Some(&Filter::all())
 }
 
 /// The flags that select a range of records.
@@ -142,12 +173,12 @@ pub(crate) struct JournalFlags {
     #[arg(long, value_name = "NAME")]
     journal: Option<String>,
     #[command(flatten)]
-    filter: FilterFlags,
+    query: QueryFlags,
 }
 
 impl JournalFlags {
-    pub(crate) fn open(&self) -> Result<(Source, Filter), Failure> {
-        Ok((Source::one(&self.path, self.journal.as_deref())?, self.filter.filter()))
+    pub(crate) fn open(&self) -> Result<(Source, Query), Failure> {
+        Ok((Source::one(&self.path, self.journal.as_deref())?, self.query.query()))
     }
 }
 
@@ -165,19 +196,19 @@ pub(crate) struct SelectionFlags {
 /// The checked [`SelectionFlags`].
 pub(crate) struct Selection {
     pub(crate) source: Source,
-    pub(crate) filter: Filter,
+    pub(crate) query: Query,
     pub(crate) format: Format,
 }
 
 impl Selection {
     pub(crate) fn check(flags: &SelectionFlags) -> Result<Self, Failure> {
-        let (source, filter) = flags.journal.open()?;
-        if source.kind() == FramingKind::Record && filter != Filter::all() {
+        let (source, query) = flags.journal.open()?;
+        if source.kind() == FramingKind::Record && !selects_all(&query) {
             return Err(Failure::cannot_run(anyhow::anyhow!(
-                "{} holds opaque records, which have no source, type or domain; remove the filter",
+                "{} holds opaque records, which have no source, type, domain or tags; remove the filter",
                 source.name()
             )));
         }
-        Ok(Self { source, filter, format: flags.output })
+        Ok(Self { source, query, format: flags.output })
     }
 }

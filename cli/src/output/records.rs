@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use strandline_core::directory::Missing;
 use strandline_core::{
-    Event, EventFraming, Filter, Framing, LOST_TYPE, OpaqueRecord, RecordFraming, Seq, Timestamp,
+    Event, EventFraming, Framing, LOST_TYPE, OpaqueRecord, Query, RecordFraming, Seq, Tags, Timestamp,
 };
 use strandline_http::cloud_event::{Attributes, CloudEvent};
 
@@ -35,27 +35,31 @@ pub(crate) enum Format {
 /// A framing whose records can be printed.
 pub(crate) trait Printable: Framing {
     /// Prints the record as one JSON object, without a line feed.
-    fn print_json(record: Self::Record<'_>, out: &mut impl Write) -> io::Result<()>;
+    fn print_json(record: Self::Record<'_>, tags: Tags<'_>, out: &mut impl Write) -> io::Result<()>;
 
     /// Returns the payload. Without the bound `'a: 'a`, the compiler would not accept the implementations.
     fn payload<'a: 'a>(record: Self::Record<'a>) -> &'a [u8];
 
     /// Returns the time of recording, if the framing stores it.
     fn timestamp(record: Self::Record<'_>) -> Option<Timestamp>;
+}
 
-    /// Returns whether the filter matches the record. Every filter matches opaque records, because they have
-    /// no type, source or domain.
-    fn matches(record: Self::Record<'_>, filter: &Filter) -> bool;
+/// A record and its tags. An opaque record has none.
+pub(crate) type Tagged<'a, F> = (<F as Framing>::Record<'a>, Tags<'a>);
+
+/// Returns whether the query matches the record. Every query matches an opaque record.
+pub(crate) fn is_match<F: Framing>((record, tags): Tagged<'_, F>, query: &Query) -> bool {
+    F::as_event(&record).is_none_or(|event| query.matches(event, tags))
 }
 
 /// Prints one record, with its line feed.
 pub(crate) fn print<F: Printable>(
-    record: F::Record<'_>,
+    (record, tags): Tagged<'_, F>,
     format: Format,
     out: &mut impl Write,
 ) -> io::Result<()> {
     match format {
-        Format::Jsonl => F::print_json(record, out)?,
+        Format::Jsonl => F::print_json(record, tags, out)?,
         Format::Payload => out.write_all(F::payload(record))?,
         Format::Hex => {
             write!(out, "{} ", F::seq(record))?;
@@ -87,6 +91,8 @@ struct EventLine<'a> {
     #[serde(rename = "type")]
     event_type: &'a str,
     source: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<&'a str>,
     #[serde(flatten)]
     body: &'a Body<'a>,
 }
@@ -109,7 +115,7 @@ enum Body<'a> {
 }
 
 impl Printable for EventFraming {
-    fn print_json(event: Event<'_>, out: &mut impl Write) -> io::Result<()> {
+    fn print_json(event: Event<'_>, tags: Tags<'_>, out: &mut impl Write) -> io::Result<()> {
         let text = std::str::from_utf8(event.payload).ok().map(on_one_line);
         let cloud_event = text.as_deref().and_then(CloudEvent::read);
         let body = match (&cloud_event, &text) {
@@ -122,7 +128,7 @@ impl Printable for EventFraming {
             },
             (None, None) => Body::opaque(event.payload),
         };
-        print_event(&event, &body, out)
+        print_event(&event, tags, &body, out)
     }
 
     fn payload<'a: 'a>(event: Event<'a>) -> &'a [u8] {
@@ -132,15 +138,11 @@ impl Printable for EventFraming {
     fn timestamp(event: Event<'_>) -> Option<Timestamp> {
         Some(event.timestamp)
     }
-
-    fn matches(event: Event<'_>, filter: &Filter) -> bool {
-        filter.matches(&event)
-    }
 }
 
-/// Selects records by filter and time, and reports the first lost event that it hides although it may match.
+/// Selects records by query and time, and reports the first lost event that it hides although it may match.
 pub(crate) struct Selector<'a> {
-    filter: &'a Filter,
+    query: &'a Query,
     times: Times,
     /// The first of the lost events since the last valid one, if its time is too early. A lost event has the time of
     /// the one before it, but may be as late as the next one.
@@ -149,12 +151,12 @@ pub(crate) struct Selector<'a> {
 }
 
 impl<'a> Selector<'a> {
-    pub(crate) const fn new(filter: &'a Filter, times: Times) -> Self {
-        Self { filter, times, early: None, outcome: Outcome::Sound }
+    pub(crate) const fn new(query: &'a Query, times: Times) -> Self {
+        Self { query, times, early: None, outcome: Outcome::Sound }
     }
 
-    pub(crate) fn selects<F: Printable>(&mut self, record: F::Record<'_>) -> bool {
-        let (time, is_match) = (F::timestamp(record), F::matches(record, self.filter));
+    pub(crate) fn selects<F: Printable>(&mut self, (record, tags): Tagged<'_, F>) -> bool {
+        let (time, is_match) = (F::timestamp(record), is_match::<F>((record, tags), self.query));
         let is_early = time.zip(self.times.since).is_some_and(|(time, since)| time < since);
         let hidden = match is_lost::<F>(record) {
             true if is_early => {
@@ -192,7 +194,7 @@ impl Body<'_> {
     }
 }
 
-fn print_event(event: &Event<'_>, body: &Body<'_>, out: &mut impl Write) -> io::Result<()> {
+fn print_event(event: &Event<'_>, tags: Tags<'_>, body: &Body<'_>, out: &mut impl Write) -> io::Result<()> {
     let time = rfc3339(event.timestamp);
     let line = EventLine {
         sequence: event.seq.get(),
@@ -201,6 +203,7 @@ fn print_event(event: &Event<'_>, body: &Body<'_>, out: &mut impl Write) -> io::
         domain: event.domain,
         event_type: event.event_type,
         source: event.source,
+        tags: tags.iter().collect(),
         body,
     };
     Ok(serde_json::to_writer(out, &line)?)
@@ -226,7 +229,7 @@ struct RecordLine<'a> {
 }
 
 impl Printable for RecordFraming {
-    fn print_json(record: OpaqueRecord<'_>, out: &mut impl Write) -> io::Result<()> {
+    fn print_json(record: OpaqueRecord<'_>, _: Tags<'_>, out: &mut impl Write) -> io::Result<()> {
         let line = RecordLine {
             seq: record.seq.get(),
             payload: BASE64_STANDARD.encode(record.payload),
@@ -241,10 +244,6 @@ impl Printable for RecordFraming {
 
     fn timestamp(_: OpaqueRecord<'_>) -> Option<Timestamp> {
         None
-    }
-
-    fn matches(_: OpaqueRecord<'_>, _: &Filter) -> bool {
-        true
     }
 }
 
@@ -262,7 +261,7 @@ mod tests {
             source: "/ä",
             payload,
         };
-        print::<EventFraming>(event, Format::Jsonl, &mut out).unwrap();
+        print::<EventFraming>((event, Tags::NONE), Format::Jsonl, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -292,7 +291,12 @@ mod tests {
     fn an_opaque_record_is_printed_in_base64_and_also_as_text_if_it_is_utf_8() {
         let print = |payload: &[u8], format| {
             let mut out = Vec::new();
-            print::<RecordFraming>(OpaqueRecord { seq: Seq::new(0), payload }, format, &mut out).unwrap();
+            print::<RecordFraming>(
+                (OpaqueRecord { seq: Seq::new(0), payload }, Tags::NONE),
+                format,
+                &mut out,
+            )
+            .unwrap();
             String::from_utf8_lossy(&out).into_owned()
         };
         assert_eq!(print(b"hi", Format::Jsonl), "{\"seq\":0,\"payload\":\"aGk=\",\"payload_utf8\":\"hi\"}\n");

@@ -16,6 +16,7 @@ mod http; // A bus over HTTP: `serve`, `pub` and `sub`.
 mod input; // Bad input: each kind gets one clear error message.
 mod losses;
 mod moving; // The commands `export` and `import`, and the selection by time.
+mod newer_format; // A segment of a newer format version.
 mod old_files; // Files of format version 1, built byte by byte.
 mod origins; // The flag `serve --allow-origin`.
 mod pipes; // Slow input and signals.
@@ -32,6 +33,7 @@ mod soak; // A long run of a server with many clients.
 #[cfg(unix)]
 mod start; // The commands of `docs/start.md`.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
+mod tags; // Tags are printed, selected and copied.
 mod text; // The text of users stays text.
 mod times; // Times in flags and in imported lines.
 mod upper_case; // Files whose names are in upper case.

@@ -1,6 +1,6 @@
 //! Gathers the lines of an atomic batch, so that all its events are imported or none.
 
-use strandline_core::{EventFraming, Framing as _, PAYLOAD_BYTES_MAX};
+use strandline_core::PAYLOAD_BYTES_MAX;
 
 use super::line::Imported;
 use crate::input::values::place::Place;
@@ -47,7 +47,7 @@ impl OpenBatch {
         if len == 1 {
             return Ok(vec![event]);
         }
-        self.bytes += EventFraming::measure(event.event.as_draft(), PAYLOAD_BYTES_MAX).unwrap_or_default();
+        self.bytes += event.event.check().unwrap_or_default();
         self.events.push(event);
         self.text.extend(text.map(<[u8]>::to_vec));
         if self.events.len() != place {

@@ -21,6 +21,8 @@ struct Shown<'a> {
     #[serde(rename = "type")]
     event_type: &'a str,
     source: &'a str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<&'a str>,
     bytes: usize,
 }
 
@@ -42,13 +44,14 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
             Ok(None) => {}
             Ok(Some(imported)) => {
                 doubts.report(&imported);
-                let event = &imported.event;
+                let (event, tags) = imported.event.parts();
                 has_timeless |= event.timestamp.is_none();
                 print_json(&Shown {
                     line: imported.place.position.line,
                     time: event.timestamp.and_then(rfc3339),
-                    event_type: &event.event_type,
-                    source: &event.source,
+                    event_type: event.event_type,
+                    source: event.source,
+                    tags: tags.iter().collect(),
                     bytes: event.payload.len(),
                 })?;
             }

@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 use memchr::memmem::Finder;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use strandline_core::{EventFraming, Framing as _, PAYLOAD_BYTES_MAX};
+use strandline_core::OwnedDraft;
 use strandline_http::cloud_event::Members;
 use strandline_http::time::{Doubt, TimeParser};
 
 use super::times;
-use crate::input::event_lines::{Defaults, OwnedDraft, parse_value};
+use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
 use crate::input::values::explain::Bad;
 use crate::input::values::place::Place;
@@ -52,29 +52,25 @@ impl Fields {
             Some(exported) => of_export(place, &exported).ok_or_else(|| Bad::new(NOT_EXPORTED))?,
             None => {
                 let Some(parsed) = parse_value(line, is_first, &self.defaults)? else { return Ok(None) };
-                let (event, is_cloud_event) = (OwnedDraft::new(parsed.draft()), parsed.is_cloud_event());
-                if may_be_exported && !is_cloud_event {
+                if may_be_exported && !parsed.is_cloud_event() {
                     refuse_broken_export(line)?;
                 }
-                let other =
-                    Imported { place, sequence: None, batch: (1, 1), batch_start: 0, event, doubt: None };
-                self.with_members(other, line, is_cloud_event)?
+                let (event, doubt) = self.with_members(&parsed, line)?;
+                let event = event.tagged(parsed.tagged()?.iter().flat_map(OwnedDraft::tags));
+                Imported { place, sequence: None, batch: (1, 1), batch_start: 0, event, doubt }
             }
         };
-        EventFraming::measure(imported.event.as_draft(), PAYLOAD_BYTES_MAX).map_err(Bad::new)?;
+        imported.event.check().map_err(Bad::new)?;
         Ok(Some(imported))
     }
 
     /// Takes the type and the time of an event from its line.
-    fn with_members(
-        &self,
-        mut imported: Imported,
-        line: &[u8],
-        is_cloud_event: bool,
-    ) -> Result<Imported, Bad> {
-        let time_member = self.time_member.as_deref().or(is_cloud_event.then_some("time"));
+    fn with_members(&self, parsed: &EventLine<'_>, line: &[u8]) -> Result<(OwnedDraft, Option<Doubt>), Bad> {
+        let event_type;
+        let (mut draft, mut doubt) = (parsed.draft(), None);
+        let time_member = self.time_member.as_deref().or(parsed.is_cloud_event().then_some("time"));
         if self.type_member.is_none() && time_member.is_none() {
-            return Ok(imported);
+            return Ok((draft.into(), doubt));
         }
         let members = members_of(line);
         let member = |name| find(members.as_ref()?, name).filter(|value| value.get() != "null");
@@ -86,7 +82,8 @@ impl Fields {
             Some((name, Some(value))) => {
                 let not_text =
                     || Bad::new(format!("the member {name:?}, which --type-field names, is not a text"));
-                imported.event.event_type = text_of(value).ok_or_else(not_text)?;
+                event_type = text_of(value).ok_or_else(not_text)?;
+                draft.event_type = &event_type;
             }
             Some((name, None)) if !self.has_default_type => {
                 return Err(Bad::new(format!(
@@ -99,14 +96,14 @@ impl Fields {
         match time_member.map(|name| (name, member(name))) {
             Some((name, Some(value))) => {
                 let reading = times::read(&self.times, name, value)?;
-                (imported.event.timestamp, imported.doubt) = (Some(reading.timestamp()), reading.doubt);
+                (draft.timestamp, doubt) = (Some(reading.timestamp()), reading.doubt);
             }
             Some((name, None)) if self.time_member.is_some() => {
                 return Err(Bad::new(missing(name, "--time-field")));
             }
             _ => {}
         }
-        Ok(imported)
+        Ok((draft.into(), doubt))
     }
 }
 
@@ -115,7 +112,7 @@ static SEQUENCE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"se
 const NOT_EXPORTED: &str = "it looks like a line of `export`, but its payload or another member is not valid";
 
 fn of_export(place: Place, exported: &ExportedEvent<'_>) -> Option<Imported> {
-    let event = OwnedDraft::new(exported.draft(&exported.payload()?)?);
+    let event = exported.draft()?;
     let batch = Some(exported.batch.unwrap_or((1, 1))).filter(|(part, len)| (1..=*len).contains(part))?;
     let batch_start = exported.batch_start.unwrap_or(exported.sequence.wrapping_sub(batch.0 as u64 - 1));
     Some(Imported { place, sequence: Some(exported.sequence), batch, batch_start, event, doubt: None })
@@ -171,7 +168,8 @@ mod tests {
 
     #[test]
     fn times_are_dates_or_numbers_of_any_unit() {
-        let time = |value| parse([None, Some("t")], &format!(r#"{{"t":{value}}}"#)).ok()?.event.timestamp;
+        let time =
+            |value| parse([None, Some("t")], &format!(r#"{{"t":{value}}}"#)).ok()?.event.as_draft().timestamp;
         for value in [
             r#""2026-01-02T12:00:00.123Z""#,
             r#""2026-01-02 12:00:00.123""#,
@@ -206,7 +204,11 @@ mod tests {
             (r#"{"a":[1]}"#, "event"),
             ("1", "event"),
         ] {
-            assert_eq!(parse([Some("a.b.c"), None], line).unwrap().event.event_type, wanted, "{line}");
+            assert_eq!(
+                parse([Some("a.b.c"), None], line).unwrap().event.as_draft().event_type,
+                wanted,
+                "{line}"
+            );
         }
     }
 
@@ -216,7 +218,7 @@ mod tests {
         for other in [r#""x":"\ud83d""#, r#""\ud83d":1"#, r#""x":1e999"#, &format!(r#""x":{deep}"#)] {
             let line = format!(r#"{{{other},"k":"a","t":1767355200}}"#);
             let event = parse([Some("k"), Some("t")], &line).unwrap().event;
-            assert_eq!((&*event.event_type, event.payload), ("a", line.into_bytes()));
+            assert_eq!((event.as_draft().event_type, event.as_draft().payload), ("a", line.as_bytes()));
         }
     }
 
@@ -230,8 +232,8 @@ mod tests {
             &format!(r#"{{{labels},"sequence":2,"domain":"shop"}}"#),
         ] {
             let imported = parse([None, None], line).unwrap();
-            assert_eq!((imported.sequence, imported.event.timestamp), (None, None));
-            assert_eq!(imported.event.payload, line.as_bytes());
+            assert_eq!((imported.sequence, imported.event.as_draft().timestamp), (None, None));
+            assert_eq!(imported.event.as_draft().payload, line.as_bytes());
         }
         for (member, words) in [("attributes", "line of `cat`"), ("newer", "line of `export`")] {
             let line = format!(r#"{{{labels},"sequence":2,"domain":1,"data":1,"{member}":1}}"#);

@@ -33,8 +33,8 @@ const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
 
 /// Import events: append JSON Lines from files or standard input, with their numbers and times.
 ///
-/// Lines that `export` wrote become the same events again, with the same numbers and times. If the journal
-/// already has an event with the same number, `import` only compares the two. So you can repeat an
+/// Lines that `export` wrote become the same events again, with the same numbers, times and tags. If the
+/// journal already has an event with the same number, `import` only compares the two. So you can repeat an
 /// interrupted import. An atomic batch is imported whole or not at all.
 ///
 /// Any other JSON becomes the payload of a new event, byte for byte. If you repeat the import, the event is

@@ -69,7 +69,8 @@ impl Doubts {
     pub(super) fn report(&mut self, event: &Imported) {
         let Some(doubt) = event.doubt.filter(|doubt| !self.0.contains(doubt)) else { return };
         self.0.push(doubt);
-        let (place, time) = (event.place, event.event.timestamp.and_then(rfc3339).unwrap_or_default());
+        let (place, time) =
+            (event.place, event.event.as_draft().timestamp.and_then(rfc3339).unwrap_or_default());
         let (what, remedy) = match doubt {
             Doubt::NoZone => ("states no zone, and is read in UTC", "state the zone with --time-zone"),
             Doubt::ClockChange => (

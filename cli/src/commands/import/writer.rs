@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use strandline::{EventJournal, RecordIter};
 use strandline_core::directory::Accepts;
-use strandline_core::{Config, EventDraft, EventFraming, JournalName, Seq};
+use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq};
 
 use super::line::Imported;
 use crate::input::lock_flags::LockFlags;
@@ -83,7 +83,7 @@ impl Writer {
             }
         }
         self.next = Seq::new(self.next.get().saturating_add(new.len() as u64));
-        self.waiting_bytes += new.iter().map(|event| event.event.payload.len() + 256).sum::<usize>();
+        self.waiting_bytes += new.iter().map(|event| weight(&event.event)).sum::<usize>();
         self.batches.extend(Some(new.len()).filter(|len| *len > 0));
         self.waiting.append(&mut new);
         Ok(())
@@ -154,14 +154,10 @@ impl Writer {
         (self.waiting_bytes, self.waiting_since) = (0, None);
         let (Some(journal), Some(_)) = (&self.journal, waiting.first()) else { return Ok(()) };
         let first = journal.durable_end().get();
-        let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.as_draft()).collect();
+        let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.parts()).collect();
         let mut rest = drafts.as_slice();
-        let appended = journal.append_tagged_batches(
-            batches
-                .into_iter()
-                .filter_map(|len| rest.split_off(..len))
-                .map(strandline::untagged::<EventFraming>),
-        );
+        let batches = batches.into_iter().filter_map(|len| rest.split_off(..len));
+        let appended = journal.append_tagged_batches(batches.map(|batch| batch.iter().copied()));
         let count = appended.as_ref().map_or_else(|error| error.appended, |_| waiting.len() as u64);
         if count > 0 {
             self.summary.first.get_or_insert(first);
@@ -185,11 +181,18 @@ impl Writer {
         }
         let found = next.transpose().map_err(Failure::problem)?;
         let is_same = found.is_some_and(|found| {
-            let found = found.as_event();
+            let (has_same_tags, found) = (found.tags().iter().eq(event.event.tags()), found.as_event());
             let draft = EventDraft::new(found.event_type, found.source, found.payload).at(found.timestamp);
-            found.seq == number && event.event.as_draft() == EventDraft { domain: found.domain, ..draft }
+            found.seq == number
+                && has_same_tags
+                && event.event.as_draft() == EventDraft { domain: found.domain, ..draft }
         });
         self.repeated += u64::from(is_same);
         Ok(is_same)
     }
+}
+
+/// Returns the approximate memory that an event needs.
+fn weight(event: &OwnedDraft) -> usize {
+    event.as_draft().payload.len() + event.tags().iter().map(str::len).sum::<usize>() + 256
 }

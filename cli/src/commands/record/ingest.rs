@@ -5,7 +5,7 @@ use std::sync::mpsc::SyncSender;
 
 use anyhow::anyhow;
 use strandline::{AppendError, Journal, Ticket};
-use strandline_core::{EventDraft, EventFraming, Seq};
+use strandline_core::{EventDraft, EventFraming, OwnedDraft, Seq, Tags};
 
 use crate::input::event_lines::{Defaults, parse_value};
 use crate::input::values::explain::Bad;
@@ -91,7 +91,8 @@ impl Ingest {
                 Ok(Step::End) => return None,
                 Err(halt) => return Some(Stop::Input(halt)),
             };
-            let event = match parsed {
+            let parsed = parsed.and_then(|event| event.map(|event| Ok((event.tagged()?, event))).transpose());
+            let (tagged, event) = match parsed {
                 Ok(Some(event)) => event,
                 Ok(None) => continue,
                 Err(bad) if self.skip_bad && !bad.has_text => {
@@ -106,7 +107,7 @@ impl Ingest {
                 }
                 Err(bad) => return Some(Stop::Bad(place, bad)),
             };
-            match self.append(event.draft()) {
+            match self.append(tagged.as_ref().map_or((event.draft(), Tags::NONE), OwnedDraft::parts)) {
                 Ok(ticket) => {
                     self.next = Some(ticket.seq().next());
                     // Sending fails only if the main thread has stopped, because an earlier line was lost.
@@ -119,11 +120,11 @@ impl Ingest {
         }
     }
 
-    fn append(&self, draft: EventDraft<'_>) -> Result<Ticket<EventFraming>, AppendError> {
+    fn append(&self, draft: (EventDraft<'_>, Tags<'_>)) -> Result<Ticket<EventFraming>, AppendError> {
         loop {
             let appended = match self.next {
-                Some(next) => self.journal.append_nowait_if_next(next, draft),
-                None => self.journal.append_nowait(draft),
+                Some(next) => self.journal.append_tagged_at(next, [draft].into_iter()),
+                None => self.journal.append_tagged_nowait(None, [draft].into_iter()),
             };
             match appended {
                 // Too many records wait for a commit, so this commits them first. If that fails, the next

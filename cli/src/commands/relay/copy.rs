@@ -7,7 +7,7 @@ use strandline::tools::faults_after;
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
-use strandline_http::cloud_event::CloudEvent;
+use strandline_http::cloud_event::{CloudEvent, encode_tags};
 use tokio::runtime::Runtime;
 
 use super::Flags;
@@ -23,6 +23,8 @@ const BATCH: usize = 1_000;
 const BATCH_BYTES: usize = 8 << 20;
 /// The header with the history of the journal from which a message was copied.
 const HISTORY: &str = "Strandline-History";
+/// The header with the tags of an event. The payload of a CloudEvent need not have them.
+const TAGS: &str = "ce-strandlinetags";
 
 /// Copies events until the command is interrupted, or up to the last one with `--once`.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
@@ -107,7 +109,12 @@ impl<'a, F: Printable> Copier<'a, F> {
                         "the events from {next} to {last} were removed before they were copied; copy to a new stream"
                     );
                 }
-                Err(FollowError::Refused(refusal)) if !matches!(refusal, Refusal::Unreadable { .. }) => {
+                Err(FollowError::Refused(refusal))
+                    if !matches!(
+                        refusal,
+                        Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. }
+                    ) =>
+                {
                     break format!("event {next} is corrupt; run `strandline verify`");
                 }
                 Ok(ReadStep::PastEnd { .. })
@@ -123,10 +130,14 @@ impl<'a, F: Printable> Copier<'a, F> {
     fn copy(&mut self, records: &Batch<F>) -> Result<(), Failure> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         let history = self.history.map(|history| history.to_string());
-        for record in records.records() {
+        for (record, tags) in records.records().tagged() {
             let payload = Bytes::copy_from_slice(F::payload(record));
             bytes += payload.len();
             let mut headers = (self.headers)(record);
+            if !tags.is_empty() {
+                let place = |error| Failure::problem(error).context(format!("event {}", F::seq(record)));
+                headers.insert(TAGS, encode(&encode_tags(&Vec::from_iter(tags)).map_err(place)?));
+            }
             history.iter().for_each(|history| headers.insert(HISTORY, history.as_str()));
             batch.push(RelayedEvent { number: F::seq(record), headers, payload });
             if batch.len() == BATCH || bytes >= BATCH_BYTES {

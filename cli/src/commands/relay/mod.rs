@@ -19,7 +19,7 @@ use crate::outcome::{Failure, Outcome};
 /// waits for new events.
 ///
 /// Each message has the payload of an event. The headers ce-type, ce-source, ce-id and ce-time describe
-/// events of a bus, as in the CloudEvents binding for NATS.
+/// events of a bus, as in the CloudEvents binding for NATS. Tags are in the header ce-strandlinetags.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Directory of a bus, a journal of events or a session
