@@ -15,7 +15,7 @@ use strandline_core::bus::{
     SubscribeRequest, SubscriptionGap, TrimLimits, Urgency,
 };
 use strandline_core::directory::Budget;
-use strandline_core::{EventDraft, EventFraming, Monotonic, Output, RecordFraming, Seq, Timestamp};
+use strandline_core::{EventFraming, Monotonic, Output, OwnedDraft, RecordFraming, Seq, Timestamp};
 
 use super::scenario::Limits;
 use crate::disk::SimDisk;
@@ -133,9 +133,12 @@ impl Machine {
     }
 
     /// Publishes one event. Returns whether it is durable.
-    pub(crate) fn publish(&mut self, draft: EventDraft<'_>) -> Result<bool, Stopped> {
+    pub(crate) fn publish(&mut self, draft: impl Into<OwnedDraft>) -> Result<bool, Stopped> {
         let before = self.end();
-        self.events.journal.append(self.wall(), draft).map_err(stopped)?;
+        self.events
+            .journal
+            .append_tagged(self.wall(), [draft.into().parts()].into_iter())
+            .map_err(stopped)?;
         self.run()?;
         if self.events.journal.needs_trim() {
             self.events.journal.refuse_waiting();

@@ -1,7 +1,7 @@
 //! Runs a scenario of the bus, and notes its promises.
 
 use strandline::{Access, Disk};
-use strandline_core::EventDraft;
+use strandline_core::OwnedDraft;
 use strandline_core::bus::{AckRequest, ConnectionId, SubscribeRequest};
 
 use super::check::{BusPromise, Check};
@@ -239,7 +239,9 @@ impl ScenarioRun<'_> {
         for _ in 0..count {
             let next = self.machine.end();
             let (payload, source) = (payload(next), source(next));
-            let draft = EventDraft::new("t", source, &payload);
+            let tags = [(2, "x"), (5, "y")].into_iter().filter(|(every, _)| next.is_multiple_of(*every));
+            let tags = tags.filter(|_| self.scenario.limits.has_side_files).map(|(_, tag)| tag);
+            let draft = OwnedDraft::new("t", source, payload).tagged(tags);
             if self.machine.publish(draft)? {
                 self.seen.resize(usize::try_from(next + 1).unwrap_or_default(), self.machine.now);
                 self.promises.promise(BusPromise::Published { end: next + 1 });

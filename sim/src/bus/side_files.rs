@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use strandline::tools::{Identities, Unshared, store_index};
 use strandline::{Access, Disk};
 use strandline_core::side::Identity;
-use strandline_core::{Filter, Seq};
+use strandline_core::{Filter, Query, Seq};
 
 use super::machine::Machine;
 use crate::disk::SimDisk;
@@ -48,15 +48,24 @@ impl Machine {
         self.run()
     }
 
-    /// Looks up each retained event by its identity and by its source. A wrong answer is a panic.
+    /// Looks up each retained event by its identity, its source and its tags. A wrong answer is a panic.
     pub(crate) fn check_side_files(&mut self) -> Result<(), Stopped> {
         let (mut by_identity, mut by_source) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
         let view = self.events.journal.view();
-        self.events.each(view.first(), |event| {
+        let of_b = Query::of(Filter::all().source("b"));
+        let queries = [Query::tagged("x").tag("y"), of_b.tag("x").or(Query::tagged("y"))];
+        let mut by_query = queries.map(|query| (query, Vec::new()));
+        self.events.each_tagged(view.first(), |event, tags| {
+            let matching = by_query.iter_mut().filter(|(query, _)| query.matches(&event, tags));
+            matching.for_each(|(_, expected)| expected.push(event.seq));
             identify(event.payload).into_iter().for_each(|it| _ = by_identity.entry(it).or_insert(event.seq));
             by_source.entry(event.source.to_string()).or_default().push(event.seq);
             Ok(())
         })?;
+        for (query, expected) in by_query {
+            let found = Vec::from_iter(view.matching(&query, view.first(), view.durable_end()));
+            assert!(found == expected, "B10: the index has {found:?} for {query:?}, not {expected:?}");
+        }
         for (source, expected) in by_source {
             let filter = Filter::all().source(&source);
             let next = |from: Seq| view.first_match(&filter, from, view.durable_end()).map(|place| place.seq);

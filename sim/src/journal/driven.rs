@@ -11,7 +11,7 @@ use strandline::tools::{Opened, open_journal};
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
 use strandline_core::{
-    Completion, Config, Cursor, CursorStep, Framing, Journal, JournalName, Output, ReadUpTo, Seq,
+    Completion, Config, Cursor, CursorStep, Framing, Journal, JournalName, Output, ReadUpTo, Seq, Tags,
 };
 
 use crate::disk::SimDisk;
@@ -77,10 +77,21 @@ impl<F: Framing> Driven<F> {
         from: Seq,
         mut take: impl FnMut(F::Record<'_>) -> Result<(), Stopped>,
     ) -> Result<(), Stopped> {
+        self.each_tagged(from, |record, _| take(record))
+    }
+
+    /// Works like [`each`](Self::each), and also passes the tags.
+    pub(crate) fn each_tagged(
+        &self,
+        from: Seq,
+        mut take: impl FnMut(F::Record<'_>, Tags<'_>) -> Result<(), Stopped>,
+    ) -> Result<(), Stopped> {
         let mut cursor = Cursor::<F>::new(from, ReadUpTo::Durable);
         loop {
             match cursor.poll(self.journal.view()) {
-                CursorStep::Records(batch) => batch.records().try_for_each(&mut take)?,
+                CursorStep::Records(batch) => {
+                    batch.records().tagged().try_for_each(|(record, tags)| take(record, tags))?;
+                }
                 CursorStep::Read(request) => cursor.handle_read(Ok(self.read(request)?)).map_err(stopped)?,
                 CursorStep::Trimmed { .. } => {}
                 CursorStep::CaughtUp => return Ok(()),

@@ -71,6 +71,28 @@ fn a_journal_with_several_segments_survives_a_crash_at_every_byte() {
 }
 
 #[test]
+fn the_first_tagged_event_survives_a_crash_at_every_byte() {
+    let scripts = [
+        "append:9,5 drain append:3,20 drain append:9 drain reopen append:1,1",
+        "append:9,5 drain space:40 append:3,20 drain space-back append:9,2 drain append:4 drain",
+    ];
+    let has_late_tags = |settings: &Settings| settings.to_string().contains("from submission 2 on");
+    for version in [2, 3] {
+        let base = settings(FramingKind::Event, version, SyncPolicy::Always);
+        let seeds =
+            (0..).map(|seed| Settings { seed, reserve_bytes: 0, segment_bytes: 1_024, ..base.clone() });
+        for settings in seeds.filter(has_late_tags).take(if IS_FULL { 4 } else { 1 }) {
+            for script in scripts {
+                let options = Options { random_subsets: 1, deeper_every: 64, ..Options::default() };
+                let (result, _) = explore_script(&settings, script, options);
+                let statistics = result.unwrap_or_else(|violation| panic!("{violation}"));
+                assert!(statistics.states > 500, "{settings}: {statistics}");
+            }
+        }
+    }
+}
+
+#[test]
 #[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
 fn short_sequences_of_operations_survive_crashes() {
     let scopes = small_scopes();

@@ -47,13 +47,14 @@ pub(crate) fn read<F: SimFraming>(
     loop {
         match cursor.poll(view) {
             CursorStep::Records(batch) => {
-                for record in batch.records() {
+                for (record, tags) in batch.records().tagged() {
                     if F::seq(record) != next {
                         let detail =
                             format!("the cursor returned record {} instead of {next}", F::seq(record));
                         return Err(Check::EveryReaderAgrees.broken(detail));
                     }
                     machine.world.oracle.check_record::<F>(record)?;
+                    machine.world.oracle.check_tags(next, tags)?;
                     next = next.next();
                 }
             }

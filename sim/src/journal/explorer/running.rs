@@ -6,8 +6,8 @@ use std::any::Any;
 use rand::Rng;
 use strandline::Performer;
 use strandline_core::{
-    Accepted, AppendError, Completion, Effect, EffectId, Journal, Mark, Monotonic, Output, ReadUpTo, Seq,
-    Timestamp,
+    Accepted, AppendError, Completion, Effect, EffectId, Journal, Mark, Monotonic, Output, OwnedDraft,
+    ReadUpTo, Seq, Timestamp,
 };
 
 use super::machine::{Machine, describe, outcome};
@@ -15,7 +15,7 @@ use super::opening::is_clean;
 use super::reading::read;
 use super::{conditions, damage};
 use crate::disk::{Call, DiskState, Fault, Survivors};
-use crate::journal::workload::{Operation, SimFraming, Submitted};
+use crate::journal::workload::{Operation, SimFraming, Submitted, Tagged};
 use crate::violation::{Broken, Check, Loss, Stop};
 
 /// The maximum number of bytes that a payload repeats from the last segment.
@@ -139,13 +139,19 @@ impl<'a, F: SimFraming> Running<'a, F> {
         let is_atomic = self.machine.settings.version == 3 && self.machine.world.submitted % 4 != 3;
         for sizes in sizes.chunks(if is_atomic { sizes.len().max(1) } else { 1 }) {
             let records: Vec<_> = sizes.iter().map(|size| self.submit(*size)).collect();
-            let Some(first) = records.first() else { continue };
+            let Some((first, _)) = records.first() else { continue };
             let journal: &mut dyn Any = &mut *self.journal;
-            let accepted = match journal.downcast_mut().filter(|_| is_atomic) {
-                Some(events) => conditions::append(events, &self.machine.world.oracle, &records)?,
-                None => {
-                    self.journal.append_atomic(first.at, &records.iter().map(F::draft).collect::<Vec<_>>())
+            let accepted = match journal.downcast_mut() {
+                Some(events) if is_atomic => {
+                    conditions::append(events, &self.machine.world.oracle, &records)?
                 }
+                Some(events) => {
+                    events.append_tagged(first.at, conditions::drafts(&records).iter().map(OwnedDraft::parts))
+                }
+                None => self.journal.append_atomic(
+                    first.at,
+                    &records.iter().map(|(record, _)| F::draft(record)).collect::<Vec<_>>(),
+                ),
             };
             match accepted {
                 Ok(Accepted { seq, commit }) => {
@@ -161,7 +167,7 @@ impl<'a, F: SimFraming> Running<'a, F> {
         Ok(())
     }
 
-    fn submit(&mut self, size: u32) -> Submitted {
+    fn submit(&mut self, size: u32) -> Tagged {
         let (world, len) = (&mut self.machine.world, usize::try_from(size).unwrap_or(usize::MAX));
         // Every fifth record is earlier than the one before it.
         let set_back = if world.submitted % 5 == 4 { 50 } else { 0 };
@@ -169,7 +175,8 @@ impl<'a, F: SimFraming> Running<'a, F> {
         let record = Submitted::new(world.submitted, at, len, &recent::<F>(&self.machine.disk.state()));
         world.submitted += 1;
         world.clock = Timestamp::from_millis(world.clock.as_millis() + 1);
-        record
+        let tags = self.machine.settings.tags(record.id);
+        (record, tags)
     }
 
     fn drain(&mut self) -> Result<(), Broken> {

@@ -9,9 +9,9 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
-use strandline_core::{CommitId, Seq};
+use strandline_core::{CommitId, Seq, Tags};
 
-use crate::journal::workload::{SimFraming, Submitted};
+use crate::journal::workload::{SimFraming, Submitted, Tagged};
 use crate::violation::{Broken, Check, Loss};
 
 /// The oracle of one journal, across all its openings.
@@ -46,6 +46,7 @@ pub struct Oracle {
 #[derive(Clone, Debug)]
 struct Accepted {
     record: Rc<Submitted>,
+    tags: Vec<&'static str>,
     commit: CommitId,
     /// Whether the record belongs to the same atomic batch as the one before it.
     is_linked: bool,
@@ -89,7 +90,7 @@ impl Oracle {
             let next = self.next();
             return Err(Check::NumbersNeverRestart.broken(format!("an append got {seq} instead of {next}")));
         }
-        self.line.push(Accepted { record, commit, is_linked: false });
+        self.line.push(Accepted { record, tags: Vec::new(), commit, is_linked: false });
         Ok(())
     }
 
@@ -98,11 +99,12 @@ impl Oracle {
         &mut self,
         last: Seq,
         commit: CommitId,
-        records: Vec<Submitted>,
+        records: Vec<Tagged>,
     ) -> Result<(), Broken> {
         let (first, at) = (last.next().get().saturating_sub(records.len() as u64), self.line.len());
-        for (seq, record) in (first..).zip(records) {
+        for (seq, (record, tags)) in (first..).zip(records) {
             self.accepted(Seq::new(seq), commit, Rc::new(record))?;
+            self.line.last_mut().into_iter().for_each(|accepted| accepted.tags.clone_from(&tags));
         }
         self.line.iter_mut().skip(at + 1).for_each(|accepted| accepted.is_linked = true);
         Ok(())
@@ -119,11 +121,15 @@ impl Oracle {
         }
     }
 
-    /// Returns the numbers of the accepted events of a source after the number `after`. 0 stands for all.
-    pub(crate) fn events_after(&self, source: &str, after: Seq) -> Vec<Seq> {
+    /// Returns the numbers of the accepted events after the number `after` that match. 0 stands for all.
+    pub(crate) fn events_after(
+        &self,
+        after: Seq,
+        is_match: impl Fn(&Submitted, &[&str]) -> bool,
+    ) -> Vec<Seq> {
         let numbered = (self.base..).map(Seq::new).zip(&self.line);
         numbered
-            .filter(|(seq, it)| (*seq > after || after == Seq::ZERO) && it.record.source == source)
+            .filter(|(seq, it)| (*seq > after || after == Seq::ZERO) && is_match(&it.record, &it.tags))
             .map(|(seq, _)| seq)
             .collect()
     }
@@ -335,6 +341,17 @@ impl Oracle {
                 Err(Check::RecoveredIsSubmittedPrefix.broken(format!("record {seq} was never submitted")))
             }
         }
+    }
+
+    /// Checks that a record from a reader has the submitted tags, in their order.
+    pub(crate) fn check_tags(&self, seq: Seq, tags: Tags<'_>) -> Result<(), Broken> {
+        let submitted = seq.get().checked_sub(self.base).and_then(|at| self.line.get(index(at)));
+        let (wanted, found) = (submitted.map(|it| &it.tags), Vec::from_iter(tags));
+        if wanted == Some(&found) {
+            return Ok(());
+        }
+        Err(Check::RecoveredIsSubmittedPrefix
+            .broken(format!("record {seq} has the tags {found:?}, but {wanted:?} were submitted")))
     }
 
     /// Returns the number that the next append must get.

@@ -7,6 +7,7 @@ mod settings;
 
 use rand::SeedableRng;
 
+pub(crate) use record::Tagged;
 pub use record::{SimFraming, Submitted};
 pub use script::{Forgery, Operation, Script, UnknownOperation};
 pub(crate) use settings::EPOCH_MS;
@@ -27,6 +28,7 @@ pub(crate) enum Stream {
     Additions = 4,
     Damage = 5,
     Batches = 6,
+    Tags = 7,
 }
 
 /// Returns a random stream of a seed.

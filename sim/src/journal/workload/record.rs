@@ -20,6 +20,9 @@ pub struct Submitted {
     pub payload: Vec<u8>,
 }
 
+/// A submission and its tags.
+pub(crate) type Tagged = (Submitted, Vec<&'static str>);
+
 impl Submitted {
     /// Creates the submission numbered `id`, with a payload of `len` bytes. Some payloads repeat `recent`,
     /// which are bytes that the journal wrote before. These bytes include real marks. A mark is a frame that

@@ -119,6 +119,26 @@ impl Settings {
         self.version >= 2 || self.framing == FramingKind::Record
     }
 
+    /// Returns the number of the first submission that can have tags. Events of half of the seeds get them,
+    /// unless the format version is 1.
+    pub(crate) fn tags_from(&self) -> Option<u64> {
+        let rng = &mut super::rng(self.seed, super::Stream::Tags);
+        let has_tags = rng.random_bool(0.5) && self.framing == FramingKind::Event && self.version > 1;
+        has_tags.then(|| rng.random_range(0..5))
+    }
+
+    /// Returns the tags of a submission: none, or up to three in any order.
+    pub(crate) fn tags(&self, id: u64) -> Vec<&'static str> {
+        if self.tags_from().is_none_or(|from| id < from) {
+            return Vec::new();
+        }
+        let rng = &mut super::rng(self.seed ^ (id + 1).rotate_right(16), super::Stream::Tags);
+        let mut tags = vec!["a", "b", "ä:1 2"];
+        tags.rotate_left(usize::from(rng.random_range(0..3_u8)));
+        tags.retain(|_| rng.random_bool(0.5));
+        tags
+    }
+
     /// Returns the configuration for the given opening. Each opening has its own seed for salts, the random
     /// numbers that distinguish a real mark from a copy.
     #[must_use]
@@ -166,6 +186,9 @@ impl fmt::Display for Settings {
         }
         writeln!(f, "framing           {}", self.framing.label())?;
         writeln!(f, "version           {}", self.version)?;
+        if let Some(from) = self.tags_from() {
+            writeln!(f, "tags              from submission {from} on")?;
+        }
         writeln!(f, "sync              {:?}", self.sync)?;
         writeln!(f, "recovery          {:?}", self.recovery)?;
         writeln!(f, "sector_bytes      {}", self.sector_bytes)?;
