@@ -10,6 +10,7 @@
 
 mod batches;
 mod parsers;
+mod tags;
 
 use std::error::Error;
 use std::fs;
@@ -37,6 +38,7 @@ const VERSION_1: u8 = 16;
 fn main() -> Outcome {
     let root = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: seed_corpus FOLDER")?);
     batches::all(&root)?;
+    tags::all(&root)?;
     exchange_messages(&root.join("exchange_messages"))?;
     frames(&root.join("frames"))?;
     journals(&root.join("journal_bytes"))?;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use strandline::core::{
-    Completion, Config, Cursor, CursorStep, Event, EventFraming, FileKind, Framing, FramingKind, Journal,
-    JournalName, Listing, OpaqueRecord, Output, ReadRequest, ReadUpTo, RecordFraming, RecoveryError,
-    RecoveryPolicy, Refusal, Report, ScanOptions, SegmentId, Seq, Timestamp, Verdict,
+    Batch, Completion, Config, Cursor, CursorStep, Event, EventFraming, FileKind, Framing, FramingKind,
+    Journal, JournalName, Listing, OpaqueRecord, Output, ReadRequest, ReadUpTo, RecordFraming, RecoveryError,
+    RecoveryPolicy, Refusal, Report, ScanOptions, SegmentId, Seq, Tags, Timestamp, Verdict,
 };
 use strandline::{Disk, Follower, Performer, ReadStep, Target, files_of, inspect_at_rest, recover};
 use strandline_sim::disk::{SimDisk, Survivors};
@@ -21,7 +21,7 @@ const BARE: &str = "event-journal.bin";
 /// A framing whose records can be copied and compared.
 pub(super) trait Known: Framing {
     const KIND: FramingKind;
-    fn own(record: Self::Record<'_>) -> Owned;
+    fn own(record: Self::Record<'_>, tags: Tags<'_>) -> Owned;
     /// Returns the record that the check appends after opening the journal.
     fn draft() -> Self::Draft<'static>;
 }
@@ -29,7 +29,7 @@ pub(super) trait Known: Framing {
 impl Known for RecordFraming {
     const KIND: FramingKind = FramingKind::Record;
 
-    fn own(record: OpaqueRecord<'_>) -> Owned {
+    fn own(record: OpaqueRecord<'_>, _: Tags<'_>) -> Owned {
         Owned { seq: record.seq.get(), payload: record.payload.to_vec(), ..Owned::default() }
     }
 
@@ -41,13 +41,14 @@ impl Known for RecordFraming {
 impl Known for EventFraming {
     const KIND: FramingKind = FramingKind::Event;
 
-    fn own(event: Event<'_>) -> Owned {
+    fn own(event: Event<'_>, tags: Tags<'_>) -> Owned {
         Owned {
             seq: event.seq.get(),
             timestamp: event.timestamp.as_millis(),
             domain: event.domain,
             event_type: event.event_type.to_owned(),
             source: event.source.to_owned(),
+            tags: tags.iter().map(String::from).collect(),
             payload: event.payload.to_vec(),
         }
     }
@@ -55,6 +56,11 @@ impl Known for EventFraming {
     fn draft() -> strandline::core::EventDraft<'static> {
         strandline::core::EventDraft::new("more", "fuzzer", b"one more")
     }
+}
+
+/// Copies the records of a batch.
+pub(super) fn owned<F: Known>(batch: &Batch<F>) -> impl Iterator<Item = Owned> {
+    batch.records().tagged().map(|(record, tags)| F::own(record, tags))
 }
 
 /// The settings of the check.
@@ -228,7 +234,7 @@ fn inspect<F: Known>(
                 match reader.next_batch().expect("valid records can be read") {
                     ReadStep::Records(batch) => {
                         assert!(!batch.is_empty(), "the batch is empty");
-                        printed.extend(batch.records().map(F::own));
+                        printed.extend(owned(&batch));
                     }
                     ReadStep::Trimmed { first } => assert_eq!(first.get(), expected.first),
                     ReadStep::Closed => break printed,
@@ -253,7 +259,7 @@ fn follow<F: Known>(disk: &SimDisk, target: &Target, expected: &Expected) {
         match follower.next_batch(Some(std::time::Duration::ZERO)) {
             Ok(ReadStep::Records(batch)) => {
                 assert!((next..=next.max(F::FIRST_SEQ)).contains(&batch.first()), "records were skipped");
-                found.extend(batch.records().map(F::own));
+                found.extend(owned(&batch));
             }
             Ok(ReadStep::Trimmed { first }) => {
                 assert!(first > next);
@@ -353,7 +359,7 @@ fn read<F: Known>(
         let mut records = Vec::new();
         loop {
             match cursor.poll(journal.view()) {
-                CursorStep::Records(batch) => records.extend(batch.records().map(F::own)),
+                CursorStep::Records(batch) => records.extend(owned(&batch)),
                 CursorStep::Read(request) => {
                     let mut buffer = vec![0; request.len];
                     let read = performer.read(request, &mut buffer).map(|n| {

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use strandline::core::{
-    Bounds, Checksum, EventDraft, EventFraming, Frame, Framing, FramingKind, Layout, Links,
+    Bounds, Checksum, EventDraft, EventFraming, Frame, Framing, FramingKind, Layout, Links, OwnedDraft,
     PAYLOAD_BYTES_MAX, RecordFraming, Timestamp,
 };
 
@@ -15,7 +15,11 @@ pub(super) fn run(bytes: &[u8]) {
     let version = if control & 2 == 0 { 1 } else { 2 + (control >> 3 & 1) };
     match control & 1 {
         0 => decode::<RecordFraming>(version, control & 4 != 0, bytes),
-        _ => decode::<EventFraming>(version, control & 4 != 0, bytes),
+        _ => decode::<EventFraming>(
+            version + u8::from(version == 3 && control & 16 != 0),
+            control & 4 != 0,
+            bytes,
+        ),
     }
 }
 
@@ -55,8 +59,8 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
     let plain = plain_frame(F::KIND, version, &mut Sum::default(), held);
     match (found, plain) {
         (Frame::Record(record, layout), Plain::Record(_, wanted)) => {
-            assert_eq!(F::own(record), wanted);
-            assert_eq!(F::own(F::decode(held).expect("check() accepted the record")), wanted);
+            assert_eq!(F::own(record, F::tags(held)), wanted);
+            assert_eq!(F::own(F::decode(held).expect("check() accepted the record"), F::tags(held)), wanted);
             check_encoding::<F>(layout, &wanted, held);
             check_truncations::<F>(layout, held);
         }
@@ -80,8 +84,8 @@ fn decode<F: Writable>(version: u8, sealed: bool, bytes: &[u8]) {
 /// Calls every function that accepts any bytes. None of them may panic.
 fn call_all<F: Known>(bytes: &[u8]) {
     let _ = (F::decode(bytes), F::parse_mark(bytes), FramingKind::detect(bytes));
-    let _ = (F::stated_version(bytes), F::stated_first(bytes));
-    for version in [1, 2, 3] {
+    let _ = (F::stated_version(bytes), F::stated_first(bytes), F::tags(bytes).iter().count());
+    for version in 1..=4 {
         let _ = F::check(F::layout(version), bytes);
     }
 }
@@ -138,10 +142,17 @@ impl Writable for EventFraming {
     }
 
     fn write(place: (Layout, Links), record: &Owned, out: &mut BytesMut) -> bool {
-        let Owned { domain, event_type, source, payload, .. } = record;
+        let Owned { domain, event_type, source, tags, payload, .. } = record;
         let draft = EventDraft { domain: *domain, ..EventDraft::new(event_type, source, payload) };
-        let measured = Self::measure(draft, PAYLOAD_BYTES_MAX);
-        Self::encode_linked(place, record.seq.into(), Timestamp::from_millis(record.timestamp), draft, out);
+        let draft = OwnedDraft::from(draft).tagged(tags);
+        let measured = draft.check();
+        Self::encode_tagged(
+            place,
+            record.seq.into(),
+            Timestamp::from_millis(record.timestamp),
+            draft.parts(),
+            out,
+        );
         assert!(measured.is_err() || measured == Ok(out.len()));
         // The encoder writes CRC-32/ISO-HDLC if the checksum algorithm of a version 1 file is undecided. The
         // frame may contain CRC-32C instead. The two are certainly equal only for an empty payload.

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use serde_json::value::RawValue;
-use strandline::core::{Event, EventDraft, EventFraming, Framing, PAYLOAD_BYTES_MAX, Seq, Timestamp};
+use strandline::core::{Event, EventDraft, OwnedDraft, Seq, Timestamp};
 use strandline_cli::fuzzing::{cat, export, import, place_in_batch};
 use strandline_cli::input::damaged_lines::{Piece, split};
 use strandline_cli::input::units::parse_time;
@@ -21,7 +21,9 @@ pub(super) fn run(bytes: &[u8]) {
         _ => {
             let Some((time, payload)) = rest.split_first_chunk() else { return };
             let time = Timestamp::from_millis(i64::from_le_bytes(*time));
-            check_export(7, EventDraft::new("t\"", "/ä", payload).at(time));
+            let event = OwnedDraft::new("t\"", "/ä", payload).at(time);
+            let tagged = event.clone().tagged(String::from_utf8_lossy(payload).split(','));
+            check_export(7, if tagged.check().is_ok() { &tagged } else { &event });
             check_place(
                 payload.first_chunk().map_or([1, 2], |bytes| bytes.map(|byte| usize::from(byte % 5))),
             );
@@ -36,13 +38,16 @@ fn is_json(bytes: &[u8]) -> bool {
 fn check_line(line: &[u8], type_member: Option<&str>, time_member: Option<&str>) {
     // `Value` cannot represent all JSON, for example half a surrogate pair.
     let value = serde_json::from_slice::<Value>(line).ok();
-    let imported = import(line, type_member, time_member, |sequence, draft| {
+    let imported = import(line, type_member, time_member, |sequence, event| {
+        let draft = event.as_draft();
         assert!(is_json(line), "invalid JSON was imported");
-        EventFraming::measure(draft, PAYLOAD_BYTES_MAX).expect("an imported event can be stored");
+        event.check().expect("an imported event can be stored");
         assert!(sequence.is_some() || draft.payload == line, "the payload differs from the line");
-        check_export(sequence.unwrap_or(1), draft.at(draft.timestamp.unwrap_or_default()));
+        check_export(sequence.unwrap_or(1), &event.clone().at(draft.timestamp.unwrap_or_default()));
         let Some(value) = &value else { return };
         let has_labels = sequence.is_some() || value["specversion"] == "1.0";
+        let stated = value.get("tags").filter(|_| sequence.is_some()).cloned();
+        assert_eq!(Value::from_iter(event.tags()), stated.unwrap_or(Value::Array(Vec::new())));
         if sequence.is_some() {
             assert_eq!(value["sequence"].as_u64(), sequence, "the line is not from `export`");
             assert_eq!(value["domain"], draft.domain);
@@ -94,11 +99,11 @@ fn check_time(text: &str) {
 }
 
 /// Checks that `import` restores an exported event, and that `cat` prints only JSON as JSON.
-fn check_export(sequence: u64, draft: EventDraft<'_>) {
-    let EventDraft { domain, event_type, source, payload, timestamp } = draft;
+fn check_export(sequence: u64, draft: &OwnedDraft) {
+    let EventDraft { domain, event_type, source, payload, timestamp } = draft.as_draft();
     let (seq, timestamp) = (Seq::new(sequence), timestamp.unwrap_or_default());
     let event = Event { seq, timestamp, domain, event_type, source, payload };
-    let (exported, printed) = (export(&event), cat(event));
+    let (exported, printed) = (export(&event, draft.tags()), cat(event, draft.tags()));
     for line in [&exported, &printed] {
         assert!(is_json(line) && !line.contains(&b'\n') && !line.contains(&b'\r'), "not one line of JSON");
     }
@@ -107,6 +112,8 @@ fn check_export(sequence: u64, draft: EventDraft<'_>) {
     assert_eq!(again, Ok(Some(())));
     if let Ok(printed) = serde_json::from_slice::<Value>(&printed) {
         assert_eq!(printed.get("data").is_some(), is_json(payload), "{printed}");
+        let tags = Some(draft.tags()).filter(|tags| !tags.is_empty());
+        assert_eq!(printed.get("tags"), tags.map(Value::from_iter).as_ref());
     }
 }
 

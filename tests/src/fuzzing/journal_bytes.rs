@@ -48,7 +48,8 @@ impl Control {
             // True for one input in eight.
             bare: more & 7 == 7,
         };
-        let version = if bit(4) { 1 } else { 2 + u8::from(bit(7)) };
+        let has_tags = bit(0) && bit(7) && first >= 128;
+        let version = if bit(4) { 1 } else { 2 + u8::from(bit(7)) + u8::from(has_tags) };
         // The start of a file is made valid in most inputs.
         let (head, wrong) = (!(bit(5) && bit(6)), more >> 3 & 7);
         let fixup = Fixup { version, head, wrong, frames: usize::from(frames) };

@@ -11,7 +11,7 @@ use strandline::core::FramingKind;
 use super::agreement::check_agreement;
 use super::journal_bytes::Control;
 use super::plain::{NEXT, Owned, PREVIOUS, PlainMark};
-use super::plain_encode::{Fixup, header, links_at, mark, record};
+use super::plain_encode::{Fixup, header, links_at, mark, record, tags_of};
 
 const PIECES_MAX: usize = 200;
 const FILES_MAX: usize = 8;
@@ -64,6 +64,8 @@ pub enum Piece {
     Linked(u32, u8),
     /// Uses this version for the following frames and files, whatever the header of the file says.
     Version(u8),
+    /// Gives the following events a tag for each of the lowest four bits, whatever their version is.
+    Tags(u8),
 }
 
 pub(super) fn run(bytes: &[u8]) {
@@ -82,7 +84,7 @@ pub(super) fn build_files(
     let mut builder = Builder::new(control, bytes_max);
     let mut pieces = 0;
     while !input.is_empty() && pieces < PIECES_MAX {
-        let Ok(piece) = Piece::read(input, control.fixup.version == 3) else { break };
+        let Ok(piece) = Piece::read(input, control.fixup.version) else { break };
         builder.add(piece);
         pieces += 1;
     }
@@ -92,12 +94,17 @@ pub(super) fn build_files(
 impl Piece {
     /// Reads a piece. Every piece has three bytes, so that a fuzzer can easily remove, insert and repeat
     /// pieces.
-    fn read(input: &mut Unstructured<'_>, has_batches: bool) -> Result<Self> {
+    fn read(input: &mut Unstructured<'_>, version: u8) -> Result<Self> {
         let [what, a, b]: [u8; 3] = input.arbitrary()?;
         let (signed, both) = (b.cast_signed(), u16::from_le_bytes([a, b]));
         // Only one in 256 large pieces can be longer than one read of a scan (256 KiB).
         let large = usize::from(a) * if b == u8::MAX { 4_096 } else { 16 };
-        Ok(match what % if has_batches { 28 } else { 20 } {
+        let kinds = match version {
+            4 => 32,
+            3 => 28,
+            _ => 20,
+        };
+        Ok(match what % kinds {
             0..=3 => Self::Record(a, b),
             4 | 5 => Self::Mark(if b < 128 { 0 } else { a }),
             6 => Self::Zeros(a),
@@ -117,7 +124,8 @@ impl Piece {
             20..=22 => Self::Batch(2 + b % 4, a.into()),
             23 => Self::Batch(2 + b % 4, large),
             24..=26 => Self::Linked([NEXT, NEXT | PREVIOUS, PREVIOUS][usize::from(b % 3)], a),
-            _ => Self::Version(1 + a % 3),
+            27 => Self::Version(1 + a % if version == 4 { 5 } else { 3 }),
+            _ => Self::Tags(a),
         })
     }
 }
@@ -126,6 +134,7 @@ impl Piece {
 struct Builder {
     kind: FramingKind,
     version: u8,
+    tags: u8,
     salt: u64,
     /// The lowest first sequence number of all files so far. Every valid mark states it as the start of the
     /// journal.
@@ -140,8 +149,18 @@ struct Builder {
 impl Builder {
     fn new(Control { kind, fixup, first, .. }: Control, bytes_left: usize) -> Self {
         let (file, done, version) = (Vec::new(), BTreeMap::new(), fixup.version);
-        let mut builder =
-            Self { kind, version, salt: 1, start: first, first, next: first, file, done, bytes_left };
+        let mut builder = Self {
+            kind,
+            version,
+            tags: 0,
+            salt: 1,
+            start: first,
+            first,
+            next: first,
+            file,
+            done,
+            bytes_left,
+        };
         builder.begin(fixup);
         builder
     }
@@ -163,6 +182,7 @@ impl Builder {
             }
             Piece::Linked(links, len) => self.push_linked(links, vec![len; usize::from(len)]),
             Piece::Version(version) => self.version = version,
+            Piece::Tags(tags) => self.tags = tags,
             Piece::Mark(fewer) => {
                 let end = self.next.saturating_sub(u64::from(fewer)).max(self.start);
                 let mark = PlainMark { durable_end: end, ..self.mark() };
@@ -266,7 +286,15 @@ impl Builder {
 
     fn record(&self, payload: Vec<u8>) -> Owned {
         let (event_type, source) = ("tick".to_owned(), "/".to_owned());
-        Owned { seq: self.next, timestamp: 1_000, domain: 3, event_type, source, payload }
+        Owned {
+            seq: self.next,
+            timestamp: 1_000,
+            domain: 3,
+            event_type,
+            source,
+            tags: tags_of(self.tags),
+            payload,
+        }
     }
 
     fn push_record(&mut self, payload: Vec<u8>) {

@@ -15,6 +15,8 @@ pub struct Owned {
     pub event_type: String,
     /// The event source.
     pub source: String,
+    /// The tags of the event, in their order.
+    pub tags: Box<[String]>,
     /// The payload.
     pub payload: Vec<u8>,
 }
@@ -91,11 +93,11 @@ fn size(value: u64) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }
 
-/// Returns the bits [`NEXT`] and [`PREVIOUS`] of the first frame. An event has them only if it states version 3.
+/// Returns the bits [`NEXT`] and [`PREVIOUS`] of the first frame. An event has them only if it states version 3 or 4.
 pub(super) fn links(kind: FramingKind, bytes: &[u8]) -> u32 {
     let length = match kind {
         FramingKind::Record if bytes.len() >= 4 => word(bytes, 0),
-        FramingKind::Event if bytes.len() >= 14 && bytes[4] == 3 => word(bytes, 10),
+        FramingKind::Event if bytes.len() >= 14 && matches!(bytes[4], 3 | 4) => word(bytes, 10),
         _ => 0,
     };
     length & (NEXT | PREVIOUS)
@@ -164,7 +166,7 @@ fn pcpj(version: u8, sum: &mut Sum, frame: &[u8]) -> Plain {
     if crc32c::crc32c(&covered) != word(frame, 30) {
         return Plain::Corrupt(len);
     }
-    if matches!(frame[4], 2 | 3) && frame[5] == 0 && frame[6..14] == [0, 0, 0, 0, 24, 0, 0, 0] {
+    if matches!(frame[4], 2..=4) && frame[5] == 0 && frame[6..14] == [0, 0, 0, 0, 24, 0, 0, 0] {
         let (salt, offset, first) = (number::<8>(frame, 34), number::<8>(frame, 42), number::<8>(frame, 50));
         return Plain::Mark(len, PlainMark { durable_end: number::<8>(frame, 14), salt, offset, first });
     }
@@ -177,12 +179,15 @@ fn pcpj(version: u8, sum: &mut Sum, frame: &[u8]) -> Plain {
 fn event(frame: &[u8]) -> Option<Owned> {
     let source_at = 34 + size(number::<2>(frame, 6));
     let payload_at = source_at + size(number::<2>(frame, 8));
+    let field = str::from_utf8(&frame[source_at..payload_at]).ok()?;
+    let mut labels = field.split(|c| c == '\x1f' && frame[4] == 4).map(String::from);
     Some(Owned {
         seq: number::<8>(frame, 14),
         timestamp: number::<8>(frame, 22).cast_signed(),
         domain: frame[5],
         event_type: String::from_utf8(frame[34..source_at].to_vec()).ok()?,
-        source: String::from_utf8(frame[source_at..payload_at].to_vec()).ok()?,
+        source: labels.next()?,
+        tags: labels.collect(),
         payload: frame[payload_at..].to_vec(),
     })
 }

@@ -18,6 +18,12 @@ pub(super) fn links_at(index: u8, len: u8) -> u32 {
     u32::from(index > 0) * PREVIOUS + u32::from(index + 1 < len) * NEXT
 }
 
+/// Returns a tag for each of the lowest four bits that is set. The last one is empty, which no writer allows.
+pub(super) fn tags_of(bits: u8) -> Box<[String]> {
+    let tags = (0..).zip(["z", "a", "ä 1", ""]).filter(|(bit, _)| bits >> bit & 1 == 1);
+    tags.map(|(_, tag)| tag.into()).collect()
+}
+
 /// Encodes a record with these bits in the length of its payload.
 pub(super) fn record(kind: FramingKind, version: u8, links: u32, record: &Owned) -> Vec<u8> {
     let len = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the input is smaller than 4 GiB");
@@ -27,16 +33,17 @@ pub(super) fn record(kind: FramingKind, version: u8, links: u32, record: &Owned)
             [&length[..], &record.seq.to_le_bytes(), &record.payload, &[0; 4]].concat()
         }
         FramingKind::Event => {
+            let source = record.tags.iter().fold(record.source.clone(), |field, tag| field + "\x1f" + tag);
             let mut frame = magic(kind).to_vec();
             frame.extend([version, record.domain]);
             frame.extend(&len(record.event_type.as_bytes()).to_le_bytes()[..2]);
-            frame.extend(&len(record.source.as_bytes()).to_le_bytes()[..2]);
+            frame.extend(&len(source.as_bytes()).to_le_bytes()[..2]);
             frame.extend((len(&record.payload) | links).to_le_bytes());
             frame.extend(record.seq.to_le_bytes());
             frame.extend(record.timestamp.to_le_bytes());
             frame.extend([0; 4]);
             frame.extend(record.event_type.as_bytes());
-            frame.extend(record.source.as_bytes());
+            frame.extend(source.as_bytes());
             frame.extend(&record.payload);
             frame
         }
@@ -108,7 +115,7 @@ impl Fixup {
 }
 
 /// Makes the start of a file valid, because a fuzzer cannot guess checksums. Keeps the payloads, the
-/// lowest byte of their lengths, and in version 3 the links.
+/// lowest byte of their lengths, and from version 3 on the links.
 pub(super) fn fix_up(kind: FramingKind, fixup: Fixup, first: u64, file: &mut [u8]) {
     let Fixup { version, head, frames, .. } = fixup;
     let mut begin = Vec::new();
@@ -137,7 +144,7 @@ fn fix_up_frame(kind: FramingKind, version: u8, proof: &PlainMark, rest: &mut [u
     if rest.len() < 34 {
         return None;
     }
-    let links = if version == 3 { (NEXT | PREVIOUS).to_le_bytes()[3] } else { 0 };
+    let links = if version >= 3 { (NEXT | PREVIOUS).to_le_bytes()[3] } else { 0 };
     match kind {
         FramingKind::Record => {
             rest[1..3].fill(0);

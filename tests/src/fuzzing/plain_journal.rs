@@ -171,6 +171,7 @@ fn head(judged: Judged<'_>, id: u64, before: Option<u8>, bytes: &[u8]) -> Head {
         1 => 1,
         2 => 2,
         3 => 3,
+        4 if kind == FramingKind::Event => 4,
         _ => return Head::Refused("version", 0),
     };
     let seq_at = if kind == FramingKind::Record { 8 } else { 14 };

@@ -14,13 +14,13 @@ use strandline::core::{
     ScanOptions, SegmentFile, SegmentId, SegmentSalvage, Seq, Timestamp,
 };
 use strandline::tools::{Destination, SalvageSource};
-use strandline::{JournalSalvage, Problem, ReadStep, Target, VerifyingReader};
+use strandline::{InspectError, JournalSalvage, Problem, ReadStep, Target, VerifyingReader};
 use strandline_sim::disk::SimDisk;
 
-use super::agreement::{CheckSettings, Known, disk_of, name, segments, start_without_manifest};
+use super::agreement::{CheckSettings, Known, disk_of, name, owned, segments, start_without_manifest};
 use super::journal_bytes::{Control, split_into_files};
 use super::journal_pieces::build_files;
-use super::plain::{NEXT, Owned, PREVIOUS, Plain, Sum, frame, links, stated_len};
+use super::plain::{NEXT, Owned, PREVIOUS, Plain, Sum, frame, links, stated_len, word};
 use super::plain_journal::{Judged, PlainVerdict, judge};
 use super::watched_disk::WatchedDisk;
 use super::written_journal::WrittenJournal;
@@ -79,7 +79,7 @@ fn check<F: Known>(files: &Files, written: Option<&WrittenJournal>, needed: Need
     // The number of reads may grow with the number of frames, but no faster.
     let reads_max = files.values().map(|bytes| 32 + 12 * (bytes.len() / F::MARK_LEN) as u64).sum();
     disk.begin(reads_max);
-    let problems = examine(&disk);
+    let problems = examine(&disk, files);
     disk.begin(reads_max);
     let read = search::<F>(&disk, needed);
     let Some(written) = written else { return };
@@ -128,7 +128,7 @@ fn salvage<F: Known>(bytes: &[u8], first: Seq, next: Option<u64>, found: &mut Fo
                 let Plain::Record(len, plain) = frame(F::KIND, version, &mut Sum::Undecided, rest) else {
                     panic!("no valid record begins at {offset}");
                 };
-                assert_eq!(F::own(record), plain);
+                assert_eq!(F::own(record, F::tags(&rest[..len])), plain);
                 assert!(F::seq(record) >= end, "the numbers do not ascend");
                 assert!(missing.take() < Some(F::seq(record)), "no record is missing");
                 (end, records) = (F::seq(record).next(), records + 1);
@@ -214,8 +214,24 @@ fn check_copy<F: Known>(written: &WrittenJournal, found: &Found, disk: &Arc<Watc
     }
 }
 
-fn examine(disk: &Arc<WatchedDisk>) -> Vec<Problem> {
-    let salvage = JournalSalvage::new(disk.clone(), &name()).expect("the journal exists");
+/// Returns whether a file states a newer version, and its checksum or the repeated version confirms that.
+fn is_newer(bytes: &[u8]) -> bool {
+    match bytes {
+        [b'P', b'R', b'Y', b'J', a, b, c, d, ..] => (a, b) == (c, d) && u16::from_le_bytes([*a, *b]) > 3,
+        [b'P', b'C', b'P', b'J', 5..=u8::MAX, ..] if bytes.len() >= 58 => {
+            crc32c::crc32c(&[&bytes[..30], &bytes[34..58]].concat()) == word(bytes, 30)
+        }
+        _ => false,
+    }
+}
+
+fn examine(disk: &Arc<WatchedDisk>, files: &Files) -> Vec<Problem> {
+    let salvage = JournalSalvage::new(disk.clone(), &name());
+    if files.values().any(|bytes| is_newer(bytes)) {
+        assert!(matches!(salvage, Err(InspectError::UnknownVersion { .. })), "a newer file is not refused");
+        return Vec::new();
+    }
+    let salvage = salvage.expect("the journal exists");
     let problems = salvage.examine().expect("a disk without faults");
     for problem in &problems {
         let file = salvage.files().iter().find(|file| file.name == problem.file).expect("an existing file");
@@ -237,7 +253,7 @@ fn search<F: Known>(disk: &Arc<WatchedDisk>, needed: Needed) -> Vec<Owned> {
     let (mut reader, mut read) = (reader.expect("the journal exists"), Vec::new());
     loop {
         match reader.next_batch() {
-            ReadStep::Records(batch) => read.extend(batch.records().map(F::own)),
+            ReadStep::Records(batch) => read.extend(owned(&batch)),
             ReadStep::Trimmed { .. } => {}
             _ => break,
         }

@@ -4,9 +4,9 @@ use std::sync::{Arc, LazyLock};
 
 use strandline::core::directory::Intent;
 use strandline::core::side::{Identity, IdentityFilter, IdentityHead, SideFile, StoredIndex};
-use strandline::core::{Filter, JournalName, SegmentId};
+use strandline::core::{Filter, JournalName, OwnedDraft, Query, SegmentId, View};
 use strandline::tools::{Identities, Opened, Unshared, open_journal, store_index};
-use strandline::{Access, Config, Disk, EventDraft, EventFraming, Seq, Timestamp, Verify};
+use strandline::{Access, Config, Disk, EventFraming, Seq, Timestamp, Verify};
 use strandline_sim::disk::{DiskState, SimDisk};
 
 const EVENTS: u16 = 500;
@@ -17,13 +17,8 @@ static SOUND: LazyLock<DiskState> = LazyLock::new(|| {
     let disk = SimDisk::new(512);
     let mut journal = open(&disk);
     for number in 0..EVENTS {
-        let (source, time) =
-            (format!("/{}", number % 90), Timestamp::from_millis(i64::from(number % 97) * 60));
-        let (payload, kind) = (number.to_string(), ["t", "u"][usize::from(number % 2)]);
-        journal
-            .core
-            .append(time, EventDraft::new(kind, &source, payload.as_bytes()))
-            .expect("the event is valid");
+        let time = Timestamp::from_millis(i64::from(number % 97) * 60);
+        journal.core.append_tagged(time, [event(number).parts()].into_iter()).expect("the event is valid");
         if number % 50 == 49 {
             journal.drain().expect("the disk works");
         }
@@ -33,6 +28,42 @@ static SOUND: LazyLock<DiskState> = LazyLock::new(|| {
     while store_index(&unshared, 0) || identities.prepare(&unshared).expect("the disk works") {}
     disk.state()
 });
+
+/// Returns the event with the sequence number `number + 1`.
+fn event(number: u16) -> OwnedDraft {
+    let tags = [(3, "a".into()), (5, "b".into()), (4, format!("n{}", number % 44))];
+    let tags =
+        tags.into_iter().filter(|(every, _)| number.is_multiple_of(*every)).map(|(_, tag): (_, String)| tag);
+    let kind = ["t", "u"][usize::from(number % 2)];
+    OwnedDraft::new(kind, format!("/{}", number % 90), number.to_string()).tagged(tags)
+}
+
+/// Runs queries with tags. If the index is the sound one, they must find what a full scan finds.
+fn check_queries(view: &View<EventFraming>, is_sound: bool) {
+    let (a, of_type) = (Query::tagged("a"), Query::of(Filter::all().event_type("u")));
+    let queries = [
+        a.clone().tag("b"),
+        Query::tagged("n8").or(of_type.tag("b")).or(Filter::all().source("/7")),
+        a.clone().tag("absent"),
+        a,
+    ];
+    for query in &queries {
+        let is_match = |number: &u16| {
+            let owned = event(*number);
+            let (draft, tags) = owned.parts();
+            query.selects(draft.domain, draft.source, draft.event_type, tags)
+        };
+        let scanned =
+            Vec::from_iter((0..EVENTS).filter(is_match).map(|number| Seq::new(u64::from(number) + 1)));
+        for range in [Seq::ZERO..Seq::LAST, Seq::new(100)..Seq::new(300)] {
+            let found = Vec::from_iter(view.matching(query, range.start, range.end));
+            let backwards = Vec::from_iter(view.matching(query, range.start, range.end).rev());
+            assert!(found.iter().chain(&backwards).all(|seq| range.contains(seq)));
+            let wanted = scanned.iter().filter(|seq| range.contains(seq));
+            assert!(!is_sound || (wanted.clone().eq(&found) && wanted.rev().eq(&backwards)), "{query:?}");
+        }
+    }
+}
 
 fn name() -> JournalName {
     JournalName::parse("events").expect("the name is valid")
@@ -95,6 +126,8 @@ pub(super) fn run(bytes: &[u8]) {
             }
         }
     }
+    let is_unchanged = SOUND.file(&SideFile::Index.name(&name(), SEGMENT)) == Some(&index[..]);
+    check_queries(view, is_unchanged || view.segments().all(|segment| !segment.has_stored_index()));
     identities(bytes);
 }
 

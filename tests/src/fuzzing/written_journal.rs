@@ -6,7 +6,7 @@ use std::ops::Range;
 use strandline::core::FramingKind;
 
 use super::plain::{Owned, PlainMark, header_len};
-use super::plain_encode::{header, links_at, mark, record, seal};
+use super::plain_encode::{header, links_at, mark, record, seal, tags_of};
 
 const STEPS_MAX: usize = 100;
 const FILES_MAX: usize = 6;
@@ -24,7 +24,7 @@ pub(super) struct Placed {
 
 pub(super) struct WrittenJournal {
     kind: FramingKind,
-    /// The format version, 2 or 3.
+    /// The format version, 2 to 4.
     version: u8,
     /// The files before the corruption, by their first sequence numbers.
     pub(super) sound: BTreeMap<u64, Vec<u8>>,
@@ -59,11 +59,11 @@ impl WrittenJournal {
         let mut long_bytes = 0;
         for &[what, a, b, c] in steps.clone() {
             match what % 16 {
-                count @ 2..=4 if version == 3 => journal.append(count, a.into(), b, c),
+                count @ 2..=4 if version >= 3 => journal.append(count, a.into(), b, c),
                 0..=4 => journal.append(1, a.into(), b, c),
                 5 if long_bytes < LONG_BYTES_MAX => {
                     long_bytes += usize::from(a) * 80;
-                    journal.append(if version == 3 { 1 + b % 2 } else { 1 }, usize::from(a) * 80, b, c);
+                    journal.append(if version >= 3 { 1 + b % 2 } else { 1 }, usize::from(a) * 80, b, c);
                 }
                 6..=8 => journal.push_mark(),
                 9 => journal.rotate(),
@@ -116,6 +116,7 @@ impl WrittenJournal {
                 domain: 1,
                 event_type: "t".into(),
                 source: "/".into(),
+                tags: tags_of(if self.version == 4 { byte % 8 } else { 0 }),
                 ..owned
             };
         }
