@@ -104,8 +104,6 @@ fn selections_share_open_files_until_a_trim_or_a_lack_of_files() {
     }
     assert_eq!(journal.shared().performer.close_read_files(), 4);
     journal.close().unwrap();
-    assert_eq!(
-        [opens(), journal.shared().performer.close_read_files()].map(|files| files > 0),
-        [true, false]
-    );
+    assert!(reads());
+    assert_eq!(journal.shared().performer.close_read_files(), 0);
 }
