@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{Directory, Filter, Verify};
+use strandline_testkit::wait_until;
 
 use crate::place::{Place, json_lines};
 
@@ -41,11 +42,31 @@ fn open_unverified(place: &Place) -> Result<EventBus, strandline::bus::BusOpenEr
     Ok(EventBus::open_with(&Directory::open(place.path("indexed-bus")).unwrap(), settings)?.0)
 }
 
+/// Returns the data of 648618e7 after a server has replaced its index of version 1.
+fn with_new_index() -> Place {
+    let place = Place::with_data("648618e7");
+    let read = |suffix| fs::read(place.path(&format!("{SEGMENT}.{suffix}"))).unwrap_or_default();
+    let ids = read("ids");
+    assert!(read("index").starts_with(b"SLIX\x01"));
+    let (server, _) = place.serve("indexed-bus --verify tail");
+    wait_until("the index is built again", || read("index").starts_with(b"SLIX\x02"));
+    server.terminate();
+    assert_eq!(read("ids"), ids);
+    place
+}
+
+#[test]
+fn an_index_of_version_1_is_not_trusted() {
+    let place = Place::with_data("648618e7");
+    corrupt_event(&place);
+    assert!(open_unverified(&place).is_err());
+}
+
 #[test]
 fn a_server_recognises_every_event_and_writes_no_side_file_again() {
     let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
     for verify in ["all", "tail"] {
-        let place = Place::with_data("648618e7");
+        let place = with_new_index();
         let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
         files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
         let events = place.run("strandline cat indexed-bus --journal event-journal -o payload") + "\"new\"\n";
@@ -60,9 +81,14 @@ fn a_server_recognises_every_event_and_writes_no_side_file_again() {
 
 #[test]
 fn the_stored_index_selects_what_a_full_scan_selects() {
-    let place = Place::with_data("648618e7");
+    for place in [Place::with_data("648618e7"), with_new_index()] {
+        assert_selects_as_a_scan(&place);
+    }
+}
+
+fn assert_selects_as_a_scan(place: &Place) {
     let all = json_lines(&place.run("strandline cat indexed-bus --journal event-journal"));
-    let bus = open_unverified(&place).unwrap();
+    let bus = open_unverified(place).unwrap();
     for (member, value, filter) in [
         ("source", "/accounts/3".into(), Filter::all().source("/accounts/3")),
         ("type", "t1".into(), Filter::all().event_type("t1")),
@@ -77,7 +103,7 @@ fn the_stored_index_selects_what_a_full_scan_selects() {
 
 #[test]
 fn only_the_stored_index_lets_a_bus_open_without_reading_its_segment() {
-    let place = Place::with_data("648618e7");
+    let place = with_new_index();
     corrupt_event(&place);
     open_unverified(&place).unwrap().close().unwrap();
     side_file(&place, "index").set_len(0).unwrap();
@@ -86,7 +112,7 @@ fn only_the_stored_index_lets_a_bus_open_without_reading_its_segment() {
 
 #[test]
 fn only_the_stored_ids_identify_an_event_that_cannot_be_read() {
-    let place = Place::with_data("648618e7");
+    let place = with_new_index();
     let event = corrupt_event(&place);
     assert_eq!(publish(&place, "tail", &event), [100]);
     side_file(&place, "ids").set_len(0).unwrap();

@@ -5,6 +5,7 @@
 mod commands;
 mod server;
 mod since_batches;
+mod since_tags;
 
 use std::collections::BTreeSet;
 
@@ -24,6 +25,9 @@ pub(crate) fn probe(place: &Place) -> Facts {
     server::probe(place, &mut facts);
     if facts.iter().any(|fact| fact.starts_with("command strandline accept-loss:")) {
         since_batches::probe(&place.programs, &mut facts);
+    }
+    if facts.contains("flag strandline cat --tag VALUE") {
+        since_tags::probe(place, &mut facts);
     }
     facts
 }
