@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use async_nats::jetstream;
 use strandline::bus::EventBus;
 use strandline::session::{Session, SessionSettings};
-use strandline::{Directory, Engine, EventDraft, Events, Seq};
+use strandline::{Directory, Engine, EventDraft, Events, OwnedDraft, Seq};
 use strandline_cluster::nats::{NatsSettings, connect, connect_options};
 use strandline_http::client::{Client, Received, SubscribeRequest};
 use strandline_testkit::{PATIENCE, Servers, need, wait_until};
@@ -51,6 +51,11 @@ fn relay(directory: &Path, servers: &Servers, stream: &str) -> Output {
 
 /// Returns the messages of a stream: their numbers, payloads and types.
 fn messages(servers: &Servers, stream: &str) -> Vec<(u64, String, Option<String>)> {
+    messages_with(servers, stream, "ce-type")
+}
+
+/// Returns the numbers and payloads of the messages of a stream, and one of their headers.
+fn messages_with(servers: &Servers, stream: &str, header: &str) -> Vec<(u64, String, Option<String>)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let addresses = servers.addresses();
@@ -61,7 +66,7 @@ fn messages(servers: &Servers, stream: &str) -> Vec<(u64, String, Option<String>
         for number in state.first_sequence..=state.last_sequence {
             let message = stream.get_raw_message(number).await.unwrap();
             let payload = String::from_utf8(message.payload.to_vec()).unwrap();
-            messages.push((number, payload, message.headers.get("ce-type").map(ToString::to_string)));
+            messages.push((number, payload, message.headers.get(header).map(ToString::to_string)));
         }
         messages
     })
@@ -84,6 +89,21 @@ fn a_relay_notices_reused_numbers_although_the_last_event_is_equal() {
             .unwrap();
         assert_eq!(publish(name, &[second, "3", "4"]), Some(code));
     }
+}
+
+#[test]
+fn a_relay_copies_tags_and_stops_at_those_that_no_header_can_hold() {
+    let (servers, root) = (Servers::start(need!(Nats), "always"), TempDir::new().unwrap());
+    let cloud_event = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t"}"#;
+    let draft = |payload: &str| OwnedDraft::new("t", "/s", payload);
+    let longest = draft("4").tagged(vec!["ö".repeat(127); 128]);
+    let events = [draft("1").tag("z").tag("a ö"), draft(cloud_event).tag("b"), draft("3"), longest];
+    EventBus::open(root.path()).unwrap().events().append_tagged(None, &events).unwrap();
+    let copied = relay(root.path(), &servers, "orders");
+    assert!(String::from_utf8_lossy(&copied.stderr).contains("it refuses event 4"), "{copied:?}");
+    let expected = [(1, "1", Some("z%20a%2520%C3%B6")), (2, cloud_event, Some("b")), (3, "3", None)];
+    let expected = expected.map(|(number, payload, tags)| (number, payload.into(), tags.map(Into::into)));
+    assert_eq!(messages_with(&servers, "orders", "ce-strandlinetags"), expected);
 }
 
 #[test]
