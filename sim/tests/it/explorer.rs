@@ -75,6 +75,8 @@ fn the_first_tagged_event_survives_a_crash_at_every_byte() {
     let scripts = [
         "append:9,5 drain append:3,20 drain append:9 drain reopen append:1,1",
         "append:9,5 drain space:40 append:3,20 drain space-back append:9,2 drain append:4 drain",
+        // Conditions meet tagged events that are not written yet.
+        "append:1,1 append:1,1 append:1 append:1,1,1 step append:1,1 append:1 append:1",
     ];
     let has_late_tags = |settings: &Settings| settings.to_string().contains("from submission 2 on");
     for version in [2, 3] {
