@@ -255,6 +255,9 @@ fn a_query_is_judged_against_the_tags_of_unrecorded_events() {
         (Query::tagged("a"), 0, None),
         (from("x"), 0, None),
         (Query::of(Filter::all().event_type("t")), 0, Some(4)),
+        (Query::tagged("x").or(Filter::all().event_type("t")), 0, Some(4)),
+        (Query::tagged("x").or(Filter::all().event_type("u")).or(Filter::all().domain(9)), 0, Some(2)),
+        (Query::tagged("x").or(Filter::all().event_type("u")), 2, None),
     ] {
         let mut node = Node::new();
         node.read_other(batch("a1#x#y b1#x c1#y d1")).unwrap();

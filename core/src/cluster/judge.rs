@@ -107,13 +107,16 @@ impl<'a> Judge<'a> {
             let mut later = events.iter().rev().take_while(|(number, _)| *number > condition.after());
             later.find(|(_, event)| matches(event)).map(|(number, _)| *number)
         };
+        // Such an item can match in any list. One scan finds the matches of all items.
+        if query.items().any(|(filter, tags)| tags.is_empty() && filter.sources().len() == 0) {
+            return self.recent.values().filter_map(last).max();
+        }
         let last_of_item = |(filter, tags): (&Filter, &[Box<str>])| {
             let rarest =
                 tags.iter().map(|tag| self.recent.get(tag)).min_by_key(|events| events.map(Vec::len));
-            match (rarest, filter.sources().len()) {
-                (Some(events), _) => last(events?),
-                (None, 0) => self.recent.values().filter_map(last).max(),
-                (None, _) => filter.sources().filter_map(|source| last(self.recent.get(source)?)).max(),
+            match rarest {
+                Some(events) => last(events?),
+                None => filter.sources().filter_map(|source| last(self.recent.get(source)?)).max(),
             }
         };
         query.items().filter_map(last_of_item).max()
