@@ -149,15 +149,14 @@ impl Batcher {
 
 /// Returns whether no answer shows what a request did.
 fn is_unanswered(failed: &Failed) -> bool {
-    let is_unclear =
-        |status: StatusCode| status.is_server_error() && status != StatusCode::INSUFFICIENT_STORAGE;
+    let is_unclear = |status: StatusCode| status.is_server_error() && !matches!(status.as_u16(), 501 | 507);
     failed.is_uncertain
         || matches!(failed.last, ClientError::Answer(_))
         || failed.last.status().is_some_and(is_unclear)
 }
 
-/// Returns whether an event is invalid, is too long or has no space. A stored event gets none of these
-/// answers. Only the status counts, because a proxy can replace the text.
+/// Returns whether an event is invalid, is too long, is not supported or has no space. A stored event gets none
+/// of these answers. Only the status counts, because a proxy can replace the text.
 fn refuses_event(error: &ClientError) -> bool {
-    error.status().is_some_and(|status| matches!(status.as_u16(), 400 | 413 | 507))
+    error.status().is_some_and(|status| matches!(status.as_u16(), 400 | 413 | 501 | 507))
 }

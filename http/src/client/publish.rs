@@ -40,7 +40,7 @@ impl Client {
     /// # Errors
     /// Returns a [`ClientError`] if the server refuses the event or does not answer. After
     /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), and after a status from 500
-    /// on other than 507, the event may have been published.
+    /// on other than 501 and 507, the event may have been published.
     pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
         self.publish_one(event)
             .await

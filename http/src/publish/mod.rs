@@ -14,7 +14,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use serde::Serialize;
-use strandline::{AppendError, OwnedDraft};
+use strandline::{AppendError, DraftError, OwnedDraft};
 
 use crate::backend::{Backend, blocking};
 use crate::body::ReceivedBody;
@@ -194,7 +194,8 @@ fn partial_failure(error: AppendError, sequences: &[u64], accepted: usize, total
         return problem;
     }
     let (what, next) = match error {
-        AppendError::Draft(_) => (
+        // A cluster refuses tags only after it has accepted the event, and only until it is upgraded.
+        AppendError::Draft(error) if error != DraftError::TagsUnsupported => (
             format!("event {accepted} of the batch, counted from 0, can never be published: "),
             format!("Remove event {accepted} and send the batch again"),
         ),
@@ -228,8 +229,6 @@ impl<S: Backend> ServerState<S> {
 
 #[cfg(test)]
 mod tests {
-    use strandline_core::DraftError;
-
     use super::*;
 
     #[test]
@@ -244,5 +243,15 @@ mod tests {
         );
         assert!(detail.contains("1 of 3 events of the batch are durable: [7]. Remove event 1"), "{detail}");
         assert!(partial_failure(AppendError::NoSpace, &[7], 1, 3).detail.contains(". Send the batch again"));
+    }
+
+    #[test]
+    fn tags_that_a_cluster_refuses_after_it_accepted_all_events_blame_no_position() {
+        let Problem { status, detail } = partial_failure(DraftError::TagsUnsupported.into(), &[7], 3, 3);
+        assert_eq!(status, StatusCode::NOT_IMPLEMENTED);
+        assert_eq!(
+            detail,
+            "the event has tags, which this bus cannot store yet; upgrade all its parts, or remove the tags; 1 of 3 events of the batch are durable: [7]. Send the batch again; durable events are not published twice"
+        );
     }
 }

@@ -51,7 +51,10 @@ async fn only_the_refusal_of_an_event_proves_where_an_answered_batch_ended() {
         (Close, Status(507), 6),
         (Status(502), Status(400), 6),
         (TWO, Status(400), 6),
-        (Status(401), Status(501), 1),
+        (Status(401), Status(505), 1),
+        (Status(501), Status(501), 0),
+        (Status(501), Status(401), 6),
+        (Close, Status(501), 6),
     ] {
         let mut batcher = Batcher::new(nodes([&[batch.clone(), single.clone()]]).0);
         batcher.publish(&EVENTS).await.unwrap_err();
