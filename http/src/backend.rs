@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use crate::fetch::unreadable;
 use crate::problem::Problem;
 use crate::publish::{BatchError, OlderIds, event_identity};
+use crate::tags::names_tags;
 use crate::transport::BoxFuture;
 
 /// An open bus. Its methods do not block the calling thread.
@@ -211,8 +212,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Works like [`query`](Self::query), but `by` takes the place of `query.filter`, and `each` also gets the
     /// tags of an event. The error is the answer to the client.
     ///
-    /// The default refuses tags and queries with several items with status 501. It passes other queries to
-    /// `query`, and reports no tags. So implement this method if your bus can have events with tags.
+    /// The default passes the query to `query`, and reports no tags. It answers 501 if `by` has tags or several
+    /// items, or if it finds a CloudEvent whose attribute names tags. So implement this method if your bus can
+    /// have events with tags.
     fn query_tagged<R: Send + 'static>(
         &self,
         query: EventQuery,
@@ -221,14 +223,18 @@ pub trait Backend: Clone + Send + Sync + 'static {
         each: fn(&mut R, Found<'_>, Tags<'_>) -> ControlFlow<()>,
     ) -> impl Future<Output = Result<R, Problem>> + Send {
         async move {
-            let Some(filter) = by.as_filter().cloned() else {
+            let not_implemented = || {
                 let detail = "the backend of this server has no tags or queries; implement `Backend::query_tagged`, or forward it to the bus";
-                return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail));
+                Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
             };
-            let query = EventQuery { filter, ..query };
-            let read =
-                self.query(query, (state, each), |(state, each), found| each(state, found, Tags::NONE));
-            read.await.map(|(state, _)| state).map_err(unreadable)
+            let query = EventQuery { filter: by.as_filter().ok_or_else(not_implemented)?.clone(), ..query };
+            let read = self.query(query, (state, each, false), |(state, each, has_tags), found| {
+                // The page would have such an event without its attribute.
+                *has_tags |= matches!(found, Found::Event(event) if names_tags(event.payload));
+                if *has_tags { ControlFlow::Break(()) } else { each(state, found, Tags::NONE) }
+            });
+            let (state, _, has_tags) = read.await.map_err(unreadable)?;
+            if has_tags { Err(not_implemented()) } else { Ok(state) }
         }
     }
 }

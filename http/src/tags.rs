@@ -1,4 +1,7 @@
 //! Writes and reads the attribute of a CloudEvent that contains its tags.
+//!
+//! The value has no percent sign. So it stays the same in a header of the binary mode, whether or not a library
+//! percent-encodes headers.
 
 use std::borrow::Cow;
 
@@ -6,10 +9,11 @@ use serde_json::value::RawValue;
 use strandline_core::{DraftError, OwnedDraft, TAGS_MAX};
 
 use crate::cloud_event::{CloudEvent, Members, text};
-use crate::parameters::unescaped;
 
 /// The name of the attribute.
 pub(crate) const TAGS: &str = "strandlinetags";
+/// The characters that the attribute cannot have inside a tag, and their escapes. `~` has to be replaced first.
+const ESCAPES: [(char, &str); 3] = [('~', "~7E"), (' ', "~20"), ('%', "~25")];
 
 /// The reason why the attribute `strandlinetags` is not valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,12 +21,12 @@ pub(crate) const TAGS: &str = "strandlinetags";
 pub enum BadTags {
     /// The value is not a string. CloudEvents has no arrays.
     #[error(
-        "the attribute `strandlinetags` is not a string; join the percent-encoded tags with spaces, as in \"course:c1 student:s7\""
+        "the attribute `strandlinetags` is not a string; join the tags with spaces, as in \"course:c1 student:s7\""
     )]
     NotString,
-    /// A tag is not percent-encoded UTF-8.
+    /// A tag has a `%`, or a `~` that does not begin an escape.
     #[error(
-        "tag {index} of `strandlinetags`, counted from 0, is not percent-encoded UTF-8; write a percent sign as %25"
+        "tag {index} of `strandlinetags`, counted from 0, has a `%` or an unknown escape; write ~20 for a space, ~25 for `%`, ~7E for `~`, and other characters as they are"
     )]
     Encoding {
         /// The position of the tag, counted from 0.
@@ -39,7 +43,7 @@ pub enum BadTags {
 /// use strandline_http::cloud_event::{CloudEvent, encode_tags};
 ///
 /// let tags = encode_tags(&["course:c1", "room:Main Hall"])?;
-/// assert_eq!(tags, "course:c1 room:Main%20Hall");
+/// assert_eq!(tags, "course:c1 room:Main~20Hall");
 /// let event = serde_json::json!({
 ///     "specversion": "1.0", "id": "1", "source": "/school", "type": "defined", "strandlinetags": tags
 /// });
@@ -55,7 +59,21 @@ pub fn encode_tags(tags: &[impl AsRef<str>]) -> Result<String, DraftError> {
 }
 
 pub(crate) fn join<'a>(tags: impl Iterator<Item = &'a str>) -> String {
-    tags.map(|tag| tag.replace('%', "%25").replace(' ', "%20")).collect::<Vec<_>>().join(" ")
+    let escape =
+        |tag: &str| ESCAPES.iter().fold(tag.to_owned(), |tag, (plain, code)| tag.replace(*plain, code));
+    tags.map(escape).collect::<Vec<_>>().join(" ")
+}
+
+/// Decodes one tag of the attribute. `None` if `join` would not write it.
+fn unescape(mut rest: &str) -> Option<String> {
+    let mut tag = String::with_capacity(rest.len());
+    while let Some(at) = rest.find(['~', '%']) {
+        let (plain, code) = ESCAPES.iter().find(|(_, code)| rest[at..].starts_with(code))?;
+        tag.push_str(&rest[..at]);
+        tag.push(*plain);
+        rest = &rest[at + code.len()..];
+    }
+    Some(tag + rest)
 }
 
 /// Checks that an event can have all of these tags.
@@ -76,8 +94,7 @@ impl CloudEvent<'_> {
         if count > TAGS_MAX {
             return Err(BadTags::Invalid(DraftError::TooManyTags { count, max: TAGS_MAX }));
         }
-        let decode =
-            |(index, tag): (usize, &str)| unescaped(tag.as_bytes()).ok_or(BadTags::Encoding { index });
+        let decode = |(index, tag)| unescape(tag).ok_or(BadTags::Encoding { index });
         let tags = joined.split(' ').enumerate().map(decode).collect::<Result<Vec<_>, _>>()?;
         check(&tags).map(|()| tags).map_err(BadTags::Invalid)
     }
@@ -92,4 +109,9 @@ pub(crate) fn has_tags(event: &str) -> bool {
     // A name can have escapes.
     (event.contains(TAGS) || event.contains("\\u00"))
         && Members::parse(event).is_ok_and(|members| members.get(TAGS).is_some_and(|value| !is_blank(value)))
+}
+
+/// Returns whether a payload is a CloudEvent that has tags, valid or not.
+pub(crate) fn names_tags(payload: &[u8]) -> bool {
+    str::from_utf8(payload).is_ok_and(|text| has_tags(text) && CloudEvent::read(text).is_some())
 }

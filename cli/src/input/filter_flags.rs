@@ -5,7 +5,8 @@ use std::sync::Once;
 
 use clap::Args;
 use jiff::tz::TimeZone;
-use strandline_core::{DraftError, Filter, FramingKind, OwnedDraft, Query, Timestamp};
+use strandline_core::{DraftError, Filter, FramingKind, Query, Timestamp};
+use strandline_http::cloud_event::encode_tags;
 use strandline_http::time::{Doubt, Reading, TimeParser, parse_zone};
 
 use crate::input::source::Source;
@@ -59,7 +60,7 @@ impl QueryFlags {
 
 /// Refuses a tag that no event can have, such as an empty variable of a script.
 fn parse_tag(tag: &str) -> Result<String, DraftError> {
-    OwnedDraft::new("t", "s", "").tag(tag).check().map(|_| tag.into())
+    encode_tags(&[tag]).map(|_| tag.into())
 }
 
 /// Returns whether the query selects every event.

@@ -70,11 +70,11 @@ fn published_events_reach_a_subscriber() {
 fn the_tags_of_a_published_line_are_stored_and_printed() {
     let place = Place::new();
     let (_server, address) = serve(&place, "127.0.0.1:0", &[]);
-    let tagged = event(2).replace('}', r#","strandlinetags":"b a%20c"}"#);
+    let tagged = event(2).replace('}', r#","strandlinetags":"b a~20c"}"#);
     feed(program("pub").arg(&address), format!("{}\n{tagged}\n", event(1)).as_bytes()).succeeds();
     // The server would remove the attribute if it had not stored the tags.
     let (_, lines) = follow(&address, &["--after", "1", "--limit", "1"]);
-    assert_eq!(lines[0]["event"]["strandlinetags"], "b a%20c");
+    assert_eq!(lines[0]["event"]["strandlinetags"], "b a~20c");
 }
 
 #[test]

@@ -201,7 +201,7 @@ fn a_member_of_a_payload_is_not_a_tag() {
 fn a_cloud_event_states_its_tags_as_for_a_server() {
     let line =
         |tags| format!(r#"{{"specversion":"1.0","id":"1","type":"t","source":"s","strandlinetags":{tags}}}"#);
-    let input = [line(r#""z a%20b""#), line("null"), line(r#"["a"]"#)].join("\n");
+    let input = [line(r#""z a~20b""#), line("null"), line(r#"["a"]"#)].join("\n");
     for command in ["record", "import"] {
         let place = Place::new();
         place.feed(command, &[], input.as_bytes()).fails(1, &["line 3", "strandlinetags"]);

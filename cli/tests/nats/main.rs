@@ -97,13 +97,33 @@ fn a_relay_copies_tags_and_stops_at_those_that_no_header_can_hold() {
     let cloud_event = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t"}"#;
     let draft = |payload: &str| OwnedDraft::new("t", "/s", payload);
     let longest = draft("4").tagged(vec!["ö".repeat(127); 128]);
-    let events = [draft("1").tag("z").tag("a ö"), draft(cloud_event).tag("b"), draft("3"), longest];
+    let events = [
+        draft("1").tag("z").tag("a ö"),
+        draft(cloud_event).tag("b"),
+        draft("3"),
+        longest,
+        draft("5").tag("c"),
+    ];
     EventBus::open(root.path()).unwrap().events().append_tagged(None, &events).unwrap();
     let copied = relay(root.path(), &servers, "orders");
-    assert!(String::from_utf8_lossy(&copied.stderr).contains("it refuses event 4"), "{copied:?}");
-    let expected = [(1, "1", Some("z%20a%2520%C3%B6")), (2, cloud_event, Some("b")), (3, "3", None)];
+    for words in ["it refuses event 4: its headers", "a new stream whose first sequence is 5,"] {
+        assert!(String::from_utf8_lossy(&copied.stderr).contains(words), "{copied:?}");
+    }
+    let expected = [(1, "1", Some("z%20a~20%C3%B6")), (2, cloud_event, Some("b")), (3, "3", None)];
     let expected = expected.map(|(number, payload, tags)| (number, payload.into(), tags.map(Into::into)));
     assert_eq!(messages_with(&servers, "orders", "ce-strandlinetags"), expected);
+
+    // The advice works.
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let addresses = servers.addresses();
+        let client = connect_options().connect(&addresses.split(',').collect::<Vec<_>>()[..]).await.unwrap();
+        let config =
+            jetstream::stream::Config { name: "later".into(), first_sequence: Some(5), ..Default::default() };
+        jetstream::new(client).create_stream(config).await.unwrap();
+    });
+    let copied = relay(root.path(), &servers, "later");
+    assert_eq!(copied.status.code(), Some(0), "{copied:?}");
+    assert_eq!(messages_with(&servers, "later", "ce-strandlinetags"), [(5, "5".into(), Some("c".into()))]);
 }
 
 #[test]

@@ -288,7 +288,11 @@ impl ReplicatedBus {
         timeout(DEADLINE, answered).await.map_err(|_| unconfirmed())?
     }
 
-    /// Returns the bus of this node, to read its events. Publish nothing to it directly.
+    /// Returns the bus of this node, to read its events.
+    ///
+    /// Do not publish to it, and do not call its `decide` or `decide_async`, because those events would bypass
+    /// the log. To decide, read with `local().events().matching`, pass the condition to
+    /// [`publish_tagged`](Self::publish_tagged), and repeat both after a conflict.
     #[must_use]
     pub fn local(&self) -> &EventBus {
         &self.shared.bus

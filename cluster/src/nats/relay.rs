@@ -132,11 +132,7 @@ impl Relay {
         while let Some(rest) = events.iter().position(|event| event.number >= self.next) {
             let rest = &events[rest..];
             let Err(error) = self.try_copy(rest).await else { break };
-            if is_final(&error) {
-                let why = format!(
-                    "it refuses event {}: {error}; change its settings, or copy to a new stream",
-                    self.next
-                );
+            if let Some(why) = explain_final(&error, self.next) {
                 return Err(self.api.failed(&why));
             }
             tracing::warn!("event {} cannot be copied, trying again: {error}", self.next);
@@ -186,15 +182,17 @@ impl Relay {
     }
 }
 
-/// Returns whether the stream would refuse the same message again.
-fn is_final(error: &async_nats::Error) -> bool {
-    let refusal = error.source().and_then(|source| source.downcast_ref::<jetstream::Error>());
-    matches!(
-        refusal.map(jetstream::Error::error_code),
-        Some(
-            ErrorCode::STREAM_SEALED
-                | ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM
-                | ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM
-        )
-    )
+/// Returns the cause and the remedy if the stream would refuse the same event again.
+fn explain_final(error: &async_nats::Error, event: Seq) -> Option<String> {
+    let why = match error.source()?.downcast_ref::<jetstream::Error>()?.error_code() {
+        ErrorCode::STREAM_SEALED | ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM => {
+            format!("{error}; change its settings, or copy to a new stream")
+        }
+        ErrorCode::STREAM_HEADER_EXCEEDS_MAXIMUM => format!(
+            "its headers, which include its tags, have more than 65,535 bytes, and no setting of NATS allows that; to continue after it, create a new stream whose first sequence is {}, and copy to that",
+            event.next()
+        ),
+        _ => return None,
+    };
+    Some(format!("it refuses event {event}: {why}"))
 }

@@ -148,11 +148,7 @@ function tags(joined) {
 }
 
 function decoded(tag) {
-  try {
-    return decodeURIComponent(tag);
-  } catch {
-    return tag; // an older node of a cluster does not check the attribute
-  }
+  return tag.replaceAll('~20', ' ').replaceAll('~25', '%').replaceAll('~7E', '~');
 }
 
 function preview(event) {

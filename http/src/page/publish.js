@@ -24,7 +24,7 @@ function cloudEvent(id, tags, data) {
 /** Returns the attribute for the tags in the form. */
 function joinedTags() {
   const tags = form.elements.tags.value.split('\n').map((tag) => tag.trim()).filter((tag) => tag !== '');
-  return tags.map((tag) => tag.replace(/[% ]/g, encodeURIComponent)).join(' ');
+  return tags.map((tag) => tag.replaceAll('~', '~7E').replaceAll('%', '~25').replaceAll(' ', '~20')).join(' ');
 }
 
 function newId() {

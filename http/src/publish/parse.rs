@@ -21,6 +21,7 @@ use crate::body::text;
 use crate::cloud_event::{CloudEvent, Members};
 use crate::parameters::{Parameters, header, unescaped};
 use crate::problem::Problem;
+use crate::tags;
 
 /// A valid event that is ready to be published.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,10 +117,12 @@ fn check_tags(headers: &HeaderMap, parameters: &Parameters, events: &[Incoming])
         ));
     }
     // A client may repeat the attributes of a structured event in headers.
-    let has_header = headers.get(TAGS_HEADER).is_some_and(|value| !matches!(value.as_bytes(), b"" | b"\"\""));
-    if has_header && !events.iter().all(Incoming::has_tags) {
+    let mut values = headers.get_all(TAGS_HEADER).iter().map(|value| attribute(value.as_bytes()));
+    let Some(first) = values.next() else { return Ok(()) };
+    let differs = |event: &Incoming| first != Some(tags::join(event.draft.tags().iter()));
+    if values.any(|value| value != first) || events.iter().any(differs) {
         return Err(Problem::bad(
-            "the header `ce-strandlinetags` has an effect only in binary mode; use the attribute `strandlinetags` of a CloudEvent, or `?tag=` for other JSON",
+            "the header `ce-strandlinetags` differs from the tags of an event, and has an effect only in binary mode; remove it, and use the attribute `strandlinetags` of a CloudEvent, or `?tag=` for other JSON",
         ));
     }
     Ok(())
@@ -236,8 +239,7 @@ fn binary(
         if matches!(name, "data" | "data_base64") {
             return Err(Problem::bad(format!("`ce-{name}` is not an attribute; send the data as the body")));
         }
-        let value = unquoted(value.as_bytes())
-            .and_then(|value| unescaped(&value))
+        let value = attribute(value.as_bytes())
             .ok_or_else(|| Problem::bad(format!("the header `ce-{name}` is not percent-encoded UTF-8")))?;
         if name == "datacontenttype" && content_type != Some(&*value) {
             let detail =
@@ -284,6 +286,11 @@ fn data_member(content_type: Option<&str>, body: &[u8]) -> Result<String, Proble
         str::from_utf8(body).ok().filter(|_| is_text).map(|text| format!(",\"data\":{}", Value::from(text)))
     };
     Ok(member.unwrap_or_else(|| format!(",\"data_base64\":\"{}\"", BASE64_STANDARD.encode(body))))
+}
+
+/// Decodes the value of a header `ce-...`. `None` if it is not percent-encoded UTF-8.
+fn attribute(value: &[u8]) -> Option<String> {
+    unescaped(&unquoted(value)?)
 }
 
 /// Removes the double quotes that older clients put around a value (RFC 7230, 3.2.6). `None` if the quotes do

@@ -19,7 +19,7 @@ function event(id, rest) {
 }
 
 const data = {price: 1.5, text: 'hä 🌊\n\u2028', none: null, list: [[], {}, false]}
-const full = {subject: 'order/1', dataschema: 'https://example.com/schema#1', comexampleext1: 'value', strandlinetags: 'order:1 user:7'}
+const full = {subject: 'order/1', dataschema: 'https://example.com/schema#1', comexampleext1: 'value', strandlinetags: 'order:1 room:Main~20Hall 100~25'}
 const json = {...full, datacontenttype: 'application/json', data}
 const bytes = {...full, datacontenttype: 'application/octet-stream', data: everyByte}
 const sent = [
@@ -46,7 +46,8 @@ assert.deepEqual(await publish(batch, 201), {sequences: [10, 11]})
 const refused = await publish(HTTP.binary(event(12, {...json, subject: 'é 100 %'})), 400)
 assert.match(refused.detail, /ce-subject/)
 
-const tagged = await fetch(`${events}?tag=user:7&tag=order:1`, {headers: {accept: 'application/cloudevents-batch+json'}})
+// A tag with a space is one tag in binary mode too.
+const tagged = await fetch(`${events}?tag=room:Main%20Hall&tag=100%25&tag=order:1`, {headers: {accept: 'application/cloudevents-batch+json'}})
 assert.deepEqual((await tagged.json()).map(one => one.id), sent.map(one => one.id))
 
 const found = await new Promise((resolve, reject) => {

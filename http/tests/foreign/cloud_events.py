@@ -63,14 +63,14 @@ def read_back(text):
     return from_structured(HTTPMessage({"content-type": FORMAT.get_content_type()}, text.encode()), FORMAT)
 
 
-TAGS = ["course:c1", "100 % \u20ac, +"]
+TAGS = ["course:c1", "100 % \u20ac, +~"]
 FULL = {
     "subject": 'Stra\u00dfe "1" / 100 % \u20ac \U0001f30a',
     "time": TIME,
     "dataschema": "https://example.com/schema#1",
     "comexampleext1": "a, b; c=\"d\"",
     "z9": "x\\y",
-    "strandlinetags": " ".join(map(quote, TAGS)),
+    "strandlinetags": "course:c1 100~20~25~20\u20ac,~20+~7E",
 }
 OBJECT = {"price": 1.5, "big": 2**70, "text": "h\u00e4 \U0001f30a\n\r\u2028", "none": None, "list": [[], {}, False]}
 

@@ -70,19 +70,19 @@ const SCHOOL: [(&str, &[&str]); 6] = [
 #[test]
 fn each_format_stores_its_tags_in_their_order() {
     with_server(|running| async move {
-        let first = event(1, "z a%20b 100%25 %C3%A4+ö,");
+        let first = event(1, "z a~20b 100~25 ä+ö,~7E20");
         assert_eq!(post(&running, "tagged=true", ONE, &first).await.status, 201);
         let batch = format!("[{},{},{}]", event(2, "b"), event(3, ""), event(4, Value::Null));
         assert_eq!(post(&running, "", SEVERAL, &batch).await.status, 201);
         assert_eq!(post(&running, "atomic=true", SEVERAL, &format!("[{}]", event(5, "c"))).await.status, 201);
         let binary = ["ce-specversion: 1.0", "ce-id: 6", "ce-source: /s", "ce-type: t"];
-        let binary = [&binary[..], &["ce-strandlinetags: d e%20f%2520g"]].concat();
+        let binary = [&binary[..], &["ce-strandlinetags: d e%20f~20g"]].concat();
         assert_eq!(running.send("POST", "/v1/events", &binary, b"").await.status, 201);
         assert_eq!(post(&running, "type=t&source=/s&tag=h+i&tag=%25", PLAIN, "1").await.status, 201);
 
         let running = running.restart().await;
         let wanted: [&[&str]; 7] =
-            [&["z", "a b", "100%", "ä+ö,"], &["b"], &[], &[], &["c"], &["d", "e", "f g"], &["h i", "%"]];
+            [&["z", "a b", "100%", "ä+ö,~20"], &["b"], &[], &[], &["c"], &["d", "e", "f g"], &["h i", "%"]];
         assert_eq!(stored(&running), wanted);
         assert_eq!(running.publish(&first).await.status, 200);
         let mut stream = running.stream("?last_sequence=0", &[]).await;
@@ -95,12 +95,15 @@ fn invalid_tags_are_refused_and_no_event_of_their_request_is_stored() {
     with_server(|running| async move {
         let many = |count| (0..count).map(|n| format!("{n:0255}")).collect::<Vec<_>>().join(" ");
         for (tags, words) in [
-            (json!(["a", "b"]), "join the percent-encoded tags with spaces"),
+            (json!(["a", "b"]), "join the tags with spaces"),
             (json!(7), "is not a string"),
             (json!("a 50%"), "tag 1 of `strandlinetags`"),
-            (json!("%ff"), "not percent-encoded UTF-8"),
+            (json!("Main%20Hall"), "write ~20 for a space, ~25 for `%`, ~7E for `~`"),
+            (json!("a~"), "unknown escape"),
+            (json!("~2ä"), "unknown escape"),
+            (json!("~41"), "unknown escape"),
             (json!("a  b"), "one space between tags"),
-            (json!("a%1Fb"), "control"),
+            (json!("a\u{1f}b"), "control"),
             (json!("a\nb"), "control"),
             (json!("x".repeat(256)), "255"),
             (json!(many(129)), "128"),
@@ -114,11 +117,39 @@ fn invalid_tags_are_refused_and_no_event_of_their_request_is_stored() {
             post(&running, &format!("type=t&source=/s&{tags}"), PLAIN, "1").await.refuses(400, words);
         }
         post(&running, "tag=a", ONE, &event(1, "")).await.refuses(400, "`tag` has no effect on a CloudEvent");
-        let misplaced =
-            running.send("POST", "/v1/events?type=t&source=/s", &[PLAIN, "ce-strandlinetags: a"], b"1");
-        misplaced.await.refuses(400, "only in binary mode");
         assert_eq!(running.publish(&event(1, many(128))).await.json(), json!({"sequence": 1}));
         assert_eq!(stored(&running)[0].len(), 128);
+    });
+}
+
+#[test]
+fn outside_binary_mode_the_header_may_only_repeat_the_tags() {
+    with_server(|running| async move {
+        let (one, mixed) = (event(1, "a b~20c"), format!("[{},{}]", event(2, "a"), event(3, "b")));
+        let (plain, tagged) = ("type=t&source=/s", "type=t&source=/s&tag=a");
+        for (query, format, body, values, is_equal) in [
+            ("", ONE, &*one, &["a"][..], false),
+            ("", ONE, &one, &[""], false),
+            ("", ONE, &one, &["a b~20c", "d"], false),
+            ("", SEVERAL, &mixed, &["a"], false),
+            (plain, PLAIN, "1", &["a"], false),
+            (plain, PLAIN, "1", &["%"], false),
+            (tagged, PLAIN, "1", &["b"], false),
+            ("", ONE, &one, &["a b~20c", "a%20b%7E20c"], true),
+            (tagged, PLAIN, "1", &["\"a\""], true),
+            (plain, PLAIN, "1", &[""], true),
+        ] {
+            let repeated: Vec<_> = values.iter().map(|value| format!("ce-strandlinetags: {value}")).collect();
+            let headers: Vec<_> = repeated.iter().map(String::as_str).chain([format]).collect();
+            let answer =
+                running.send("POST", &format!("/v1/events?{query}"), &headers, body.as_bytes()).await;
+            if is_equal {
+                assert_eq!(answer.status, 201, "{values:?}");
+            } else {
+                answer.refuses(400, "only in binary mode");
+            }
+        }
+        assert_eq!(stored(&running), [&["a", "b c"][..], &["a"], &[]]);
     });
 }
 
@@ -127,7 +158,7 @@ fn pages_and_streams_deliver_the_stored_tags_whatever_the_payload_names() {
     with_server(|running| async move {
         let without = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t"} "#;
         let cases: [(String, &[&str], Value); 7] = [
-            ("[1]".into(), &["a b", "\"100%\""], json!("a%20b \"100%25\"")),
+            ("[1]".into(), &["a b~", "\"100%\""], json!("a~20b~7E \"100~25\"")),
             ("no JSON".into(), &["a"], json!("a")),
             (without.into(), &["b", "a"], json!("b a")),
             (event(2, "a b"), &["b", "a"], json!("b a")),

@@ -6,7 +6,7 @@ use strandline::bus::{
     AckRequest, EventBus, EventBusError, EventQuery, Found, RetentionPlan, SubscribeRequest, SubscriptionId,
     SubscriptionStatus, TrimLimits,
 };
-use strandline::{AppendError, Event, EventDraft, Filter, Query, ReadError, Seq};
+use strandline::{AppendError, Event, EventDraft, Filter, OwnedDraft, Query, ReadError, Seq};
 use strandline_http::client::{Client, ClientError, Unchanged};
 use strandline_http::{Backend, ConnectionLimits, JournalStatus, Server, ServerSettings};
 use tokio::net::TcpListener;
@@ -58,24 +58,23 @@ impl Backend for Wrapper {
     }
 }
 
-fn with_wrapper<T: Future<Output = ()>>(test: impl FnOnce(Client) -> T) {
+fn with_wrapper<T: Future<Output = ()>>(test: impl FnOnce(Client, EventBus) -> T) {
     with_stopped_clock(async {
         let root = tempfile::tempdir().unwrap();
-        let server = Server::on(Wrapper(EventBus::open(root.path()).unwrap()), ServerSettings::default())
-            .await
-            .unwrap();
+        let bus = EventBus::open(root.path()).unwrap();
+        let server = Server::on(Wrapper(bus.clone()), ServerSettings::default()).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Client::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
         tokio::spawn(async move {
             server.serve(listener, ConnectionLimits::default(), std::future::pending()).await
         });
-        test(client).await;
+        test(client, bus).await;
     });
 }
 
 #[test]
 fn a_backend_without_batches_refuses_them() {
-    with_wrapper(|client| async move {
+    with_wrapper(|client, _| async move {
         let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
         let refused = client.publish_atomic(&[1, 2].map(event)).await.unwrap_err();
         assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
@@ -86,7 +85,7 @@ fn a_backend_without_batches_refuses_them() {
 
 #[test]
 fn a_backend_without_tags_refuses_them_and_their_queries() {
-    with_wrapper(|client| async move {
+    with_wrapper(|client, _| async move {
         let plain = r#"{"specversion":"1.0","id":"1","source":"/a","type":"t"}"#;
         assert_eq!(client.publish(&plain.replace("/a", "/c")).await.unwrap(), 1);
         let tagged = plain.replace('}', r#","strandlinetags":"a"}"#);
@@ -109,5 +108,22 @@ fn a_backend_without_tags_refuses_them_and_their_queries() {
         for (source, count) in [("/a", 1), ("/b", 0)] {
             assert_eq!(client.load(&Unchanged::new(&[source], 0, None)).await.unwrap().0.len(), count);
         }
+    });
+}
+
+#[test]
+fn a_backend_without_tags_refuses_a_page_that_would_lose_the_attribute() {
+    with_wrapper(|client, bus| async move {
+        let tagged = r#"{"specversion":"1.0","id":"1","source":"/a","type":"t","strandlinetags":"a"}"#;
+        let events = [
+            OwnedDraft::new("t", "/a", tagged).tag("a"),
+            OwnedDraft::new("t", "/a", "{}"),
+            OwnedDraft::new("t", "/b", r#"{"strandlinetags":"a"}"#),
+        ];
+        bus.events().append_tagged(None, &events).unwrap();
+        let refused = client.load(&Unchanged::new(&["/a"], 0, None)).await.unwrap_err();
+        assert!(matches!(&refused, ClientError::Refused { status, .. } if *status == 501), "{refused}");
+        assert!(refused.to_string().contains("implement `Backend::query_tagged`"), "{refused}");
+        assert_eq!(client.load(&Unchanged::new(&["/b"], 0, None)).await.unwrap().0.len(), 1);
     });
 }

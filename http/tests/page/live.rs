@@ -259,7 +259,7 @@ fn published_numbers_keep_their_digits_and_invalid_data_is_reported() {
 #[test]
 fn tags_from_the_form_are_stored_and_shown_as_text() {
     with_page(Running::new(), |running, page| {
-        let tags = ["course:c1", "100%20 ä", "<img src=x onerror=globalThis.ran=1>"];
+        let tags = ["course:c1", "100%20 ~20 ~7E25 ä", "<img src=x onerror=globalThis.ran=1>"];
         page.wait_for("document.getElementById('status').dataset.state === 'listening'");
         page.fill("#publish [name=type]", "joined");
         page.fill("#publish [name=source]", "/school");

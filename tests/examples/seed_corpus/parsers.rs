@@ -24,7 +24,12 @@ pub(super) fn http(folder: &Path) -> Outcome {
         (
             "tagged",
             0,
-            &["unchanged_after=1&unchanged_query=", query, binary, "text/plain\nce-strandlinetags:a b%2520c"],
+            &[
+                "unchanged_after=1&unchanged_query=",
+                query,
+                binary,
+                "text/plain\nce-strandlinetags:a b~20c%20d",
+            ],
         ),
         (
             "tagged-plain",

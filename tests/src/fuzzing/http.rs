@@ -124,6 +124,12 @@ fn unescape(text: &str) -> String {
     String::from_utf8(bytes).expect("only UTF-8 is accepted")
 }
 
+/// A simple second encoder for tags. Only this form is valid.
+fn tags_attribute(tags: &[&str]) -> String {
+    let escape = |c: char| if " %~".contains(c) { format!("~{:02X}", u32::from(c)) } else { c.into() };
+    tags.iter().map(|tag| tag.chars().map(escape).collect()).collect::<Vec<String>>().join(" ")
+}
+
 fn unmarked(body: &[u8]) -> &[u8] {
     body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body)
 }
@@ -135,6 +141,10 @@ fn check_publish(request: &Request<'_>) -> Result<(), Problem> {
         owned.check().expect("accepted tags can be stored");
         written = std::mem::take(&mut written).source(draft.source);
         has_tags |= !tags.is_empty();
+        let repeated = request.headers.get_all("ce-strandlinetags").iter().flat_map(HeaderValue::to_str);
+        for value in repeated.filter(|value| !value.starts_with('"')) {
+            assert_eq!(unescape(value), tags_attribute(&tags), "the header was ignored");
+        }
         EventFraming::measure(draft, PAYLOAD_BYTES_MAX).expect("an accepted event can be stored");
         assert_eq!(u64::from(draft.domain), request.number("domain").unwrap_or(1));
         if let Some(id) = id {
@@ -187,7 +197,7 @@ fn check_cloud_event(id: &str, draft: EventDraft<'_>, tags: &[&str]) {
     // `Value` cannot represent all JSON, for example half a surrogate pair.
     let Ok(event) = serde_json::from_slice::<Value>(draft.payload) else { return };
     let joined = event["strandlinetags"].as_str().unwrap_or_default();
-    assert_eq!(joined.split_terminator(' ').map(unescape).collect::<Vec<_>>(), tags);
+    assert_eq!(joined, tags_attribute(tags));
     for (name, wanted) in
         [("specversion", "1.0"), ("id", id), ("type", draft.event_type), ("source", draft.source)]
     {
