@@ -1,7 +1,7 @@
 //! Loads entities and decides on them, beside Tephra and an indexed SQLite table.
 //!
-//! Each entity has ten events, shuffled over the store. Each of 1,000 groups has events of many entities, and one
-//! more entity has 10,000 events. Tephra has no sources, so it always names an entity by a tag.
+//! Each entity has ten events, shuffled over the store. One more entity has 10,000 events. In the rows by tag,
+//! each event also names one of 1,000 groups. Tephra has no sources, so it always names an entity by a tag.
 
 mod stores;
 
@@ -15,7 +15,7 @@ use anyhow::{Result, ensure};
 use tempfile::TempDir;
 
 use crate::rounds::{Row, Sample, in_threads};
-use stores::{Kind, Store};
+use stores::{Kind, Setup, Store};
 
 const EVENTS_EACH: usize = 10;
 const GROUPS: u32 = 1_000;
@@ -42,14 +42,14 @@ pub fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, events) in [("100k", 100_000), ("1M", 1_000_000), ("10M", 10_000_000)] {
         let facts = Rc::new(std::cell::LazyCell::new(move || facts(events)));
-        let [by_source, by_tag, tephra, sqlite] = [Kind::BySource, Kind::ByTag, Kind::Tephra, Kind::Sqlite]
-            .map(|kind| Rc::new((kind, OnceCell::new())));
-        for (name, unit, has_sources, work) in works {
-            for (by, ours) in
-                [("source", &by_source), ("tag", &by_tag)].into_iter().skip((!has_sources).into())
+        for by_tag in [false, true] {
+            let stores = [Kind::Strandline, Kind::Tephra, Kind::Sqlite];
+            let stores = stores.map(|kind| Rc::new((Setup { kind, by_tag }, OnceCell::new())));
+            for (name, unit, _, work) in works.into_iter().filter(|(_, _, by_source, _)| by_tag || *by_source)
             {
+                let by = if by_tag { "tag" } else { "source" };
                 let mut row = Row::new(format!("{size} events by {by}: {name}"), unit);
-                for (contender, store) in [("Strandline", ours), ("Tephra", &tephra), ("SQLite", &sqlite)] {
+                for (contender, store) in ["Strandline", "Tephra", "SQLite"].into_iter().zip(&stores) {
                     let (store, facts) = (Rc::clone(store), Rc::clone(&facts));
                     row = row.with(contender, move |_| work(Filled::once(&store, &facts)?, &facts));
                 }
@@ -70,25 +70,25 @@ fn facts(events: usize) -> Vec<Fact> {
 
 /// A store that is filled once for all rows of its size.
 struct Filled {
-    kind: Kind,
+    setup: Setup,
     /// `None` while it is closed.
     store: RefCell<Option<Box<dyn Store>>>,
     directory: TempDir,
 }
 
 impl Filled {
-    fn once<'a>((kind, cell): &'a (Kind, OnceCell<Self>), facts: &[Fact]) -> Result<&'a Self> {
+    fn once<'a>((setup, cell): &'a (Setup, OnceCell<Self>), facts: &[Fact]) -> Result<&'a Self> {
         if let Some(filled) = cell.get() {
             return Ok(filled);
         }
         let directory = tempfile::tempdir_in(".")?;
-        let store = kind.open(directory.path())?;
+        let store = setup.open(directory.path())?;
         facts.chunks(store.fill_len()).try_for_each(|facts| store.fill(facts))?;
         drop(store);
         // A store may have dropped its new files from the page cache.
         read_all(directory.path())?;
-        let store = RefCell::new(Some(kind.open(directory.path())?));
-        Ok(cell.get_or_init(|| Self { kind: *kind, store, directory }))
+        let store = RefCell::new(Some(setup.open(directory.path())?));
+        Ok(cell.get_or_init(|| Self { setup: *setup, store, directory }))
     }
 
     /// Calls `call` again and again in each thread, with a random event of an ordinary entity.
@@ -144,7 +144,7 @@ fn decide(filled: &Filled, facts: &[Fact], threads: u64) -> Result<Sample> {
 fn reopen(filled: &Filled, facts: &[Fact]) -> Result<Sample> {
     drop(filled.store.take());
     let start = Instant::now();
-    let store = filled.kind.open(filled.directory.path())?;
+    let store = filled.setup.open(filled.directory.path())?;
     expect(store.load(any(facts).0, None)?, EVENTS_EACH..)?;
     let elapsed = start.elapsed();
     filled.store.replace(Some(store));

@@ -34,7 +34,7 @@ fn main() -> Result<()> {
     ensure!(!rows.is_empty(), "no row has {word:?} in its name");
     println!("{}", report::HEAD);
     let mut results = Vec::new();
-    // A finished row is dropped, and with the last row of a size its stores.
+    // A finished row is dropped, and so is a store that no later row needs.
     for row in rows {
         let result = report::Summary::new(&row, &row.run()?);
         println!("{result}");

@@ -10,6 +10,8 @@ use crate::{AppendError, CommitId, EventFraming, Filter, Query, Seq, View};
 pub struct Condition {
     query: Query,
     after: Seq,
+    /// The end of the events that were searched in advance, and the last match among them.
+    searched: (Seq, Option<Seq>),
 }
 
 /// Why a [`Condition`] does not hold, or cannot be checked.
@@ -73,7 +75,7 @@ impl Condition {
     /// Requires that no event after the number `after` matches `query`. With 0, no event may match at all.
     #[must_use]
     pub const fn unmatched(query: Query, after: Seq) -> Self {
-        Self { query, after }
+        Self { query, after, searched: (Seq::ZERO, None) }
     }
 
     /// The events that the condition covers.
@@ -95,15 +97,29 @@ impl Condition {
         self.after
     }
 
+    /// The first number that the condition covers. A journal can begin with event 0.
+    fn first(&self) -> Seq {
+        if self.after == Seq::ZERO { Seq::ZERO } else { self.after.next() }
+    }
+
+    /// Searches the sealed segments of a journal, which no longer change. The result is a condition for that journal
+    /// whose [`check`](Self::check) searches only the later events. `None` if that would save nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn searched_in(&self, sealed: &View<EventFraming>) -> Option<Self> {
+        let (from, end) = (self.first(), sealed.written_end());
+        let searched = || (end, sealed.matching(&self.query, from, end).next_back());
+        (from.max(sealed.first()) < end && sealed.is_indexed())
+            .then(|| Self { searched: searched(), ..self.clone() })
+    }
+
     /// Checks the condition against the written events of a journal. Events without an index count as unknown.
     ///
     /// # Errors
     /// Returns the reason if the condition does not hold, or cannot be checked.
     #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
-        // A journal can begin with event 0.
-        let from = if self.after == Seq::ZERO { Seq::ZERO } else { self.after.next() };
-        let (from, end) = (from.max(events.origin()), events.written_end());
+        let (from, end) = (self.first().max(events.origin()), events.written_end());
         if self.after > end.previous() {
             return Err(Unmet::PastEnd { last: end.previous() });
         }
@@ -111,7 +127,9 @@ impl Condition {
         if let Some(segment) = checked.find(|segment| !segment.is_empty() && segment.events().is_none()) {
             return Err(Unmet::Unknown { through: segment.end().previous() });
         }
-        if let Some(seq) = events.matching(&self.query, from, end).next_back() {
+        let (searched_end, found) = self.searched;
+        let later = events.matching(&self.query, from.max(searched_end), end).next_back();
+        if let Some(seq) = later.or(found.filter(|seq| *seq >= events.first())) {
             return Err(Unmet::Conflict { seq });
         }
         let known_from = events.last_lost(from, end).map_or(events.first(), |lost| lost.end);

@@ -39,16 +39,16 @@ impl FromStr for HistoryId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Position {
     seq: Seq,
-    /// 0 if the journal had no manifest. No history has that name.
     history: HistoryId,
 }
 
 impl Position {
     /// The position before the first event of any journal.
-    pub const START: Self = Self::new(Seq::ZERO, None);
+    pub const START: Self = Self { seq: Seq::ZERO, history: HistoryId(0) };
 
+    /// Without a history, the position gets one that no journal has. So it is never accepted.
     pub(crate) const fn new(seq: Seq, history: Option<HistoryId>) -> Self {
-        Self { seq, history: if let Some(id) = history { id } else { HistoryId(0) } }
+        Self { seq, history: if let Some(id) = history { id } else { HistoryId(u64::MAX) } }
     }
 
     /// The number of the last record. 0 before the first event.
@@ -112,10 +112,11 @@ impl History {
         self.branches.last().map(|(id, _)| *id)
     }
 
-    /// Returns the position of an event in the current history.
+    /// Returns the position of an event. `last` is the last durable one. A later event belongs to no history yet,
+    /// because a power loss can give its number to another one without a trace.
     #[must_use]
-    pub fn position(&self, seq: Seq) -> Position {
-        Position::new(seq, self.current())
+    pub fn position(&self, seq: Seq, last: Seq) -> Position {
+        Position::new(seq, self.current().filter(|_| seq <= last))
     }
 
     /// Returns the number of a position, if the events up to it are still the same. `last` is the last durable

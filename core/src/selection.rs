@@ -48,6 +48,8 @@ pub enum SelectionStep {
 pub struct SelectionCursor {
     query: Query,
     last_seen: Seq,
+    /// The last number that the selection covers.
+    last: Seq,
     /// The caller's start, until it is compared with the end of the journal.
     unchecked: Option<Seq>,
     /// The numbers between the two plans.
@@ -112,6 +114,7 @@ impl SelectionCursor {
         Self {
             query: query.into(),
             last_seen: view.durable_end().previous(),
+            last: view.durable_end().previous(),
             unchecked: None,
             unplanned: view.origin()..view.durable_end(),
             skips_trimmed: false,
@@ -131,6 +134,13 @@ impl SelectionCursor {
         self.last_seen
     }
 
+    /// The last number that the selection covers. Unlike [`last_seen`](Self::last_seen), it follows
+    /// [`before`](Self::before).
+    #[must_use]
+    pub const fn last(&self) -> Seq {
+        self.last
+    }
+
     /// Leaves out the event `seq` and all earlier ones.
     pub fn after(&mut self, seq: Seq) {
         self.unplanned.start = self.unplanned.start.max(seq.next());
@@ -141,6 +151,7 @@ impl SelectionCursor {
     /// Leaves out the event `seq` and all later ones.
     pub fn before(&mut self, seq: Seq) {
         self.unplanned.end = self.unplanned.end.min(seq);
+        self.last = self.last.min(seq.previous());
         self.retain(|planned| planned < seq);
     }
 

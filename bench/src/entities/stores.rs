@@ -26,35 +26,44 @@ pub trait Store: Sync {
     fn decide(&self, fact: Fact) -> Result<usize>;
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub enum Kind {
-    BySource,
-    ByTag,
+    Strandline,
     Tephra,
     Sqlite,
 }
 
-impl Kind {
+#[derive(Clone, Copy)]
+pub struct Setup {
+    pub kind: Kind,
+    /// Whether events have groups, and Strandline names entities by tags.
+    pub by_tag: bool,
+}
+
+impl Setup {
     pub fn open(self, path: &Path) -> Result<Box<dyn Store>> {
-        Ok(match self {
-            Self::BySource | Self::ByTag => {
+        Ok(match self.kind {
+            Kind::Strandline => {
                 let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
-                Box::new(Ours(EventJournal::open_with(&Directory::open(path)?, "events", config)?.0, self))
+                Box::new(Ours(
+                    EventJournal::open_with(&Directory::open(path)?, "events", config)?.0,
+                    self.by_tag,
+                ))
             }
-            Self::Tephra => {
+            Kind::Tephra => {
                 // The size of segments is the one of its README.
                 let segments = SegmentSet::open(path, SegmentConfig::new(256 << 20))?;
                 let (writer, handle) = tephra::WriteCoordinator::start(segments, Default::default())?;
-                Box::new(Tephra(handle, Mutex::new(Some(writer))))
+                Box::new(Tephra(handle, Mutex::new(Some(writer)), self.by_tag))
             }
-            Self::Sqlite => {
+            Kind::Sqlite => {
                 let connection = sqlite(path)?;
                 connection.execute_batch(
                     "PRAGMA cache_size = -262144;
                      CREATE TABLE IF NOT EXISTS events (seq INTEGER PRIMARY KEY, entity TEXT, grp TEXT, payload BLOB);
                      CREATE INDEX IF NOT EXISTS by_entity ON events (entity)",
                 )?;
-                Box::new(Sqlite(Mutex::new(connection)))
+                Box::new(Sqlite(Mutex::new(connection), self.by_tag))
             }
         })
     }
@@ -68,22 +77,22 @@ fn group_name(group: u32) -> String {
     format!("group:{group}")
 }
 
-struct Ours(EventJournal, Kind);
+struct Ours(EventJournal, bool);
 
 impl Ours {
     fn draft(&self, (entity, group): Fact) -> OwnedDraft {
         match self.1 {
-            Kind::ByTag => {
+            true => {
                 OwnedDraft::new("posted", "/bank", record()).tagged([entity_name(entity), group_name(group)])
             }
-            _ => OwnedDraft::new("posted", entity_name(entity), record()),
+            false => OwnedDraft::new("posted", entity_name(entity), record()),
         }
     }
 
     fn query(&self, entity: u32) -> Query {
         match self.1 {
-            Kind::ByTag => Query::tagged(&entity_name(entity)),
-            _ => Filter::all().source(&entity_name(entity)).into(),
+            true => Query::tagged(&entity_name(entity)),
+            false => Filter::all().source(&entity_name(entity)).into(),
         }
     }
 }
@@ -121,7 +130,7 @@ impl Store for Ours {
     }
 }
 
-struct Tephra(tephra::WriteHandle, Mutex<Option<tephra::WriteCoordinator>>);
+struct Tephra(tephra::WriteHandle, Mutex<Option<tephra::WriteCoordinator>>, bool);
 
 impl Tephra {
     fn tags(entity: u32, group: Option<u32>) -> Result<Tags> {
@@ -133,8 +142,12 @@ impl Tephra {
         Ok(tephra::Query::item(QueryItem::with_tags(Self::tags(entity, group)?)))
     }
 
-    fn event((entity, group): Fact) -> Result<tephra::Event> {
-        Ok(tephra::Event::new(&EventType::new("posted")?, &Self::tags(entity, Some(group))?, record())?)
+    fn event(&self, (entity, group): Fact) -> Result<tephra::Event> {
+        Ok(tephra::Event::new(
+            &EventType::new("posted")?,
+            &Self::tags(entity, self.2.then_some(group))?,
+            record(),
+        )?)
     }
 
     fn count(mut reads: tephra::read::Reads) -> Result<usize> {
@@ -148,7 +161,10 @@ impl Tephra {
 
 impl Store for Tephra {
     fn fill(&self, facts: &[Fact]) -> Result<()> {
-        Ok(self.0.append(facts.iter().copied().map(Self::event).collect::<Result<_>>()?, None).map(drop)?)
+        Ok(self
+            .0
+            .append(facts.iter().map(|fact| self.event(*fact)).collect::<Result<_>>()?, None)
+            .map(drop)?)
     }
 
     fn load(&self, entity: u32, group: Option<u32>) -> Result<usize> {
@@ -165,7 +181,7 @@ impl Store for Tephra {
             let reads = self.0.read(&query, Position::ZERO, None);
             let (condition, loaded) =
                 (AppendCondition::new(query).after(reads.watermark()), Self::count(reads)?);
-            match self.0.append(vec![Self::event(fact)?], Some(condition)) {
+            match self.0.append(vec![self.event(fact)?], Some(condition)) {
                 Err(tephra::AppendError::Conflict { .. }) => {}
                 appended => return Ok(appended.map(|_| loaded)?),
             }
@@ -179,8 +195,8 @@ impl Drop for Tephra {
     }
 }
 
-/// Its threads share one connection, which is faster than one for each.
-struct Sqlite(Mutex<Connection>);
+/// Its threads share one connection.
+struct Sqlite(Mutex<Connection>, bool);
 
 impl Sqlite {
     fn lock(&self) -> MutexGuard<'_, Connection> {
@@ -197,10 +213,10 @@ impl Sqlite {
         Ok(count)
     }
 
-    fn insert(connection: &Connection, (entity, group): Fact) -> Result<()> {
+    fn insert(&self, connection: &Connection, (entity, group): Fact) -> Result<()> {
         let mut insert =
             connection.prepare_cached("INSERT INTO events (entity, grp, payload) VALUES (?, ?, ?)")?;
-        Ok(insert.execute((entity_name(entity), group_name(group), record())).map(drop)?)
+        Ok(insert.execute((entity_name(entity), self.1.then(|| group_name(group)), record())).map(drop)?)
     }
 }
 
@@ -213,7 +229,7 @@ impl Store for Sqlite {
     fn fill(&self, facts: &[Fact]) -> Result<()> {
         let mut connection = self.lock();
         let transaction = connection.transaction()?;
-        facts.iter().try_for_each(|fact| Self::insert(&transaction, *fact))?;
+        facts.iter().try_for_each(|fact| self.insert(&transaction, *fact))?;
         Ok(transaction.commit()?)
     }
 
@@ -234,6 +250,6 @@ impl Store for Sqlite {
     fn decide(&self, fact: Fact) -> Result<usize> {
         let connection = self.lock();
         let loaded = Self::select(&connection, "ORDER BY seq", [entity_name(fact.0)])?;
-        Self::insert(&connection, fact).map(|()| loaded)
+        self.insert(&connection, fact).map(|()| loaded)
     }
 }

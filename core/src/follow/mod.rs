@@ -96,6 +96,8 @@ pub struct Follow<F: Framing> {
     until: ReadUpTo,
     trusts_unmarked: bool,
     history: Option<HistoryId>,
+    /// Whether the history is from a saved position, and no manifest has confirmed it yet.
+    is_unconfirmed: bool,
     returned: Option<Returned>,
     /// The highest trim for which the position was searched.
     checked_trim: Seq,
@@ -150,6 +152,7 @@ impl<F: Framing> Follow<F> {
             until,
             trusts_unmarked: false,
             history: manifest.and_then(|manifest| manifest.history.current()),
+            is_unconfirmed: false,
             returned: None,
             checked_trim: Seq::ZERO,
             position: None,
@@ -160,16 +163,19 @@ impl<F: Framing> Follow<F> {
 
     /// Starts again after a saved position. The next poll checks its history.
     pub fn resume(&mut self, position: crate::Position) {
-        // Event 0 does not exist, but the opaque record 0 does.
-        let history = Some(position.history()).filter(|_| position.seq() >= F::FIRST_SEQ);
-        let fresh = Self::new(position.seq().next(), self.until, None);
-        *self = Self { history, trusts_unmarked: self.trusts_unmarked, ..fresh };
+        let from = if position == crate::Position::START { F::FIRST_SEQ } else { position.seq().next() };
+        let history = Some(position.history()).filter(|_| from > F::FIRST_SEQ);
+        let (is_unconfirmed, trusts_unmarked) = (history.is_some(), self.trusts_unmarked);
+        *self = Self { history, is_unconfirmed, trusts_unmarked, ..Self::new(from, self.until, None) };
     }
 
-    /// Returns the position of a record that the follower has returned.
+    /// Returns the position of a record that the follower has returned. It has no history unless the record is proven
+    /// durable.
     #[must_use]
-    pub const fn position(&self, seq: Seq) -> crate::Position {
-        crate::Position::new(seq, self.history)
+    pub fn position(&self, seq: Seq) -> crate::Position {
+        let unproven = self.returned.filter(|returned| !returned.is_proven);
+        let proven_end = unproven.map_or(self.next, |returned| returned.first);
+        crate::Position::new(seq, self.history.filter(|_| seq < proven_end))
     }
 
     /// Also returns the written records of version 1 segments, which have no marks.
@@ -239,12 +245,17 @@ impl<F: Framing> Follow<F> {
     fn check_history(&mut self, manifest: Option<&Manifest>) -> Result<(), Setback> {
         let Some(Manifest { history, .. }) = manifest.filter(|known| known.history.current().is_some())
         else {
-            return Ok(());
+            return if self.is_unconfirmed {
+                Err(Setback::Obstacle(Obstacle::Replaced(None)))
+            } else {
+                Ok(())
+            };
         };
         let shared = self.history.map(|id| history.shared_end(id).unwrap_or_default().max(F::FIRST_SEQ));
         if shared.is_some_and(|shared| shared < self.next) {
             return Err(Setback::Obstacle(Obstacle::Replaced(None)));
         }
+        self.is_unconfirmed = false;
         let is_new = core::mem::replace(&mut self.history, history.current()) != history.current();
         // The proofs that the scout has collected belong to the old history.
         if is_new && shared.is_some() { Err(Setback::Stale) } else { Ok(()) }

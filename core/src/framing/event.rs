@@ -148,7 +148,7 @@ impl Framing for EventFraming {
     }
 
     fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: EventDraft<'_>, out: &mut BytesMut) {
-        Self::encode_linked((layout, Links::NONE), seq, now, draft, out);
+        Self::encode_linked((layout, Links::NONE), seq, now, (draft, Tags::NONE), out);
     }
 
     fn links(frame: &[u8]) -> Links {
@@ -165,16 +165,6 @@ impl Framing for EventFraming {
     }
 
     fn encode_linked(
-        place: (Layout, Links),
-        seq: Seq,
-        now: Timestamp,
-        draft: EventDraft<'_>,
-        out: &mut BytesMut,
-    ) {
-        Self::encode_tagged(place, seq, now, (draft, Tags::NONE), out);
-    }
-
-    fn encode_tagged(
         (layout, links): (Layout, Links),
         seq: Seq,
         now: Timestamp,

@@ -84,28 +84,16 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
         if tags.is_empty() { Self::measure(draft, max) } else { Err(DraftError::TagsUnsupported) }
     }
 
-    /// Like [`encode`](Self::encode), for a record of an atomic batch.
+    /// Like [`encode`](Self::encode), for a record of an atomic batch or with tags.
     #[doc(hidden)]
     fn encode_linked(
         (layout, _): (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        draft: Self::Draft<'_>,
-        out: &mut BytesMut,
-    ) {
-        Self::encode(layout, seq, now, draft, out);
-    }
-
-    /// Like [`encode_linked`](Self::encode_linked), for a record with tags.
-    #[doc(hidden)]
-    fn encode_tagged(
-        place: (Layout, Links),
-        seq: Seq,
-        now: Timestamp,
         (draft, _): (Self::Draft<'_>, Tags<'_>),
         out: &mut BytesMut,
     ) {
-        Self::encode_linked(place, seq, now, draft, out);
+        Self::encode(layout, seq, now, draft, out);
     }
 
     /// Returns the tags of a verified record. Other frames may follow its own.

@@ -8,7 +8,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::event::Event;
 use super::flipped_bit::{CASTAGNOLI, FlippedBit, find_flipped_bit};
-use super::{BATCH_VERSION, u16_at, u32_at, u64_at};
+use super::{BATCH_VERSION, Tags, u16_at, u32_at, u64_at};
 use super::{Bounds, Checksum, DraftError, Frame, Framing, Layout, Links, Mark};
 use crate::config::PAYLOAD_BYTES_MAX;
 use crate::{Seq, Timestamp};
@@ -82,14 +82,20 @@ impl Framing for RecordFraming {
     }
 
     fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: &[u8], out: &mut BytesMut) {
-        Self::encode_linked((layout, Links::NONE), seq, now, draft, out);
+        Self::encode_linked((layout, Links::NONE), seq, now, (draft, Tags::NONE), out);
     }
 
     fn links(frame: &[u8]) -> Links {
         u32_at(frame, 0).filter(|word| word & MARK_BIT == 0).map_or(Links::NONE, |word| Links::split(word).0)
     }
 
-    fn encode_linked((_, links): (Layout, Links), seq: Seq, _: Timestamp, draft: &[u8], out: &mut BytesMut) {
+    fn encode_linked(
+        (_, links): (Layout, Links),
+        seq: Seq,
+        _: Timestamp,
+        (draft, _): (&[u8], Tags<'_>),
+        out: &mut BytesMut,
+    ) {
         let length = links.join(draft.len());
         let start = out.len();
         let mut head = [0; PAYLOAD_AT];

@@ -165,7 +165,9 @@ impl<F: Framing> View<F> {
     }
 
     /// Returns the copy of the sealed segments. It also has their trimmed events.
-    pub(crate) fn shared_sealed(&self) -> Option<&Arc<Self>> {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn shared_sealed(&self) -> Option<&Arc<Self>> {
         self.sealed.as_ref()
     }
 

@@ -103,7 +103,7 @@ impl Queue {
             if open.points.last().is_none_or(|(_, last)| at - last >= POINT_STRIDE) {
                 open.points.push((open.end, at));
             }
-            F::encode_tagged((layout, Links::at(index, count)), open.end, now, draft, &mut open.frames);
+            F::encode_linked((layout, Links::at(index, count)), open.end, now, draft, &mut open.frames);
             open.end = open.end.next();
             open.latest = open.latest.max(Some(F::time(draft.0, now)));
             self.pending += open.frames.len() - at;

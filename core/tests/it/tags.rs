@@ -34,7 +34,7 @@ fn versions(journal: &Events) -> Vec<u8> {
 fn tags_follow_the_source_in_its_field_and_keep_their_order() {
     let (draft, mut frame) = (tagged(&["b", "ä c", "b"]), BytesMut::new());
     let layout = EventFraming::layout(4);
-    EventFraming::encode_tagged((layout, Links::NONE), Seq::new(1), at(0), draft.parts(), &mut frame);
+    EventFraming::encode_linked((layout, Links::NONE), Seq::new(1), at(0), draft.parts(), &mut frame);
     assert_eq!(frame[4..14], [4, 1, 1, 0, 11, 0, 2, 0, 0, 0]);
     assert_eq!(&frame[34..], "t/s\x1fb\x1fä c\x1fb{}".as_bytes());
     assert_eq!(draft.check(), Ok(frame.len()));
@@ -208,7 +208,9 @@ proptest! {
         }
         let growing = journal.view().clone();
         pack(&mut journal);
-        let (scanned, _) = open::<EventFraming>(&mut disk, config).unwrap();
+        let (scanned, _) = open::<EventFraming>(&mut disk, config.clone()).unwrap();
+        let (mut trimmed, _) = open::<EventFraming>(&mut disk, config).unwrap();
+        trimmed.trim_to(Seq::new(drafts.len() as u64 / 2));
         for (query, from, len, ends) in &queries {
             let is_match = |seq: &u64| drafts.get(usize::try_from(*seq).unwrap() - 1).is_some_and(|draft| {
                 let EventDraft { domain, source, event_type, .. } = draft.as_draft();
@@ -218,6 +220,13 @@ proptest! {
                 })
             });
             let (from, to) = (Seq::new(from / 3), Seq::new(from / 3 + len));
+            let condition = Condition::unmatched(query.clone(), from);
+            let sealed = journal.view_to_search().shared_sealed().unwrap().clone();
+            if let Some(searched) = condition.searched_in(&sealed) {
+                for view in [journal.view(), trimmed.view()] {
+                    prop_assert_eq!(searched.check(view), condition.check(view));
+                }
+            }
             for view in [&growing, journal.view(), scanned.view()] {
                 let mut expected = (from.get().max(1)..to.get()).filter(is_match);
                 if let Some(filter) = query.as_filter() {

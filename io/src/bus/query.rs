@@ -15,7 +15,8 @@ impl EventBus {
     /// [`Found::Missing`].
     ///
     /// This finds the events with the index, and reads little more than their bytes. It holds no lock
-    /// while it reads, or while it calls `each`.
+    /// while it reads, or while it calls `each`. For tags, use [`matching`](crate::Journal::matching) on
+    /// [`events`](Self::events).
     ///
     /// ```
     /// use std::ops::ControlFlow;

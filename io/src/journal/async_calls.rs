@@ -142,6 +142,8 @@ impl EventJournal {
         if condition.is_some() {
             self.ensure_index_async().await?;
         }
+        let searched = self.search_sealed(condition)?;
+        let condition = searched.as_ref().or(condition);
         let append = || self.append_with_ticket(|state| state.append_if(condition, drafts()));
         let last = self.append_with_room(append).await?;
         Ok(batch_range(last, drafts().len()))

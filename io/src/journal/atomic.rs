@@ -110,9 +110,8 @@ impl EventJournal {
         condition: Option<&Condition>,
         drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Range<Seq>, AppendError> {
-        if condition.is_some() && self.needs_index()? {
-            self.ensure_index()?;
-        }
+        let searched = self.search_sealed(condition)?;
+        let condition = searched.as_ref().or(condition);
         let last = self.append_waiting(|state| state.append_if(condition, drafts.clone()))?;
         Ok(batch_range(last, drafts.len()))
     }
@@ -143,10 +142,28 @@ impl EventJournal {
         condition: Option<&Condition>,
         drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Ticket<EventFraming>, AppendError> {
-        if condition.is_some() && self.needs_index()? {
-            self.ensure_index()?;
-        }
+        let searched = self.search_sealed(condition)?;
+        let condition = searched.as_ref().or(condition);
         self.append_with_ticket(|state| state.append_if(condition, drafts))
+    }
+
+    /// Builds a missing index, and searches the sealed segments for a condition without the lock. Returns the
+    /// condition to use in its place, if any.
+    pub(super) fn search_sealed(
+        &self,
+        condition: Option<&Condition>,
+    ) -> Result<Option<Condition>, AppendError> {
+        let Some(condition) = condition else { return Ok(None) };
+        let mut state = self.shared().try_lock()?;
+        if !state.view().is_indexed() {
+            drop(state);
+            self.shared().process.check()?;
+            self.ensure_index()?;
+            state = self.shared().try_lock()?;
+        }
+        let sealed = state.core()?.view_to_search().shared_sealed().cloned();
+        drop(state);
+        Ok(sealed.and_then(|sealed| condition.searched_in(&sealed)))
     }
 
     /// Returns whether the index of events has to be built first. A forked process must not try that.

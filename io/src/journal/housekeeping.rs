@@ -5,7 +5,7 @@
 //! - When the journal is idle, it writes a mark, which proves that the last records are durable.
 //! - It preallocates space, and prepares a spare: a file of zeros that becomes the next segment.
 //! - It removes trimmed segments.
-//! - It packs and stores the index of a sealed segment. In a bus, the retention thread does that.
+//! - It lets a worker pack and store the index of a sealed segment. In a bus, the retention thread does that.
 //!
 //! The thread sleeps until another thread wakes it or the core's next deadline is reached. Without work and
 //! without a deadline it retires, and the next wake-up starts a new one. So an idle journal has no thread. If
@@ -19,8 +19,8 @@ use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId, SegmentVi
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{Parked, Shared, State};
 use crate::journal::side_files::tend_index;
-use crate::sync::MutexGuard;
 use crate::sync::thread::{self, ThreadId};
+use crate::sync::{Locked, MutexGuard};
 use crate::threads::shifts::{Duty, IDLE, Shifts};
 use crate::threads::standby::{Standby, Turn};
 
@@ -40,11 +40,20 @@ pub(crate) struct Housekeeping<F: Framing> {
     shifts: Shifts,
     /// The segment that was active when the thread last looked for indexes to pack.
     packed_before: Option<SegmentId>,
+    /// Whether it has ever found one.
+    has_packed: bool,
 }
 
 impl<F: Framing> Housekeeping<F> {
     pub(crate) fn new(shared: Weak<Shared<F>>, standby: Arc<Standby>) -> Self {
-        Self { shared, is_retired: true, thread: None, shifts: Shifts::new(standby), packed_before: None }
+        Self {
+            shared,
+            is_retired: true,
+            thread: None,
+            shifts: Shifts::new(standby),
+            packed_before: None,
+            has_packed: false,
+        }
     }
 
     /// Whether the housekeeping may need the calling thread.
@@ -145,9 +154,14 @@ impl<F: Framing> Shared<F> {
             // A failure is harmless, because the next segment then gets a new file.
             let _ = self.performer.prepare_spare(len);
             state = self.lock();
-        } else if let Some(above) = self.side_files_above.filter(|_| state.has_unpacked_index()) {
+        } else if self.side_files_above.is_some() && state.has_unpacked_index() {
+            // The commits of tasks would wait for this thread.
+            let shared = state.housekeeping.shared.clone();
+            state.housekeeping.has_packed = true;
             drop(state);
-            while tend_index(self, above) {}
+            drop(
+                self.workers.run(move || shared.upgrade().inspect(|shared| shared.tend_indexes()).is_some()),
+            );
             state = self.lock();
         } else if state.leading {
             // The leader wakes this thread if it leaves any work behind, or if this thread would miss a
@@ -180,10 +194,19 @@ impl<F: Framing> Shared<F> {
         Some((state, parked))
     }
 
+    /// Returns when the indexes of all sealed segments are packed and stored, also by another thread.
+    fn tend_indexes(&self) {
+        let _turn = self.tending.locked();
+        while self.side_files_above.is_some_and(|above| tend_index(self, above)) {}
+    }
+
     fn end_housekeeping(&self, state: MutexGuard<'_, State<F>>) {
         let closed = state.closed.then(|| state.view().clone());
-        let closing = state.closing;
+        let (closing, has_packed) = (state.closing, state.housekeeping.has_packed);
         drop(state);
+        if closed.is_some() && has_packed {
+            self.tend_indexes();
+        }
         self.performer.discard_spare();
         if let Some(Err(failure)) = closed.map(|view| self.performer.note_closed(&view)) {
             // The closing mark states the same, so nothing is lost.

@@ -52,6 +52,8 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) history: History,
     /// The housekeeping stores the index of a segment with more bytes. `None` if it leaves the indexes to a bus.
     pub(crate) side_files_above: Option<u64>,
+    /// Held by the thread that packs and stores indexes.
+    pub(crate) tending: Mutex<()>,
 }
 
 /// A function to call if a journal stops after a failure.
@@ -221,6 +223,7 @@ impl<F: Framing> Shared<F> {
             last_ends,
             history,
             side_files_above,
+            tending: Mutex::new(()),
         }
     }
 

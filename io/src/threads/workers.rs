@@ -1,4 +1,4 @@
-//! Threads that wait for the disk on behalf of async tasks.
+//! Threads that wait for the disk on behalf of async tasks, or of the housekeeping.
 //!
 //! Each journal has its own workers, which all its readers and subscribers share. So a slow disk delays no
 //! other journal, and a forked process that opens a journal depends on no thread of its parent. A worker

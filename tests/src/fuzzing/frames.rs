@@ -130,7 +130,13 @@ impl Writable for RecordFraming {
     fn write(place: (Layout, Links), record: &Owned, out: &mut BytesMut) -> bool {
         let measured =
             Self::measure(&record.payload, PAYLOAD_BYTES_MAX).expect("a decoded record is within the limits");
-        Self::encode_linked(place, record.seq.into(), Self::stamp(&[]), &record.payload, out);
+        Self::encode_linked(
+            place,
+            record.seq.into(),
+            Self::stamp(&[]),
+            (&record.payload, strandline::Tags::NONE),
+            out,
+        );
         assert_eq!(out.len(), measured);
         true
     }
@@ -146,7 +152,7 @@ impl Writable for EventFraming {
         let draft = EventDraft { domain: *domain, ..EventDraft::new(event_type, source, payload) };
         let draft = OwnedDraft::from(draft).tagged(tags);
         let measured = draft.check();
-        Self::encode_tagged(
+        Self::encode_linked(
             place,
             record.seq.into(),
             Timestamp::from_millis(record.timestamp),

@@ -159,3 +159,31 @@ fn a_position_outlasts_a_restore_only_if_the_backup_has_its_event() {
         assert!(text.parse::<Position>().is_err(), "{text}");
     }
 }
+
+#[test]
+fn a_position_covers_only_events_that_were_read_and_are_durable() {
+    let root = TempDir::new().unwrap();
+    let (directory, config) = (Directory::open(root.path()).unwrap(), Config::default());
+    let config = Config { sync: SyncPolicy::Never, ..config };
+    let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
+    let last = journal.append_tagged(None, &[event(&[]), event(&[])]).unwrap().end.previous();
+    let mut early =
+        Follower::<EventFraming>::open(root.path(), "event-journal", last, ReadUpTo::Written).unwrap();
+    assert!(matches!(early.next_batch(None), Ok(ReadStep::Records(_))));
+    let unsynced = [journal.position(last), early.position(last)];
+    journal.flush().unwrap();
+    for position in unsynced {
+        assert_eq!(journal.resume(position), Err(ReadError::OtherHistory { position }));
+    }
+    assert_eq!(journal.resume(journal.select(Filter::all()).position()), Ok(last));
+    assert_eq!(journal.resume(journal.select(Filter::all()).before(last).position()), Ok(last.previous()));
+}
+
+#[test]
+fn a_follower_does_not_resume_without_a_manifest() {
+    let root = TempDir::new().unwrap();
+    let [saved, _] = [append(root.path()), append(root.path())];
+    std::fs::remove_file(root.path().join("event-journal.manifest")).unwrap();
+    assert!(matches!(follower(root.path(), saved).next_batch(None), Err(FollowError::Replaced { .. })));
+    assert!(matches!(follower(root.path(), Position::START).next_batch(None), Ok(ReadStep::Records(_))));
+}

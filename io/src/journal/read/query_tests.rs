@@ -107,3 +107,16 @@ fn selections_share_open_files_until_a_trim_or_a_lack_of_files() {
     assert!(reads());
     assert_eq!(journal.shared().performer.close_read_files(), 0);
 }
+
+#[test]
+#[cfg(unix)]
+fn a_selection_reads_a_file_that_has_replaced_a_corrupt_one() {
+    let disk = filled(true);
+    let (journal, name) = (open(&disk, config(true)), "a-00000000000000000001.seg");
+    let sound = disk.read(name);
+    disk.put(name, b"");
+    assert!(journal.matching(Query::tagged("a:1")).next().unwrap().is_err());
+    fs::remove_file(disk.path().join(name)).unwrap();
+    disk.put(name, sound);
+    check(&journal);
+}

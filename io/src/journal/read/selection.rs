@@ -12,6 +12,7 @@ use crate::journal::Journal;
 use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::shared::Shared;
+use crate::store::files::read_files::LastFile;
 use crate::threads::fork::empty_view;
 
 /// An iterator over the events that match a filter, oldest first. [`Journal::select`] and
@@ -27,6 +28,8 @@ use crate::threads::fork::empty_view;
 pub struct Selection {
     shared: Arc<Shared<EventFraming>>,
     cursor: SelectionCursor,
+    /// The file of the last read, which the journal may have no room to keep.
+    file: LastFile,
     is_indexed: bool,
     /// Why the selection could not be made.
     failed: Option<ReadError>,
@@ -70,7 +73,7 @@ impl Journal<EventFraming> {
         let (shared, (query, after)) = (Arc::clone(self.shared()), query.into().into_parts());
         if shared.is_forked() {
             let (cursor, failed) = (SelectionCursor::new(query, &empty_view()), Some(forked(Seq::ZERO)));
-            return Selection { shared, cursor, is_indexed: true, failed };
+            return Selection { shared, cursor, file: None, is_indexed: true, failed };
         }
         let state = shared.lock();
         let (mut cursor, is_indexed) = (SelectionCursor::new(query, state.view()), state.view().is_indexed());
@@ -78,14 +81,15 @@ impl Journal<EventFraming> {
         let after = after.map(|position| shared.history.resume(position, cursor.last_seen())).transpose();
         // The first event can have the number 0.
         after.into_iter().flatten().filter(|after| *after > Seq::ZERO).for_each(|after| cursor.after(after));
-        Selection { shared, cursor, is_indexed, failed: after.err() }
+        Selection { shared, cursor, file: None, is_indexed, failed: after.err() }
     }
 
     /// Returns the position of an event that you have read from this open journal. Save it instead of the number,
-    /// because a restore reuses numbers.
+    /// because a restore reuses numbers. If the event is not durable yet, [`resume`](Self::resume) will refuse the
+    /// position, because a power loss reuses numbers too.
     #[must_use]
     pub fn position(&self, seq: Seq) -> Position {
-        self.shared().history.position(seq)
+        self.shared().history.position(seq, self.durable_end().previous())
     }
 
     /// Checks a saved position, and returns its number. A [`reader`](Self::reader) continues with the next one.
@@ -132,11 +136,11 @@ impl Selection {
         self.cursor.last_seen()
     }
 
-    /// Returns [`last_seen`](Self::last_seen) with its history. Save it with a state that covers the whole
+    /// Returns the position at which the selection ends. Save it with a state that has all events of the
     /// selection, and pass it to [`Query::after`](crate::Query::after).
     #[must_use]
     pub fn position(&self) -> Position {
-        self.shared.history.position(self.last_seen())
+        self.shared.history.position(self.cursor.last(), self.last_seen())
     }
 
     fn plan(&mut self, end: SelectionEnd) -> Result<(), ReadError> {
@@ -152,7 +156,15 @@ impl Selection {
     }
 
     fn next_at(&mut self, end: SelectionEnd) -> Option<Result<OwnedEvent, ReadError>> {
-        self.read_at(end).inspect_err(|_| self.cursor.abandon()).transpose()
+        let next = self.read_at(end).inspect_err(|_| self.cursor.abandon()).transpose();
+        // The next selection must find a file that an operator has replaced meanwhile.
+        if let Some(Err(ReadError::Failed { .. } | ReadError::Shrank { .. } | ReadError::Corrupt { .. })) =
+            next
+            && !self.shared.is_forked()
+        {
+            self.shared.performer.close_read_files();
+        }
+        next
     }
 
     fn read_at(&mut self, end: SelectionEnd) -> Result<Option<OwnedEvent>, ReadError> {
@@ -166,7 +178,7 @@ impl Selection {
                 }
                 SelectionStep::Plan => self.plan(end)?,
                 SelectionStep::Read(request) => {
-                    self.cursor.handle_read(end, self.shared.performer.read_shared(request));
+                    self.cursor.handle_read(end, self.shared.performer.read_shared(request, &mut self.file));
                 }
                 SelectionStep::End => return Ok(None),
             }

@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, end_of, source_faults};
 use strandline_core::directory::{Fault, Survey};
-use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict, names};
+use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict, names, newer_version};
 
 use crate::disk::Disk;
+use crate::disk::whole_file::read_whole;
 use crate::store::copy::alongside::Alongside;
 use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
@@ -271,6 +272,10 @@ impl CopyRequest {
         until: Option<Seq>,
     ) -> Result<CopyPlan, BackupError> {
         let cut_short = source.report.segments.iter().find(|segment| segment.bytes < segment.file_bytes);
+        let is_newer = |segment| {
+            let head = read_whole(&*source.disk, &survey.name.segment_file(segment), F::MARK_LEN as u64);
+            head.is_ok_and(|head| newer_version::<F>(&head.unwrap_or_default()).is_some())
+        };
         match (&source.report.verdict, cut_short.filter(|_| self.open_journals.is_some())) {
             (&Verdict::Refused(Refusal::Unreadable { segment, failure, .. }), _) => {
                 Err(BackupError::Copy { segment, failure })
@@ -278,7 +283,7 @@ impl CopyRequest {
             (&Verdict::Refused(Refusal::Corrupt { segment, offset, .. }), _) => {
                 Err(BackupError::Corrupt { segment, offset })
             }
-            (&Verdict::Refused(Refusal::UnsupportedVersion { segment, version }), _) => {
+            (&Verdict::Refused(Refusal::UnsupportedVersion { segment, version }), _) if is_newer(segment) => {
                 let file = survey.name.segment_file(segment);
                 Err(InspectError::UnknownVersion { file, version }.into())
             }

@@ -130,7 +130,7 @@ impl Performer {
         &self.journal
     }
 
-    /// Closes all files. They are opened again when needed.
+    /// Closes all files. They are opened again when needed, but those of selections no longer stay open.
     pub fn close_files(&self) {
         *self.files.locked() = OpenFiles::new();
         self.end_read_files();

@@ -47,12 +47,17 @@ pub(crate) struct ReadFiles {
     is_closed: bool,
 }
 
+/// The file that one selection has read last.
+pub(crate) type LastFile = Option<(SegmentId, Arc<DiskFile>)>;
+
 impl Performer {
     /// Returns the requested bytes, or fewer at the end of the file.
-    pub(crate) fn read_shared(&self, request: ReadRequest) -> Result<Bytes, IoFailure> {
-        let (file, mut bytes) = (self.file_to_read(request.segment)?, vec![0; request.len]);
+    pub(crate) fn read_shared(&self, request: ReadRequest, last: &mut LastFile) -> Result<Bytes, IoFailure> {
+        let known = last.take().filter(|(segment, _)| *segment == request.segment);
+        let file = known.map_or_else(|| self.file_to_read(request.segment), |(_, file)| Ok(file))?;
+        let ((_, file), mut bytes) = (last.insert((request.segment, file)), vec![0; request.len]);
         let len =
-            read_full(&*self.disk, &file, request.offset, &mut bytes).map_err(failed(IoOperation::Read))?;
+            read_full(&*self.disk, file, request.offset, &mut bytes).map_err(failed(IoOperation::Read))?;
         bytes.truncate(len);
         Ok(bytes.into())
     }
@@ -99,7 +104,7 @@ impl Performer {
         result
     }
 
-    /// Closes the files, because another one cannot be opened. Returns their number.
+    /// Closes the files, which are opened again when needed. Returns their number.
     pub(crate) fn close_read_files(&self) -> usize {
         let open = std::mem::take(&mut self.read_files.locked().open);
         open.len()

@@ -111,7 +111,8 @@ impl<F: Framing> Follower<F> {
     }
 
     /// Continues after a saved position, in place of the record `from`. If the records up to the position are not
-    /// those that were read, [`next_batch`](Self::next_batch) returns [`FollowError::Replaced`].
+    /// those that were read, [`next_batch`](Self::next_batch) returns no later one. It reports
+    /// [`FollowError::Replaced`], or [`ReadStep::PastEnd`] until a writer opens the restored journal.
     #[must_use]
     pub fn resume(mut self, position: Position) -> Self {
         self.core.resume(position);
@@ -119,9 +120,9 @@ impl<F: Framing> Follower<F> {
     }
 
     /// Returns the position of a record that this follower has returned. Save it instead of the number, because a
-    /// restore reuses numbers.
+    /// restore reuses numbers. If the record is not proven durable, [`resume`](Self::resume) will refuse the position.
     #[must_use]
-    pub const fn position(&self, seq: Seq) -> Position {
+    pub fn position(&self, seq: Seq) -> Position {
         self.core.position(seq)
     }
 
