@@ -148,13 +148,4 @@ impl EventJournal {
         let last = self.append_with_room(append).await?;
         Ok(batch_range(last, drafts().len()))
     }
-
-    /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
-    pub(super) async fn ensure_index_async(&self) -> Result<(), AppendError> {
-        if self.needs_index()? {
-            let shared = Arc::clone(self.shared());
-            self.shared().workers.run_in_turn(move || shared.ensure_index()).await?;
-        }
-        Ok(())
-    }
 }

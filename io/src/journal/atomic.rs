@@ -12,7 +12,6 @@ use crate::journal::error::AppendError;
 use crate::journal::shared::{State, Watch};
 use crate::journal::ticket::{Pending, Ticket};
 use crate::journal::{EventJournal, Journal};
-use crate::poisoned::Poisoned;
 
 impl<F: Framing> Journal<F> {
     /// Appends an atomic batch, and blocks until it is acknowledged. Returns the numbers of its records. They
@@ -145,32 +144,6 @@ impl EventJournal {
         let searched = self.search_sealed(condition)?;
         let condition = searched.as_ref().or(condition);
         self.append_with_ticket(|state| state.append_if(condition, drafts))
-    }
-
-    /// Builds a missing index, and searches the sealed segments for a condition without the lock. Returns the
-    /// condition to use in its place, if any.
-    pub(super) fn search_sealed(
-        &self,
-        condition: Option<&Condition>,
-    ) -> Result<Option<Condition>, AppendError> {
-        let Some(condition) = condition else { return Ok(None) };
-        let mut state = self.shared().try_lock()?;
-        if !state.view().is_indexed() {
-            drop(state);
-            self.shared().process.check()?;
-            self.ensure_index()?;
-            state = self.shared().try_lock()?;
-        }
-        let sealed = state.core()?.view_to_search().shared_sealed().cloned();
-        drop(state);
-        Ok(sealed.and_then(|sealed| condition.searched_in(&sealed)))
-    }
-
-    /// Returns whether the index of events has to be built first. A forked process must not try that.
-    pub(super) fn needs_index(&self) -> Result<bool, Poisoned> {
-        let shared = self.shared();
-        let is_indexed = shared.try_lock()?.view().is_indexed();
-        if is_indexed { Ok(false) } else { shared.process.check().map(|()| true) }
     }
 }
 

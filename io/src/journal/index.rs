@@ -2,20 +2,44 @@
 
 use std::sync::Arc;
 
-use strandline_core::{EventFraming, IndexBuilder, ReadError, Seq};
+use strandline_core::{Condition, EventFraming, IndexBuilder, ReadError, Seq};
 
 use crate::journal::EventJournal;
+use crate::journal::error::AppendError;
 use crate::journal::read::open_journal::OpenJournalFiles;
 use crate::journal::read::reader::forked;
 use crate::journal::shared::Shared;
+use crate::poisoned::Poisoned;
 
 impl EventJournal {
-    /// Blocks until the journal has an index of its events. Other threads can append meanwhile.
-    pub(crate) fn ensure_index(&self) -> Result<(), ReadError> {
-        // The append itself reports a fork, as any other append does.
-        self.shared()
-            .ensure_index()
-            .or_else(|error| if self.shared().is_forked() { Ok(()) } else { Err(error) })
+    /// Builds a missing index, and searches the sealed segments for a condition without the lock. Returns the
+    /// condition to use in its place, if any.
+    pub(super) fn search_sealed(
+        &self,
+        condition: Option<&Condition>,
+    ) -> Result<Option<Condition>, AppendError> {
+        let Some(condition) = condition else { return Ok(None) };
+        if self.needs_index()? {
+            self.shared().ensure_index()?;
+        }
+        let sealed = self.shared().try_lock()?.core()?.view_to_search().shared_sealed().cloned();
+        Ok(sealed.and_then(|sealed| condition.searched_in(&sealed)))
+    }
+
+    /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
+    pub(super) async fn ensure_index_async(&self) -> Result<(), AppendError> {
+        if self.needs_index()? {
+            let shared = Arc::clone(self.shared());
+            self.shared().workers.run_in_turn(move || shared.ensure_index()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the index of events has to be built first. A forked process must not try that.
+    fn needs_index(&self) -> Result<bool, Poisoned> {
+        let shared = self.shared();
+        let is_indexed = shared.try_lock()?.view().is_indexed();
+        if is_indexed { Ok(false) } else { shared.process.check().map(|()| true) }
     }
 }
 

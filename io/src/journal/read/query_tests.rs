@@ -93,7 +93,7 @@ fn selections_share_open_files_until_a_trim_or_a_lack_of_files() {
     disk.inject("open a-00000000000000000001.seg", Fault::Error(EIO), 1);
     assert!(reads(), "no file is opened again");
 
-    // The next segment finds no file descriptor, until the files of the selections are closed.
+    // The next segment lacks a file descriptor, until the files of the selections are closed.
     disk.inject("create", Fault::Error(EMFILE), 1);
     journal.append_tagged(None, &[OwnedDraft::new("t", "/s", vec![0; 70_000]).tag("c")]).unwrap();
     assert_eq!([reads(), reads()], [false, true]);

@@ -88,7 +88,7 @@ impl Performer {
         Ok(file)
     }
 
-    /// Never waits, because a forked process would wait for ever. The caller can open a file of its own instead.
+    /// Never waits, because a forked process would wait for ever. The caller can open its own file instead.
     fn read_files_if_free(&self) -> Option<MutexGuard<'_, ReadFiles>> {
         self.read_files.try_lock().ok()
     }
