@@ -1,4 +1,4 @@
-//! Loads entities and decides on them, beside Tephra and an indexed SQLite table.
+//! Loads entities and decides on them, next to Tephra and an indexed SQLite table.
 //!
 //! Each entity has ten events, shuffled over the store. One more entity has 10,000 events. In the rows by tag,
 //! each event also names one of 1,000 groups. Tephra has no sources, so it always names an entity by a tag.
@@ -6,10 +6,11 @@
 mod stores;
 
 use std::cell::{OnceCell, RefCell};
+use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Instant;
-use std::{fs, io};
 
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
@@ -51,7 +52,11 @@ pub fn rows() -> Vec<Row> {
                 let mut row = Row::new(format!("{size} events by {by}: {name}"), unit);
                 for (contender, store) in ["Strandline", "Tephra", "SQLite"].into_iter().zip(&stores) {
                     let (store, facts) = (Rc::clone(store), Rc::clone(&facts));
-                    row = row.with(contender, move |_| work(Filled::once(&store, &facts)?, &facts));
+                    row = row.with(contender, move |_| {
+                        let filled = Filled::once(&store, &facts)?;
+                        fill_cache(filled.directory.path())?;
+                        work(filled, &facts)
+                    });
                 }
                 rows.push(row);
             }
@@ -85,8 +90,6 @@ impl Filled {
         let store = setup.open(directory.path())?;
         facts.chunks(store.fill_len()).try_for_each(|facts| store.fill(facts))?;
         drop(store);
-        // A store may have dropped its new files from the page cache.
-        read_all(directory.path())?;
         let store = RefCell::new(Some(setup.open(directory.path())?));
         Ok(cell.get_or_init(|| Self { setup: *setup, store, directory }))
     }
@@ -103,11 +106,14 @@ impl Filled {
     }
 }
 
-fn read_all(path: &Path) -> Result<()> {
+/// Reads a byte of each page of all files. Some systems drop pages from their cache after a few idle seconds.
+fn fill_cache(path: &Path) -> Result<()> {
     if path.is_dir() {
-        return fs::read_dir(path)?.try_for_each(|entry| read_all(&entry?.path()));
+        return fs::read_dir(path)?.try_for_each(|entry| fill_cache(&entry?.path()));
     }
-    Ok(io::copy(&mut fs::File::open(path)?, &mut io::sink()).map(drop)?)
+    // A store can rename a file meanwhile.
+    let Ok(file) = fs::File::open(path) else { return Ok(()) };
+    Ok((0..file.metadata()?.len()).step_by(4096).try_for_each(|at| file.read_at(&mut [0], at).map(drop))?)
 }
 
 fn any(facts: &[Fact]) -> Fact {
