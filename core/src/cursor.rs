@@ -113,7 +113,7 @@ pub enum ReadError {
     NotIndexed,
     /// A saved position belongs to another journal, or to events that a restore or a loss has replaced.
     #[error(
-        "the events up to the position {position} may not be those of this journal, because it was restored, lost events or is another one, or the position was taken before its event was durable; discard the saved state, and build it again from the start"
+        "the position {position} does not fit this journal: it is from before a restore or a loss, from a different journal, or from an event that was not durable; discard the saved state, and build it again from the start"
     )]
     OtherHistory {
         /// The saved position.

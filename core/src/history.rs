@@ -113,7 +113,7 @@ impl History {
     }
 
     /// Returns the position of an event. `last` is the last durable one. A later event belongs to no history yet,
-    /// because a power loss can give its number to another one without a trace.
+    /// because a power loss can reuse its number without a trace.
     #[must_use]
     pub fn position(&self, seq: Seq, last: Seq) -> Position {
         Position::new(seq, self.current().filter(|_| seq <= last))

@@ -148,7 +148,7 @@ fn check_origin(headers: &HeaderMap, host: &str) -> Result<(), Problem> {
     ))
 }
 
-/// Refuses a durable subscription unless a program has asked for it. A browser also sends `GET` for links, images
+/// Refuses a durable subscription unless a program has requested it. A browser also sends `GET` for links, images
 /// and prefetches, and `Sec-Fetch-Site` does not always show the page that has caused these.
 fn check_intent(request: &Request) -> Result<(), Problem> {
     let headers = request.headers();

@@ -93,7 +93,7 @@ fn no_part_of_a_transferred_backup_passes_as_complete() {
 }
 
 #[test]
-fn a_salvage_beside_a_writer_is_incomplete() {
+fn a_salvage_during_writes_is_incomplete() {
     let place = journal();
     let mut writer = Running::start(program("record").arg(&place.journal).arg("--ack"));
     writer.write("41\n");

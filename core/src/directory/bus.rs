@@ -118,7 +118,7 @@ pub enum BusRefusal {
     },
 }
 
-/// Returns the limits with which a plain journal becomes a bus, if nobody has given a size limit. It then drops
+/// Returns the limits with which a plain journal becomes a bus, unless a size limit is given. It then drops
 /// nothing until somebody does.
 #[must_use]
 pub fn keeps_all(

@@ -17,7 +17,7 @@ const BUCKET_TEXTS: usize = 7;
 const BUCKET_LEN: usize = 16;
 /// The most positions that an entry has itself.
 const INLINE_MAX: u8 = 8;
-/// Stands in place of a length or a count that follows in more bytes.
+/// Replaces a length or a count that follows in more bytes.
 const LONG: u8 = u8::MAX;
 
 /// One field of all events of a sealed segment.

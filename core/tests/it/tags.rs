@@ -101,6 +101,20 @@ fn the_first_tag_begins_version_4_which_a_later_batch_and_a_reopening_keep() {
 }
 
 #[test]
+fn a_first_tag_without_room_changes_no_version() {
+    for (len, version) in [(1, 2), (2, 3)] {
+        let mut disk = Disk::default();
+        let (mut journal, _) = open(&mut disk, Config { segments_bytes_max: 1_500, ..config() }).unwrap();
+        let large = OwnedDraft::new("t", "/s", [0; 2_000]).tag("a");
+        for drafts in [vec![tagged(&[]); len], vec![large], vec![tagged(&[])]] {
+            append(&mut journal, &drafts).unwrap();
+            drain(&mut journal, &mut disk);
+        }
+        assert_eq!((versions(&journal), journal.next_seq().get()), (vec![version], len as u64 + 2));
+    }
+}
+
+#[test]
 fn a_condition_sees_the_tags_of_unwritten_events() {
     let mut disk = Disk::default();
     let (mut journal, _) = open(&mut disk, config()).unwrap();

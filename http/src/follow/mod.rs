@@ -333,7 +333,7 @@ impl<S: Backend> EventStream<S> {
     }
 
     /// Reports how far the stream has looked, if the client would reconnect with an older position. It would then
-    /// get a gap for dropped events that did not match, or none for dropped events that it asked for with 0.
+    /// get a gap for dropped events that did not match, or none for dropped events that it requested with 0.
     fn position(&mut self) -> Option<Bytes> {
         self.first = self.backend.first();
         let now = self.subscriber.status().filter(|now| !now.is_gap_due)?;

@@ -11,7 +11,7 @@ use strandline_core::{Cause, JournalName, SegmentId, TornTail, Verdict};
 
 use crate::output::terminal::shell_word;
 
-/// What the restore of a backup loses.
+/// The losses of a restore from a backup.
 pub(super) const NEWER: &str = "the records that are newer than the backup";
 
 /// A way to continue, and the records that it loses.

@@ -12,4 +12,4 @@ mod place; // Helpers: a copy of the data of a release, and programs that run in
 mod probe; // Helpers: describes the interface of the programs.
 mod side_files; // The stored indexes and ids.
 mod stored; // The directories that releases wrote.
-mod tags; // What older releases do with tags.
+mod tags; // Older releases and tags.
