@@ -1,6 +1,6 @@
 //! The condition of an append: optimistic concurrency for the events that match a query.
 
-use crate::{AppendError, CommitId, EventFraming, Filter, Query, Seq, View};
+use crate::{AppendError, CommitId, EventFraming, Filter, Query, ReadError, Seq, View};
 
 /// The condition that no event which matches a filter or a query came after a number.
 ///
@@ -39,6 +39,12 @@ pub enum Unmet {
     PastEnd {
         /// The number of the last written event.
         last: Seq,
+    },
+    /// The journal has lost its newest events, and no operator has accepted that. No reader can have seen them.
+    #[error("the condition cannot be checked: {}", ReadError::Unaccepted { from: *from })]
+    Unaccepted {
+        /// The first lost number, which a new event may have by now.
+        from: Seq,
     },
 }
 
@@ -120,6 +126,9 @@ impl Condition {
     #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
         let (from, end) = (self.first().max(events.origin()), events.written_end());
+        if let Some(from) = events.unaccepted {
+            return Err(Unmet::Unaccepted { from });
+        }
         if self.after > end.previous() {
             return Err(Unmet::PastEnd { last: end.previous() });
         }

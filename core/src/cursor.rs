@@ -119,6 +119,14 @@ pub enum ReadError {
         /// The saved position.
         position: crate::Position,
     },
+    /// A selection covers the place where the journal has lost its newest events. Any of them may have matched.
+    #[error(
+        "the events from {from} on were lost, and any of them may have matched; restore a backup, or stop the program and run `strandline accept-loss`"
+    )]
+    Unaccepted {
+        /// The first lost number, which a new event may have by now.
+        from: Seq,
+    },
 }
 
 /// The position of a reader in a journal. The reader owns the cursor and passes the current [`View`] to each

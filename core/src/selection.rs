@@ -12,7 +12,9 @@ use bytes::Bytes;
 
 use crate::framing::{Frame, Front, front};
 use crate::index::{Extent, ReadSpan};
-use crate::{EventFraming, IoFailure, Layout, Query, ReadError, ReadRequest, SegmentId, Seq, View};
+use crate::{
+    EventFraming, History, IoFailure, Layout, Position, Query, ReadError, ReadRequest, SegmentId, Seq, View,
+};
 
 /// The number of events in the first plan. Each later plan has four times as many, up to the maximum. The first
 /// plan of the newest events has only one, because most callers need no more.
@@ -52,9 +54,12 @@ pub struct SelectionCursor {
     last: Seq,
     /// The caller's start, until it is compared with the end of the journal.
     unchecked: Option<Seq>,
+    /// The place of lost events whose numbers were reused, if the selection covers it.
+    unaccepted: Option<Seq>,
     /// The numbers between the two plans.
     unplanned: Range<Seq>,
     skips_trimmed: bool,
+    has_failed: bool,
     /// The planned events at the oldest end, ascending.
     oldest: VecDeque<Planned>,
     /// The planned events at the newest end, descending.
@@ -116,8 +121,10 @@ impl SelectionCursor {
             last_seen: view.durable_end().previous(),
             last: view.durable_end().previous(),
             unchecked: None,
+            unaccepted: view.unaccepted,
             unplanned: view.origin()..view.durable_end(),
             skips_trimmed: false,
+            has_failed: false,
             oldest: VecDeque::new(),
             newest: VecDeque::new(),
             plan_events: None,
@@ -134,17 +141,17 @@ impl SelectionCursor {
         self.last_seen
     }
 
-    /// The last number that the selection covers. Unlike [`last_seen`](Self::last_seen), it follows
-    /// [`before`](Self::before).
+    /// Returns the position at which the selection ends. After an error, no journal accepts it.
     #[must_use]
-    pub const fn last(&self) -> Seq {
-        self.last
+    pub fn position(&self, history: &History) -> Position {
+        Position::new(self.last, history.current().filter(|_| !self.has_failed))
     }
 
     /// Leaves out the event `seq` and all earlier ones.
     pub fn after(&mut self, seq: Seq) {
         self.unplanned.start = self.unplanned.start.max(seq.next());
         self.unchecked = self.unchecked.max(Some(seq).filter(|seq| *seq > self.last_seen));
+        self.unaccepted = self.unaccepted.filter(|lost| *lost > seq);
         self.retain(|planned| planned > seq);
     }
 
@@ -152,6 +159,7 @@ impl SelectionCursor {
     pub fn before(&mut self, seq: Seq) {
         self.unplanned.end = self.unplanned.end.min(seq);
         self.last = self.last.min(seq.previous());
+        self.unaccepted = self.unaccepted.filter(|lost| *lost < seq);
         self.retain(|planned| planned < seq);
     }
 
@@ -160,9 +168,10 @@ impl SelectionCursor {
         self.skips_trimmed = true;
     }
 
-    /// Ends the selection.
+    /// Ends the selection after an error.
     pub fn abandon(&mut self) {
         (self.unplanned, self.unchecked, self.failed) = (Seq::ZERO..Seq::ZERO, None, None);
+        (self.has_failed, self.unaccepted) = (true, None);
         self.retain(|_| false);
     }
 
@@ -182,7 +191,7 @@ impl SelectionCursor {
 
     /// Returns the next event at one end, or what is needed to get it.
     pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
-        if self.failed.is_some() || self.unchecked.is_some() {
+        if self.failed.is_some() || self.unchecked.is_some() || self.unaccepted.is_some() {
             return SelectionStep::Plan;
         }
         if let Some((end, range, sealed)) = self.deferred.take() {
@@ -254,6 +263,9 @@ impl SelectionCursor {
 
     fn try_plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
         let (first, last) = (view.first(), view.durable_end().previous());
+        if let Some(from) = self.unaccepted {
+            return Err(ReadError::Unaccepted { from });
+        }
         // A start after `last_seen` is valid if another thread has seen that event since.
         if let Some(after) = self.unchecked.take() {
             return if after > last { Err(ReadError::PastEnd { after, last }) } else { Ok(()) };

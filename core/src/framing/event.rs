@@ -141,6 +141,9 @@ impl Framing for EventFraming {
         if tags.is_empty() {
             return Ok(frame);
         }
+        if draft.event_type == LOST_TYPE {
+            return Err(DraftError::TypeReserved);
+        }
         tags.check()?;
         // With the tags counted as payload, no frame is longer than a bus has room for.
         let (len, max) = (draft.payload.len() + tags.0.len(), max.min(PAYLOAD_BYTES_MAX));

@@ -18,6 +18,11 @@ impl Journal<EventFraming> {
         &self.view
     }
 
+    /// Lets selections and conditions ignore a loss of the newest events, because a cluster has stored them again.
+    pub const fn note_refilled(&mut self) {
+        self.view.unaccepted = None;
+    }
+
     /// Takes the index of a finished builder.
     pub fn add_index(&mut self, built: IndexBuilder) {
         self.view.add_index(built);

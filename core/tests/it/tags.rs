@@ -59,6 +59,7 @@ fn an_invalid_tag_refuses_its_whole_batch_and_leaves_the_version_alone() {
         (tagged(&[&"x".repeat(256)]), DraftError::LabelLength { field, len: 256, max: 255 }),
         (tagged(&["a\x1fb"]), DraftError::LabelControl { field, at: 1 }),
         (tagged(&["a\n"]), DraftError::LabelControl { field, at: 1 }),
+        (OwnedDraft::from(EventDraft::lost()).tag("a"), DraftError::TypeReserved),
         (tagged(&["a"; 129]), DraftError::TooManyTags { count: 129, max: 128 }),
         (OwnedDraft::new("t", "/s\x1fa", ""), DraftError::LabelControl { field: "source", at: 2 }),
         (

@@ -57,16 +57,19 @@ impl PageRequest {
                 ));
             }
         };
-        // Reading backwards always reports the events that are no longer retained, if it reaches them.
-        let after = after.or(last.map(|_| Seq::ZERO));
+        // Reading backwards always reports the events that are no longer retained, if it reaches them. So does a page
+        // by tags, on which a client decides.
+        let by = of_page(&parameters)?;
+        let reports_all = last.is_some() || by.as_filter().is_none();
+        let after = after.or(reports_all.then_some(Seq::ZERO));
         Ok(Self {
             // `after=0` alone selects all retained events. With `before`, the client names a range, and the
             // page also reports the events of this range that are no longer retained.
-            after: after.filter(|after| *after > Seq::ZERO || before.is_some() || last.is_some()),
+            after: after.filter(|after| *after > Seq::ZERO || before.is_some() || reports_all),
             before,
             limit,
             is_backwards: last.is_some(),
-            by: of_page(&parameters)?,
+            by,
             since: time("since")?,
             until: time("until")?,
         })

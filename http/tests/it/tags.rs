@@ -203,6 +203,18 @@ fn pages_select_by_tags_and_queries_and_their_links_keep_them() {
 }
 
 #[test]
+fn a_page_by_tags_reports_dropped_events() {
+    with_server(|running| async move {
+        append(&running, &SCHOOL);
+        running.bus.trim_to(Seq::new(4)).unwrap();
+        for query in ["?tag=c1", "?tag=c1&after=0"] {
+            let answer = page(&running, query).await;
+            assert_eq!((numbers(&answer), &answer.json()[0]["type"]), (vec![3, 5], &json!("strandline.gap")));
+        }
+    });
+}
+
+#[test]
 fn a_query_with_128_of_the_longest_tags_serves_pages_and_a_condition() {
     with_server(|running| async move {
         let tags: Vec<_> = (0..128).map(|n| format!("{n:0255}")).collect();

@@ -38,5 +38,6 @@ impl EventBus {
     #[doc(hidden)]
     pub fn ignore_history(&self) {
         self.inner.lock().core.ignore_history();
+        self.inner.events.shared().lock().core().into_iter().for_each(|events| events.note_refilled());
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use strandline::bus::{BusSettings, EventBus};
 use strandline::{
-    AppendError, Config, Directory, EventDraft, EventFraming, EventJournal, Filter, FollowError, Follower,
-    Loaded, OwnedDraft, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, SyncPolicy, backup_directory,
-    restore_directory,
+    AppendError, Condition, Config, Directory, EventDraft, EventFraming, EventJournal, Filter, FollowError,
+    Follower, Loaded, OwnedDraft, Position, Query, ReadError, ReadStep, ReadUpTo, Seq, SyncPolicy, Unmet,
+    backup_directory, restore_directory,
 };
 use tempfile::TempDir;
 
@@ -151,7 +151,9 @@ fn a_position_outlasts_a_restore_only_if_the_backup_has_its_event() {
     for position in [replaced, other] {
         let (error, scope) = (ReadError::OtherHistory { position }, Query::of(Filter::all()).after(position));
         assert_eq!(journal.resume(position), Err(error));
-        assert_eq!(journal.matching(scope.clone()).collect::<Vec<_>>(), [Err(error)]);
+        let mut selection = journal.matching(scope.clone());
+        assert_eq!(selection.by_ref().collect::<Vec<_>>(), [Err(error)]);
+        assert!(journal.resume(selection.position()).is_err());
         assert_eq!(journal.decide(scope, |_| -> Ruling { panic!("the state is wrong") }), Err(error.into()));
         assert!(matches!(follower(&restored, position).next_batch(None), Err(FollowError::Replaced { .. })));
     }
@@ -186,4 +188,39 @@ fn a_follower_does_not_resume_without_a_manifest() {
     std::fs::remove_file(root.path().join("event-journal.manifest")).unwrap();
     assert!(matches!(follower(root.path(), saved).next_batch(None), Err(FollowError::Replaced { .. })));
     assert!(matches!(follower(root.path(), Position::START).next_batch(None), Ok(ReadStep::Records(_))));
+}
+
+#[test]
+fn a_bus_that_has_lost_its_newest_events_decides_nothing_until_that_is_accepted() {
+    let root = TempDir::new().unwrap();
+    let open =
+        || EventBus::open_with(&Directory::open(root.path()).unwrap(), BusSettings::keep_all()).unwrap().0;
+    let claim = |bus: &EventBus| {
+        let rule = |claims: &Loaded| -> Ruling {
+            Ok(if claims.is_empty() { vec![event(&["ann"])] } else { vec![] })
+        };
+        bus.decide(Query::tagged("ann"), rule)
+    };
+    let (bus, from) = (open(), Seq::new(2));
+    bus.publish(EventDraft::new("t", "/s", b"")).unwrap();
+    assert_eq!(claim(&bus), Ok(from..from.next()));
+    drop(bus);
+    // The first tag has begun this segment.
+    std::fs::remove_file(root.path().join("event-journal-00000000000000000002.seg")).unwrap();
+
+    let lost = ReadError::Unaccepted { from };
+    for _ in 0..2 {
+        let bus = open();
+        assert_eq!(claim(&bus), Err(lost.into()));
+        let all = || bus.events().select(Filter::all());
+        assert_eq!(all().after(from.previous()).next_back(), Some(Err(lost)));
+        assert_eq!(all().before(from).flatten().count(), 1);
+        let last = bus.publish(EventDraft::new("t", "/s", b"")).unwrap();
+        let unchanged = Condition::unmatched(Query::tagged("ann"), last);
+        let refused = bus.events().append_tagged(Some(&unchanged), &[event(&["ann"])]);
+        assert_eq!(refused, Err(Unmet::Unaccepted { from }.into()));
+    }
+    strandline::tools::accept_faults(Directory::open(root.path()).unwrap().disk(), &Config::default())
+        .unwrap();
+    assert_eq!(claim(&open()), Ok(Seq::new(4)..Seq::new(5)));
 }

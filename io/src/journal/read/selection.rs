@@ -137,10 +137,10 @@ impl Selection {
     }
 
     /// Returns the position at which the selection ends. Save it with a state that has all events of the
-    /// selection, and pass it to [`Query::after`](crate::Query::after).
+    /// selection, and pass it to [`Query::after`](crate::Query::after). After an error, it will be refused.
     #[must_use]
     pub fn position(&self) -> Position {
-        self.shared.history.position(self.cursor.last(), self.last_seen())
+        self.cursor.position(&self.shared.history)
     }
 
     fn plan(&mut self, end: SelectionEnd) -> Result<(), ReadError> {
