@@ -89,6 +89,11 @@ pub(crate) fn quoted(text: &OsStr) -> String {
     word + &"\\".repeat(backslashes) + "\""
 }
 
+/// Returns the number of files that the process may have open. The real limit is in the millions.
+pub(crate) const fn open_files_max() -> usize {
+    1 << 16
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
@@ -100,9 +105,4 @@ mod tests {
         assert_eq!(quoted(r"my orders\"), r#""my orders\\""#);
         assert_eq!(quoted(""), r#""""#);
     }
-}
-
-/// Returns the number of files that the process may have open. The real limit is in the millions.
-pub(crate) const fn open_files_max() -> usize {
-    1 << 16
 }
