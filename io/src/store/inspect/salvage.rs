@@ -108,7 +108,7 @@ impl JournalSalvage {
                 return Err(InspectError::UnknownVersion { file: disk.real_name(&entry.name), version });
             }
         }
-        let kind = kind_of(&heads);
+        let kind = kind_of(&*disk, &heads);
         let mut files: Vec<_> = heads.into_iter().map(|(entry, head)| identify(entry, &head, kind)).collect();
         if kind == FramingKind::Event {
             confirm_firsts(&*disk, &mut files)?;
@@ -285,15 +285,29 @@ fn open(disk: &dyn Disk, name: &str) -> Result<DiskFile, InspectError> {
 }
 
 /// Returns the framing that the first bytes of most files show. Without a majority, it searches for events,
-/// because every event begins with the magic number.
-fn kind_of(heads: &[(Entry, Vec<u8>)]) -> FramingKind {
+/// because every event begins with the magic number. If these bytes are all lost, the later records decide.
+fn kind_of(disk: &dyn Disk, heads: &[(Entry, Vec<u8>)]) -> FramingKind {
     let count = |kind| heads.iter().filter(|(_, head)| FramingKind::detect(head) == Some(kind)).count();
     let has_event = |(_, head): &(Entry, Vec<u8>)| head.windows(4).any(|bytes| bytes == EventFraming::MAGIC);
     match count(FramingKind::Event).cmp(&count(FramingKind::Record)) {
         Ordering::Greater => FramingKind::Event,
         Ordering::Equal if heads.iter().any(has_event) => FramingKind::Event,
+        Ordering::Equal if records::<EventFraming>(disk, heads) > records::<RecordFraming>(disk, heads) => {
+            FramingKind::Event
+        }
         Ordering::Equal | Ordering::Less => FramingKind::Record,
     }
+}
+
+/// Returns the number of valid records that the files have in a framing.
+fn records<F: Framing>(disk: &dyn Disk, heads: &[(Entry, Vec<u8>)]) -> u64 {
+    let count = |(entry, _): &(Entry, Vec<u8>)| {
+        let id = SegmentId(identify(entry.clone(), &[], FramingKind::Event).first());
+        let segment = SegmentFile { id, len: entry.len };
+        let read = read_segment::<F, InspectError>((disk, &entry.name), segment, None, |_, _| Ok(()));
+        read.map_or(0, |(found, _)| found.records)
+    };
+    heads.iter().map(count).sum()
 }
 
 fn identify(entry: Entry, head: &[u8], kind: FramingKind) -> SalvageFile {
@@ -364,4 +378,28 @@ fn find_first(
         FramingKind::Record => first_despite_name::<RecordFraming>(&bytes, named),
         FramingKind::Event => first_despite_name::<EventFraming>(&bytes, named),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{EventDraft, EventJournal, RecordJournal, StdDisk};
+
+    #[test]
+    fn the_later_records_show_the_framing_of_a_file_whose_first_page_is_lost() {
+        let root = tempfile::tempdir().unwrap();
+        EventJournal::open(root.path()).unwrap().append_all([EventDraft::new("t", "s", b"1"); 500]).unwrap();
+        RecordJournal::open(root.path()).unwrap().append_all([&b"1"[..]; 500]).unwrap();
+        for (name, first, kind) in
+            [("event-journal", 1, FramingKind::Event), ("records", 0, FramingKind::Record)]
+        {
+            let name = JournalName::parse(name).unwrap();
+            let path = root.path().join(name.segment_file(SegmentId(Seq::new(first))));
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[..HEAD_BYTES].fill(0);
+            std::fs::write(path, bytes).unwrap();
+            let disk = Arc::new(StdDisk::open(root.path()).unwrap());
+            assert_eq!(JournalSalvage::new(disk, &name).unwrap().kind(), kind);
+        }
+    }
 }
