@@ -75,8 +75,8 @@ impl SegmentView {
 impl<F: Framing> View<F> {
     /// Returns the first record of the atomic batch that contains `seq`. Outside of a batch, returns `seq`.
     ///
-    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless a bus
-    /// has its index.
+    /// From version 3 on, a segment that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless
+    /// a side file has its index.
     #[must_use]
     pub fn batch_start(&self, seq: Seq) -> Seq {
         self.segment_of(seq).map_or(seq, |segment| segment.batch_start(seq))
@@ -84,8 +84,8 @@ impl<F: Framing> View<F> {
 
     /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
     ///
-    /// A segment of version 3 that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless a bus
-    /// has its index.
+    /// From version 3 on, a segment that [`Verify::Tail`](crate::Verify::Tail) has skipped counts as one batch, unless
+    /// a side file has its index.
     #[must_use]
     pub fn batch_end(&self, end: Seq) -> Seq {
         self.segment_of(end).map_or(end, |segment| segment.batch_end(end))
