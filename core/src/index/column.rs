@@ -11,8 +11,8 @@ use siphasher::sip::SipHasher13;
 use super::packed_column::PackedColumn;
 use super::positions::{List, Stored};
 
-/// The number of slots in `Growing::recent`.
-const RECENT: usize = 256;
+/// The most slots in `Growing::recent`.
+const RECENT_MAX: usize = 4096;
 
 /// The texts of one field. An event can have any number of them.
 #[derive(Clone, Debug)]
@@ -94,9 +94,9 @@ pub(super) struct Growing {
     entries: Vec<Entry>,
     /// The indexes of `entries`, by the hash of the text.
     by_hash: HashTable<u32>,
-    /// The indexes of recently added texts. Most events repeat one of a few texts, and comparing a text is
-    /// faster than hashing it. The last bytes of a text select its slot, which other texts can share.
-    recent: Vec<u32>,
+    /// The [`ending`] and the index of recently added texts. Most events repeat one of a few texts, and comparing
+    /// a text is faster than hashing it. The ending selects the slot, which other texts can share.
+    recent: Vec<(u64, u32)>,
 }
 
 #[derive(Clone, Debug)]
@@ -112,7 +112,10 @@ struct Entry {
 enum Positions {
     /// Adjacent events need no allocation. Most texts are in one event, or in all.
     Run(Range<u32>),
-    Scattered(Vec<u32>),
+    /// So many of these positions. A segment has only a few events of most entities.
+    Few(u8, [u32; 7]),
+    /// The last position, and all of them. Reading the last one from the list would wait for the memory.
+    Scattered(u32, Vec<u32>),
 }
 
 impl Positions {
@@ -120,13 +123,18 @@ impl Positions {
     fn push(&mut self, at: u32) {
         match self {
             Self::Run(run) if at <= run.end => run.end = at.saturating_add(1).max(run.end),
-            Self::Run(run) => {
-                let mut all = Vec::with_capacity(run.len().saturating_add(1).max(6));
-                all.extend(run.chain([at]));
-                *self = Self::Scattered(all);
+            Self::Run(run) if run.len() == 1 => *self = Self::Few(2, [run.start, at, 0, 0, 0, 0, 0]),
+            Self::Run(run) => *self = Self::Scattered(at, run.chain([at]).collect()),
+            Self::Few(len, few) if few.get(usize::from(*len) - 1) >= Some(&at) => {}
+            Self::Few(len, few) => match few.get_mut(usize::from(*len)) {
+                Some(next) => (*len, *next) = (*len + 1, at),
+                None => *self = Self::Scattered(at, few.iter().copied().chain([at]).collect()),
+            },
+            Self::Scattered(last, _) if *last >= at => {}
+            Self::Scattered(last, all) => {
+                *last = at;
+                all.push(at);
             }
-            Self::Scattered(all) if all.last() < Some(&at) => all.push(at),
-            Self::Scattered(_) => {}
         }
     }
 }
@@ -137,16 +145,26 @@ impl Growing {
     }
 
     fn push(&mut self, text: &[u8], at: usize) {
-        let (slot, at) = (slot(text), number(at));
-        let recent = self.recent.get(slot).copied().filter(|id| self.has_text(*id, text));
-        let id = recent.unwrap_or_else(|| self.insert(text, at));
-        if self.recent.is_empty() {
-            self.recent.resize(RECENT, 0);
-        }
-        if let (Some(recent), Some(entry)) = (self.recent.get_mut(slot), self.entries.get_mut(id as usize)) {
-            *recent = id;
-            entry.positions.push(at);
-        }
+        let (ending, at) = (ending(text), number(at));
+        let is_it = |(other, id): &&(u64, u32)| *other == ending && self.has_start(*id, text);
+        let id = match self.recent.get(self.slot(ending)).filter(is_it) {
+            Some((_, id)) => *id,
+            None => {
+                let (id, slots) = (self.insert(text, at), (self.entries.len() * 8).next_power_of_two());
+                // A new slot has to be right too.
+                self.recent.resize(slots.min(RECENT_MAX), (ending, id));
+                let slot = self.slot(ending);
+                self.recent.get_mut(slot).into_iter().for_each(|recent| *recent = (ending, id));
+                id
+            }
+        };
+        self.entries.get_mut(id as usize).into_iter().for_each(|entry| entry.positions.push(at));
+    }
+
+    const fn slot(&self, ending: u64) -> usize {
+        // Fibonacci hashing: the highest bits depend on all bits of the key.
+        (ending.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - RECENT_MAX.ilog2())) as usize * self.recent.len()
+            / RECENT_MAX
     }
 
     /// Returns the index of a text. If the text is new, adds it for the event `at`.
@@ -171,11 +189,21 @@ impl Growing {
         self.entries.get(id as usize).is_some_and(|entry| self.bytes.get(entry.text.clone()) == Some(text))
     }
 
+    /// Works like `has_text` if the endings are equal. Most texts then need no call to compare memory.
+    fn has_start(&self, id: u32, text: &[u8]) -> bool {
+        let known = self.entries.get(id as usize).and_then(|entry| self.bytes.get(entry.text.clone()));
+        known.is_some_and(|known| match text.len() {
+            len @ ..=16 => known.len() == len && known.first_chunk::<8>() == text.first_chunk(),
+            _ => known == text,
+        })
+    }
+
     fn get(&self, id: usize) -> Option<(&[u8], List<'_>)> {
         let entry = self.entries.get(id)?;
         let list = match &entry.positions {
             Positions::Run(run) => List::new(Stored::Run, run.start as usize..run.end as usize),
-            Positions::Scattered(all) => List::new(Stored::Plain(all), 0..all.len()),
+            Positions::Few(len, few) => List::new(Stored::Plain(few), 0..usize::from(*len)),
+            Positions::Scattered(_, all) => List::new(Stored::Plain(all), 0..all.len()),
         };
         Some((self.bytes.get(entry.text.clone())?, list))
     }
@@ -193,13 +221,43 @@ pub(super) fn hash(seed: u64, text: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// The slot of a text in `recent`. The texts of a program usually differ in their last bytes.
-fn slot(text: &[u8]) -> usize {
-    let ending = match text.last_chunk() {
+/// The last eight bytes of a text. The texts of a program usually differ in these.
+fn ending(text: &[u8]) -> u64 {
+    match text.last_chunk() {
         Some(last) => u64::from_le_bytes(*last),
         None => text.iter().fold(0, |ending, byte| ending << 8 | u64::from(*byte)),
-    };
-    // Fibonacci hashing: the highest bits depend on all bits of the key.
-    let [highest, ..] = ending.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
-    usize::from(highest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    fn positions(column: &Column, text: &[u8]) -> Vec<usize> {
+        column.find(text).map(|list| list.iter().collect()).unwrap_or_default()
+    }
+
+    #[test]
+    fn texts_that_differ_in_one_byte_or_in_their_length_stay_apart() {
+        let with_one = |len, at| Vec::from_iter((0..len).map(|n| u8::from(n == at)));
+        let texts = Vec::from_iter((0..20).flat_map(|len| (0..=len).map(move |at| with_one(len, at))));
+        for (a, b) in texts.iter().flat_map(|a| texts.iter().map(move |b| (a, b))).filter(|(a, b)| a != b) {
+            let mut column = Column::new(7);
+            [a, b, a].iter().enumerate().for_each(|(at, text)| column.push(text, at));
+            assert_eq!([positions(&column, a), positions(&column, b)], [vec![0, 2], vec![1]], "{a:?} {b:?}");
+        }
+    }
+
+    #[test]
+    fn every_pattern_of_events_is_listed_once_even_if_each_has_the_text_twice() {
+        for pattern in 0..1 << 10 {
+            let (mut column, events) =
+                (Column::new(7), Vec::from_iter((0..10).filter(|at| pattern >> at & 1 == 1)));
+            events.iter().flat_map(|at| [at, at]).for_each(|at| column.push(b"tag", *at));
+            assert_eq!(positions(&column, b"tag"), events);
+            assert_eq!(positions(&Column::Packed(column.packed(10)), b"tag"), events);
+        }
+    }
 }

@@ -134,7 +134,7 @@ impl Line {
             waiting |= u128::from(number.wrapping_sub(self.height(at))) << count;
             count += self.width;
             if count >= 64 {
-                bits.extend(waiting.to_le_bytes().into_iter().take(8));
+                bits.extend_from_slice(waiting.to_le_bytes().split_at(8).0);
                 (waiting, count) = (waiting >> 64, count - 64);
             }
         }
