@@ -162,7 +162,12 @@ async fn serve(
         Err(_) if disk.take_failure() => return Ok(()),
         Err(Stopped(why)) => return Err(format!("cannot open the bus: {why}").into()),
     };
-    ledger.lock().starts(&Retained::read(&machine, 0));
+    let retained = Retained::read(&machine, 0);
+    // Or during this read, which then shows nothing. The next start checks the events.
+    if disk.is_crashed() {
+        return std::future::pending().await;
+    }
+    ledger.lock().starts(&retained);
     let backend = SimBackend::new(machine, disk, ledger, limits.turns ^ starts);
     let drives = tokio::spawn(backend.clone().drive());
     let server = Server::on(backend.clone(), ServerSettings::default()).await?;
