@@ -10,6 +10,8 @@
 //!    returned without a proof are audited again when their proof appears.
 //! 4. The history in the manifest must share all records before the position.
 //! 5. Only a scan declares corruption. An error counts only if a second attempt from scratch has it too.
+//! 6. An idle follower does not list the directory, which can have many other journals. It waits until the
+//!    manifest changes, the scout finds something, or the next segment appears.
 
 mod locate;
 mod walk;
@@ -104,6 +106,8 @@ pub struct Follow<F: Framing> {
     /// Everything that is known about the files. `None` if it is stale.
     position: Option<Position>,
     doubt: Option<Doubt>,
+    /// The manifest, if the last attempt found nothing to return and nothing to doubt.
+    idle_with: Option<Manifest>,
     framing: PhantomData<fn() -> F>,
 }
 
@@ -157,6 +161,7 @@ impl<F: Framing> Follow<F> {
             checked_trim: Seq::ZERO,
             position: None,
             doubt: None,
+            idle_with: None,
             framing: PhantomData,
         }
     }
@@ -180,7 +185,7 @@ impl<F: Framing> Follow<F> {
 
     /// Also returns the written records of version 1 segments, which have no marks.
     pub const fn trust_unmarked(&mut self) {
-        self.trusts_unmarked = true;
+        (self.trusts_unmarked, self.position) = (true, None);
     }
 
     /// The next record to return.
@@ -195,7 +200,7 @@ impl<F: Framing> Follow<F> {
         self.doubt.filter(|doubt| doubt.polls > 0)?.torn
     }
 
-    /// Checks once for new records.
+    /// Checks once for new records. `files` must have no file open from an earlier check.
     ///
     /// # Errors
     /// Returns an [`Obstacle`], and keeps the position.
@@ -223,6 +228,11 @@ impl<F: Framing> Follow<F> {
 
     fn attempt(&mut self, files: &mut dyn Files) -> Result<FollowStep<F>, Setback> {
         let manifest = files.manifest();
+        let was_idle = self.idle_with.take().is_some_and(|known| Some(&known) == manifest.as_ref());
+        if was_idle && self.position.is_some_and(|position| position.scout.is_last::<F>(files)) {
+            self.idle_with = manifest;
+            return Ok(FollowStep::CaughtUp);
+        }
         self.check_history(manifest.as_ref())?;
         let listed = Listed::new(files.list().ok_or(Setback::Obstacle(Obstacle::Unlisted))?, manifest);
         let Some(mut position) =
@@ -342,6 +352,7 @@ impl<F: Framing> Follow<F> {
             self.judge(files, listed, (scout.point(), stop))?;
         } else {
             self.doubt = None;
+            self.idle_with = listed.manifest.clone().filter(|_| successor.is_none() && end >= self.next);
         }
         let short = Some(end).filter(|end| *end < self.next);
         if position.audit.is_some() || (short.is_some() && self.returned.is_some()) {

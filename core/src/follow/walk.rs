@@ -9,7 +9,8 @@ use super::{Files, Setback};
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front};
 use crate::{
-    Batch, Framing, Layout, Links, Mark, PAYLOAD_BYTES_MAX, ReadRequest, Refusal, SegmentId, Seq, StartPoint,
+    Batch, Framing, IoCause, Layout, Links, Mark, PAYLOAD_BYTES_MAX, ReadRequest, Refusal, SegmentId, Seq,
+    StartPoint,
 };
 
 /// The length of the first read at the end of a journal, in bytes. Each further read is four times as long.
@@ -133,6 +134,15 @@ impl Place {
                 }
             }
         }
+    }
+
+    /// Whether this place is unchanged, and neither a frame nor the next segment follows it.
+    pub(super) fn is_last<F: Framing>(&self, files: &mut dyn Files) -> bool {
+        let is_empty = |rest: Chunk<F>| rest.stop == Stop::End && rest.after_marks.offset == self.offset;
+        let next = ReadRequest { segment: SegmentId(self.seq), offset: 0, len: 1 };
+        self.read::<F>(files, self.seq).is_ok_and(is_empty)
+            && (next.segment == self.segment
+                || files.read(next).is_err_and(|failure| failure.cause == IoCause::NotFound))
     }
 
     /// Returns this place as the start of a scan.

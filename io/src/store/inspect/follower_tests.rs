@@ -119,6 +119,51 @@ fn a_follower_reads_about_the_new_bytes_of_a_preallocated_segment() {
 }
 
 #[test]
+fn an_idle_follower_does_not_list_its_directory() {
+    struct Counting(Arc<dyn Disk>, AtomicUsize);
+    impl DiskLayer for Counting {
+        fn below(&self) -> &dyn Disk {
+            &*self.0
+        }
+
+        fn list(&self) -> io::Result<Vec<crate::Entry>> {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            self.0.list()
+        }
+    }
+    for (until, segment_bytes) in [(ReadUpTo::Durable, 100), (ReadUpTo::Written, 1 << 20)] {
+        let (directory, config) = (Directory::in_memory(), Config { segment_bytes, ..config() });
+        write(&directory, config.clone(), &[]);
+        let disk = Arc::new(Counting(Arc::clone(directory.disk()), AtomicUsize::new(0)));
+        let mut follower = follow(&(disk.clone() as Arc<dyn Disk>), 0, until);
+        for payloads in [&[][..], &["a"], &["b", "c"]] {
+            write(&directory, config.clone(), payloads);
+            assert_eq!(drain(&mut follower).unwrap(), payloads.join(" "));
+            let listings = disk.1.load(Ordering::Relaxed);
+            (0..100).for_each(|_| assert_eq!(drain(&mut follower).unwrap(), ""));
+            assert_eq!(disk.1.load(Ordering::Relaxed), listings);
+        }
+    }
+}
+
+/// A full disk, or a writer of an older release, leaves the manifest unchanged.
+#[test]
+fn an_idle_follower_notices_a_segment_that_no_other_file_announces() {
+    let (directory, copy) = (Directory::in_memory(), Directory::in_memory());
+    let (config, second) = (Config { segment_bytes: 100, ..config() }, "j-00000000000000000001.seg");
+    write(&directory, config.clone(), &["a"]);
+    replace(&copy, &directory);
+    write(&copy, config, &["b"]);
+    let mut follower = follow(directory.disk(), 0, ReadUpTo::Durable);
+    assert_eq!(drain(&mut follower).unwrap(), "a");
+    let (disk, mut bytes) = (copy.disk(), [0; 1_000]);
+    let len = disk.read_at(&disk.open(second, Access::Read).unwrap(), 0, &mut bytes).unwrap();
+    directory.disk().create(second).unwrap();
+    overwrite(&directory, second, 0, &bytes[..len]);
+    assert_eq!(drain(&mut follower).unwrap(), "b");
+}
+
+#[test]
 fn the_largest_record_and_a_large_batch_arrive_whole() {
     let directory = Directory::in_memory();
     let journal = open(&directory, config());
