@@ -87,10 +87,9 @@ impl ClientError {
         }
     }
 
-    /// Whether the server, or a proxy in front of it, asks to try again. Some proxies have their own statuses
-    /// from 520 on.
+    /// Whether the server, or a proxy in front of it, asks to try again.
     pub(super) fn is_temporary_answer(&self) -> bool {
-        self.status().is_some_and(|it| matches!(it.as_u16(), 408 | 425 | 429 | 500 | 502..=504 | 520..=524))
+        self.status().is_some_and(is_temporary_status)
     }
 
     /// Whether a refusal has no explanation from the bus.
@@ -129,4 +128,9 @@ impl ClientError {
             _ => self.is_temporary_answer(),
         }
     }
+}
+
+/// Whether a status asks to try again. Some proxies have their own statuses from 520 on.
+pub(super) fn is_temporary_status(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 408 | 425 | 429 | 500 | 502..=504 | 520..=524)
 }

@@ -15,6 +15,7 @@ mod pool;
 mod publish;
 mod readiness;
 pub(crate) mod refusal;
+mod retry_after;
 mod route;
 pub(crate) mod sse;
 mod subscriber;
@@ -25,8 +26,8 @@ mod tls;
 
 use std::fmt;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
@@ -34,7 +35,7 @@ use axum::http::{Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use strandline_core::HistoryId;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use backoff::Backoff;
 #[doc(hidden)]
@@ -122,7 +123,10 @@ impl Client {
     /// system, or instead those in the variables `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     ///
     /// The client repeats a request for a few seconds after a temporary answer of the server or a proxy, such
-    /// as 429 or 502.
+    /// as 429 or 502. If that answer has `Retry-After`, the client and its clones wait as asked, for up to a minute.
+    ///
+    /// The client sends the percent-encoded `USER:PASSWORD@` of an address as Basic authentication, for a proxy.
+    /// A [token](Self::with_token) replaces it, because both need the same header.
     ///
     /// Separate the nodes of one bus with commas: `http://a:7878,http://b:7878`. The client starts at the
     /// first. It moves on if a node is unreachable, is silent for 5 s, is full or sends such an answer. It
@@ -192,13 +196,14 @@ impl Client {
         sequence: u64,
     ) -> Result<(), ClientError> {
         let holder = self.nodes.holder_of(subscription, connection);
-        let mut route = Route::new(self);
-        let first = holder.unwrap_or(route.node());
-        let at = |node| self.acknowledge_at(node, subscription, connection, sequence);
-        let Err(mut failure) = route.attempt(at(first)).await else { return Ok(()) };
+        let first = holder.unwrap_or(self.nodes.preferred());
+        let at = |node| async move {
+            Route::at(self, node).attempt(self.acknowledge_at(node, subscription, connection, sequence)).await
+        };
+        let Err(mut failure) = at(first).await else { return Ok(()) };
         if holder.is_none() {
             for node in self.nodes.after(first) {
-                let Err(error) = route.attempt(at(node)).await else { return Ok(()) };
+                let Err(error) = at(node).await else { return Ok(()) };
                 // Report a takeover only if every node denies the connection.
                 if failure.is_unknown() {
                     failure = error;
@@ -288,7 +293,7 @@ impl Client {
     ) -> BoxFuture<'a, Result<Response<Bytes>, ClientError>> {
         Box::pin(async move {
             let node = &self.nodes.list[node];
-            let (connection, response) = send(node, self.complete(node, head, body)?, reuse).await?;
+            let (connection, response) = self.send(node, head, body, reuse).await?;
             let answer = node.pool.finish(connection, response, bytes_max).await?;
             if answer.status().is_success() {
                 Ok(answer)
@@ -306,12 +311,30 @@ impl Client {
     ) -> BoxFuture<'_, Result<Response<Incoming>, ClientError>> {
         Box::pin(async move {
             let node = &self.nodes.list[node];
-            let (connection, response) =
-                send(node, self.complete(node, head, Bytes::new())?, Reuse::Never).await?;
+            let (connection, response) = self.send(node, head, Bytes::new(), Reuse::Never).await?;
             refusal::check_head(response.status(), response.headers())?;
             connection.detach();
             Ok(response)
         })
+    }
+
+    /// Sends a request after the pause that the node has asked for.
+    async fn send(
+        &self,
+        node: &Node,
+        head: axum::http::request::Builder,
+        body: Bytes,
+        reuse: Reuse<'_>,
+    ) -> Result<(Connection, Response<Incoming>), ClientError> {
+        let pause = node.retry_after.remaining();
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        let (connection, response) = send_now(node, self.complete(node, head, body)?, reuse).await?;
+        if error::is_temporary_status(response.status()) {
+            node.retry_after.note(response.headers(), self.nodes.are_several());
+        }
+        Ok((connection, response))
     }
 
     /// Adds the headers of every request, and the body.
@@ -324,6 +347,14 @@ impl Client {
         head = head.header(HOST, &node.host);
         if let Some(Token(token)) = &self.token {
             head = head.header(AUTHORIZATION, format!("Bearer {token}"));
+            if node.login.is_some() {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| {
+                    tracing::warn!("{}: the password is not sent, because the token needs the same header; use only one of them", node.name);
+                });
+            }
+        } else if let Some(login) = &node.login {
+            head = head.header(AUTHORIZATION, login);
         }
         if let Some(directory) = &self.directory {
             head = head.header(DIRECTORY, &**directory);
@@ -343,7 +374,7 @@ enum Reuse<'a> {
 }
 
 /// Sends a request, and returns the head of the answer with its connection.
-async fn send(
+async fn send_now(
     node: &Node,
     request: Request<Bytes>,
     reuse: Reuse<'_>,

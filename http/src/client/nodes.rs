@@ -5,10 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use axum::http::Uri;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 use super::connect::{Address, Connect};
 use super::error::ClientError;
 use super::pool::Pool;
+use super::retry_after::RetryAfter;
+use crate::parameters::unescaped;
 
 /// One server, or the nodes of one bus. Other types name a node by its index in this list.
 #[derive(Debug)]
@@ -24,6 +27,9 @@ pub(super) struct Nodes {
 pub(super) struct Node {
     pub(super) connect: Box<dyn Connect>,
     pub(super) pool: Pool,
+    pub(super) retry_after: RetryAfter,
+    /// The value of the `Authorization` header for the credentials in the address.
+    pub(super) login: Option<String>,
     /// The value of the `Host` header.
     pub(super) host: String,
     /// The path under which the bus is mounted in another server, or an empty string.
@@ -93,6 +99,8 @@ impl Node {
         Self {
             connect: Box::new(connect),
             pool: Pool::default(),
+            retry_after: RetryAfter::default(),
+            login: None,
             host: host.to_string(),
             base: String::new(),
             name,
@@ -104,6 +112,9 @@ impl Node {
         let bad = || ClientError::Address { address: name.clone() };
         let uri: Uri = address.parse().map_err(|_| bad())?;
         let authority = uri.authority().ok_or_else(bad)?.as_str();
+        // Proxies log the `Host` header, so it must not contain credentials.
+        let (credentials, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let login = (!credentials.is_empty()).then(|| encode_login(credentials));
         let host = uri.host().filter(|host| !host.is_empty() && !host.contains(',')).ok_or_else(bad)?;
         // An invalid port is an error, not the default port.
         let has_bad_port = uri.port_u16().is_none() && authority.len() > host.len();
@@ -111,8 +122,6 @@ impl Node {
             return Err(bad());
         }
         let (host, port) = (host.trim_matches(['[', ']']), uri.port_u16());
-        // Proxies log the `Host` header, so it must not contain credentials.
-        let authority = authority.rsplit('@').next().unwrap_or_default();
         let node = match uri.scheme_str() {
             Some("http") => Self::new(Address::Tcp(host.into(), port.unwrap_or(80)), authority),
             #[cfg(feature = "tls")]
@@ -127,7 +136,7 @@ impl Node {
             }
             _ => return Err(bad()),
         };
-        Ok(Self { base: uri.path().trim_end_matches('/').to_string(), name, ..node })
+        Ok(Self { base: uri.path().trim_end_matches('/').to_string(), name, login, ..node })
     }
 }
 
@@ -150,6 +159,13 @@ fn split(addresses: &str) -> Vec<&str> {
     }
     list.push(&addresses[start..]);
     list
+}
+
+/// Encodes `USER:PASSWORD` or `USER` for Basic authentication. A part that is not percent-encoded stays as it is.
+fn encode_login(credentials: &str) -> String {
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let parts = [user, password].map(|part| unescaped(part.as_bytes()).unwrap_or_else(|| part.into()));
+    format!("Basic {}", BASE64_STANDARD.encode(parts.join(":")))
 }
 
 /// Hides everything between the scheme and the last `@`, so that it also works for an invalid address.

@@ -41,7 +41,11 @@ pub(super) struct Failed {
 
 impl Route {
     pub(super) fn new(client: &Client) -> Self {
-        Self { nodes: Arc::clone(&client.nodes), node: client.nodes.preferred(), moves: 0, deadline: None }
+        Self::at(client, client.nodes.preferred())
+    }
+
+    pub(super) fn at(client: &Client, node: usize) -> Self {
+        Self { nodes: Arc::clone(&client.nodes), node, moves: 0, deadline: None }
     }
 
     /// Waits for an answer of the current node. Limits the time only if there are other nodes.
@@ -53,7 +57,7 @@ impl Route {
             return answer.await;
         }
         let rounds = (self.moves / self.nodes.list.len()).min(3);
-        let limit = (FIRST_TIMEOUT * (1 << rounds)).min(ANSWER_TIMEOUT);
+        let limit = self.pause() + (FIRST_TIMEOUT * (1 << rounds)).min(ANSWER_TIMEOUT);
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + limit);
         let answer = timeout_at(deadline, answer).await;
         self.deadline = None;
@@ -72,8 +76,11 @@ impl Route {
         self.move_on();
     }
 
+    /// Moves to the next of the nodes that accept a request soonest.
     pub(super) fn move_on(&mut self) {
-        self.move_to(self.nodes.after(self.node).next().unwrap_or(self.node));
+        let nodes = self.nodes.after(self.node).chain([self.node]);
+        let next = nodes.min_by_key(|node| self.nodes.list[*node].retry_after.remaining());
+        self.move_to(next.unwrap_or(self.node));
     }
 
     pub(super) fn move_to(&mut self, node: usize) {
@@ -85,6 +92,11 @@ impl Route {
         self.node
     }
 
+    /// The rest of the pause that the current node has asked for.
+    pub(super) fn pause(&self) -> Duration {
+        self.nodes.list[self.node].retry_after.remaining()
+    }
+
     /// The address of the current node, for messages.
     pub(super) fn name(&self) -> &str {
         &self.nodes.list[self.node].name
@@ -92,7 +104,8 @@ impl Route {
 }
 
 impl Client {
-    /// Makes attempts for a few seconds, while they fail with an error that `is_worth_repeating`.
+    /// Makes attempts for a few seconds, while they fail with an error that `is_worth_repeating`. The pauses
+    /// that the server asks for can add [`REPEAT_FOR`].
     pub(super) async fn repeat<T, F>(
         &self,
         is_worth_repeating: fn(&ClientError) -> bool,
@@ -102,6 +115,7 @@ impl Client {
         F: Future<Output = Result<T, ClientError>>,
     {
         let (mut backoff, mut tries, mut is_uncertain) = (Backoff::new(self.seed), 0, false);
+        let mut paused = Duration::ZERO;
         loop {
             let last = match attempt().await {
                 Ok(answer) => return Ok(answer),
@@ -109,11 +123,12 @@ impl Client {
             };
             is_uncertain |= self.is_uncertain(&last);
             tries += 1;
-            if !is_worth_repeating(&last) || tries == TRIES_MAX {
+            paused += Route::new(self).pause();
+            if !is_worth_repeating(&last) || tries == TRIES_MAX || paused > REPEAT_FOR {
                 return Err(Failed { last, is_uncertain });
             }
             if tries == 1 {
-                tracing::warn!("{last}; trying again for a few seconds");
+                tracing::warn!("{last}; trying again");
             }
             backoff.pause().await;
         }

@@ -214,7 +214,9 @@ impl Subscriber {
         };
         self.processed = Some(sequence);
         let in_history = self.connection.as_ref().filter(|connection| connection.history == self.history);
-        let Some(connection) = in_history.and_then(Connection::number) else {
+        // Events keep arriving while the server asks for a pause, and one later acknowledgement covers them.
+        let can_send = self.retry_ack_at.is_none() || self.route.pause().is_zero();
+        let Some(connection) = in_history.and_then(Connection::number).filter(|_| can_send) else {
             self.retry_ack_at = Some(Instant::now() + self.ack_backoff.next());
             return Ok(());
         };

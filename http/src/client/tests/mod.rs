@@ -3,6 +3,7 @@
 mod batcher;
 mod mock;
 mod proxy;
+mod retry_after;
 mod reuse;
 
 use std::sync::atomic::Ordering::SeqCst;

@@ -78,3 +78,24 @@ fn https_needs_the_feature_and_never_becomes_http() {
     }
     assert_eq!(Client::new("https://b").is_ok(), cfg!(feature = "tls"));
 }
+
+#[test]
+fn each_node_gets_the_password_of_its_own_address_unless_there_is_a_token() {
+    let sent = |client: &Client, node: usize| {
+        let head = client.request_in(node, None, "/");
+        let request = client.complete(&client.nodes.list[node], head, bytes::Bytes::new()).unwrap();
+        assert!(!request.headers()["host"].as_bytes().contains(&b'@'));
+        request.headers().get_all("authorization").iter().cloned().collect::<Vec<_>>()
+    };
+    for (address, wanted) in [
+        ("ann:secret@a:1", "Basic YW5uOnNlY3JldA=="),
+        ("ann:secret@a/bus", "Basic YW5uOnNlY3JldA=="),
+        ("%61nn:s%65cret@[::1]", "Basic YW5uOnNlY3JldA=="),
+        ("ann@a", "Basic YW5uOg=="),
+    ] {
+        let client = Client::new(&format!("http://{address},http://b")).unwrap();
+        assert_eq!(sent(&client, 0), [wanted]);
+        assert!(sent(&client, 1).is_empty());
+        assert_eq!(sent(&client.with_token("t"), 0), ["Bearer t"]);
+    }
+}
