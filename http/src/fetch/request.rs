@@ -156,9 +156,9 @@ fn parse_time(name: &str, value: &str, now: Timestamp) -> Result<Timestamp, Prob
             "`{name}` is not a time: {error}; use one such as 2026-12-17T14:33:25Z, or an age such as 1h"
         ))
     })?;
-    // Rounding up selects the same events, because their times are whole milliseconds. The URL of the next page
-    // must be able to state the time.
-    Ok(time.rounded_up().clamp(EARLIEST, LATEST))
+    // The limit loses its fraction of a millisecond, as the times of events do. The URL of the next
+    // page must be able to state the time.
+    Ok(time.timestamp().clamp(EARLIEST, LATEST))
 }
 
 #[cfg(test)]
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn the_url_of_the_next_page_has_the_same_parameters_but_times_instead_of_ages() {
         let request = parse(
-            "after=3&limit=20&since=1h&until=2001-09-09T01:46:40.0005%2B00:00&type=a%26b&type=c&source=%2Fs&domain=2",
+            "after=3&limit=20&since=1h&until=2001-09-09T01:46:40.0015%2B00:00&type=a%26b&type=c&source=%2Fs&domain=2",
         );
         let request = request.unwrap().before(Seq::new(900));
         let next = request.next_page(Seq::new(23));

@@ -14,7 +14,7 @@ use jiff::tz::TimeZone;
 use strandline_core::Timestamp;
 
 pub use duration::parse_duration;
-use number::Unit;
+use number::{Number, Unit};
 use pattern::Pattern;
 pub use zone::parse_zone;
 
@@ -44,13 +44,15 @@ impl Reading {
     /// Returns the time without its fraction of a millisecond.
     #[must_use]
     pub fn timestamp(self) -> Timestamp {
-        Timestamp::from_millis(i64::try_from(self.nanoseconds / NANOSECONDS_IN_MS).unwrap_or(i64::MAX))
+        Timestamp::from_millis(
+            i64::try_from(self.nanoseconds.div_euclid(NANOSECONDS_IN_MS)).unwrap_or(i64::MAX),
+        )
     }
 
     /// Returns the first whole millisecond that is not before the time.
     #[must_use]
     pub fn rounded_up(self) -> Timestamp {
-        let is_between = self.nanoseconds % NANOSECONDS_IN_MS > 0;
+        let is_between = self.nanoseconds % NANOSECONDS_IN_MS != 0;
         Timestamp::from_millis(self.timestamp().as_millis().saturating_add(i64::from(is_between)))
     }
 }
@@ -174,7 +176,7 @@ impl TimeParser {
     /// # Errors
     /// Returns a [`TimeError`] if the number is not a time.
     pub fn number(&self, text: &str) -> Result<Reading, TimeError> {
-        let number = || text.parse::<f64>().ok().filter(|number| number.is_finite());
+        let number = || Number::parse(text);
         match &self.format {
             None => number::guess(number().ok_or(TimeError::Unknown)?, self.now),
             Some(Format(Written::Number(unit))) => {

@@ -6,50 +6,93 @@ use jiff::tz::TimeZone;
 use strandline_core::Timestamp;
 
 use super::zone::StatedZone;
-use super::{Doubt, EPOCH, Reading, TimeError};
+use super::{Doubt, EPOCH, NANOSECONDS_IN_MS, Reading, TimeError};
 
-const DAY_MS: f64 = 86_400_000.0;
+const DAY_MS: i128 = 86_400_000;
+const DAY_NS: i128 = DAY_MS * NANOSECONDS_IN_MS;
+/// The decimal places of a [`Number`].
+const PLACES: u32 = 12;
+const ONE: i128 = 10_i128.pow(PLACES);
 /// The beginning of the year 2000. A guess that gives an earlier time is implausible.
 const PLAUSIBLE_FROM_MS: i64 = 946_684_800_000;
 /// A guess that gives a time this far after the present is implausible.
 const FUTURE_MS_MAX: i64 = 366 * 86_400_000;
 /// A guess takes the largest unit that gives a time before the year 5138.
-const GUESSED_MS_MAX: f64 = 1e14;
+const GUESSED_MS_MAX: u64 = 10_u64.pow(14);
+
+/// A decimal number, multiplied by [`ONE`] and rounded down. A float would turn `.123` into `.12299`.
+#[derive(Clone, Copy)]
+pub(super) struct Number(i128);
+
+impl Number {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        text.parse::<f64>().ok().filter(|number| number.is_finite())?;
+        let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+        let whole = digits.split('.').next()?.trim_start_matches(['+', '-']);
+        let kept =
+            (whole.len() + PLACES as usize).saturating_add_signed(exponent.parse::<i16>().ok()?.into());
+        let mut digits = digits.chars().filter_map(|digit| digit.to_digit(10));
+        let size = (0..kept).fold(0_i128, |size, _| {
+            size.saturating_mul(10).saturating_add(digits.next().unwrap_or(0).into())
+        });
+        Some(Self(if text.starts_with('-') {
+            -size - i128::from(digits.any(|digit| digit > 0))
+        } else {
+            size
+        }))
+    }
+}
 
 /// The unit of a number, and the time from which it counts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unit {
     name: &'static str,
     what: &'static str,
-    per_ms: f64,
-    /// The number that stands for the beginning of 1970.
-    at_1970: f64,
+    nanoseconds: i128,
+    /// The number that stands for the beginning of 1970, multiplied by [`ONE`].
+    at_1970: i128,
     /// Whether programs count in local time.
     is_local: bool,
 }
 
-const fn since_1970(name: &'static str, per_ms: f64) -> Unit {
-    Unit { name, what: "a time since 1970", per_ms, at_1970: 0.0, is_local: false }
+const fn since_1970(name: &'static str, nanoseconds: i128) -> Unit {
+    Unit { name, what: "a time since 1970", nanoseconds, at_1970: 0, is_local: false }
 }
 
-const SINCE_1970: [Unit; 4] =
-    [since_1970("s", 1e-3), since_1970("ms", 1.0), since_1970("us", 1e3), since_1970("ns", 1e6)];
+const SINCE_1970: [Unit; 4] = [
+    since_1970("s", 1_000_000_000),
+    since_1970("ms", 1_000_000),
+    since_1970("us", 1_000),
+    since_1970("ns", 1),
+];
 
 const OTHERS: [Unit; 4] = [
     Unit {
         name: "julian",
         what: "a Julian day",
-        per_ms: 1.0 / DAY_MS,
-        at_1970: 2_440_587.5,
+        nanoseconds: DAY_NS,
+        at_1970: 2_440_587 * ONE + ONE / 2,
         is_local: false,
     },
-    Unit { name: "excel", what: "a day of Excel", per_ms: 1.0 / DAY_MS, at_1970: 25_569.0, is_local: true },
-    Unit { name: "ticks", what: "ticks of .NET", per_ms: 1e4, at_1970: 621_355_968e9, is_local: true },
+    Unit {
+        name: "excel",
+        what: "a day of Excel",
+        nanoseconds: DAY_NS,
+        at_1970: 25_569 * ONE,
+        is_local: true,
+    },
+    Unit {
+        name: "ticks",
+        what: "ticks of .NET",
+        nanoseconds: 100,
+        at_1970: 621_355_968_000_000_000 * ONE,
+        is_local: true,
+    },
     Unit {
         name: "filetime",
         what: "a file time of Windows",
-        per_ms: 1e4,
-        at_1970: 116_444_736e9,
+        nanoseconds: 100,
+        at_1970: 116_444_736_000_000_000 * ONE,
         is_local: false,
     },
 ];
@@ -67,14 +110,19 @@ impl Unit {
         SINCE_1970.iter().chain(&OTHERS).map(|unit| unit.name).collect::<Vec<_>>().join(", ")
     }
 
-    /// Returns the milliseconds since 1970, if they are fewer than `max`.
-    #[allow(clippy::cast_possible_truncation, reason = "every limit is far below that of an i64")]
-    fn ms(self, number: f64, max: f64) -> Option<i64> {
-        Some((number - self.at_1970) / self.per_ms).filter(|ms| ms.abs() < max).map(|ms| ms.round() as i64)
+    /// Returns the whole milliseconds since 1970, if they are fewer than `max`.
+    fn ms(self, number: Number, max: u64) -> Option<i64> {
+        let ns = number.0.checked_sub(self.at_1970)?.checked_mul(self.nanoseconds)?.div_euclid(ONE);
+        let mut ms = ns.div_euclid(NANOSECONDS_IN_MS);
+        // A fraction of a day only approximates a time: 08:00 is 0.333333333. So round it, but within its day.
+        if self.nanoseconds == DAY_NS && (ms + 1) % DAY_MS != 0 {
+            ms = (ns + NANOSECONDS_IN_MS / 2).div_euclid(NANOSECONDS_IN_MS);
+        }
+        i64::try_from(ms).ok().filter(|ms| ms.unsigned_abs() < max)
     }
 
-    pub(super) fn read(self, number: f64, zone: Option<&TimeZone>) -> Result<Reading, TimeError> {
-        let ms = self.ms(number, 1e15);
+    pub(super) fn read(self, number: Number, zone: Option<&TimeZone>) -> Result<Reading, TimeError> {
+        let ms = self.ms(number, 10 * GUESSED_MS_MAX);
         let date = ms.and_then(|ms| EPOCH.checked_add(SignedDuration::from_millis(ms)).ok());
         let too_far = || TimeError::Invalid(format!("with the unit {}, its year has five digits", self.name));
         let (ms, date) = ms.zip(date).ok_or_else(too_far)?;
@@ -83,7 +131,7 @@ impl Unit {
 }
 
 /// Reads a number of seconds, ms, µs or ns since 1970. Refuses one that is plausible only in another format.
-pub(super) fn guess(number: f64, now: Timestamp) -> Result<Reading, TimeError> {
+pub(super) fn guess(number: Number, now: Timestamp) -> Result<Reading, TimeError> {
     let plausible = PLAUSIBLE_FROM_MS..now.as_millis().saturating_add(FUTURE_MS_MAX);
     let ms = SINCE_1970.iter().find_map(|unit| unit.ms(number, GUESSED_MS_MAX)).ok_or(TimeError::Unknown)?;
     if plausible.contains(&ms) {
@@ -93,7 +141,7 @@ pub(super) fn guess(number: f64, now: Timestamp) -> Result<Reading, TimeError> {
     if let Some(unit) = OTHERS.iter().find(fits) {
         return Err(TimeError::OtherFormat { what: unit.what, format: unit.name });
     }
-    let digits = number.to_string();
+    let digits = if number.0 % ONE == 0 { (number.0 / ONE).to_string() } else { String::new() };
     let is_date = |(len, pattern): &&(usize, &str)| {
         let date = || BrokenDownTime::parse(pattern, &digits).and_then(|parts| parts.to_date());
         digits.len() == *len && date().is_ok_and(|date| (1970..2100).contains(&date.year()))

@@ -188,3 +188,34 @@ fn a_zone_that_a_pattern_spells_out_counts() {
         assert_eq!(read(in_tokyo.text(text)), Ok((MS, None)), "{pattern}");
     }
 }
+
+#[test]
+fn numbers_and_texts_lose_their_fraction_of_a_millisecond() {
+    const LAST_OF_2024: i64 = 1_735_689_599_999;
+    let by = |unit: &str, text: &str| read(parser().in_format(unit.parse().ok()).text(text)).map(|it| it.0);
+    for (unit, text, ms) in [
+        ("", "2024-12-31T23:59:59.9996Z", LAST_OF_2024),
+        ("", "1735689599.99999999999999999999999999999999999999999", LAST_OF_2024),
+        ("", "+1.7356895999996E+9", LAST_OF_2024),
+        ("", "17356895999996e-1", LAST_OF_2024),
+        ("", "1735689599999600", LAST_OF_2024),
+        ("", "1735689599999999999", LAST_OF_2024),
+        ("ticks", "638712863999999999", LAST_OF_2024),
+        ("filetime", "133801631999999999", LAST_OF_2024),
+        ("excel", "45657.999999999", LAST_OF_2024),
+        ("julian", "2460676.499999999", LAST_OF_2024),
+        ("excel", "25569.333333333", 8 * HOUR),
+        ("", "1969-12-31T23:59:59.9996Z", -1),
+        ("s", "-.0004", -1),
+        ("s", "-1e-99", -1),
+        ("s", "-0.0010", -1),
+    ] {
+        assert_eq!(by(unit, text), Ok(ms), "{text}");
+    }
+    for ms in 0..1_000 {
+        assert_eq!(by("", &format!("1709641845.{ms:03}")), Ok(MS + ms));
+    }
+    for unit in ["", "ns", "julian"] {
+        assert!(by(unit, "1e300").is_err() && by(unit, "-1e300").is_err(), "{unit}");
+    }
+}

@@ -77,6 +77,18 @@ fn a_page_can_be_limited_to_a_time_range() {
     });
 }
 
+#[test]
+fn a_limit_with_microseconds_counts_as_its_millisecond() {
+    with_server(|running| async move {
+        let time = Timestamp::from_millis(1_709_641_845_123);
+        running.bus.publish(EventDraft::new("t", "s", b"{}").at(time)).unwrap();
+        for limit in ["2024-03-05T12:30:45.123456Z", "1709641845.123999", "1709641845123999999"] {
+            assert_eq!(numbers(&page(&running, &format!("?since={limit}")).await), [1]);
+            assert!(numbers(&page(&running, &format!("?until={limit}")).await).is_empty());
+        }
+    });
+}
+
 /// Changes a byte of the event with this id on disk.
 fn corrupt(directory: &Path, id: u64) {
     let wanted = format!(r#""id":"{id}""#).into_bytes();

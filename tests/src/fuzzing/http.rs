@@ -253,8 +253,8 @@ fn check_page_request(request: &Request<'_>) -> Result<(), Problem> {
     let times = query.times.clone().unwrap_or_default();
     for (name, time) in [("since", times.start), ("until", times.end)] {
         if let Some(wanted) = request.value(name).as_deref().and_then(nanoseconds) {
-            let later = i128::from(time.as_millis()) * 1_000_000 - wanted;
-            assert!((0..1_000_000).contains(&later), "`{name}` became {time}");
+            let earlier = wanted - i128::from(time.as_millis()) * 1_000_000;
+            assert!((0..1_000_000).contains(&earlier), "`{name}` became {time}");
         }
     }
     let next = parsers::page_request(&link[1..], Timestamp::default(), last);
@@ -273,7 +273,8 @@ fn check_subscribe(request: &Request<'_>) -> Result<(), Problem> {
     assert_eq!(Query::of(parsed.filter), request.query("query", request.filter(), "tag"));
     assert_eq!(parsed.name.as_deref(), request.value("subscription").as_deref());
     let is_explicit = parsed.name.is_some() && request.value("ack").as_deref() != Some("auto");
-    let wanted = match request.header("last-event-id") {
+    let in_query = request.value("lastEventId").filter(|id| !id.is_empty());
+    let wanted = match request.header("last-event-id").or(in_query.as_deref()) {
         // A received event is not processed yet, so it must not move the position.
         Some(_) if is_explicit && request.value("seen").is_none() => None,
         Some(id) => Some(id.parse().expect("only a number is accepted")),
