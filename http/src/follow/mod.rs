@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::http::{HeaderMap, HeaderValue, Uri};
+use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use futures_util::stream;
@@ -38,8 +37,26 @@ pub(crate) use message::{message_type, to_json};
 pub(crate) use message_cache::MessageCache;
 pub use subscriptions::{FilterDescription, SubscriptionDescription, SubscriptionDocument};
 
-const PARAMETERS: &[&str] =
-    &["last_sequence", "source", "type", "domain", "subscription", "ack", "delivered", "seen", "history"];
+const PARAMETERS: &[&str] = &[
+    "last_sequence",
+    "source",
+    "type",
+    "domain",
+    "subscription",
+    "ack",
+    "delivered",
+    "seen",
+    "history",
+    "lastEventId",
+];
+
+const STREAM_HEADERS: [(&str, &str); 3] = [
+    // Without a charset, many libraries read text as Latin-1.
+    ("content-type", "text/event-stream; charset=utf-8"),
+    // Proxies that compress or buffer answers would delay events.
+    ("cache-control", "no-store, no-transform"),
+    ("x-accel-buffering", "no"),
+];
 
 pub(crate) async fn subscribe<S: Backend>(
     State(shared): SharedState<S>,
@@ -66,12 +83,11 @@ pub(crate) async fn check_subscription(headers: HeaderMap, uri: Uri) -> Result<R
     }
     parse_request(&headers, uri.query())?;
     history::followed(&headers, uri.query(), PARAMETERS)?;
-    let stream = HeaderValue::from_static("text/event-stream");
-    Ok(([(CONTENT_TYPE, stream)], Body::empty()).into_response())
+    Ok((STREAM_HEADERS, Body::empty()).into_response())
 }
 
 /// Parses a request for a stream. The header `Last-Event-ID`, which a client sends when it reconnects, takes
-/// precedence over the query.
+/// precedence over the query. Polyfills of EventSource send it as the parameter `lastEventId`.
 ///
 /// If a durable subscription has explicit acknowledgements, the header names an event that the client has
 /// received, but perhaps not processed. The stream then starts after the last acknowledgement, and skips the
@@ -82,7 +98,8 @@ pub(crate) fn parse_request(
 ) -> Result<(SubscribeRequest, Dialect), Problem> {
     let parameters =
         Parameters::parse(query, PARAMETERS).map_err(|refused| fetch::explain(refused, query))?;
-    let last_event_id = header(headers, "Last-Event-ID")?;
+    let last_event_id =
+        header(headers, "Last-Event-ID")?.or(parameters.one("lastEventId")?.filter(|id| !id.is_empty()));
     let last_sequence = match (last_event_id, parameters.one("last_sequence")?) {
         (Some(value), _) => Some(sequence("Last-Event-ID", value)?),
         (None, Some(value)) => Some(sequence("last_sequence", value)?),
@@ -242,13 +259,8 @@ async fn answer<S: Backend>(
         let bytes = stream.in_flight.count(bytes);
         Some((Ok::<_, Infallible>(bytes), (None, stream)))
     });
-    let mut response = Response::new(Body::from_stream(pieces));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    history::write(headers, backend.history());
-    // Proxies that buffer answers would delay events.
-    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    let mut response = (STREAM_HEADERS, Body::from_stream(pieces)).into_response();
+    history::write(response.headers_mut(), backend.history());
     Ok(response)
 }
 

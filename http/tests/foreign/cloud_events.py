@@ -1,4 +1,4 @@
-"""cloud_events.py ADDRESS: publishes with the CloudEvents library for Python, and checks that events come back equal."""
+"""cloud_events.py ADDRESS: checks that events of the CloudEvents library for Python come back equal."""
 
 import http.client
 import json
@@ -36,7 +36,7 @@ def messages(after):
     server = connection()
     server.request("GET", "/v1/events", headers={"Last-Event-ID": str(after), "Accept": "text/event-stream"})
     stream = server.getresponse()
-    assert (stream.status, stream.getheader("Content-Type")) == (200, "text/event-stream")
+    assert (stream.status, stream.getheader("Content-Type")) == (200, "text/event-stream; charset=utf-8")
     fields, data = {}, []
     try:
         while line := stream.readline():
@@ -55,7 +55,12 @@ def messages(after):
 
 
 def event(name, data, **attributes):
-    attributes = {"id": str(name), "source": "/python", "type": "com.example.test", "specversion": "1.0"} | attributes
+    attributes = {
+        "id": str(name),
+        "source": "/python",
+        "type": "com.example.test",
+        "specversion": "1.0",
+    } | attributes
     return CloudEvent(attributes, data)
 
 
@@ -68,11 +73,17 @@ FULL = {
     "subject": 'Stra\u00dfe "1" / 100 % \u20ac \U0001f30a',
     "time": TIME,
     "dataschema": "https://example.com/schema#1",
-    "comexampleext1": "a, b; c=\"d\"",
+    "comexampleext1": 'a, b; c="d"',
     "z9": "x\\y",
     "strandlinetags": "course:c1 100~20~25~20\u20ac,~20+~7E",
 }
-OBJECT = {"price": 1.5, "big": 2**70, "text": "h\u00e4 \U0001f30a\n\r\u2028", "none": None, "list": [[], {}, False]}
+OBJECT = {
+    "price": 1.5,
+    "big": 2**70,
+    "text": "h\u00e4 \U0001f30a\n\r\u2028",
+    "none": None,
+    "list": [[], {}, False],
+}
 
 STRUCTURED = [
     (OBJECT, FULL | {"datacontenttype": "application/json"}),
@@ -113,7 +124,7 @@ last = len(published)
 assert publish(batch, 201) == {"sequences": [last + 1, last + 2, last + 3]}
 published += together
 
-for sequence, (sent, (fields, text)) in enumerate(zip(published, messages(0)), 1):
+for sequence, (sent, (fields, text)) in enumerate(zip(published, messages(0), strict=False), 1):
     assert (fields["id"], fields["event"]) == (str(sequence), "com.example.test"), fields
     found = read_back(text)
     assert found.get_attributes() == sent.get_attributes(), (found.get_attributes(), sent.get_attributes())
@@ -133,7 +144,9 @@ assert selected == [one.get_id() for one in published if one.get_extension("stra
 
 # The library can also read an event that was published as plain JSON.
 plain = connection()
-plain.request("POST", "/v1/events?type=note&source=%2Fdesk", b'{"a": 1}', {"Content-Type": "application/json"})
+plain.request(
+    "POST", "/v1/events?type=note&source=%2Fdesk", b'{"a": 1}', {"Content-Type": "application/json"}
+)
 number = json.loads(plain.getresponse().read())["sequence"]
 plain.close()
 _, text = next(messages(number - 1))

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests the server with clients from other projects: curl, and the CloudEvents and EventSource libraries for
-# Python and node. The script installs the libraries in a temporary directory. A missing client is a failure in
-# CI, and is reported as skipped elsewhere.
+# Tests the server with clients from other projects: curl, `requests`, and the CloudEvents and EventSource
+# libraries for Python and node. The script installs the libraries in a temporary directory. A missing client is a
+# failure in CI, and is reported as skipped elsewhere.
 #
 # run.sh [STRANDLINE_BINARY]     builds a release binary if none is given
 set -euo pipefail
@@ -58,12 +58,14 @@ run_curl() {
 run_python() {
   command -v python3 >/dev/null || { skip Python 'it is not installed'; return; }
   if ! { python3 -m venv "$work/python" && timeout 180 "$work/python/bin/pip" install -q --no-cache-dir --retries 2 \
-    --timeout 10 --disable-pip-version-check cloudevents==2.2.0; } >"$work/installed.txt" 2>&1; then
-    skip Python "cloudevents 2.2.0 cannot be installed: $(grep -m 1 -i error "$work/installed.txt" || echo 'it took too long')"
+    --timeout 10 --disable-pip-version-check cloudevents==2.2.0 requests==2.34.2; } >"$work/installed.txt" 2>&1; then
+    skip Python "cloudevents 2.2.0 and requests 2.34.2 cannot be installed: $(grep -m 1 -i error "$work/installed.txt" || echo 'it took too long')"
     return
   fi
   serve python
   timeout --foreground "$patience" "$work/python/bin/python" -B "$here/cloud_events.py" "$address"
+  serve requests
+  timeout --foreground "$patience" "$work/python/bin/python" -B "$here/with_requests.py" "$address"
 }
 
 run_node() {

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::guarding::One;
 use crate::reconnecting::SwitchableConnection;
-use crate::server::{Frames, Running, until, with_server};
+use crate::server::{Frames, Running, STREAM_HEADERS, until, with_server};
 
 pub(crate) fn event(n: u64) -> String {
     format!(r#"{{"specversion":"1.0","id":"{n}","source":"/s{}","type":"t{}","data":{n}}}"#, n % 2, n % 3)
@@ -475,7 +475,7 @@ fn an_invalid_address_is_refused() {
     for bad in [
         "http://localhost:99999",
         "http://localhost:",
-        "http://a@localhost",
+        "http://a@localhost:x",
         "https://localhost:99999",
         "ftp://localhost",
         "localhost",
@@ -518,5 +518,14 @@ fn a_stream_with_ack_auto_ends_so_that_the_client_reports_its_position() {
         };
         server.serve(One(Some(near)), ConnectionLimits::default(), follows).await.unwrap();
         bus.close().unwrap();
+    });
+}
+
+#[test]
+fn a_stream_states_its_charset_and_forbids_compression() {
+    with_server(|running| async move {
+        running.stream("", &["Accept-Encoding: gzip"]).await;
+        let answer = running.send("HEAD", "/v1/events", &[], b"").await;
+        assert!(STREAM_HEADERS.iter().all(|header| answer.head.contains(header)), "{answer:?}");
     });
 }

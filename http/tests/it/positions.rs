@@ -117,3 +117,23 @@ fn a_link_or_a_prefetch_cannot_change_a_subscription() {
         server.stream("?subscription=a", &["Sec-Fetch-Mode: cors", "Sec-Fetch-Site: same-origin"]).await;
     });
 }
+
+#[test]
+fn the_parameter_of_a_polyfill_counts_as_the_last_event_id() {
+    with_server(|server| async move {
+        publish(&server, "t", 3);
+        for (query, headers, first) in [
+            ("?last_sequence=0&lastEventId=1", &[][..], 2),
+            ("?lastEventId=1", &["Last-Event-ID: 2"], 3),
+            ("?last_sequence=0&lastEventId=", &[], 1),
+            ("?subscription=a&last_sequence=0", &[], 1),
+        ] {
+            assert_eq!(server.stream(query, headers).await.event().await.0, Some(first), "{query}");
+        }
+        server.stream("?subscription=a&lastEventId=1", &[]).await;
+        let again = server.stream("?subscription=a", &[]).await.event().await;
+        assert_eq!(again.0, Some(1), "it acknowledges nothing");
+        server.bus.trim_to(Seq::new(3)).unwrap();
+        assert_eq!(server.stream("?lastEventId=00", &[]).await.event().await.1, "strandline.gap");
+    });
+}

@@ -22,6 +22,9 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
+pub(crate) const STREAM_HEADERS: [&str; 2] =
+    ["content-type: text/event-stream; charset=utf-8", "cache-control: no-store, no-transform"];
+
 /// A running server, with its bus in a temporary directory.
 pub(crate) struct Running {
     pub(crate) root: Arc<TempDir>,
@@ -230,10 +233,11 @@ impl Running {
             assert!(frames.stream.read_line(&mut head).await.unwrap() > 0, "{head}");
         }
         assert!(head.starts_with("HTTP/1.1 200 OK"), "{head}");
-        assert!(head.to_ascii_lowercase().contains("content-type: text/event-stream"), "{head}");
+        assert!(STREAM_HEADERS.iter().all(|header| head.contains(header)), "{head}");
         assert_eq!(frames.next().await.as_deref(), Some("retry: 1000"));
         if !query.contains("last_sequence")
             && !query.contains("subscription")
+            && !query.contains("lastEventId")
             && !headers.contains("Last-Event-ID")
         {
             let last = self.bus.events().durable_end().previous().get();

@@ -28,6 +28,8 @@ fn the_interface_is_the_pinned_one() {
     let mut promised = &pinned("249e39d") - &pinned("249e39d-changed");
     promised.extend(["25d379c", "648618e7", "added"].into_iter().flat_map(pinned));
     let mut missing = &promised - &found;
+    // A media type stays the same if it states the charset that it always had.
+    missing.retain(|fact| !found.contains(&format!("{fact}; charset=utf-8")));
     missing.retain(|fact| !is_hidden_flag(&place, fact));
     assert_none(&missing, "these parts of a release are gone; offer them again");
     assert_none(

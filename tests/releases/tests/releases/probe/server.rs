@@ -23,6 +23,7 @@ const REQUESTS: &[(&str, &str, &str)] = &[
     ("HEAD /v1/events?subscription=s&seen=1", "", ""),
     ("HEAD /v1/events?subscription=s&delivered=1", "", ""),
     ("HEAD /v1/events?last_sequence=1&history=00000000000000ff", "", ""),
+    ("HEAD /v1/events?lastEventId=1", "", ""),
     ("POST /v1/events?domain=2", "Content-Type: application/cloudevents+json", EVENT),
     ("POST /v1/events", "Content-Type: application/cloudevents+json", EVENT),
     (
