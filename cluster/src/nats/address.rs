@@ -1,8 +1,16 @@
 //! The addresses of the servers, separated from the secrets in them.
 
-use async_nats::{Client, ConnectOptions, ServerAddr};
+use std::pin::pin;
+use std::time::Duration;
+
+use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, ServerAddr};
+use futures_util::future::{Either, select};
+use tokio::time::timeout;
 
 use super::NatsError;
+
+/// The time without a connection after which the servers may be waiting for a TLS handshake.
+const TLS_FIRST_AFTER: Duration = Duration::from_secs(1);
 
 /// A list of servers. It does not implement `Debug`, because it can have a secret.
 pub(super) struct Addresses {
@@ -48,9 +56,39 @@ impl Addresses {
             }
             None => options,
         };
-        let connected = options.connect(&self.servers).await;
+        let connected = self.connect_in_either_order(options).await;
         connected.map_err(|error| NatsError::Connect { servers: self.servers.join(",").into(), error })
     }
+
+    /// A server with `handshake_first` is silent until TLS begins. It looks like a distant one, so the usual
+    /// attempt continues beside the second.
+    async fn connect_in_either_order(&self, options: ConnectOptions) -> Result<Client, ConnectError> {
+        let mut usual = pin!(options.clone().connect(&self.servers));
+        if let Ok(outcome) = timeout(TLS_FIRST_AFTER, &mut usual).await {
+            return outcome;
+        }
+        let tls_first = Box::pin(options.tls_first().connect(&self.servers));
+        let outcomes = match select(usual, tls_first).await {
+            Either::Left((Ok(client), _)) | Either::Right((Ok(client), _)) => return Ok(client),
+            Either::Left((failed, tls_first)) => (failed, tls_first.await),
+            Either::Right((failed, usual)) => (usual.await, failed),
+        };
+        match outcomes {
+            (Ok(client), _) | (_, Ok(client)) => Ok(client),
+            (Err(usual), Err(other)) if may_be_wrong_order(&usual) && !may_be_wrong_order(&other) => {
+                Err(other)
+            }
+            (usual, _) => usual,
+        }
+    }
+}
+
+/// Returns whether the server was silent, or has answered a TLS handshake with plain text.
+fn may_be_wrong_order(error: &ConnectError) -> bool {
+    let text = error.to_string();
+    error.kind() == ConnectErrorKind::TimedOut
+        || text.contains("expected INFO")
+        || text.contains("corrupt message")
 }
 
 /// Returns the host of an address in lower case, and in brackets if it is one of IPv6.

@@ -29,7 +29,7 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(4);
 const REPEAT: Duration = Duration::from_millis(400);
 
 /// The reason why a request failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum ApiError {
     #[error("the stream was deleted; {RECREATE}")]
     Deleted,
@@ -41,8 +41,10 @@ pub(super) enum ApiError {
     NoLeader,
     #[error("the connection to its consumer was lost")]
     ConsumerLost,
-    #[error("it allows no further consumer; raise `max_consumers` above the number of nodes")]
-    ConsumerLimit,
+    #[error("the server sends no records: {0}; if this lasts, check its limits for consumers")]
+    PullRefused(String),
+    #[error("it allows no further consumer: {0}; raise `max_consumers` above the number of nodes")]
+    ConsumerLimit(jetstream::Error),
     #[error("the answer of the server is invalid; check its version")]
     Invalid,
     #[error("{0}")]
@@ -54,7 +56,7 @@ impl From<jetstream::Error> for ApiError {
         match error.error_code() {
             ErrorCode::STREAM_NOT_FOUND => Self::Deleted,
             ErrorCode::CLUSTER_NOT_AVAILABLE | ErrorCode::STREAM_OFFLINE => Self::NoLeader,
-            ErrorCode::MAXIMUM_CONSUMERS_LIMIT => Self::ConsumerLimit,
+            ErrorCode::MAXIMUM_CONSUMERS_LIMIT => Self::ConsumerLimit(error),
             _ => Self::Server(error),
         }
     }

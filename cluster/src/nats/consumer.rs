@@ -38,6 +38,8 @@ pub(super) struct Consumer {
     messages: Subscriber,
     /// The number of pulls so far. It ends the subject of the server's reports about the open one.
     pulls: u64,
+    /// The most records of one pull. The servers can have a limit, `max_request_batch`.
+    records_max: usize,
     /// The records and the bytes that the open pull can still bring.
     remaining: (usize, usize),
     /// The number of records that have arrived.
@@ -48,19 +50,21 @@ pub(super) struct Consumer {
 impl Consumer {
     pub(super) async fn create(api: &StreamApi, from: Seq) -> Result<Self, ApiError> {
         // Without a leader, each attempt could leave a consumer behind.
-        api.info().await?;
+        let limit = api.info().await?.config.consumer_limits.unwrap_or_default().inactive_threshold;
+        let expires = if limit.is_zero() { CONSUMER_EXPIRES } else { limit.min(CONSUMER_EXPIRES) };
         let client = api.client();
         let inbox = client.new_inbox();
         let subscribed =
             async { client.subscribe(format!("{inbox}.*")).await.map_err(|_| ApiError::Disconnected) };
         // The value exists before the request, so the consumer is also deleted if the answer gets lost.
-        let consumer = Self {
+        let mut consumer = Self {
             api: api.clone(),
             runtime: Handle::current(),
             name: inbox.rsplit('.').next().unwrap_or(&inbox).to_owned(),
             messages: api.in_time(subscribed).await?,
             inbox,
             pulls: 0,
+            records_max: PULL_RECORDS_MAX,
             remaining: (0, 0),
             received: 0,
             deadline: Instant::now(),
@@ -70,13 +74,20 @@ impl Consumer {
             "deliver_policy": "by_start_sequence",
             "opt_start_seq": from.get(),
             "ack_policy": "none",
-            "inactive_threshold": CONSUMER_EXPIRES.as_nanos(),
+            "inactive_threshold": expires.as_nanos(),
             "num_replicas": 1,
             "mem_storage": true,
         });
         let body = json!({ "stream_name": &*api.name, "config": config });
         match api.request(consumer.subject("CREATE"), &body).await {
-            Ok(_) => Ok(consumer),
+            Ok(created) => {
+                if let Some(Ok(limit @ 1..PULL_RECORDS_MAX)) =
+                    created["config"]["max_batch"].as_u64().map(usize::try_from)
+                {
+                    consumer.records_max = limit;
+                }
+                Ok(consumer)
+            }
             // The server that was chosen for the consumer is down, or lacks the stream.
             Err(ApiError::Deleted | ApiError::NoLeader) => Err(ApiError::ConsumerLost),
             Err(error) => Err(error),
@@ -106,7 +117,7 @@ impl Consumer {
 
     async fn pull(&mut self) -> Result<(), ApiError> {
         let body = json!({
-            "batch": PULL_RECORDS_MAX,
+            "batch": self.records_max,
             "max_bytes": PULL_BYTES_MAX,
             "expires": PULL_EXPIRES.as_nanos(),
             "idle_heartbeat": HEARTBEAT.as_nanos(),
@@ -116,7 +127,7 @@ impl Consumer {
         let sent = client.publish_with_reply(subject, reply, body.to_string().into());
         self.api.in_time(async { sent.await.map_err(|_| ApiError::Disconnected) }).await?;
         self.pulls += 1;
-        self.remaining = (PULL_RECORDS_MAX, PULL_BYTES_MAX);
+        self.remaining = (self.records_max, PULL_BYTES_MAX);
         self.deadline = Instant::now() + HEARTBEAT_TIMEOUT;
         Ok(())
     }
@@ -129,7 +140,8 @@ impl Consumer {
             .headers
             .as_ref()
             .and_then(|headers| headers.get(NATS_LAST_CONSUMER)?.as_str().parse::<u64>().ok());
-        let is_exhausted = message.description.as_ref().is_some_and(|text| text.contains("Exceeds MaxBytes"));
+        let words = message.description.as_deref().unwrap_or_default();
+        let is_exhausted = words.contains("Exceeds MaxBytes");
         match status {
             // If the newest record was lost on the way, only this number reveals it.
             StatusCode::IDLE_HEARTBEAT if sent.is_none_or(|sent| sent <= self.received) => {}
@@ -137,7 +149,8 @@ impl Consumer {
             StatusCode::REQUEST_TERMINATED if is_exhausted && self.remaining.1 < PULL_BYTES_MAX => {
                 self.remaining = (0, 0);
             }
-            _ => return Err(ApiError::ConsumerLost),
+            StatusCode::IDLE_HEARTBEAT | StatusCode::NO_RESPONDERS => return Err(ApiError::ConsumerLost),
+            _ => return Err(ApiError::PullRefused(format!("{status} {words}"))),
         }
         Ok(())
     }

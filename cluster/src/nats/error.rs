@@ -102,12 +102,12 @@ pub enum NatsError {
     },
     /// An event is longer than the servers accept.
     #[error(
-        "event {event} has {found} bytes, but the servers accept messages of {max}; raise `max_payload` in their configuration"
+        "event {event} has {found} bytes with its headers, but the servers accept messages of {max}; raise `max_payload` in their configuration"
     )]
     TooLong {
         /// The number of the event.
         event: strandline_core::Seq,
-        /// The length of the event.
+        /// The length of the event and its headers.
         found: usize,
         /// The limit of the servers.
         max: usize,

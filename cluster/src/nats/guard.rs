@@ -22,6 +22,8 @@ const FIRST_CONTACT: Duration = Duration::from_millis(1_500);
 
 /// The time without an answer after which a node tries another server. Most elections are shorter.
 const MOVE_AFTER: Duration = Duration::from_secs(6);
+/// The time for which a refused read counts. A reader tries again sooner.
+const REFUSED_READ_AGE_MAX: Duration = Duration::from_millis(1_200);
 
 /// The checks of one log.
 pub(super) struct Guard {
@@ -39,6 +41,8 @@ struct Known {
     /// The newest state that a leader has reported.
     info: Option<Info>,
     refusal: Option<String>,
+    /// The newest refusal that a reader has got, and its time.
+    refused_read: Option<(ApiError, Instant)>,
     /// Since when the current server has brought no answer of the leader.
     unanswered_since: Option<Instant>,
 }
@@ -94,11 +98,33 @@ impl Guard {
         });
         known.refusal = refusal.map(|refusal| refusal.to_string());
         let info = info?;
+        if let Some((error, at)) = &known.refused_read
+            && at.elapsed() < REFUSED_READ_AGE_MAX
+        {
+            return Err(error.clone());
+        }
         let warnings = self.warnings(&info, &known);
         let mut state = LogState::new(Seq::new(info.state.last_sequence));
         state.refusal = known.refusal.as_deref().map(Into::into);
         state.warning = (!warnings.is_empty()).then(|| warnings.join(". ").into());
         Ok(state)
+    }
+
+    /// Lets [`Self::state`] fail for a moment, because a node that cannot read must not count as ready.
+    pub(super) fn note_refused_read(&self, error: ApiError) {
+        self.known().refused_read = Some((error, Instant::now()));
+    }
+
+    /// Warns if the connected server asks for neither a secret nor a certificate.
+    pub(super) fn warn_without_login(&self) {
+        let server = self.api.client().server_info();
+        let verifies = self.known().reports.get(&server.server_name).is_some_and(|it| it.verifies_clients);
+        if !server.auth_required && !verifies {
+            tracing::warn!(
+                "NATS server {}: it needs no login, so every program that reaches it can read, add and delete events; add `authorization` to the configuration of all servers",
+                server.server_name
+            );
+        }
     }
 
     /// A server that has lost its peers still answers pings, so the client would stay there.
@@ -150,7 +176,7 @@ impl Guard {
         let monitor = format!("NATS server {}", Vec::from_iter(servers.into_keys()).join(", ")).into();
         Err(NatsError::Monitor {
             monitor,
-            error: io::Error::other("it answers at none of the known monitors"),
+            error: io::Error::other("it answers at none of the known monitors in plain HTTP"),
         })
     }
 

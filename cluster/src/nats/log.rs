@@ -112,7 +112,7 @@ impl SharedLog for JetStreamLog {
     }
 
     fn read(&self, from: Seq) -> JetStreamReader {
-        JetStreamReader::new(self.api.clone(), from)
+        JetStreamReader::new(self.api.clone(), Arc::clone(&self.guard), from)
     }
 
     async fn last(&self) -> Result<Seq, LogUnavailable> {

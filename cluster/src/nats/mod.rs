@@ -81,8 +81,15 @@ impl Default for NatsSettings {
 /// to them.
 #[must_use]
 pub fn connect_options() -> ConnectOptions {
-    ConnectOptions::new()
-        .connection_timeout(Duration::from_secs(1))
+    connect_options_from(ConnectOptions::new())
+}
+
+/// Adds the settings of [`connect_options`] to other options. Pass [`ConnectOptions::with_auth_callback`] for
+/// credentials that change while the program runs.
+#[must_use]
+pub fn connect_options_from(options: ConnectOptions) -> ConnectOptions {
+    options
+        .connection_timeout(TIMEOUT)
         .ping_interval(Duration::from_secs(2))
         .request_timeout(Some(TIMEOUT))
         .reconnect_delay_callback(|_| Duration::from_millis(200))
@@ -147,6 +154,7 @@ pub async fn open(
     checks::check_stream(&info.config, &stream::Config { allow_atomic_publish: false, ..config.clone() })?;
     checks::check_resilience(&info.config, &config)?;
     guard.check_start(info.clone()).await?;
+    guard.warn_without_login();
     create::allow_batches(&api, info.config).await?;
     let network = NatsNetwork { client, subject: nodes_subject(name), address: Arc::new(address) };
     Ok((JetStreamLog::new(api, guard), network))

@@ -58,6 +58,8 @@ pub(super) struct ServerReport {
     pub(super) received: Instant,
     pub(super) storage_bytes: u64,
     pub(super) used_bytes: u64,
+    /// Whether each client needs a certificate.
+    pub(super) verifies_clients: bool,
     reserved_bytes: u64,
     message_bytes_max: u64,
     version: String,
@@ -72,6 +74,7 @@ impl ServerReport {
             received: Instant::now(),
             storage_bytes: number("/jetstream/config/max_storage")?,
             used_bytes: number("/jetstream/stats/storage").unwrap_or_default(),
+            verifies_clients: report["tls_verify"] == true,
             reserved_bytes: number("/jetstream/stats/reserved_storage").unwrap_or_default(),
             message_bytes_max: number("/max_payload")?,
             version: report["version"].as_str()?.into(),

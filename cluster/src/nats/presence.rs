@@ -37,11 +37,12 @@ pub struct NodeReport {
 pub async fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
     let servers =
         Addresses::parse(&address.servers.join(",")).map_err(|_| "the stored addresses are invalid")?;
-    let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, servers.connect(connect_options().name(OBSERVER))).await
-    else {
+    let options = connect_options().connection_timeout(Duration::from_secs(1)).name(OBSERVER);
+    let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, servers.connect(options)).await else {
         return ask_monitors(address).await;
     };
-    let nodes = listen(client.clone(), &address.name).await.map_err(|error| error.to_string())?;
+    let (nodes, ()) =
+        listen(client.clone(), &address.name, async {}).await.map_err(|error| error.to_string())?;
     if nodes.is_empty() && client.server_info().auth_required {
         // A guest may not be allowed to hear the nodes.
         return ask_monitors(address).await;
@@ -49,9 +50,15 @@ pub async fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, St
     Ok(nodes.into_iter().map(|node| node.status.node).collect())
 }
 
-/// Returns the newest report of each node, in the order of their names.
-pub(super) async fn listen(client: Client, name: &str) -> Result<Vec<NodeReport>, NatsError> {
+/// Returns the newest report of each node, in the order of their names, and the result of `request`. The time
+/// counts from its answer, because a distant server has then got the subscription.
+pub(super) async fn listen<T>(
+    client: Client,
+    name: &str,
+    request: impl Future<Output = T>,
+) -> Result<(Vec<NodeReport>, T), NatsError> {
     let mut messages = client.subscribe(nodes_subject(name)).await.map_err(|_| NatsError::Closed)?;
+    let answer = request.await;
     let (deadline, mut nodes) = (Instant::now() + WATCHED_FOR, BTreeMap::new());
     while Instant::now() < deadline
         && let Ok(Some(message)) = timeout_at(deadline, messages.next()).await
@@ -61,7 +68,7 @@ pub(super) async fn listen(client: Client, name: &str) -> Result<Vec<NodeReport>
             nodes.insert(status.node.clone(), NodeReport { status, health });
         }
     }
-    Ok(nodes.into_values().collect())
+    Ok((nodes.into_values().collect(), answer))
 }
 
 async fn ask_monitors(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {

@@ -1,5 +1,6 @@
 //! Reads a stream in order, although consumers fail and messages get lost.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use strandline_core::cluster::{LogReader, LogUnavailable};
 
 use super::api::{ApiError, StreamApi};
 use super::consumer::Consumer;
+use super::guard::Guard;
 
 /// The time for which a failure is delayed, because callers try again at once.
 const RETRY: Duration = Duration::from_millis(200);
@@ -15,13 +17,14 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Reads a [`JetStreamLog`](super::JetStreamLog).
 pub struct JetStreamReader {
     api: StreamApi,
+    guard: Arc<Guard>,
     next: Seq,
     consumer: Option<Consumer>,
 }
 
 impl JetStreamReader {
-    pub(super) fn new(api: StreamApi, from: Seq) -> Self {
-        Self { api, next: from.max(Seq::new(1)), consumer: None }
+    pub(super) fn new(api: StreamApi, guard: Arc<Guard>, from: Seq) -> Self {
+        Self { api, guard, next: from.max(Seq::new(1)), consumer: None }
     }
 
     async fn receive(&mut self) -> Result<(Seq, Bytes), ApiError> {
@@ -52,7 +55,14 @@ impl LogReader for JetStreamReader {
                 Ok((position, record))
             }
             Err(error) => {
-                if self.consumer.take().is_none() {
+                let is_refusal = matches!(
+                    error,
+                    ApiError::PullRefused(_) | ApiError::ConsumerLimit(_) | ApiError::Server(_)
+                );
+                if is_refusal {
+                    self.guard.note_refused_read(error.clone());
+                }
+                if self.consumer.take().is_none() || is_refusal {
                     tokio::time::sleep(RETRY).await;
                 }
                 Err(self.api.unavailable(&error))

@@ -14,8 +14,6 @@ use super::{NatsError, create};
 
 /// The time before the next attempt if the stream accepts no events.
 const RETRY: Duration = Duration::from_millis(500);
-/// The space for the headers that the client adds to a message, and for its subject, in bytes.
-const ADDED_BYTES_MAX: usize = 1 << 10;
 
 /// Copies events into a stream. The number of an event is its number in the stream. So the last number of the
 /// stream shows where to continue, and no event is copied twice, even by two relays at the same time.
@@ -39,12 +37,13 @@ pub struct RelayedEvent {
 }
 
 impl RelayedEvent {
-    /// Returns the length of the message without the parts that the client adds.
+    /// Returns the length of the message as `max_payload` counts it.
     fn len(&self) -> usize {
         let lines =
             self.headers.iter().flat_map(|(name, values)| values.iter().map(move |value| (name, value)));
         let headers = lines.map(|(name, value)| AsRef::<str>::as_ref(name).len() + value.as_str().len() + 4);
-        self.payload.len() + headers.sum::<usize>()
+        let added = format!("NATS/1.0\r\nNats-Expected-Last-Sequence: {}\r\n\r\n", self.number.previous());
+        self.payload.len() + added.len() + headers.sum::<usize>()
     }
 }
 
@@ -80,6 +79,11 @@ impl Relay {
                 return Err(NatsError::Stream { name: name.into(), why: why.into() });
             }
         };
+        if info.config.retention == stream::RetentionPolicy::Interest && info.state.consumer_count == 0 {
+            tracing::warn!(
+                "stream {name}: it has the retention `interest` and no consumer, so it drops each event at once; add a consumer"
+            );
+        }
         let next = Seq::new(info.state.last_sequence).next();
         Ok(Self { api, opened: info.state, subject, next })
     }
@@ -90,7 +94,7 @@ impl Relay {
         self.next
     }
 
-    /// Returns the payload of the last event in the stream. `None` if the stream has no events.
+    /// Returns the payload of the last event in the stream. `None` if the stream no longer has it.
     ///
     /// # Errors
     /// Returns a [`NatsError`] if the event cannot be read.
@@ -106,8 +110,17 @@ impl Relay {
         if self.opened.messages == 0 || number.get() < self.opened.first_sequence {
             return Ok(None);
         }
-        let message =
-            create::retry(|| self.api.message(number)).await.map_err(|error| self.failed(&error))?;
+        create::retry(|| self.stored(number)).await.map_err(|error| self.failed(&error))
+    }
+
+    /// Returns `None` for a removed message. A work queue removes them in any order.
+    async fn stored(&self, number: Seq) -> Result<Option<RelayedEvent>, ApiError> {
+        let message = match self.api.message(number).await {
+            Err(ApiError::Server(error)) if error.error_code() == ErrorCode::NO_MESSAGE_FOUND => {
+                return Ok(None);
+            }
+            message => message?,
+        };
         let is_found = message.sequence == number.get();
         Ok(is_found.then_some(RelayedEvent { number, headers: message.headers, payload: message.payload }))
     }
@@ -119,7 +132,7 @@ impl Relay {
     /// stream was deleted or refuses an event for good. All earlier events are copied.
     pub async fn copy(&mut self, events: &[RelayedEvent]) -> Result<(), NatsError> {
         let max = self.api.client().max_payload();
-        let too_long = events.iter().position(|event| event.len() + ADDED_BYTES_MAX > max);
+        let too_long = events.iter().position(|event| event.len() > max);
         let (events, rest) = events.split_at(too_long.unwrap_or(events.len()));
         self.copy_all(events).await?;
         match rest.first() {
@@ -129,12 +142,14 @@ impl Relay {
     }
 
     async fn copy_all(&mut self, events: &[RelayedEvent]) -> Result<(), NatsError> {
+        let mut lacks_answer = false;
         while let Some(rest) = events.iter().position(|event| event.number >= self.next) {
             let rest = &events[rest..];
             let Err(error) = self.try_copy(rest).await else { break };
             if let Some(why) = explain_final(&error, self.next) {
                 return Err(self.api.failed(&why));
             }
+            lacks_answer |= refusal(&error).is_none();
             tracing::warn!("event {} cannot be copied, trying again: {error}", self.next);
             tokio::time::sleep(RETRY).await;
             // The stream may have got some of the events without an answer, or from another relay.
@@ -150,9 +165,16 @@ impl Relay {
             }
             let copied = self.next..end;
             for event in rest.iter().filter(|event| copied.contains(&event.number)) {
-                let Ok(message) = self.api.message(event.number).await else { break };
-                if message.sequence != event.number.get() || message.payload != event.payload {
-                    return Err(other(event.number));
+                match self.stored(event.number).await {
+                    Ok(Some(stored)) if stored.payload != event.payload => return Err(other(event.number)),
+                    Ok(None) if !lacks_answer => {
+                        return Err(self.api.failed(&format!(
+                            "another program has published message {}, which is already removed, so that event may be missing; stop that program, and start the relay again to continue after it",
+                            event.number
+                        )));
+                    }
+                    Ok(_) => {}
+                    Err(_) => break,
                 }
                 self.next = event.number.next();
             }
@@ -182,9 +204,14 @@ impl Relay {
     }
 }
 
+/// Returns the code with which the server has refused an event. `None` if it has not answered.
+fn refusal(error: &async_nats::Error) -> Option<ErrorCode> {
+    Some(error.source()?.downcast_ref::<jetstream::Error>()?.error_code())
+}
+
 /// Returns the cause and the remedy if the stream would refuse the same event again.
 fn explain_final(error: &async_nats::Error, event: Seq) -> Option<String> {
-    let why = match error.source()?.downcast_ref::<jetstream::Error>()?.error_code() {
+    let why = match refusal(error)? {
         ErrorCode::STREAM_SEALED | ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM => {
             format!("{error}; change its settings, or copy to a new stream")
         }

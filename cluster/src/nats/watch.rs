@@ -145,8 +145,7 @@ impl Observation {
 
 async fn observe(servers: &str, options: ConnectOptions, name: &str) -> Result<Observation, NatsError> {
     let api = StreamApi::connect(&Addresses::parse(servers)?, options.name(OBSERVER), name).await?;
-    let (nodes, stream) = tokio::join!(listen(api.client(), name), api.info());
-    let nodes = nodes?;
+    let (nodes, stream) = listen(api.client(), name, api.info()).await?;
     let end = match &stream {
         Ok(info) => end_at(&api, info.state.last_sequence).await.ok().flatten(),
         Err(ApiError::Deleted) if nodes.is_empty() => {

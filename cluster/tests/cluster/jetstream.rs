@@ -2,6 +2,7 @@
 
 mod access;
 mod fixture;
+mod limits;
 mod reading;
 mod safety;
 mod storage;
