@@ -24,7 +24,7 @@ const USER: &str = r#"authorization { users: [{ user: app, password: hush, permi
 "#;
 
 /// Returns a directory with a bus and a secret.
-fn directory() -> TempDir {
+pub(crate) fn directory() -> TempDir {
     let root = TempDir::new().unwrap();
     fs::write(root.path().join("secret"), "hush\n").unwrap();
     let bus = EventBus::open(root.path().join("bus")).unwrap();
@@ -35,7 +35,7 @@ fn directory() -> TempDir {
 
 /// Runs a command, which must print `part` and no secret.
 #[track_caller]
-fn expect(root: &TempDir, line: &str, code: i32, part: &str) {
+pub(crate) fn expect(root: &TempDir, line: &str, code: i32, part: &str) {
     let output = strandline(&[]).args(line.split(' ')).current_dir(root).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(
@@ -65,6 +65,7 @@ async fn a_user_with_a_password_needs_only_the_subjects_of_the_guide() {
     for next in ["event 1 on", "event 112 on"] {
         expect(&root, &format!("relay bus --stream orders --once --to {login}"), 0, next);
     }
+    expect(&root, &format!("cluster status other --servers {login}"), 1, "Permissions Violation");
     expect(&root, &format!("cluster status bus --json --servers {login}"), 0, r#""max_bytes":8388608"#);
 }
 

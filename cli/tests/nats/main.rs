@@ -1,6 +1,7 @@
 //! The commands `relay`, `cluster` and `serve --servers`, with three NATS servers.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod connecting;
 mod flags;
 mod procedures;
 mod status;

@@ -7,11 +7,8 @@ use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
 use clap::{Arg, Args, Command};
 
-#[cfg(feature = "nats")]
-use crate::outcome::Failure;
-
 /// The credentials for NATS servers.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[group(skip)]
 pub(crate) struct NatsFlags {
     /// File with the credentials of a NATS user
@@ -28,13 +25,13 @@ pub(crate) struct NatsFlags {
     pub(crate) tls_key: Option<PathBuf>,
     /// Name of a NATS user
     #[arg(long, value_name = "NAME", requires = "nats_password_file")]
-    nats_user: Option<String>,
+    pub(crate) nats_user: Option<String>,
     /// File with the password of the NATS user
     #[arg(long, value_name = "FILE", requires = "nats_user", conflicts_with = "creds")]
-    nats_password_file: Option<PathBuf>,
+    pub(crate) nats_password_file: Option<PathBuf>,
     /// File with the token of the NATS servers
     #[arg(long, value_name = "FILE", conflicts_with_all = ["creds", "nats_user", "nats_password_file"])]
-    nats_token_file: Option<PathBuf>,
+    pub(crate) nats_token_file: Option<PathBuf>,
     #[arg(hide = true, value_parser = Unexpected)]
     unexpected: Option<String>,
 }
@@ -50,32 +47,6 @@ impl NatsFlags {
             ("--nats-token-file", &self.nats_token_file),
         ];
         flags.into_iter().find_map(|(flag, file)| file.as_ref().map(|_| flag))
-    }
-
-    /// Returns the options of a connection to `servers`, with the password or token.
-    #[cfg(feature = "nats")]
-    pub(crate) fn login(&self, servers: &str) -> Result<async_nats::ConnectOptions, Failure> {
-        let options = self.options()?;
-        let (flag, path) = match (&self.nats_password_file, &self.nats_token_file) {
-            (Some(path), _) => ("--nats-password-file", path),
-            (_, Some(path)) => ("--nats-token-file", path),
-            (None, None) => return Ok(options),
-        };
-        // The path is not quoted, because it can be the secret itself, given by mistake.
-        let failed = |why: &str| Failure::cannot_run(anyhow::anyhow!("{flag}: {why}"));
-        if servers.contains('@') {
-            return Err(failed("the addresses of the servers also have credentials; remove them there"));
-        }
-        let text = std::fs::read_to_string(path)
-            .map_err(|error| failed(&format!("the file cannot be read: {error}; check the path")))?;
-        let secret = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
-        if secret.is_empty() || secret.contains('\n') {
-            return Err(failed("the file does not have exactly one line; write only the secret into it"));
-        }
-        Ok(match &self.nats_user {
-            Some(user) => options.user_and_password(user.clone(), secret),
-            None => options.token(secret),
-        })
     }
 }
 
