@@ -3,7 +3,8 @@
 //! `serve` writes its address to a file in the directory of the bus. The file can remain after a kill, or be
 //! copied with the directory. So commands read the file only if a process has the directory open. They also
 //! send the identity of the directory with each request, and a server that has another directory open refuses
-//! the request.
+//! the request. Any program can take the address of a killed server, so a token is sent only while the server
+//! holds the file. Servers of earlier releases do not hold it, and are asked only if they need no token.
 
 use std::future::Future;
 use std::io;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use strandline::{Directory, DirectoryError, Disk};
+use strandline::{Directory, DirectoryError, Disk, StdDisk};
 use strandline_http::client::{Client, ClientError};
 
 use crate::input::server_flags::{read_token, runtime};
@@ -56,8 +57,8 @@ impl ServerFile {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let proof = OwnerProof::new(directory, &text)?;
         let file = disk.create(FILE)?;
+        let proof = OwnerProof::new(directory, file.get(), &text)?;
         let written = Self { disk: Arc::clone(disk), _proof: proof };
         let mut rest = &*text;
         while !rest.is_empty() {
@@ -123,9 +124,11 @@ impl BusAccess {
 }
 
 /// Reads the file with the server's address. Returns `None` if there is no valid file. Ignores a file of
-/// another user, because it could make this command send a token to any address.
-fn read(directory: &Path) -> Option<Contents> {
-    serde_json::from_slice(&read_own(directory, FILE, FILE_BYTES_MAX)?).ok()
+/// another user, because it could make this command send a token to any address. Also returns whether the server
+/// still holds the file.
+fn read(directory: &Path) -> Option<(Contents, bool)> {
+    let (text, is_held) = read_own(directory, FILE, FILE_BYTES_MAX)?;
+    Some((serde_json::from_slice(&text).ok()?, is_held))
 }
 
 /// If the error shows that no server of this directory has answered, returns the reason. Returns `None` if
@@ -145,6 +148,9 @@ impl RunningServer {
         directory: &Path,
         request: impl AsyncFnOnce(Client) -> Result<T, ClientError>,
     ) -> Result<Option<T>, Failure> {
+        if !StdDisk::open(directory).and_then(|disk| disk.is_locked()).unwrap_or(false) {
+            return Ok(None);
+        }
         let locked = DirectoryError::Locked { path: directory.to_path_buf() };
         let server = read(directory).and_then(|contents| Self::new(directory, contents, locked).ok());
         let Some(Self { client, address, .. }) = server else { return Ok(None) };
@@ -155,8 +161,17 @@ impl RunningServer {
         }
     }
 
-    fn new(directory: &Path, contents: Contents, locked: DirectoryError) -> Result<Self, Failure> {
+    fn new(
+        directory: &Path,
+        (contents, is_held): (Contents, bool),
+        locked: DirectoryError,
+    ) -> Result<Self, Failure> {
         let Contents { address, token_file } = contents;
+        if token_file.is_some() && !is_held {
+            let reason =
+                format!("the server at {address} has ended, or is of an earlier release and needs a restart");
+            return Err(Failure::from(locked).context(reason));
+        }
         let client = match address.strip_prefix("unix:") {
             Some(socket) => Client::unix(directory.join(socket)),
             None => Client::new(&address).map_err(Failure::cannot_run)?,

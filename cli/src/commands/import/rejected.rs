@@ -1,10 +1,11 @@
 //! The file of `import --salvage`, for everything that cannot be imported.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use crate::outcome::Failure;
+use crate::platform::create_private;
 
 pub(super) struct Rejected {
     pub(super) path: PathBuf,
@@ -15,7 +16,7 @@ pub(super) struct Rejected {
 
 impl Rejected {
     pub(super) fn open(path: PathBuf) -> Result<Self, Failure> {
-        match OpenOptions::new().create_new(true).write(true).open(&path) {
+        match create_private(&path) {
             Ok(file) => Ok(Self { path, file, count: 0 }),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 Err(Failure::cannot_run(anyhow::anyhow!(

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -17,7 +17,7 @@ use strandline::tools::LimitsFrom;
 use strandline::{Directory, Disk, StdDisk, Verify, io_failure};
 use strandline_core::directory::BusLimits;
 use strandline_core::{IoCause, IoOperation};
-use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Origin, OwnSocket, ServerSettings};
+use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Listener, Origin, OwnSocket, ServerSettings};
 use tokio::net::TcpListener;
 
 use crate::input::running_server::{ServerFile, tcp_address, unix_address};
@@ -31,8 +31,8 @@ use crate::platform::{identity, open_files_max};
 
 /// Serve an event bus over HTTP: publish with POST, follow with server-sent events.
 ///
-/// Prints the address once the server accepts connections. SIGTERM or Ctrl-C ends the server: it informs
-/// connected subscribers, commits all published events, and closes the journals.
+/// Prints the address once the server accepts connections. SIGTERM, Ctrl-C or, on Linux, SIGHUP ends the
+/// server: it informs connected subscribers, commits all published events, and closes the journals.
 ///
 /// If the disk fails, the server ends with exit code 1. Only a restart recovers the bus, so run the server
 /// under a supervisor that restarts it. Only one process can open a bus at a time.
@@ -277,17 +277,17 @@ async fn serve(
     let served = match listening {
         Listening::Unix(listener) => {
             let path = flags.unix.as_deref().unwrap_or(Path::new(""));
-            let served = async {
+            let served = async |file| {
                 print_address(path.display());
-                server.serve(listener, limits, end).await
+                server.serve(Announced { _file: file, listener }, limits, end).await
             };
             with_address(disk, unix_address(path, &flags.directory), flags, served).await
         }
         Listening::Tcp(listener) => {
             let address = listener.local_addr().unwrap_or(flags.listen);
-            let served = async {
+            let served = async |file| {
                 print_address(format_args!("http://{address}"));
-                server.serve(listener, limits, end).await
+                server.serve(Announced { _file: file, listener }, limits, end).await
             };
             with_address(disk, Ok(tcp_address(address)), flags, served).await
         }
@@ -296,16 +296,35 @@ async fn serve(
     Ok(if served.is_ok() { Outcome::Sound } else { Outcome::Problem })
 }
 
+/// A listener that removes the file with its address first when it closes. Another program can take the address
+/// while the server still waits for its last clients.
+struct Announced<L> {
+    _file: Arc<OnceLock<ServerFile>>,
+    listener: L,
+}
+
+impl<L: Listener> Listener for Announced<L> {
+    type Connection = L::Connection;
+
+    fn accept(&mut self) -> impl Future<Output = io::Result<L::Connection>> + Send {
+        self.listener.accept()
+    }
+}
+
 /// Serves while a file has the server's address, so that commands such as `ack` can change the open bus. If the
 /// file cannot be written, the server runs anyway. On a full disk, it tries again every second.
 async fn with_address<T>(
     disk: &Arc<dyn Disk>,
     address: io::Result<String>,
     flags: &Flags,
-    served: impl Future<Output = T>,
+    serve: impl AsyncFnOnce(Arc<OnceLock<ServerFile>>) -> T,
 ) -> T {
+    let holder = Arc::new(OnceLock::new());
+    let while_listening = Arc::downgrade(&holder);
     let write = |address: &str| {
+        let Some(holder) = while_listening.upgrade() else { return Ok(()) };
         ServerFile::write(disk, &flags.directory, address.into(), flags.token_file.as_deref())
+            .map(|file| drop(holder.set(file)))
     };
     let (mut file, address) = match address {
         Ok(address) => (write(&address), address),
@@ -317,7 +336,7 @@ async fn with_address<T>(
             flags.directory.display()
         ));
     }
-    let mut served = pin!(served);
+    let mut served = pin!(serve(holder));
     while file.as_ref().is_err_and(|error| io_failure(IoOperation::Write, error).cause == IoCause::NoSpace) {
         match tokio::time::timeout(Duration::from_secs(1), &mut served).await {
             Ok(served) => return served,
@@ -416,13 +435,16 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(BrieflyFull(StdDisk::open(root.path()).unwrap(), true.into()));
         let flags = Command::parse_from([Path::new("serve"), root.path()]).flags;
         let file = root.path().join(strandline_core::names::SERVER);
-        let served = async {
+        let served = async |holder: Arc<OnceLock<ServerFile>>| {
             assert!(!file.exists());
             // The second attempt is due before the last of these sleeps begins.
             for _ in 0..3 {
                 tokio::time::sleep(Duration::from_millis(600)).await;
             }
-            std::fs::read_to_string(&file).unwrap()
+            let text = std::fs::read_to_string(&file).unwrap();
+            drop(holder);
+            assert!(!file.exists(), "the address ends with the listener");
+            text
         };
         let text = runtime().unwrap().block_on(with_address(&disk, Ok("unix:socket".into()), &flags, served));
         assert!(text.contains("unix:socket"), "{text}");

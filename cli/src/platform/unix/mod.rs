@@ -3,16 +3,17 @@
 mod reader_watch;
 pub(crate) mod signals;
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{self, Command};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::OFlags;
 use rustix::process::{Resource, geteuid, getrlimit};
 
 use super::threaded_pipe::ThreadedPipe;
@@ -28,23 +29,36 @@ pub(crate) fn identity(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.dev(), found.ino()))
 }
 
-/// Lets [`read_own`] accept a file while this value exists. Here, the owner of the file is proof enough.
-pub(crate) struct OwnerProof;
+/// Shows to [`read_own`] that this process holds a file. Here, that is a lock, which even a kill releases.
+pub(crate) struct OwnerProof {
+    _locked: File,
+}
 
 impl OwnerProof {
-    pub(crate) fn new(_directory: &Path, _contents: &[u8]) -> io::Result<Self> {
-        Ok(Self)
+    /// Holds a file that is still empty.
+    pub(crate) fn new(_directory: &Path, file: &File, _contents: &[u8]) -> io::Result<Self> {
+        file.try_lock()?;
+        Ok(Self { _locked: file.try_clone()? })
     }
 }
 
-/// Reads at most `limit` bytes of a file, unless another user has written it.
-pub(crate) fn read_own(directory: &Path, name: &str, limit: u64) -> Option<Vec<u8>> {
-    let path = directory.join(name);
-    // Checks the type of the file first, because opening a FIFO would block.
-    fs::metadata(&path).ok().filter(|file| file.is_file() && file.uid() == geteuid().as_raw())?;
+/// Reads at most `limit` bytes of a file, unless another user has written it. Also returns whether its
+/// [`OwnerProof`] still exists.
+pub(crate) fn read_own(directory: &Path, name: &str, limit: u64) -> Option<(Vec<u8>, bool)> {
+    // Opening a FIFO must not block.
+    let flags = OFlags::NONBLOCK.bits().cast_signed();
+    let file = File::options().read(true).custom_flags(flags).open(directory.join(name)).ok()?;
+    // The writer of an empty file may be about to lock it.
+    file.metadata().ok().filter(|it| it.is_file() && it.uid() == geteuid().as_raw() && it.len() > 0)?;
+    let is_held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     let mut bytes = Vec::new();
-    File::open(path).ok()?.take(limit).read_to_end(&mut bytes).ok()?;
-    Some(bytes)
+    file.take(limit).read_to_end(&mut bytes).ok()?;
+    Some((bytes, is_held))
+}
+
+/// Creates a new file that only its owner can read, like the files of a journal.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
 /// Returns whether every user can read a file.

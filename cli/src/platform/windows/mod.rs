@@ -26,6 +26,11 @@ pub(crate) fn identity(directory: &Path) -> io::Result<String> {
     Ok(format!("{}:{}", found.volume_serial_number(), found.file_index()))
 }
 
+/// Creates a new file. It inherits its permissions, like the files of a journal.
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
+    File::create_new(path)
+}
+
 /// Returns whether every user is known to be able to read a file. Only unsafe code could read its access list.
 pub(crate) const fn is_public(_: &File) -> io::Result<bool> {
     Ok(false)
