@@ -5,7 +5,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use strandline_testkit::wait_until;
 
 use crate::http::serve;
-use crate::program::{Place, Running, program};
+use crate::program::{Place, Running, feed, program};
 
 #[cfg(unix)]
 fn is_terminated(status: ExitStatus) -> bool {
@@ -118,4 +118,42 @@ fn a_signal_ends_the_first_process_of_a_container() {
         assert!(strandline_testkit::signal("-TERM", first));
         assert_eq!(running.wait().0.code(), Some(code), "{arguments:?}");
     }
+}
+
+/// Starts the program after `env` has set the effect of signals with this flag.
+fn start_with_signals(flag: &str, arguments: &[&str]) -> Running {
+    Running::start(Command::new("env").args([flag, env!("CARGO_BIN_EXE_strandline")]).args(arguments))
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc of Linux")]
+fn a_hangup_closes_a_server_cleanly() {
+    let place = Place::new();
+    let arguments = ["serve", place.journal.to_str().unwrap(), "--listen", "127.0.0.1:0"];
+    let server = start_with_signals("--default-signal=HUP", &arguments);
+    server.line();
+    assert!(strandline_testkit::signal("-HUP", server.id()));
+    assert_eq!(server.finish().0, 0);
+    assert!(!place.path("server.json").exists());
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc of Linux")]
+fn signals_that_were_ignored_at_the_start_stay_ignored() {
+    let place = Place::new();
+    let start = |arguments: &[&str]| start_with_signals("--ignore-signal=HUP,INT", arguments);
+    let server =
+        start(&["serve", place.journal.to_str().unwrap(), "--listen", "127.0.0.1:0", "--replay-limit", "1"]);
+    let address = server.line().replace("listening on ", "");
+    feed(program("pub").arg(&address), b"1\n2\n").succeeds();
+    let (subscriber, mut publisher) = (start(&["sub", &address, "--after", "0"]), start(&["pub", &address]));
+    assert!(subscriber.line().contains("\"gap\""));
+    for sequence in 3..=4 {
+        publisher.write("0\n");
+        assert!(subscriber.line().contains(&format!("\"sequence\":{sequence}")));
+        for running in [&server, &subscriber, &publisher] {
+            assert!(["-HUP", "-INT"].iter().all(|signal| strandline_testkit::signal(signal, running.id())));
+        }
+    }
+    assert_eq!(publisher.finish().0, 0);
 }

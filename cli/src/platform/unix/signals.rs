@@ -1,16 +1,24 @@
 //! Handlers of signals. If one cannot be installed, its signal keeps its default effect.
 
 use std::ffi::c_int;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::task::Poll;
+use std::{fs, future, io};
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::{flag, low_level};
 use tokio::signal::unix::{SignalKind, signal};
 
-const ENDING: [c_int; 2] = [SIGTERM, SIGINT];
-const ENDING_OR_HANGUP: [c_int; 3] = [SIGHUP, SIGINT, SIGTERM];
+/// Returns the signals that end a command. SIGHUP and SIGINT stay ignored if the parent has ignored them, as `nohup`
+/// does. Without `/proc`, only unsafe code could find that out, so SIGHUP gets no handler there.
+fn ending() -> impl Iterator<Item = c_int> {
+    let bit = |signal: c_int| 1_u128 << (signal - 1);
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(bit(SIGHUP));
+    [SIGHUP, SIGINT].into_iter().filter(move |signal| ignored & bit(*signal) == 0).chain([SIGTERM])
+}
 
 /// Whether this is the first process of a container. The kernel sends it only the signals that it handles.
 pub(super) fn is_first_process() -> bool {
@@ -27,7 +35,7 @@ pub(crate) fn install(ends_at_once: &Arc<AtomicBool>) {
     // A write past the file size limit (`ulimit -f`) then fails like one to a full disk.
     let _ = flag::register(SIGXFSZ, Arc::default());
     if is_first_process() {
-        ENDING.into_iter().for_each(|signal| end_if(signal, ends_at_once));
+        ending().for_each(|signal| end_if(signal, ends_at_once));
     }
 }
 
@@ -40,13 +48,15 @@ fn end_if(signal: c_int, condition: &Arc<AtomicBool>) {
 
 /// Stores a signal in `received`, unless `ends_at_once` is set or it is the second Ctrl-C.
 pub(crate) fn defer(ends_at_once: &Arc<AtomicBool>, received: &Arc<AtomicUsize>) {
-    for signal in ENDING {
+    for signal in ending() {
         end_if(signal, ends_at_once);
         let _ = flag::register_usize(signal, Arc::clone(received), signal.unsigned_abs() as usize);
+        if signal == SIGINT {
+            let was_interrupted = Arc::default();
+            end_if(SIGINT, &was_interrupted);
+            let _ = flag::register(SIGINT, was_interrupted);
+        }
     }
-    let was_interrupted = Arc::default();
-    end_if(SIGINT, &was_interrupted);
-    let _ = flag::register(SIGINT, was_interrupted);
 }
 
 /// Ends the process as the deferred signal would have.
@@ -57,29 +67,28 @@ pub(crate) fn end_by(signal: c_int) -> ! {
     low_level::exit(exit_code(signal))
 }
 
-/// Makes a signal, or the end of the terminal, only set a flag.
+/// Makes a signal only set a flag.
 pub(crate) fn set_on_signal(is_set: &Arc<AtomicBool>) {
-    for signal in ENDING_OR_HANGUP {
+    for signal in ending() {
         let _ = flag::register(signal, Arc::clone(is_set));
     }
 }
 
-/// Makes a signal, or the end of the terminal, end the process with this code.
+/// Makes a signal end the process with this code.
 pub(crate) fn exit_on_signal(code: c_int) {
-    for signal in ENDING_OR_HANGUP {
+    for signal in ending() {
         let _ = flag::register_conditional_shutdown(signal, code, Arc::new(AtomicBool::new(true)));
     }
 }
 
 /// Returns a future that the next signal completes. Needs a runtime.
 pub(crate) fn next() -> io::Result<impl Future<Output = ()>> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
+    let streams = ending().map(|number| signal(SignalKind::from_raw(number)));
+    let mut streams = streams.collect::<io::Result<Vec<_>>>()?;
+    Ok(future::poll_fn(move |context| {
+        let has_arrived = streams.iter_mut().any(|stream| stream.poll_recv(context).is_ready());
+        if has_arrived { Poll::Ready(()) } else { Poll::Pending }
+    }))
 }
 
 /// Asks this process alone to end.
