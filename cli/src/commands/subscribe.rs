@@ -1,10 +1,12 @@
 //! `sub`: prints the events of a server.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use strandline_http::Gap;
-use strandline_http::client::{Received, SubscribeRequest, Subscriber};
+use strandline_http::client::{Client, Received, SubscribeRequest};
 
 use crate::input::filter_flags::FilterFlags;
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
@@ -13,12 +15,19 @@ use crate::output::terminal::print_json;
 use crate::platform::ReaderWatch;
 use crate::signals;
 
+/// The time to wait for the first message of a connection that may have none.
+const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
+
 /// Follow the events of a server until Ctrl-C.
 ///
 /// Prints one line for each event, {"sequence":..,"event":{..}}, with the event as a CloudEvent. Prints
 /// {"gap":{..}} if events are missing. After a connection failure, `sub` reconnects and continues with the
 /// next event. With --durable, it acknowledges every event after printing it, and the server stores the
 /// position for the next run. Exit code 1 if events were missing.
+///
+/// In `sub --durable NAME | worker`, an event is acknowledged once it is in the pipe. If the worker ends, it
+/// loses the events that it has not processed. So let it store the number of its last event, and pass that to
+/// --after, or let it acknowledge over HTTP itself.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
@@ -38,8 +47,8 @@ pub(crate) struct Flags {
     after: Option<u64>,
     /// Fetch all missed events that are retained, however many they are
     ///
-    /// With --durable, the server stores the new position only after the last of these events. If the command
-    /// ends earlier, the next run repeats them.
+    /// With --durable, the server stores the new position only after the last of these events, or at --limit.
+    /// If the command ends in another way, the next run repeats them.
     #[arg(long)]
     fetch_missed: bool,
     #[command(flatten)]
@@ -64,12 +73,13 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         ..SubscribeRequest::default()
     };
     log_connection_failures();
-    let subscriber = flags.server.client()?.subscribe(request);
-    let subscriber = if flags.fetch_missed { subscriber.fetch_missed() } else { subscriber };
-    runtime()?.block_on(print(subscriber, flags))
+    runtime()?.block_on(print(flags.server.client()?, request, flags))
 }
 
-async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Failure> {
+async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Result<Outcome, Failure> {
+    let subscriber = client.subscribe(request.clone());
+    let mut subscriber = if flags.fetch_missed { subscriber.fetch_missed() } else { subscriber };
+    let (mut last, mut has_expired) = (None, false);
     let watched = ReaderWatch::of_stdout();
     let failure = |error| flags.server.failure(error);
     let (mut left, mut outcome) = (flags.limit.unwrap_or(u64::MAX), Outcome::Sound);
@@ -81,7 +91,7 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
         };
         let processed = match delivered.map_err(failure)? {
             Received::Event { sequence, data, .. } => {
-                left -= 1;
+                (left, last) = (left - 1, Some(sequence));
                 // JSON allows line breaks only between tokens, where a space means the same.
                 let data = data.replace(['\n', '\r'], " ");
                 let event = serde_json::from_str(&data).map_err(|error| {
@@ -92,6 +102,7 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
             }
             Received::Gap(gap) => {
                 outcome = Outcome::Problem;
+                has_expired |= gap.reason == "expired";
                 // Usually only a signal ends `sub`, and the exit code must still report the gap.
                 signals::as_exit_code(1);
                 print_json(&Line::Gap { gap: &gap })?;
@@ -101,8 +112,34 @@ async fn print(mut subscriber: Subscriber, flags: &Flags) -> Result<Outcome, Fai
         };
         subscriber.acknowledge(processed).await.map_err(failure)?;
     }
+    let connection = subscriber.connection();
     if let Err(error) = subscriber.close().await {
         warn(format_args!("the last acknowledgement: {error}; expect the next run to repeat events"));
+    } else if let Some((name, last)) = flags.durable.as_ref().zip(last).filter(|_| flags.fetch_missed) {
+        let accepts = async |sequence| match connection {
+            Some(connection) => client.acknowledge(name, connection, sequence).await.is_ok(),
+            None => false,
+        };
+        // The server refuses a 0 only if another subscriber has taken over, which must stay connected.
+        let is_stored = !has_expired && accepts(last).await
+            || accepts(0).await && store_in_gap(&client, request, last).await;
+        if !is_stored {
+            warn(format_args!(
+                "the next run may repeat the fetched events, because the server has not confirmed the position; continue with --after {last}, or run once without --limit"
+            ));
+        }
     }
     Ok(outcome)
+}
+
+/// Stores a position inside a gap, and returns whether the next run continues there. The server has not delivered the
+/// fetched events, so it accepts their acknowledgement only on a connection that starts after them.
+async fn store_in_gap(client: &Client, request: SubscribeRequest, last: u64) -> bool {
+    let mut subscriber = client.subscribe(request.after(last));
+    let can_continue = match tokio::time::timeout(FIRST_MESSAGE_WAIT, subscriber.recv()).await {
+        // The server reports any other gap from its beginning again.
+        Ok(Ok(Received::Gap(gap))) => gap.reason == "too_many" || gap.from > last,
+        _ => subscriber.connection().is_some(),
+    };
+    can_continue && subscriber.acknowledge(last).await.is_ok() && subscriber.close().await.is_ok()
 }

@@ -126,3 +126,51 @@ fn a_dry_run_predicts_what_a_running_server_drops() {
     let done = place.run("compact", &flags).json().remove(0);
     assert_eq!((&dry["first"], &dry["dropped"]), (&done["first"], &done["dropped"]));
 }
+
+#[test]
+fn no_command_sends_the_token_to_the_address_of_a_killed_server() {
+    let (place, port) = (Place::new(), strandline_testkit::ReservedPort::take());
+    let (token, listen) = (place.sibling("token"), port.to_string());
+    fs::write(&token, "0123456789abcdef\n").unwrap();
+    set_mode(&token, 0o600);
+    let flags = ["--listen", &listen, "--token-file", token.to_str().unwrap()];
+    let (server, _) = serve_events(&place, &flags, &flags[2..]);
+    place.run("ack", &["late", "3", "--force"]).succeeds();
+    server.kill();
+    let other = std::net::TcpListener::bind(&listen).unwrap();
+    other.set_nonblocking(true).unwrap();
+    let dry_run = || place.run("compact", &["--max-size", "20MiB", "--dry-run"]).code;
+    assert_eq!(dry_run(), 0);
+    let _locked = Directory::open(&place.journal).unwrap();
+    assert_eq!(dry_run(), 0);
+    for (command, flags) in [
+        ("ack", ["late", "4", "--force"].as_slice()),
+        ("compact", &["--max-age", "0ms"]),
+        ("subscriptions", &["--remove", "late"]),
+    ] {
+        place.run(command, flags).fails(2, &["has ended", "already open for writing"]);
+    }
+    assert_eq!(other.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+}
+
+#[test]
+fn runs_with_a_limit_advance_through_the_fetched_events() {
+    for has_expired in [false, true] {
+        let place = Place::new();
+        let (server, address) = serve_events(&place, &["--listen", "127.0.0.1:0"], &[]);
+        if has_expired {
+            let_events_age();
+            place.run("compact", &["--max-age", "0ms"]).succeeds();
+        }
+        feed(program("pub").arg(&address), "0\n".repeat(12).as_bytes()).succeeds();
+        server.stop();
+        let (_server, address) = crate::http::serve(&place, "127.0.0.1:0", &["--replay-limit", "5"]);
+        for first in (if has_expired { 11 } else { 3 }..22).step_by(4) {
+            let flags = ["--durable", "late", "--fetch-missed", "--limit", "4"];
+            let ran = feed(program("sub").arg(&address).args(flags), b"");
+            let numbers: Vec<_> = ran.json().iter().filter_map(|line| line["sequence"].as_u64()).collect();
+            assert_eq!(numbers, Vec::from_iter(first..first + 4), "{ran:?}");
+            assert_eq!((ran.code, &*ran.err), (i32::from(has_expired && first == 11), ""));
+        }
+    }
+}
