@@ -29,7 +29,7 @@ pub fn utf8_text(bytes: &[u8]) -> Result<&str, NotUtf8> {
         [0, 1..0x80, 0, 1..0x80, ..] => Encoded("UTF-16BE"),
         [0x1f, 0x8b, ..] => Compressed("gzip"),
         [0x78, 0x01 | 0x9c | 0xda, ..] => Compressed("zlib"),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => Compressed("zstd"),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Compressed("zstd"),
         [0xfd, b'7', b'z', b'X', b'Z', ..] => Compressed("xz"),
         [b'B', b'Z', b'h', _, b'1', b'A', b'Y', b'&', b'S', b'Y', ..] => Compressed("bzip2"),
         [b'P', b'K', 3, 4, ..] => Compressed("zip"),

@@ -48,7 +48,7 @@ pub enum Reason {
     #[error("longer than {PAYLOAD_BYTES_MAX} bytes (16 MiB)")]
     TooLong,
     /// The line has a NUL byte at this column, starting with 1.
-    #[error("a NUL byte at column {0}; a crash can leave such bytes in a log file")]
+    #[error("a NUL byte at column {0}")]
     Nul(usize),
     /// The line has invalid UTF-8 at this column, starting with 1.
     #[error("not UTF-8 at column {0}")]

@@ -78,8 +78,10 @@ fn an_array_on_one_line_is_one_event_with_a_hint() {
 #[test]
 fn another_form_is_named_and_shown() {
     let tar = [&b"a.jsonl"[..], &[0; 250], b"ustar\x0000", &[0; 247], b"{}\n"].concat();
-    let cases: [(&[u8], &[&str]); 9] = [
+    let cases: [(&[u8], &[&str]); 11] = [
         (b"\x28\xb5\x2f\xfd\x04\n1\n", &["zstd", "`(\\xb5/\\xfd"]),
+        (b"\x50\x2a\x4d\x18\x04\0\0\0", &["zstdcat"]),
+        (b"LZIP\x01\x0c\0\x3d", &["binary data"]),
         (&gzip(&tar), &["tar archive", "`a.jsonl\\0"]),
         (b"\xff\xfe\0\x001\0\0\0", &["UTF-32", "iconv"]),
         (b"id,total\n1,2\n", &["CSV", "`id,total`"]),
@@ -252,4 +254,36 @@ fn a_complete_copy_continues_a_salvage_of_cut_gzip() {
     let advice = cut.err.rsplit('`').nth(1).unwrap().split(' ');
     place.feed("import", &advice.chain(["--salvage", &second]).collect::<Vec<_>>(), &whole).succeeds();
     assert_eq!(payloads(&place), lines);
+}
+
+#[test]
+fn an_appended_part_in_another_encoding_is_named_and_not_called_damage() {
+    for text in ["{\"a\":1}\n", "{\n  \"a\": 1\n}\n"] {
+        let (plain, wide) = (text.as_bytes(), &*utf16(text));
+        for (parts, name) in [
+            ([plain, wide], "is UTF-16"),
+            ([plain, &wide[2..]], "is UTF-16"),
+            ([wide, plain], "UTF-8 after UTF-16"),
+            ([plain, &gzip(plain)], "compressed with gzip;"),
+        ] {
+            let (ran, stored) = store("record", &[], &parts.concat());
+            ran.fails(1, &[name]);
+            assert!(!ran.err.contains("crash") && !ran.err.contains("--skip-bad"), "{ran:?}");
+            assert_eq!(stored, "{\"a\":1}\n");
+        }
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn only_its_owner_can_read_the_salvage_file() {
+    let place = Place::new();
+    let (mut import, rest) = (Command::new("sh"), place.sibling("rest"));
+    import.args([
+        "-c",
+        "umask 0; exec \"$0\" import \"$1\" --salvage \"$2\"",
+        env!("CARGO_BIN_EXE_strandline"),
+    ]);
+    assert_eq!(feed(import.args([&place.journal, &rest]), b"{\"a\":1}\n{\"a\":\n").code, 1);
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&rest.metadata().unwrap()) & 0o777, 0o600);
 }

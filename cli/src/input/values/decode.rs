@@ -3,7 +3,7 @@
 use std::io::{self, BufRead as _, BufReader, Cursor, ErrorKind, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_16BE, UTF_16LE};
-use flate2::bufread::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 
 pub(super) type Bytes = Box<dyn Read + Send>;
 
@@ -13,9 +13,15 @@ const HEAD_BYTES: usize = 512;
 const GZIP: &[u8] = b"\x1f\x8b";
 
 /// The forms that are refused: the place and the bytes by which they are known, their name, and the remedy.
-const OTHERS: [(usize, &[u8], &str, &str); 16] = [
-    (0, GZIP, "compressed with gzip twice", "pipe it through `zcat`"),
+const OTHERS: &[(usize, &[u8], &str, &str)] = &[
+    (0, GZIP, "compressed with gzip", "pipe it through `zcat`"),
     (0, b"\x28\xb5\x2f\xfd", "compressed with zstd", "pipe it through `zstdcat`"),
+    // `pzstd` begins with a skippable frame.
+    (1, b"\x2a\x4d\x18", "compressed with zstd", "pipe it through `zstdcat`"),
+    (0, b"\x1f\x9d", "compressed with compress", "pipe it through `zcat`"),
+    (0, b"\x78\x9c", "compressed with zlib", "pipe it through `pigz -dz`"),
+    (0, b"\x5d\0\0\x80\0", "compressed with lzma", "pipe it through `xzcat`"),
+    (0, b"\x02\x21\x4c\x18", "compressed with lz4", "pipe it through `lz4cat`"),
     (0, b"\xfd7zXZ\0", "compressed with xz", "pipe it through `xzcat`"),
     (4, b"1AY&SY", "compressed with bzip2", "pipe it through `bzcat`"),
     (0, b"\x04\x22\x4d\x18", "compressed with lz4", "pipe it through `lz4cat`"),
@@ -39,11 +45,12 @@ pub(super) fn decode(input: Bytes) -> io::Result<(Bytes, Vec<&'static str>)> {
     if head.starts_with(GZIP) {
         layers.push("gzip");
         let compressed = BufReader::with_capacity(BUFFER_BYTES, input);
-        (head, input) = peek(Box::new(Gzip(MultiGzDecoder::new(compressed))));
+        (head, input) = peek(Box::new(Gzip { member: GzDecoder::new(compressed), is_padded: false }));
     }
     if let Some((name, remedy)) = other_form(&head) {
         let shown = super::explain::excerpt(head.get(..16).unwrap_or(&head), 0);
-        let message = format!("the input is {name}, and begins with {shown}; {remedy}");
+        let twice = if head.starts_with(GZIP) { " twice" } else { "" };
+        let message = format!("the input is {name}{twice}, and begins with {shown}; {remedy}");
         return Err(io::Error::new(ErrorKind::InvalidData, message));
     }
     if let Some(encoding) = utf16(&head) {
@@ -79,7 +86,8 @@ impl Read for Failed {
     }
 }
 
-fn other_form(head: &[u8]) -> Option<(&'static str, &'static str)> {
+/// Returns the name of the form that begins with these bytes, and how to convert it.
+pub(super) fn other_form(head: &[u8]) -> Option<(&'static str, &'static str)> {
     let has = |at: usize, magic| head.get(at..).is_some_and(|rest| rest.starts_with(magic));
     let found = OTHERS.iter().find(|(at, magic, ..)| has(*at, magic));
     // Valid text can have the bytes of bzip2.
@@ -104,12 +112,45 @@ fn utf16(head: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
-/// Explains the errors of the decompressor.
-struct Gzip(MultiGzDecoder<BufReader<Bytes>>);
+/// Decompresses all members of a gzip file, and explains the errors.
+struct Gzip {
+    member: GzDecoder<BufReader<Bytes>>,
+    /// Whether zeros have followed the member. Before another member, they could be one that a crash has erased.
+    is_padded: bool,
+}
 
 impl Read for Gzip {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read(buffer).map_err(|error| {
+        loop {
+            let read = self.read_member(buffer)?;
+            if read > 0 || buffer.is_empty() {
+                return Ok(read);
+            }
+            let input = self.member.get_mut();
+            match input.fill_buf()? {
+                [] => return Ok(0),
+                rest @ [0, ..] => {
+                    let zeros = rest.iter().take_while(|byte| **byte == 0).count();
+                    input.consume(zeros);
+                    self.is_padded = true;
+                }
+                [0x1f, ..] if !self.is_padded => {
+                    let empty = BufReader::<Bytes>::with_capacity(0, Box::new(io::empty()));
+                    self.member = GzDecoder::new(std::mem::replace(input, empty));
+                }
+                _ => {
+                    let message = "the gzip data is sound up to here, but other bytes follow it; \
+                        if files were joined, name each of them, or else get another copy";
+                    return Err(io::Error::new(ErrorKind::InvalidData, message));
+                }
+            }
+        }
+    }
+}
+
+impl Gzip {
+    fn read_member(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.member.read(buffer).map_err(|error| {
             let message = match error.kind() {
                 ErrorKind::UnexpectedEof => "the gzip data ends too early; get a complete copy".into(),
                 ErrorKind::InvalidInput | ErrorKind::InvalidData => format!(

@@ -68,7 +68,11 @@ impl Bad {
             }
             _ => return Self::new(reason),
         };
-        let message = format!("{reason}, in {}", excerpt(line, column.saturating_sub(1)));
+        let at = column.saturating_sub(1);
+        let message = format!("{reason}, in {}", excerpt(line, at));
+        if let Some(bad) = Self::of_other_encoding(&message, line, at) {
+            return bad;
+        }
         match (reason, other_form(line.trim_ascii(), is_first)) {
             (Reason::Json(_), Some((name, remedy))) => {
                 Self::with_remedy(format!("{message}; this looks like {name}: {remedy}"))
@@ -76,11 +80,36 @@ impl Bad {
             (Reason::Json(_), None) if is_first && line.first().is_some_and(u8::is_ascii_alphanumeric) => {
                 Self::new(format!("{message}; `jq -R .` turns plain text into JSON"))
             }
+            (Reason::Nul(_), _) if is_first && line.iter().any(|byte| matches!(byte, 1..=8)) => {
+                Self::new(format!("{message}; this looks like binary data, perhaps compressed"))
+            }
+            (Reason::Nul(_), _) => {
+                Self::new(format!("{message}; a crash can leave such bytes in a log file"))
+            }
             (Reason::Encoding(_), _) => {
                 Self::new(format!("{message}; `iconv` converts other encodings, such as Latin-1"))
             }
             _ => Self::new(message),
         }
+    }
+
+    /// Names the encoding or compression of a line with a fault at the offset `at`, if a program has appended it to
+    /// an input in another one. Such a line is sound, so the user must not skip it.
+    pub(super) fn of_other_encoding(message: &str, line: &[u8], at: usize) -> Option<Self> {
+        let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
+        let mut near = line.get(at.saturating_sub(1)..)?.windows(4).take(SHOWN_BYTES);
+        // UTF-16LE makes these characters of the bytes with which an object begins in UTF-8.
+        let misread = ["\u{227b}", "\u{0a7b}", "\u{0d7b}", "\u{bbef}\u{7bbf}"];
+        let (name, remedy) = if let Some(form) = super::decode::other_form(line) {
+            form
+        } else if near.any(|four| matches!(four, [a, 0, b, 0] if is_text(a) && is_text(b))) {
+            ("UTF-16, as `>>` of Windows PowerShell writes it", "use `iconv -f UTF-16 -t UTF-8`")
+        } else if misread.iter().any(|start| line.starts_with(start.as_bytes())) {
+            ("UTF-8 after UTF-16", "use `iconv -f UTF-8 -t UTF-16LE`")
+        } else {
+            return None;
+        };
+        Some(Self::with_remedy(format!("{message}; this part is {name}; to convert it alone, {remedy}")))
     }
 
     /// Returns the message with the command's own advice, unless it has a better one.

@@ -194,6 +194,17 @@ fn encodings_and_compression_are_removed() {
 }
 
 #[test]
+fn only_zeros_may_follow_the_last_member_of_gzip() {
+    for len in [1, 9, 512, 70_000] {
+        assert_eq!(parts([gzip(b"1\n"), gzip(b""), gzip(b"2"), vec![0; len]].concat(), PLAIN), "1=1 2=2");
+    }
+    for rest in [b"2\n".to_vec(), [vec![0; 30], gzip(b"2\n")].concat()] {
+        let found = parts([gzip(b"1\n"), rest].concat(), PLAIN);
+        assert!(found.starts_with("1=1 the gzip data is sound up to here, but other bytes"), "{found}");
+    }
+}
+
+#[test]
 fn the_cut_end_of_compressed_input_is_not_a_value() {
     let whole = gzip(b"1\n23");
     let cut = &whole[..whole.len() - 4];
