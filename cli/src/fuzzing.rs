@@ -39,6 +39,7 @@ fn fields(type_member: Option<&str>, time_member: Option<&str>) -> Fields {
         type_member: type_member.map(Into::into),
         time_member: time_member.map(Into::into),
         has_default_type: false,
+        fills_times: false,
         times: TimeParser::new(Timestamp::from_millis(1_800_000_000_000)),
     }
 }

@@ -93,3 +93,16 @@ fn a_flag_without_a_zone_is_reported_where_local_time_differs() {
     }
     place.run("cat", &["--since", "12:30:00"]).fails(0, &["read as an age"]);
 }
+
+#[test]
+fn a_line_without_a_time_gets_the_previous_one_only_on_request() {
+    let [early, late] = ["2024-03-05T12:30:45.000Z", "2024-07-05T12:30:45.000Z"];
+    let values = [Value::Null, Value::Null, json!(early), Value::Null, json!(late), Value::Null];
+    import(&values, &[]).0.fails(1, &["line 1", "--fill-times"]);
+    let (ran, times) = import(&values, &["--fill-times"]);
+    ran.fails(0, &["line 1", "the time of the import"]);
+    assert_eq!(times[2..], [early, early, late, late]);
+    import(&values[2..], &["--fill-times"]).0.succeeds();
+    assert_eq!(import(&values, &["--fill-times", "--dry-run"]).0.json()[3]["time"], early);
+    import(&[json!("soon")], &["--fill-times"]).0.fails(1, &["is not a time"]);
+}

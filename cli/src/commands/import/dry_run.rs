@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::line::Fields;
-use super::times::Doubts;
+use super::times::Times;
 use crate::input::values::explain::excerpt;
 use crate::input::values::{Input, Step};
 use crate::outcome::{Failure, Outcome, warn};
@@ -27,7 +27,7 @@ struct Shown<'a> {
 }
 
 pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure> {
-    let mut doubts = Doubts::default();
+    let mut times = Times::new(fields.fills_times);
     let (mut shown, mut outcome, mut form, mut has_timeless) = (0, Outcome::Sound, None, false);
     while shown < VALUES {
         let read = match input.next().map_err(|halt| halt.failure(|why| format!("{}: {why}", halt.place)))? {
@@ -42,10 +42,10 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
         (shown, form) = (shown + 1, Some(input.form()));
         match read {
             Ok(None) => {}
-            Ok(Some(imported)) => {
-                doubts.report(&imported);
+            Ok(Some(mut imported)) => {
+                times.settle(&mut imported);
                 let (event, tags) = imported.event.parts();
-                has_timeless |= event.timestamp.is_none();
+                has_timeless |= event.timestamp.is_none() && !fields.fills_times;
                 print_json(&Shown {
                     line: imported.place.position.line,
                     time: event.timestamp.and_then(rfc3339),

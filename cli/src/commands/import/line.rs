@@ -37,6 +37,8 @@ pub(crate) struct Fields {
     pub(crate) time_member: Option<String>,
     /// Whether a line may lack `type_member`. Otherwise, a misspelled name would go unnoticed.
     pub(crate) has_default_type: bool,
+    /// Whether a line may lack `time_member`.
+    pub(crate) fills_times: bool,
     pub(crate) times: TimeParser,
 }
 
@@ -98,8 +100,9 @@ impl Fields {
                 let reading = times::read(&self.times, name, value)?;
                 (draft.timestamp, doubt) = (Some(reading.timestamp()), reading.doubt);
             }
-            Some((name, None)) if self.time_member.is_some() => {
-                return Err(Bad::new(missing(name, "--time-field")));
+            Some((name, None)) if self.time_member.is_some() && !self.fills_times => {
+                let missing = missing(name, "--time-field");
+                return Err(Bad::new(format!("{missing}; --fill-times gives such lines the previous time")));
             }
             _ => {}
         }
@@ -162,7 +165,8 @@ mod tests {
         let defaults = Defaults { domain: 1, event_type: "event".into(), source: "import".into() };
         let [type_member, time_member] = members.map(|name| name.map(Into::into));
         let times = TimeParser::new(Timestamp::from_millis(1_800_000_000_000));
-        let fields = Fields { defaults, type_member, time_member, has_default_type: true, times };
+        let fields =
+            Fields { defaults, type_member, time_member, has_default_type: true, fills_times: false, times };
         fields.parse(Place::FIRST, line.as_bytes(), true).map(Option::unwrap)
     }
 

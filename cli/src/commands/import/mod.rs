@@ -25,7 +25,7 @@ use crate::signals;
 use batches::{OpenBatch, Refused};
 use line::{Fields, Imported};
 use rejected::Rejected;
-use times::{Doubts, TimeSettings};
+use times::{TimeSettings, Times};
 use writer::Writer;
 
 /// The maximum length of a line in bytes. Escapes and Base64 can make a payload twice as long.
@@ -59,6 +59,9 @@ pub(crate) struct Flags {
     /// Member that contains the time: a date, or a number of seconds, ms, µs or ns since 1970
     #[arg(long, value_name = "MEMBER")]
     time_field: Option<String>,
+    /// Give a line without the member of --time-field the time of the previous event, or else that of the import
+    #[arg(long, requires = "time_field")]
+    fill_times: bool,
     #[command(flatten)]
     times: TimeSettings,
     /// Type of events that do not state one; only with this flag may a line lack the member of --type-field
@@ -88,7 +91,14 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let Flags { domain, event_type, source, type_field: type_member, time_field: time_member, .. } = flags;
     let has_default_type = given.value_source("event_type") == Some(ValueSource::CommandLine);
     let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
-    let fields = Fields { defaults, type_member, time_member, has_default_type, times: flags.times.parser() };
+    let fields = Fields {
+        defaults,
+        type_member,
+        time_member,
+        has_default_type,
+        fills_times: flags.fill_times,
+        times: flags.times.parser(),
+    };
     let options =
         Options { bytes_max: LINE_BYTES_MAX, salvages: flags.salvage.is_some(), ..Options::OF_PAYLOADS };
     let input = Input::check(&flags.input, options, !flags.dry_run)?;
@@ -97,7 +107,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     }
     let mut import = Import {
         fields,
-        doubts: Doubts::default(),
+        times: Times::new(flags.fill_times),
         batch: OpenBatch::default(),
         rejected: flags.salvage.map(Rejected::open).transpose()?,
         writer: Writer::new(flags.directory, journal, flags.renumber, flags.lock),
@@ -132,7 +142,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
 
 struct Import {
     fields: Fields,
-    doubts: Doubts,
+    times: Times,
     batch: OpenBatch,
     writer: Writer,
     /// With `--salvage`, the file for everything that cannot be imported.
@@ -184,11 +194,11 @@ impl Import {
     }
 
     /// Passes an event to the writer once its atomic batch is complete.
-    fn add(&mut self, event: Imported, text: Option<&[u8]>) -> Result<(), Failure> {
+    fn add(&mut self, mut event: Imported, text: Option<&[u8]>) -> Result<(), Failure> {
         if let Some(refused) = self.batch.end_before(Some(&event)) {
             self.refuse(&refused)?;
         }
-        self.doubts.report(&event);
+        self.times.settle(&mut event);
         match self.batch.push(event, text) {
             Ok(events) => self.writer.add(events),
             Err(refused) => self.refuse(&refused),

@@ -3,6 +3,7 @@
 use clap::Args;
 use jiff::tz::TimeZone;
 use serde_json::value::RawValue;
+use strandline_core::{OwnedDraft, Timestamp};
 use strandline_http::cloud_event::Members;
 use strandline_http::time::{Doubt, Format, Reading, TimeError, TimeParser, parse_zone};
 
@@ -61,14 +62,41 @@ pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result
     })
 }
 
-/// The assumptions that were reported.
+/// The times of the events so far.
 #[derive(Default)]
-pub(super) struct Doubts(Vec<Doubt>);
+pub(super) struct Times {
+    /// Whether an event without a time gets the previous one.
+    fills: bool,
+    previous: Option<Timestamp>,
+    has_events: bool,
+    reported: Vec<Doubt>,
+}
 
-impl Doubts {
-    pub(super) fn report(&mut self, event: &Imported) {
-        let Some(doubt) = event.doubt.filter(|doubt| !self.0.contains(doubt)) else { return };
-        self.0.push(doubt);
+impl Times {
+    pub(super) fn new(fills: bool) -> Self {
+        Self { fills, ..Self::default() }
+    }
+
+    /// Fills in a missing time, and reports each kind of assumption once.
+    pub(super) fn settle(&mut self, imported: &mut Imported) {
+        let (draft, is_first) = (imported.event.as_draft(), !std::mem::replace(&mut self.has_events, true));
+        match (draft.timestamp, self.previous) {
+            (Some(time), _) => self.previous = Some(time),
+            (None, Some(time)) if self.fills => {
+                imported.event = OwnedDraft::from(draft.at(time)).tagged(imported.event.tags());
+            }
+            (None, None) if self.fills && is_first => warn(format_args!(
+                "{}: events get the time of the import until a line has the member of --time-field; check its name",
+                imported.place
+            )),
+            _ => {}
+        }
+        self.report(imported);
+    }
+
+    fn report(&mut self, event: &Imported) {
+        let Some(doubt) = event.doubt.filter(|doubt| !self.reported.contains(doubt)) else { return };
+        self.reported.push(doubt);
         let (place, time) =
             (event.place, event.event.as_draft().timestamp.and_then(rfc3339).unwrap_or_default());
         let (what, remedy) = match doubt {
