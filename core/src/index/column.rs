@@ -161,10 +161,10 @@ impl Growing {
         self.entries.get_mut(id as usize).into_iter().for_each(|entry| entry.positions.push(at));
     }
 
-    const fn slot(&self, ending: u64) -> usize {
+    fn slot(&self, ending: u64) -> usize {
         // Fibonacci hashing: the highest bits depend on all bits of the key.
-        (ending.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - RECENT_MAX.ilog2())) as usize * self.recent.len()
-            / RECENT_MAX
+        let [first, second, ..] = ending.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
+        (usize::from(u16::from_be_bytes([first, second])) * self.recent.len()) >> u16::BITS
     }
 
     /// Returns the index of a text. If the text is new, adds it for the event `at`.
