@@ -7,6 +7,7 @@
 mod accounts;
 mod appends;
 mod entities;
+mod floor;
 mod growth;
 mod network;
 mod report;
@@ -19,6 +20,7 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (chart, word) = match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         &[appends::CRASH_FLAG, store, path] => return appends::load_and_exit(store, path.as_ref()),
+        &[floor::FLAG, path, address] => return floor::serve(path, address),
         &["--growth"] => return growth::print(),
         &["--chart", file] => (Some(file), ""),
         &["--chart", file, word] => (Some(file), word),

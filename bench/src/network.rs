@@ -1,4 +1,5 @@
-//! Durable publishes over loopback: `strandline serve` beside Redis Streams. One thread makes the load for both.
+//! Durable publishes over loopback: `strandline serve` beside Redis Streams and the floor. One thread makes
+//! the load for all.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -19,18 +20,21 @@ const FILE_EVENTS: u32 = 100_000;
 enum Kind {
     Strandline,
     Redis,
+    Floor,
 }
 
 pub fn rows() -> Vec<Row> {
-    let with_connections = |count| {
+    let beside = |(count, name, other)| {
         Row::new(format!("publish, {count} connections"), "events/s")
             .with("Strandline", move |path| publish(Kind::Strandline, count, path))
-            .with("Redis", move |path| publish(Kind::Redis, count, path))
+            .with(name, move |path| publish(other, count, path))
     };
     let from_file = Row::new("`pub` from a file", "events/s")
         .with("Strandline", |path| send_file(Kind::Strandline, path))
         .with("`redis-cli --pipe`", |path| send_file(Kind::Redis, path));
-    [16, 64, 256].map(with_connections).into_iter().chain([from_file]).collect()
+    let redis = [16, 64, 256].map(|count| (count, "Redis", Kind::Redis));
+    let floor = [64, 256].map(|count| (count, "the floor", Kind::Floor));
+    redis.into_iter().chain(floor).map(beside).chain([from_file]).collect()
 }
 
 /// Returns the program in `STRANDLINE`, or else builds that of this repository.
@@ -55,9 +59,13 @@ struct Server {
 impl Server {
     fn start(kind: Kind, path: &Path) -> Result<Self> {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        let mut command =
-            Command::new(if kind == Kind::Redis { "redis-server".as_ref() } else { strandline()? });
+        let mut command = Command::new(match kind {
+            Kind::Strandline => strandline()?.into(),
+            Kind::Redis => "redis-server".into(),
+            Kind::Floor => std::env::current_exe()?,
+        });
         match kind {
+            Kind::Floor => command.arg(crate::floor::FLAG).arg(path.join("journal")).arg(address.to_string()),
             Kind::Strandline => {
                 command.arg("serve").arg(path.join("bus")).args(["--listen", &address.to_string()])
             }
@@ -104,7 +112,7 @@ pub fn event(connection: u32, number: u32) -> String {
 
 fn request(kind: Kind, event: &str) -> String {
     match kind {
-        Kind::Strandline => format!(
+        Kind::Strandline | Kind::Floor => format!(
             "POST /v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/cloudevents+json\r\nContent-Length: {RECORD_BYTES}\r\n\r\n{event}"
         ),
         Kind::Redis => {
@@ -169,7 +177,7 @@ fn send_file(kind: Kind, path: &Path) -> Result<Sample> {
     std::fs::write(&file, (0..FILE_EVENTS).map(|number| line(event(0, number))).collect::<String>())?;
     let mut command = Command::new(if kind == Kind::Redis { "redis-cli".as_ref() } else { strandline()? });
     let count = match kind {
-        Kind::Strandline => {
+        Kind::Strandline | Kind::Floor => {
             command.args(["pub", &format!("http://{}", server.address)]);
             format!("\"count\":{FILE_EVENTS}")
         }
