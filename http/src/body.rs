@@ -1,95 +1,208 @@
-//! Reads request bodies. There is a limit for each body, and another one for all bodies together.
+//! Reads request bodies, and limits the memory of all requests together.
+//!
+//! A request counts with what it holds: first its body, then its events, and last its answer. Parsing needs
+//! several times the memory of a body for a moment, so long bodies take turns.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::CONTENT_LENGTH;
 use axum::http::{HeaderMap, StatusCode};
-use bytes::{Bytes, BytesMut};
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use http_body_util::BodyExt as _;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use crate::backend::blocking;
 use crate::encoding::utf8_text;
 use crate::problem::Problem;
 use crate::server::ServerSettings;
 
-/// The limit of all bodies is counted in units of this many bytes. Each body takes whole units.
+/// Memory is counted in units of this many bytes. Each request takes whole units.
 const ROOM_BYTES: usize = 1 << 10;
+/// The longest body that is parsed on the thread that received it, in bytes.
+pub(crate) const SHORT_BYTES_MAX: usize = 64 << 10;
+/// The length of all long bodies that are parsed at the same time, in bytes. A longer one is parsed alone.
+const PARSED_BYTES_MAX: u32 = 16 << 20;
 
 /// Reads bodies within the limits of [`ServerSettings`].
 #[derive(Debug)]
 pub(crate) struct Bodies {
     bytes_max: usize,
     timeout: Duration,
-    /// The memory that is left for bodies, in units of [`ROOM_BYTES`].
-    room: Arc<Semaphore>,
+    memory: Arc<Memory>,
+    /// What is left of [`PARSED_BYTES_MAX`].
+    turns: Arc<Semaphore>,
 }
 
-/// A complete body. It counts towards the limit of all bodies until it is dropped.
+/// The memory of all requests, in units.
 #[derive(Debug)]
-pub(crate) struct ReceivedBody {
-    pub(crate) bytes: Bytes,
-    _room: OwnedSemaphorePermit,
+struct Memory {
+    all: usize,
+    free: AtomicUsize,
+}
+
+/// The memory of one request. It counts until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Room {
+    memory: Arc<Memory>,
+    units: usize,
+}
+
+impl Room {
+    /// Counts this many bytes from now on. A request that is alone always fits, or it could never succeed.
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Problem> {
+        self.shrink_to(bytes);
+        let more = bytes.div_ceil(ROOM_BYTES).min(self.memory.all) - self.units;
+        let take = |free: usize| free.checked_sub(more);
+        if more > 0 && self.memory.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+            let detail = "too many large requests at once; try again in a moment";
+            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
+        }
+        self.units += more;
+        Ok(())
+    }
+
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        if let less @ 1.. = self.units.saturating_sub(bytes.div_ceil(ROOM_BYTES)) {
+            self.units -= less;
+            self.memory.free.fetch_add(less, Ordering::Relaxed);
+        }
+    }
+
+    /// Counts only an answer, until it is sent.
+    pub(crate) fn keep(mut self, bytes: Vec<u8>) -> Bytes {
+        self.shrink_to(bytes.capacity());
+        Bytes::from_owner(CountedBody { bytes, room: self })
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        self.shrink_to(0);
+    }
+}
+
+/// A complete body.
+#[derive(Debug)]
+pub(crate) struct CountedBody {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) room: Room,
+}
+
+impl AsRef<[u8]> for CountedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl Bodies {
     pub(crate) fn new(settings: &ServerSettings) -> Self {
         let ServerSettings { body_bytes_max: bytes_max, bodies_bytes_max, body_timeout: timeout, .. } =
             *settings;
-        let room = bodies_bytes_max.max(bytes_max).div_ceil(ROOM_BYTES);
-        Self { bytes_max, timeout, room: Arc::new(Semaphore::new(room.min(Semaphore::MAX_PERMITS))) }
+        let all = bodies_bytes_max.max(bytes_max).div_ceil(ROOM_BYTES);
+        let memory = Arc::new(Memory { all, free: AtomicUsize::new(all) });
+        Self { bytes_max, timeout, memory, turns: Arc::new(Semaphore::new(PARSED_BYTES_MAX as usize)) }
     }
 
     /// Reads a whole body. Refuses it if it is too long or takes too long to arrive.
-    pub(crate) async fn read(&self, headers: &HeaderMap, body: Body) -> Result<ReceivedBody, Problem> {
-        let max = self.bytes_max;
-        let too_long = || {
-            let detail = format!("the body is longer than {max} bytes; send fewer or smaller events");
-            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
-        };
-        let announced = headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
-        if announced.is_some_and(|len| len > max as u64) {
-            return Err(too_long());
+    pub(crate) async fn read(&self, headers: &HeaderMap, body: Body) -> Result<CountedBody, Problem> {
+        let announced = headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
+        let mut collected = pin!(self.collect(body, self.check(announced.unwrap_or(self.bytes_max))?));
+        // Most bodies arrive with their head, and need no timer.
+        if let Some(body) = collected.as_mut().now_or_never() {
+            return body;
         }
-        match timeout(self.timeout, self.collect(Limited::new(body, max))).await {
-            Ok(Ok(read)) => Ok(read),
-            Ok(Err(BodyError::NoRoom)) => {
-                let detail = "too many large requests at once; try again in a moment";
-                Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail))
-            }
-            Ok(Err(BodyError::Body(error))) if error.is::<LengthLimitError>() => Err(too_long()),
-            Ok(Err(BodyError::Body(error))) => Err(Problem::bad(format!("the body is incomplete: {error}"))),
-            Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "the body took too long to arrive")),
-        }
+        let late = |_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the body took too long to arrive");
+        Box::pin(timeout(self.timeout, collected)).await.map_err(late)?
     }
 
-    /// Reads a body. Takes memory from the limit of all bodies only for bytes that have arrived. A request
-    /// that only announces a long body therefore blocks no other request.
-    async fn collect(&self, mut body: Limited<Body>) -> Result<ReceivedBody, BodyError> {
-        let mut room = Arc::clone(&self.room).try_acquire_many_owned(0).map_err(|_| BodyError::NoRoom)?;
-        // Copy all frames into one buffer. Each frame is a part of a larger read buffer, which would stay in
-        // memory as long as the frame.
-        let mut bytes = BytesMut::new();
+    fn check(&self, len: usize) -> Result<usize, Problem> {
+        if len > self.bytes_max {
+            let detail =
+                format!("the body is longer than {} bytes; send fewer or smaller events", self.bytes_max);
+            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+        }
+        Ok(len)
+    }
+
+    /// Reads a body into a buffer that grows as the bytes arrive. A request that only announces a long body
+    /// therefore blocks no other request.
+    async fn collect(&self, mut body: Body, expected: usize) -> Result<CountedBody, Problem> {
+        // Copy all frames. Each is a part of a larger read buffer, which would stay in memory as long as the frame.
+        let (mut bytes, mut room) = (Vec::new(), Room { memory: Arc::clone(&self.memory), units: 0 });
         while let Some(frame) = body.frame().await {
-            let Ok(data) = frame.map_err(BodyError::Body)?.into_data() else { continue };
-            let more = (bytes.len() + data.len()).div_ceil(ROOM_BYTES).saturating_sub(room.num_permits());
-            let more = u32::try_from(more).unwrap_or(u32::MAX);
-            room.merge(Arc::clone(&self.room).try_acquire_many_owned(more).map_err(|_| BodyError::NoRoom)?);
+            let frame = frame.map_err(|error| Problem::bad(format!("the body is incomplete: {error}")))?;
+            let Ok(data) = frame.into_data() else { continue };
+            let len = self.check(bytes.len() + data.len())?;
+            if len > bytes.capacity() {
+                let capacity = (2 * bytes.capacity()).min(expected).max(len);
+                room.resize(capacity)?;
+                bytes.reserve_exact(capacity - bytes.len());
+            }
             bytes.extend_from_slice(&data);
         }
-        Ok(ReceivedBody { bytes: bytes.freeze(), _room: room })
+        Ok(CountedBody { bytes, room })
+    }
+
+    /// Parses a body of `len` bytes on another thread, when it is its turn.
+    pub(crate) async fn parse_long<T: Send + 'static>(
+        &self,
+        len: usize,
+        parse: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let bytes = u32::try_from(len).unwrap_or(u32::MAX).min(PARSED_BYTES_MAX);
+        let turn = Arc::clone(&self.turns).acquire_many_owned(bytes).await;
+        // The thread has the turn, because it continues if the request is cancelled.
+        blocking(move || (parse(), turn).0).await
     }
 }
 
-/// The reason why a body could not be read.
-enum BodyError {
-    NoRoom,
-    Body(Box<dyn std::error::Error + Send + Sync>),
+/// Works like [`text`] for a body without events, which is parsed without a turn.
+pub(crate) fn short_text(body: &[u8]) -> Result<&str, Problem> {
+    if body.len() > SHORT_BYTES_MAX {
+        let detail =
+            format!("the body is longer than {SHORT_BYTES_MAX} bytes; send only the members of this request");
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
+    }
+    text(body)
 }
 
 /// Returns the text of a JSON body, without a byte order mark.
 pub(crate) fn text(body: &[u8]) -> Result<&str, Problem> {
     utf8_text(body).map_err(|form| Problem::bad(format!("the body is {form}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_answer_counts_until_it_is_dropped() {
+        let bodies = Bodies::new(&ServerSettings {
+            body_bytes_max: 4096,
+            bodies_bytes_max: 4096,
+            ..Default::default()
+        });
+        let read = async |len| bodies.read(&HeaderMap::new(), vec![0_u8; len].into()).await;
+        let answer = read(4096).await.unwrap().room.keep(vec![0; 1024]);
+        assert!(read(3072).await.is_ok());
+        assert_eq!(read(3073).await.unwrap_err().status, StatusCode::TOO_MANY_REQUESTS);
+        drop(answer);
+        assert!(read(4096).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_request_keeps_its_turn_until_its_body_is_parsed() {
+        let (bodies, (end, ended)) =
+            (Bodies::new(&ServerSettings::default()), std::sync::mpsc::channel::<()>());
+        assert!(bodies.parse_long(17 << 20, move || ended.recv()).now_or_never().is_none());
+        assert_eq!(bodies.turns.available_permits(), 0);
+        drop(end);
+        assert_eq!(bodies.parse_long(17 << 20, || 7).await, 7);
+    }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::de::{Expected, IgnoredAny, MapAccess, Unexpected, Visitor};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -109,6 +109,7 @@ impl<'a> Members<'a> {
     /// # Errors
     /// Returns an error if the text is not a JSON object.
     pub fn parse(text: &'a str) -> Result<Self, serde_json::Error> {
+        refuse_long_string(text, &MembersVisitor)?;
         serde_json::from_str(text)
     }
 
@@ -136,8 +137,18 @@ impl<'a> Members<'a> {
 
 impl Name<'_> {
     fn is(&self, name: &str) -> bool {
-        text(self.0).as_deref() == Some(name)
+        // Most names differ in their first byte, which follows the quote.
+        let may_be = |first| self.0.get().as_bytes().get(1).is_some_and(|own| *own == first || *own == b'\\');
+        name.bytes().next().is_none_or(may_be) && text(self.0).as_deref() == Some(name)
     }
+}
+
+/// Refuses a long string in the place of another value. The error of the parser would quote it, with escapes.
+pub(crate) fn refuse_long_string(json: &str, expected: &dyn Expected) -> Result<(), serde_json::Error> {
+    if json.len() > 1 << 10 && json.trim_start().starts_with('"') {
+        return Err(serde::de::Error::invalid_type(Unexpected::Other("string"), expected));
+    }
+    Ok(())
 }
 
 /// Returns the text of a JSON string. `None` if the value is not a string, or contains half a surrogate pair.
@@ -166,7 +177,7 @@ impl<'de> Visitor<'de> for MembersVisitor {
     }
 
     fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Members<'de>, M::Error> {
-        let mut members = Vec::new();
+        let mut members = Vec::with_capacity(8);
         while let Some((name, value)) = map.next_entry::<&'de RawValue, &'de RawValue>()? {
             members.push((Name(name), value));
         }

@@ -62,7 +62,7 @@ impl CompactRequest {
             let wanted = r#"{"max_size": BYTES, "max_age_ms": MILLISECONDS, "dry_run": true}"#;
             Problem::bad(format!("the body is not {wanted}: {why}"))
         };
-        let body = crate::body::text(body)?.as_bytes();
+        let body = crate::body::short_text(body)?.as_bytes();
         // Without this check, an array such as `[null, 0]` would drop all events.
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err(bad("it is not an object"));

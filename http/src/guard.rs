@@ -151,10 +151,10 @@ fn check_origin(headers: &HeaderMap, host: &str) -> Result<(), Problem> {
 /// Refuses a durable subscription unless a program has requested it. A browser also sends `GET` for links, images
 /// and prefetches, and `Sec-Fetch-Site` does not always show the page that has caused these.
 fn check_intent(request: &Request) -> Result<(), Problem> {
-    let headers = request.headers();
+    let (headers, Some(query)) = (request.headers(), request.uri().query()) else { return Ok(()) };
     let is_unasked = ["sec-purpose", "purpose", "x-moz"].iter().any(|name| headers.contains_key(*name))
         || headers.get_all("sec-fetch-mode").iter().any(|mode| mode != "cors" && mode != "same-origin");
-    let mut parameters = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+    let mut parameters = form_urlencoded::parse(query.as_bytes());
     if is_unasked && parameters.any(|(name, _)| name == "subscription") {
         let detail = "a link or a prefetch cannot use a durable subscription; use `EventSource` or `fetch`, or remove `subscription`";
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));

@@ -14,7 +14,7 @@ pub(crate) struct Parameters(Vec<(String, String)>);
 impl Parameters {
     /// Parses a query. Refuses parameters that are not in `known`.
     pub(crate) fn parse(query: Option<&str>, known: &[&str]) -> Result<Self, Problem> {
-        let query = query.unwrap_or_default().as_bytes();
+        let Some(query) = query.map(str::as_bytes) else { return Ok(Self::default()) };
         check_text(query)?;
         let pairs: Vec<(String, String)> = form_urlencoded::parse(query).into_owned().collect();
         if let Some((name, _)) = pairs.iter().find(|(name, _)| !known.contains(&&**name)) {
@@ -159,7 +159,9 @@ pub(crate) fn sequence(name: &str, value: &str) -> Result<Seq, Problem> {
 /// Returns the value of a header, or `None` if the header is missing. Refuses a header that is present twice,
 /// because a proxy and this server could use different values.
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Problem> {
-    let mut values = headers.get_all(name).iter();
+    // A request has few headers, so this is faster than parsing and hashing the name.
+    let mut values =
+        headers.iter().filter(|(own, _)| own.as_str().eq_ignore_ascii_case(name)).map(|(_, value)| value);
     let (value, None) = (values.next(), values.next()) else {
         return Err(Problem::bad(format!("the header `{name}` is present twice; send it once")));
     };

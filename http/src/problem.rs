@@ -31,10 +31,18 @@ struct Document<'a> {
 
 /// The time, in seconds, after which the client should try again.
 const RETRY_SECONDS: u16 = 1;
+/// A longer detail loses its middle. It can quote a whole body, and stays in memory until the client reads it.
+const DETAIL_BYTES_MAX: usize = 8 << 10;
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
-        Self { status, detail: detail.into() }
+        let mut detail = detail.into();
+        if detail.len() > DETAIL_BYTES_MAX {
+            let boundary = |from| (from..).find(|at| detail.is_char_boundary(*at)).unwrap_or(from);
+            let [head, tail] = [DETAIL_BYTES_MAX / 2, detail.len() - DETAIL_BYTES_MAX / 4].map(boundary);
+            detail = format!("{}...{}", &detail[..head], &detail[tail..]);
+        }
+        Self { status, detail }
     }
 
     /// Refuses a method that the path does not support.

@@ -1,14 +1,20 @@
 //! Defines the settings and the routes of the server.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, Uri};
+use axum::http::{Method, StatusCode, Uri};
 use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
+use futures_util::future::{FutureExt as _, NeverError};
+use hyper::body::Incoming;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
 use strandline::bus::{BusReport, EventBus};
 use strandline_core::ReadError;
 
@@ -31,7 +37,7 @@ pub struct ServerSettings {
     /// The maximum length of a request's body, in bytes. Default 17 MiB, which is enough for an event of 16
     /// MiB and its attributes.
     pub body_bytes_max: usize,
-    /// The maximum length of all bodies that are received or published at the same time, in bytes. The server
+    /// The maximum memory for the bodies, the parsed events and the answers of all requests, in bytes. The server
     /// refuses more with status 429. Default 256 MiB.
     pub bodies_bytes_max: usize,
     /// The maximum length of all messages that clients have not read yet, in bytes. At this limit, clients
@@ -68,10 +74,44 @@ impl Default for ServerSettings {
 pub struct Server {
     router: Router,
     origins: Vec<Origin>,
+    publish: Publish,
     pub(crate) streams: Streams,
     pub(crate) body_bytes_max: usize,
     /// Returns the failure of the bus, if it stopped.
     pub(crate) stopped: Box<dyn Fn() -> Option<String> + Send + Sync>,
+}
+
+/// Answers `POST /v1/events`.
+type Publish = Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
+
+/// The routes that a connection serves.
+#[derive(Clone)]
+pub(crate) struct Routes {
+    router: TowerToHyperService<Router>,
+    /// Saves the busiest route the cost of the router. `None` if the router may have layers for that route.
+    publish: Option<Publish>,
+}
+
+impl From<Router> for Routes {
+    fn from(router: Router) -> Self {
+        Self { router: TowerToHyperService::new(router), publish: None }
+    }
+}
+
+impl Service<Request<Incoming>> for Routes {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = NeverError<BoxFuture<'static, Response>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        let response = match &self.publish {
+            Some(publish) if request.method() == Method::POST && request.uri().path() == "/v1/events" => {
+                publish(request.map(Body::new))
+            }
+            _ => Box::pin(self.router.call(request).map(|Ok(response)| response)),
+        };
+        response.never_error()
+    }
 }
 
 /// The state that all requests share.
@@ -118,16 +158,18 @@ impl Server {
         };
         let bodies = Bodies::new(&settings);
         let (stops, body_bytes_max) = (backend.clone(), settings.body_bytes_max);
-        let shared = ServerState {
+        let shared = Arc::new(ServerState {
             backend,
             published,
             streams: streams.clone(),
             settings,
             bodies,
             shortage: RecentShortage::default(),
-        };
+        });
         let stopped = Box::new(move || stops.stopped());
-        Ok(Self { router: routes(Arc::new(shared)), origins: Vec::new(), streams, body_bytes_max, stopped })
+        let router = routes(Arc::clone(&shared));
+        let publish = Arc::new(move |request| guarded_publish(State(Arc::clone(&shared)), request));
+        Ok(Self { router, origins: Vec::new(), publish, streams, body_bytes_max, stopped })
     }
 
     /// Lets the web pages of these origins use all routes (CORS). They still need the token, if the server has
@@ -146,6 +188,10 @@ impl Server {
             return self.router.clone();
         }
         self.router.clone().layer(middleware::from_fn_with_state(self.origins.clone().into(), origin::share))
+    }
+
+    pub(crate) fn routes(&self) -> Routes {
+        Routes { publish: self.origins.is_empty().then(|| Arc::clone(&self.publish)), ..self.router().into() }
     }
 
     /// Informs all clients that the server ends, and ends their streams.
@@ -188,16 +234,20 @@ fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
 pub(crate) type SharedState<S> = State<Arc<ServerState<S>>>;
 
 /// Publishes, and does the work of the layers itself. They would cost the busiest route a tenth of its time.
-async fn guarded_publish<S: Backend>(State(shared): SharedState<S>, request: Request) -> Response {
-    let response = match shared.settings.guard.refusal(&request) {
-        Some(refusal) => refusal,
-        None => {
-            let (head, body) = request.into_parts();
-            let state = State(Arc::clone(&shared));
-            publish::publish(state, head.headers, head.uri, body).await.into_response()
-        }
-    };
-    counted(&shared.streams.metrics, response)
+fn guarded_publish<S: Backend>(
+    State(shared): SharedState<S>,
+    request: Request,
+) -> BoxFuture<'static, Response> {
+    if let Some(refusal) = shared.settings.guard.refusal(&request) {
+        return Box::pin(std::future::ready(counted(&shared.streams.metrics, refusal)));
+    }
+    let (head, body) = request.into_parts();
+    // The allocator is much faster for a small future.
+    let head = Box::new((head.headers, head.uri));
+    Box::pin(async move {
+        let response = publish::publish(&shared, head, body).await.unwrap_or_else(Problem::into_response);
+        counted(&shared.streams.metrics, response)
+    })
 }
 
 async fn count_refusals(

@@ -19,7 +19,6 @@ use axum::http::StatusCode;
 use connection_io::{ConnectionIo, LingerLimits, linger};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
@@ -28,7 +27,7 @@ use crate::follow::Streams;
 use crate::observe::Metrics;
 use crate::platform::TOO_MANY_FILES_REMEDY;
 use crate::problem::Problem;
-use crate::server::Server;
+use crate::server::{Routes, Server};
 use crate::transport::Stream;
 
 pub use listener::{Listener, OwnSocket};
@@ -39,7 +38,7 @@ const REFUSED_MAX: usize = 16;
 const REFUSED_LINGER: LingerLimits = LingerLimits { bytes_max: 1 << 20, time_max: Duration::from_secs(1) };
 
 pub(crate) struct Connections {
-    service: TowerToHyperService<Router>,
+    routes: Routes,
     limits: ConnectionLimits,
     /// Limits on what a client may still send after the server's last answer.
     linger: LingerLimits,
@@ -54,14 +53,14 @@ pub(crate) struct Connections {
 
 impl Connections {
     pub(crate) fn new(
-        router: Router,
+        routes: Routes,
         limits: ConnectionLimits,
         linger: LingerLimits,
         shutdown: Arc<Shutdown>,
         metrics: Arc<Metrics>,
     ) -> Self {
         Self {
-            service: TowerToHyperService::new(router),
+            routes,
             limits,
             linger,
             room: Arc::new(Semaphore::new(limits.connections_max.min(Semaphore::MAX_PERMITS))),
@@ -83,7 +82,7 @@ impl Connections {
             .header_read_timeout(self.limits.head_timeout)
             .max_buf_size(self.limits.head_bytes_max.max(8 << 10));
         let (io, rest) = ConnectionIo::new(connection, self.limits.write_timeout);
-        let served = builder.serve_connection(TokioIo::new(io), self.service.clone());
+        let served = builder.serve_connection(TokioIo::new(io), self.routes.clone());
         let (metrics, shutdown) = (Arc::clone(&self.metrics), Arc::clone(&self.shutdown));
         let (open, linger) = (self.open.0.clone(), self.linger);
         metrics.connections.inc();
@@ -124,7 +123,7 @@ impl Connections {
 
 /// Serves a connection until it closes. When the server ends, the connection closes after its current answer.
 async fn serve_until_closed(
-    served: http1::Connection<TokioIo<ConnectionIo>, TowerToHyperService<Router>>,
+    served: http1::Connection<TokioIo<ConnectionIo>, Routes>,
     shutdown: &Shutdown,
 ) -> hyper::Result<()> {
     let mut served = std::pin::pin!(served);
@@ -208,7 +207,7 @@ impl Server {
         limits: ConnectionLimits,
         end: impl Future<Output = ()>,
     ) -> Result<(), BusStopped> {
-        self.serve_router(self.router(), listener, limits, end).await
+        self.serve_routes(self.routes(), listener, limits, end).await
     }
 
     /// Works like [`serve`](Self::serve), but with your own router, which has to contain the
@@ -219,6 +218,16 @@ impl Server {
     pub async fn serve_router<L: Listener>(
         &self,
         router: Router,
+        listener: L,
+        limits: ConnectionLimits,
+        end: impl Future<Output = ()>,
+    ) -> Result<(), BusStopped> {
+        self.serve_routes(router.into(), listener, limits, end).await
+    }
+
+    async fn serve_routes<L: Listener>(
+        &self,
+        routes: Routes,
         mut listener: L,
         limits: ConnectionLimits,
         end: impl Future<Output = ()>,
@@ -228,7 +237,7 @@ impl Server {
         // twice the limit, so that the client can finish sending and read the answer.
         let bytes_max = self.body_bytes_max.saturating_mul(2);
         let linger = LingerLimits { bytes_max, time_max: LINGER_TIME_MAX };
-        let connections = Connections::new(router, limits, linger, shutdown, metrics);
+        let connections = Connections::new(routes, limits, linger, shutdown, metrics);
         let (mut end, mut stopped) = (pin!(end), pin!(self.stopped()));
         let mut backoff = AcceptBackoff::default();
         // The time to wait before the next connection is accepted.

@@ -143,7 +143,7 @@ impl Acknowledgement {
         let bad = |why: &str| {
             Problem::bad(format!("the body is not {{\"sequence\": N, \"connection\": C}}: {why}"))
         };
-        let body = crate::body::text(body)?.as_bytes();
+        let body = crate::body::short_text(body)?.as_bytes();
         // Without this check, an array of the two values would be accepted too.
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err(bad("it is not an object"));

@@ -6,9 +6,8 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::future::{FutureExt as _, Shared};
+use futures_util::future::FutureExt as _;
 use sha2::{Digest as _, Sha256};
-use strandline::AppendError;
 use strandline_core::side::Identity;
 use strandline_core::{Condition, Event, OwnedDraft, ReadError, Seq};
 use tokio::sync::oneshot;
@@ -16,38 +15,13 @@ use tokio::sync::oneshot;
 use super::atomic::{self, BatchError};
 use super::older::{OlderIds, Sought};
 use super::parse::Incoming;
-use crate::backend::{Backend, PublishTicket};
+use super::progress::{Progress, Receipt, Stored};
+use crate::backend::Backend;
 use crate::cloud_event;
 use crate::transport::BoxFuture;
 
-/// Waits for the outcomes of events that one request has published, and records them. Any request that waits for one
-/// of the events drives it, so it needs no task.
-type Recording = Shared<BoxFuture<'static, Arc<[Result<Seq, AppendError>]>>>;
-
-/// The outcome of an accepted event. Several requests can wait for it.
-#[derive(Clone, Debug)]
-pub(crate) struct Outcome {
-    recording: Recording,
-    index: usize,
-}
-
-/// Hands a recording to a task if its request is cancelled.
-pub(super) struct Owned(Recording);
-
-impl Drop for Owned {
-    fn drop(&mut self) {
-        // `peek` panics if the recording has.
-        if !std::thread::panicking()
-            && self.0.peek().is_none()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(self.0.clone());
-        }
-    }
-}
-
 /// Completes when an atomic batch is stored or refused, and its events have their new states.
-pub(super) type Decided = Shared<oneshot::Receiver<atomic::Outcome>>;
+pub(super) type Decided = oneshot::Receiver<atomic::Outcome>;
 
 /// The maximum number of events that one request publishes before other requests get the lock.
 const CHUNK_EVENTS_MAX: usize = 64;
@@ -66,34 +40,32 @@ struct Known {
     /// The events that are not in the other fields.
     older: Option<OlderIds>,
     /// The events that are not durable yet.
-    pending: HashMap<Identity, State>,
+    pending: HashMap<Identity, Pending>,
     by_identity: HashMap<Identity, Seq>,
     /// The durable events in the order of their numbers, so that the oldest are removed first.
     durable: VecDeque<(Seq, Identity)>,
 }
 
-#[derive(Clone, Debug)]
-enum State {
-    Durable(Seq),
-    /// The event was accepted, but is not durable yet.
-    InFlight(Outcome),
-    /// The event is in an atomic batch that may still be refused. Another request with this event waits, and
-    /// then looks again, because the reason for the refusal may not apply to it.
-    Undecided(Decided),
+/// An event that the bus has accepted.
+#[derive(Debug, Default)]
+struct Pending {
+    /// Its position in the request that published it. `None` in an atomic batch, which may be refused for a reason
+    /// that does not apply to another request with this event.
+    index: Option<usize>,
+    /// The repetitions that wait for its outcome.
+    waiters: Vec<oneshot::Sender<Stored>>,
 }
 
-/// The events of a request that were passed to the bus so far.
-pub(super) struct Progress<S: Backend> {
-    pub(super) receipts: Vec<Receipt>,
-    /// The error of the first event that was not accepted.
-    pub(super) refused: Option<AppendError>,
-    pub(super) owned: Vec<Owned>,
-    previous: Option<S::Accepted>,
-}
+impl Pending {
+    fn outcome(&mut self) -> oneshot::Receiver<Stored> {
+        let (sender, outcome) = oneshot::channel();
+        self.waiters.push(sender);
+        outcome
+    }
 
-impl<S: Backend> Progress<S> {
-    pub(super) const fn new() -> Self {
-        Self { receipts: Vec::new(), refused: None, owned: Vec::new(), previous: None }
+    /// Completes when the event is no longer pending.
+    fn settled(&mut self) -> BoxFuture<'static, ()> {
+        Box::pin(self.outcome().map(drop))
     }
 }
 
@@ -104,15 +76,6 @@ pub(super) enum Attempt {
     Submitted(Decided),
     /// Another request is publishing one of the events. Try again after its outcome.
     Blocked(BoxFuture<'static, ()>),
-}
-
-/// The state of an event in a request.
-#[derive(Debug)]
-pub(crate) enum Receipt {
-    /// The event was published before, and is durable.
-    Known(Seq),
-    /// The event is not durable yet. `is_new` is false if another request published it.
-    InFlight { outcome: Outcome, is_new: bool },
 }
 
 fn identity(source: &str, id: &str) -> Identity {
@@ -207,9 +170,9 @@ impl Published {
     /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is
     /// full, the journal can roll back (discard) an accepted event. The bus then refuses the later events.
     ///
-    /// Returns a future if the caller has to wait for it, and then call this again.
+    /// Returns a future if the caller has to [wait for it](Progress::wait_for), and then call this again.
     pub(super) fn publish<S: Backend>(
-        self: &Arc<Self>,
+        &self,
         backend: &S,
         (events, sought): (&[OwnedDraft], &Sought),
         progress: &mut Progress<S>,
@@ -224,7 +187,7 @@ impl Published {
     }
 
     fn publish_chunk<S: Backend>(
-        self: &Arc<Self>,
+        &self,
         backend: &S,
         (events, sought): (&[OwnedDraft], &Sought),
         progress: &mut Progress<S>,
@@ -234,45 +197,33 @@ impl Published {
         let Some((mut known, first)) = self.lock_for(backend, sought) else {
             return Some(Box::pin(async {}));
         };
-        // Each event has a receipt already, or the position of its ticket.
-        let (mut found, mut tickets, mut blocked) = (Vec::new(), Vec::<(S::Accepted, _)>::new(), None);
         for (event, identity) in events.iter().zip(identities) {
-            let repeated = tickets.iter().position(|(_, earlier)| identity.is_some() && *earlier == identity);
-            found.push(match (identity.and_then(|identity| known.get(&identity, sought, first)), repeated) {
-                (Some(State::Durable(seq)), _) => Ok(Receipt::Known(seq)),
-                // If the other request loses the event, later ones must not be stored without it.
-                (Some(State::InFlight(outcome)), _) if is_ordered => {
-                    blocked = Some(Box::pin(outcome.recording.map(drop)) as BoxFuture<'static, ()>);
-                    break;
+            let receipt = if let Some(seq) = identity.and_then(|it| known.number(&it, sought, first)) {
+                Receipt::Done(Ok(seq), false)
+            } else if let Some(pending) = identity.and_then(|it| known.pending.get_mut(&it)) {
+                // If another request loses the event, later ones must not be stored without it.
+                if !pending.index.is_some_and(|index| !is_ordered || progress.has_published(index, identity))
+                {
+                    return Some(pending.settled());
                 }
-                (Some(State::InFlight(outcome)), _) => Ok(Receipt::InFlight { outcome, is_new: false }),
-                (Some(State::Undecided(decided)), _) => {
-                    blocked = Some(Box::pin(decided.map(drop)) as BoxFuture<'static, ()>);
-                    break;
-                }
-                (None, Some(index)) => Err((index, false)),
-                (None, None) => {
-                    let accepted = backend.publish_tagged(event, progress.previous.as_ref());
-                    let Ok(accepted) = accepted.map_err(|error| progress.refused = Some(error)) else {
-                        break;
-                    };
-                    progress.previous = Some(accepted.clone());
-                    tickets.push((accepted, identity));
-                    Err((tickets.len() - 1, true))
-                }
-            });
+                Receipt::Repeated(pending.outcome())
+            } else {
+                let accepted = backend.publish_tagged(event, progress.previous.as_ref());
+                let Ok(ticket) = accepted.map_err(|error| progress.refused = Some(error)) else { break };
+                progress.previous = is_ordered.then(|| ticket.clone());
+                let pending = Pending { index: Some(progress.receipts.len()), waiters: Vec::new() };
+                known.pending.extend(identity.map(|identity| (identity, pending)));
+                Receipt::Published(ticket, identity)
+            };
+            progress.receipts.push(receipt);
         }
-        let (tickets, identities): (Vec<_>, Vec<_>) = tickets.into_iter().unzip();
-        let recording = self.record_outcomes(tickets, identities.clone());
-        let outcome = |index| Outcome { recording: recording.clone(), index };
-        for (index, identity) in identities.iter().enumerate() {
-            known.pending.extend(identity.map(|identity| (identity, State::InFlight(outcome(index)))));
-        }
-        drop(known);
-        let in_flight = |(index, is_new)| Receipt::InFlight { outcome: outcome(index), is_new };
-        progress.receipts.extend(found.into_iter().map(|found| found.unwrap_or_else(in_flight)));
-        progress.owned.extend((!identities.is_empty()).then(|| Owned(recording.clone())));
-        blocked
+        None
+    }
+
+    /// Records the outcome of an event, and passes it to its repetitions.
+    pub(super) fn settle(&self, identity: Identity, stored: Stored) {
+        let pending = self.lock().settle(identity, stored.ok());
+        pending.waiters.into_iter().for_each(|waiter| _ = waiter.send(stored));
     }
 
     /// Publishes events as one atomic batch. A repetition is recognised before the condition is checked, so
@@ -292,16 +243,10 @@ impl Published {
         };
         let mut numbers = Vec::with_capacity(events.len());
         for identity in identities {
-            numbers.push(match identity.and_then(|identity| known.get(&identity, sought, first)) {
-                Some(State::InFlight(outcome)) => {
-                    return Attempt::Blocked(Box::pin(outcome.recording.map(drop)));
-                }
-                Some(State::Undecided(decided)) => {
-                    return Attempt::Blocked(Box::pin(decided.map(drop)));
-                }
-                Some(State::Durable(seq)) => Some(seq.get()),
-                None => None,
-            });
+            if let Some(pending) = identity.and_then(|it| known.pending.get_mut(&it)) {
+                return Attempt::Blocked(pending.settled());
+            }
+            numbers.push(identity.and_then(|it| known.number(&it, sought, first)).map(Seq::get));
         }
         if let Some(stored) = adjacent(&numbers) {
             return Attempt::Done(Ok((stored, false)));
@@ -325,10 +270,7 @@ impl Published {
         loop {
             self.look_up(sought).await?;
             let Some((known, first)) = self.lock_for(backend, sought) else { continue };
-            let number = |identity: &Option<Identity>| match known.get(identity.as_ref()?, sought, first) {
-                Some(State::Durable(seq)) => Some(seq.get()),
-                _ => None,
-            };
+            let number = |it: &Option<Identity>| known.number(it.as_ref()?, sought, first).map(Seq::get);
             return Ok(adjacent(&sought.identities.iter().map(number).collect::<Vec<_>>()));
         }
     }
@@ -342,43 +284,20 @@ impl Published {
         identities: Vec<Option<Identity>>,
     ) -> Decided {
         let (sender, decided) = oneshot::channel();
-        let (decided, published) = (decided.shared(), Arc::clone(self));
-        known.pending.extend(identities.iter().flatten().map(|it| (*it, State::Undecided(decided.clone()))));
+        let published = Arc::clone(self);
+        known.pending.extend(identities.iter().flatten().map(|it| (*it, Pending::default())));
         tokio::spawn(async move {
             let result = stored.await;
             // One lock for all events, so that no request finds a part of the batch.
             let mut known = published.lock();
             for (identity, index) in identities.into_iter().zip(0..) {
                 let seq = result.as_ref().ok().map(|numbers| Seq::new(numbers.start.get() + index));
-                identity.into_iter().for_each(|identity| known.settle(identity, seq));
+                identity.into_iter().for_each(|identity| _ = known.settle(identity, seq));
             }
             drop(known);
             let _ = sender.send(result.map(|numbers| (numbers, true)));
         });
         decided
-    }
-
-    fn record_outcomes(
-        self: &Arc<Self>,
-        tickets: Vec<impl PublishTicket>,
-        identities: Vec<Option<Identity>>,
-    ) -> Recording {
-        // The states of the events hold the recording.
-        let published = Arc::downgrade(self);
-        let recording = async move {
-            let mut results = Vec::with_capacity(tickets.len());
-            for ticket in tickets {
-                results.push(ticket.await);
-            }
-            if let Some(published) = published.upgrade() {
-                let mut known = published.lock();
-                for (identity, result) in identities.into_iter().zip(&results) {
-                    identity.into_iter().for_each(|identity| known.settle(identity, result.ok()));
-                }
-            }
-            results.into()
-        };
-        (Box::pin(recording) as BoxFuture<'static, _>).shared()
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
@@ -387,11 +306,10 @@ impl Published {
 }
 
 impl Known {
-    /// Returns the state of an event of a request. `first` is the oldest retained event.
-    fn get(&self, identity: &Identity, sought: &Sought, first: Seq) -> Option<State> {
+    /// Returns the number of an event of a request, if it is durable. `first` is the oldest retained event.
+    fn number(&self, identity: &Identity, sought: &Sought, first: Seq) -> Option<Seq> {
         let older = sought.found(identity).filter(|seq| *seq >= first);
-        let durable = older.or_else(|| self.by_identity.get(identity).copied());
-        durable.map(State::Durable).or_else(|| self.pending.get(identity).cloned())
+        older.or_else(|| self.by_identity.get(identity).copied())
     }
 
     /// Adds an event that is already durable.
@@ -404,20 +322,18 @@ impl Known {
         }
     }
 
-    fn settle(&mut self, identity: Identity, stored: Option<Seq>) {
+    fn settle(&mut self, identity: Identity, stored: Option<Seq>) -> Pending {
         // If the event was not stored, it can be published again.
-        self.pending.remove(&identity);
-        let Some(seq) = stored else { return };
+        let pending = self.pending.remove(&identity).unwrap_or_default();
+        let Some(seq) = stored else { return pending };
         self.by_identity.insert(identity, seq);
         // Events with higher numbers may be in the list already, because the requests of one commit finish in
         // any order.
-        let is_last = self.durable.back().is_none_or(|(last, _)| *last < seq);
-        let at = if is_last {
-            self.durable.len()
-        } else {
-            self.durable.partition_point(|(before, _)| *before < seq)
-        };
+        let near = self.durable.iter().rev().take(64).position(|(before, _)| *before < seq);
+        let search = || self.durable.partition_point(|(before, _)| *before < seq);
+        let at = near.map_or_else(search, |later| self.durable.len() - later);
         self.durable.insert(at, (seq, identity));
+        pending
     }
 
     /// Removes events that are no longer retained, or are among the older ones.
@@ -430,18 +346,6 @@ impl Known {
         for (seq, identity) in self.durable.drain(start..end) {
             if self.by_identity.get(&identity) == Some(&seq) {
                 self.by_identity.remove(&identity);
-            }
-        }
-    }
-}
-
-impl Receipt {
-    /// Waits until the event is durable. Returns its number, and whether this request published it.
-    pub(crate) async fn wait(self) -> Result<(Seq, bool), AppendError> {
-        match self {
-            Self::Known(seq) => Ok((seq, false)),
-            Self::InFlight { outcome: Outcome { recording, index }, is_new } => {
-                recording.await[index].map(|seq| (seq, is_new))
             }
         }
     }

@@ -5,6 +5,7 @@ mod older;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue};
+use strandline::AppendError;
 use strandline::bus::EventBus;
 use strandline_core::{EventDraft, Filter};
 use tempfile::TempDir;
@@ -85,19 +86,20 @@ async fn a_batch_does_not_inherit_the_conflict_of_another_with_the_same_ids() {
 
 #[tokio::test]
 async fn a_plain_batch_keeps_its_order_and_does_not_inherit_a_conflict() {
-    let (bus, plain, mut progress) = (Bus::new(), events(&[1, 2, 3]), Progress::new());
+    let (bus, plain) = (Bus::new(), events(&[1, 2, 3]));
+    let mut progress = Progress::new(&bus.0);
     let stale = bus.submit(&[2], 0);
     bus.publish(&plain, &mut progress).unwrap().await;
     assert_eq!((progress.receipts.len(), stale.await), (1, Ok(Err(CONFLICT))));
     assert!(bus.publish(&plain, &mut progress).is_none());
-    let outcomes = futures_util::future::join_all(progress.receipts.into_iter().map(Receipt::wait)).await;
+    let outcomes = Vec::from_iter(progress.outcomes().await);
     assert_eq!(outcomes, [2, 3, 4].map(|seq| Ok((Seq::new(seq), true))));
 }
 
 #[tokio::test]
 async fn a_batch_is_refused_once_a_plain_request_has_stored_a_part_of_it() {
     let bus = Bus::new();
-    assert!(bus.publish(&events(&[2]), &mut Progress::new()).is_none());
+    assert!(bus.publish(&events(&[2]), &mut Progress::new(&bus.0)).is_none());
     bus.wait_for_other(&[1, 2], 2).await;
     assert!(matches!(bus.attempt(&[1, 2], 2), Attempt::Done(Err(BatchError::Duplicate { index: 1 }))));
 }
@@ -105,7 +107,7 @@ async fn a_batch_is_refused_once_a_plain_request_has_stored_a_part_of_it() {
 #[tokio::test]
 async fn the_events_of_a_cancelled_request_are_recorded() {
     let (bus, plain) = (Bus::new(), events(&[1, 2, 1]));
-    assert!(bus.publish(&plain, &mut Progress::new()).is_none());
+    assert!(bus.publish(&plain, &mut Progress::new(&bus.0)).is_none());
     bus.1.publish(EventDraft::new("t", "/b", b"0")).unwrap();
     tokio::task::yield_now().await;
     assert_eq!(bus.0.stored(&bus.1, &mut Sought::new(&plain[..2])).await, Ok(Some(Seq::new(2)..Seq::new(4))));
@@ -114,13 +116,37 @@ async fn the_events_of_a_cancelled_request_are_recorded() {
 
 #[tokio::test]
 async fn a_batch_continues_only_after_the_outcome_of_its_event_in_another_request() {
-    let (bus, plain, mut progress, mut other) =
-        (Bus::new(), events(&[1, 2]), Progress::new(), Progress::new());
+    let (bus, plain) = (Bus::new(), events(&[1, 2]));
+    let [mut progress, mut other] = [(); 2].map(|()| Progress::new(&bus.0));
     assert!(bus.publish(&plain[..1], &mut other).is_none());
     let blocked = bus.publish(&plain, &mut progress).unwrap();
     assert!(progress.receipts.is_empty());
+    assert_eq!(other.outcomes().await.next(), Some(Ok((Seq::new(2), true))));
     blocked.await;
     assert!(bus.publish(&plain, &mut progress).is_none());
-    let outcomes = futures_util::future::join_all(progress.receipts.into_iter().map(Receipt::wait)).await;
+    let outcomes = Vec::from_iter(progress.outcomes().await);
     assert_eq!(outcomes, [Ok((Seq::new(2), false)), Ok((Seq::new(3), true))]);
+}
+
+#[tokio::test]
+async fn repetitions_of_an_event_in_flight_get_its_number_without_another_commit() {
+    let (bus, batch) = (Bus::new(), events(&[1, 2, 1]));
+    let [mut first, mut second] = [(); 2].map(|()| Progress::new(&bus.0));
+    assert!(bus.publish(&batch, &mut first).is_none() && bus.publish(&batch[..1], &mut second).is_none());
+    let expected = [(2, true), (3, true), (2, false)].map(|(seq, is_new)| Ok((Seq::new(seq), is_new)));
+    assert_eq!(Vec::from_iter(first.outcomes().await), expected);
+    assert_eq!(Vec::from_iter(second.outcomes().await), expected[2..]);
+}
+
+#[tokio::test]
+async fn batches_that_wait_for_each_other_continue() {
+    let (bus, a, b) = (Bus::new(), events(&[1, 2]), events(&[2, 1]));
+    let [mut first, mut second] = [(); 2].map(|()| Progress::new(&bus.0));
+    assert!(bus.publish(&a[..1], &mut first).is_none());
+    let (for_first, for_second) =
+        (bus.publish(&b, &mut second).unwrap(), bus.publish(&a, &mut first).unwrap());
+    bus.1.publish(EventDraft::new("t", "/b", b"0")).unwrap();
+    let mut waiting = std::pin::pin!(first.wait_for(for_second));
+    assert!(waiting.as_mut().now_or_never().is_none());
+    assert!(second.wait_for(for_first).now_or_never().is_some() && waiting.now_or_never().is_some());
 }

@@ -4,46 +4,53 @@ mod atomic;
 mod dedup;
 mod older;
 pub(crate) mod parse;
+mod progress;
 pub(crate) mod validate;
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Body;
-use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::response::{IntoResponse as _, Response};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
+use axum::response::Response;
 use serde::Serialize;
-use strandline::{AppendError, DraftError, OwnedDraft};
+use strandline::{AppendError, DraftError, OwnedDraft, Seq};
 
 use crate::backend::{Backend, blocking};
-use crate::body::ReceivedBody;
+use crate::body::{CountedBody, Room, SHORT_BYTES_MAX};
 use crate::fetch::unreadable;
 use crate::history;
 use crate::problem::Problem;
-use crate::server::{ServerState, SharedState};
+use crate::server::ServerState;
 use atomic::Atomic;
 pub use atomic::BatchError;
+use dedup::Attempt;
 pub(crate) use dedup::Published;
 pub use dedup::event_identity;
-use dedup::{Attempt, Progress};
 pub use older::OlderIds;
 use older::Sought;
 use parse::Publication;
+use progress::Progress;
 
-/// The maximum length of a body that is parsed on the thread that received it, in bytes. Longer bodies are
-/// parsed on another thread, because they would delay other requests.
-const PARSED_INLINE_BYTES_MAX: usize = 64 << 10;
+/// The memory of an event apart from its texts, in bytes: its draft, identity, receipt, pending entry and number.
+const EVENT_BYTES: usize = 512;
+/// The most memory that a condition takes for each byte of the query.
+const CONDITION_FACTOR: usize = 16;
 
-/// A request until the bus has its events.
+/// A parsed request. It is kept in a box, because each future that takes it would otherwise have a copy.
 struct Request<S: Backend> {
     server: Arc<ServerState<S>>,
     events: Vec<OwnedDraft>,
     atomic: Option<Atomic>,
+    /// The refusal of a condition from another history.
+    foreign: Option<Problem>,
     sought: Sought,
     progress: Progress<S>,
-    /// Counts towards the limit of all bodies while the request waits for another request.
-    body: ReceivedBody,
+    is_batch: bool,
+    /// Whether its steps run on another thread, because they would delay other requests.
+    is_long: bool,
+    room: Room,
 }
 
 /// The header with the number of events that the server already had. It is absent if there was none.
@@ -52,66 +59,89 @@ pub(crate) const KNOWN: &str = "strandline-known";
 /// The sequence numbers of the published events: `sequence` for a single event, or `sequences` for a batch.
 /// They have the order of the events in the batch.
 #[derive(Serialize)]
-struct PublishedDocument {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sequence: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sequences: Option<Vec<u64>>,
+#[serde(rename_all = "lowercase")]
+enum PublishedDocument<'a> {
+    Sequence(u64),
+    Sequences(&'a [u64]),
 }
 
 pub(crate) async fn publish<S: Backend>(
-    State(shared): SharedState<S>,
-    headers: HeaderMap,
-    uri: Uri,
+    server: &Arc<ServerState<S>>,
+    head: Box<(HeaderMap, Uri)>,
     body: Body,
 ) -> Result<Response, Problem> {
-    let body = shared.bodies.read(&headers, body).await?;
-    let (is_long, server) = (body.bytes.len() > PARSED_INLINE_BYTES_MAX, Arc::clone(&shared));
-    let parse = move || {
-        let Publication { events, is_batch, atomic } = parse::parse(&headers, uri.query(), &body.bytes)?;
-        let mut foreign = None;
-        if let Some(atomic) = atomic.as_ref().filter(|atomic| atomic.after().is_some()) {
-            foreign = atomic.foreign(&server.backend, history::followed(&headers, None, parse::KNOWN)?);
-        }
-        let sought = Sought::new(&events);
-        let events = events.into_iter().map(|event| event.draft).collect();
-        let request = Request { server, events, atomic, sought, progress: Progress::new(), body };
-        Ok::<_, Problem>((request, is_batch, foreign))
+    let request = {
+        let body = server.bodies.read(&head.0, body).await?;
+        let (len, owner) = (body.bytes.len(), Arc::clone(server));
+        let parse = move || Request::parse(owner, &head, body);
+        if len > SHORT_BYTES_MAX { Box::pin(server.bodies.parse_long(len, parse)).await } else { parse() }?
     };
-    let (mut request, is_batch, foreign) = if is_long { blocking(parse).await } else { parse() }?;
-    let (sequences, are_new) = match (&request.atomic, foreign) {
-        // A stored batch is answered as such, or its client would decide again and store it twice.
-        (_, Some(foreign)) => {
-            let stored = shared.published.stored(&shared.backend, &mut request.sought).await;
-            let stored = stored.map_err(unreadable)?.ok_or(foreign)?;
-            ((stored.start.get()..stored.end.get()).collect(), 0)
-        }
-        (None, None) => request.publish_each().await?,
-        (Some(_), None) => match request.publish_atomic().await? {
-            Ok(published) => published,
-            Err(error) => return Ok(atomic::refusal(error, |error| shared.with_cause(error, error.into()))),
-        },
-    };
-    let status = if are_new > 0 { StatusCode::CREATED } else { StatusCode::OK };
-    let known =
-        Some(sequences.len() as u64 - are_new).filter(|known| *known > 0).map(|known| [(KNOWN, known)]);
-    let document = match sequences.first() {
-        Some(first) if !is_batch => PublishedDocument { sequence: Some(*first), sequences: None },
-        _ => PublishedDocument { sequence: None, sequences: Some(sequences) },
-    };
-    Ok((status, known, Json(document)).into_response())
+    if request.atomic.is_some() {
+        Box::pin(request.publish_atomic()).await
+    } else {
+        request.publish_each().await
+    }
 }
 
 impl<S: Backend> Request<S> {
+    /// Replaces a body with its events, also in the limit of all requests.
+    fn parse(
+        server: Arc<ServerState<S>>,
+        (headers, uri): &(HeaderMap, Uri),
+        CountedBody { bytes, mut room }: CountedBody,
+    ) -> Result<Box<Self>, Problem> {
+        let Publication { events, is_batch, atomic } = parse::parse(headers, uri.query(), &bytes)?;
+        let mut foreign = None;
+        if let Some(atomic) = atomic.as_ref().filter(|atomic| atomic.after().is_some()) {
+            foreign = atomic.foreign(&server.backend, history::followed(headers, None, parse::KNOWN)?);
+        }
+        let (sought, progress) = (Sought::new(&events), Progress::new(&server.published));
+        let mut events: Vec<_> = events.into_iter().map(|event| event.draft).collect();
+        events.shrink_to_fit();
+        let memory = events.iter().map(OwnedDraft::parts).map(|(event, tags)| {
+            // A condition can have a copy of the source, and the tags have grown by doubling.
+            EVENT_BYTES
+                + event.payload.len()
+                + event.event_type.len()
+                + 2 * (event.source.len() + tags.as_stored().len())
+        });
+        room.resize(memory.sum::<usize>() + CONDITION_FACTOR * uri.query().map_or(0, str::len))?;
+        let is_long = bytes.len() > SHORT_BYTES_MAX;
+        Ok(Box::new(Self { server, events, atomic, foreign, sought, progress, is_batch, is_long, room }))
+    }
+
     /// Runs a step, on another thread if the body is long.
-    async fn run<T: Send + 'static>(mut self, step: fn(&mut Self) -> T) -> (T, Self) {
-        let is_long = self.body.bytes.len() > PARSED_INLINE_BYTES_MAX;
+    async fn run<T: Send + 'static>(mut self: Box<Self>, step: fn(&mut Self) -> T) -> (T, Box<Self>) {
+        let is_long = self.is_long;
         let run = move || (step(&mut self), self);
         if is_long { blocking(run).await } else { run() }
     }
 
-    /// Publishes one event after the other. Returns their numbers, and how many are new.
-    async fn publish_each(mut self) -> Result<(Vec<u64>, u64), Problem> {
+    /// Frees the events, once the bus has them. Returns their number.
+    fn drop_events(&mut self) -> usize {
+        let count = std::mem::take(&mut self.events).len();
+        self.atomic = None;
+        self.room.shrink_to(count * EVENT_BYTES);
+        count
+    }
+
+    /// Answers with the numbers of the events, of which some are new.
+    fn answer(self, sequences: &[u64], are_new: u64) -> Response {
+        let json = |document| serde_json::to_vec(&document).unwrap_or_default();
+        let mut response = Response::new(match sequences {
+            [only] if !self.is_batch => Body::from(json(PublishedDocument::Sequence(*only))),
+            all => self.room.keep(json(PublishedDocument::Sequences(all))).into(),
+        });
+        *response.status_mut() = if are_new > 0 { StatusCode::CREATED } else { StatusCode::OK };
+        response.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
+        if let known @ 1.. = sequences.len() as u64 - are_new {
+            response.headers_mut().insert(KNOWN, known.into());
+        }
+        response
+    }
+
+    /// Publishes one event after the other.
+    async fn publish_each(mut self: Box<Self>) -> Result<Response, Problem> {
         let looked_up = loop {
             if let Err(error) = self.server.published.look_up(&mut self.sought).await {
                 break Err(unreadable(error));
@@ -123,17 +153,16 @@ impl<S: Backend> Request<S> {
                 })
                 .await;
             let Some(other) = blocked else { break Ok(()) };
-            other.await;
+            self.progress.wait_for(other).await;
         };
-        let Self {
-            server, events, progress: Progress { receipts, refused, owned: _owned, .. }, body, ..
-        } = self;
-        let (accepted, total) = (receipts.len(), events.len());
-        drop((events, body));
+        let (accepted, total) = (self.progress.receipts.len(), self.drop_events());
+        // Waiting for a ticket starts its commit. Let the requests that have already arrived join it first.
+        tokio::task::yield_now().await;
+        let outcomes = self.progress.outcomes().await;
         let mut sequences = Vec::with_capacity(accepted);
         let (mut are_new, mut failed) = (0, None);
-        for receipt in receipts {
-            match receipt.wait().await {
+        for outcome in outcomes {
+            match outcome {
                 Ok((seq, is_new)) => {
                     sequences.push(seq.get());
                     are_new += u64::from(is_new);
@@ -143,17 +172,23 @@ impl<S: Backend> Request<S> {
         }
         // An accepted event can be lost before it is durable. The bus then refuses the later events of the
         // request, so report the error of the lost event first.
-        let failed = failed.or(refused);
+        let (failed, server) = (failed.or(self.progress.refused), &self.server);
         server.count(failed, are_new, sequences.len() as u64);
         match failed {
             Some(error) => Err(server.with_cause(error, partial_failure(error, &sequences, accepted, total))),
-            None => looked_up.map(|()| (sequences, are_new)),
+            None => looked_up.map(|()| self.answer(&sequences, are_new)),
         }
     }
 
-    /// Publishes all events or none. Returns their numbers, and how many are new.
-    async fn publish_atomic(mut self) -> Result<Result<(Vec<u64>, u64), BatchError>, Problem> {
+    /// Publishes all events or none.
+    async fn publish_atomic(mut self: Box<Self>) -> Result<Response, Problem> {
         let server = Arc::clone(&self.server);
+        let listed = |numbers: Range<Seq>| Vec::from_iter(numbers.start.get()..numbers.end.get());
+        if let Some(foreign) = self.foreign.take() {
+            // A stored batch is answered as such, or its client would decide again and store it twice.
+            let stored = server.published.stored(&server.backend, &mut self.sought).await;
+            return Ok(self.answer(&listed(stored.map_err(unreadable)?.ok_or(foreign)?), 0));
+        }
         let after = self.atomic.as_ref().and_then(Atomic::after);
         let outcome = loop {
             server.published.look_up(&mut self.sought).await.map_err(unreadable)?;
@@ -168,7 +203,7 @@ impl<S: Backend> Request<S> {
                 Attempt::Done(outcome) => break outcome,
                 Attempt::Blocked(other) => other.await,
                 Attempt::Submitted(decided) => {
-                    drop(self);
+                    self.drop_events();
                     // The task ends early only when the runtime shuts down.
                     break decided.await.unwrap_or(Err(AppendError::Closed.into()));
                 }
@@ -177,12 +212,15 @@ impl<S: Backend> Request<S> {
         if let Err(BatchError::Append(error)) = outcome {
             server.count(Some(error), 0, 0);
         }
-        Ok(outcome.map_err(|error| error.proven(after, server.backend.first())).map(|(numbers, is_new)| {
-            let count = numbers.start.until(numbers.end);
-            let are_new = if is_new { count } else { 0 };
-            server.count(None, are_new, count);
-            ((numbers.start.get()..numbers.end.get()).collect(), are_new)
-        }))
+        Ok(match outcome.map_err(|error| error.proven(after, server.backend.first())) {
+            Ok((numbers, is_new)) => {
+                let count = numbers.start.until(numbers.end);
+                let are_new = if is_new { count } else { 0 };
+                server.count(None, are_new, count);
+                self.answer(&listed(numbers), are_new)
+            }
+            Err(error) => atomic::refusal(error, |error| server.with_cause(error, error.into())),
+        })
     }
 }
 
@@ -206,7 +244,7 @@ fn partial_failure(error: AppendError, sequences: &[u64], accepted: usize, total
         problem.detail,
         sequences.len()
     );
-    Problem { detail, ..problem }
+    Problem::new(problem.status, detail)
 }
 
 impl<S: Backend> ServerState<S> {

@@ -105,7 +105,7 @@ impl Sought {
         let is_long = self.identities.len() > INLINE_MAX;
         let may_be_older = |identity: &Identity| is_long || older.identities.may_have(identity);
         let wanted: Vec<_> = self.identities.iter().flatten().copied().filter(may_be_older).collect();
-        self.found = if wanted.is_empty() { Vec::new() } else { older.find(wanted).await? };
+        self.found = if wanted.is_empty() { Vec::new() } else { Box::pin(older.find(wanted)).await? };
         self.found.sort_unstable();
         self.generation = older.generation;
         Ok(())

@@ -40,7 +40,7 @@ fn long_events(ids: Range<u8>) -> Vec<Incoming> {
 async fn publish(published: &Arc<Published>, bus: &EventBus, events: &[Incoming]) -> Vec<(u64, bool)> {
     let mut outcomes = Vec::new();
     for event in events.chunks(1) {
-        let (mut sought, mut progress) = (Sought::new(event), Progress::new());
+        let (mut sought, mut progress) = (Sought::new(event), Progress::new(published));
         loop {
             published.look_up(&mut sought).await.unwrap();
             let Some(blocked) = published.publish(bus, (&drafts(event), &sought), &mut progress) else {
@@ -48,7 +48,7 @@ async fn publish(published: &Arc<Published>, bus: &EventBus, events: &[Incoming]
             };
             blocked.await;
         }
-        let (seq, is_new) = progress.receipts.pop().unwrap().wait().await.unwrap();
+        let (seq, is_new) = progress.outcomes().await.next().unwrap().unwrap();
         outcomes.push((seq.get(), is_new));
     }
     outcomes
@@ -92,7 +92,7 @@ async fn a_request_looks_again_if_its_event_has_left_the_memory_meanwhile() {
     let (root, repeated) = (TempDir::new().unwrap(), events(&[1]));
     let bus = open(&root, Verify::All);
     let published = read_back(&bus).await;
-    let (mut sought, mut progress) = (Sought::new(&repeated), Progress::new());
+    let (mut sought, mut progress) = (Sought::new(&repeated), Progress::new(&published));
     published.look_up(&mut sought).await.unwrap();
     publish(&published, &bus, &long_events(0..EVENTS)).await;
     published.renew().await.unwrap();
@@ -109,11 +109,11 @@ async fn an_event_is_recognised_exactly_as_long_as_it_is_retained() {
     let (root, looked_up) = (TempDir::new().unwrap(), events(&[14]));
     let (published, bus) = filled(&root).await;
     published.renew().await.unwrap();
-    let (mut sought, mut progress) = (Sought::new(&looked_up), Progress::new());
+    let (mut sought, mut progress) = (Sought::new(&looked_up), Progress::new(&published));
     published.look_up(&mut sought).await.unwrap();
     bus.trim_to(Seq::new(16)).unwrap();
     published.publish(&bus, (&drafts(&looked_up), &sought), &mut progress);
-    assert_eq!(progress.receipts.pop().unwrap().wait().await, Ok((Seq::new(41), true)));
+    assert_eq!(progress.outcomes().await.next().unwrap(), Ok((Seq::new(41), true)));
     assert_eq!(
         publish(&published, &bus, &events(&[0, 13, 14, 15])).await,
         [(42, true), (43, true), (41, false), (16, false)]
@@ -175,7 +175,7 @@ async fn a_segment_that_is_absent_for_a_while_loses_no_identity_and_stops_no_pub
     }
     assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (3, 5));
     assert!(
-        published.publish(&bus, (&drafts(&repeated), &sought), &mut Progress::new()).is_some(),
+        published.publish(&bus, (&drafts(&repeated), &sought), &mut Progress::new(&published)).is_some(),
         "it must look again"
     );
     assert_all_known(&published, &bus).await;

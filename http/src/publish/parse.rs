@@ -13,12 +13,12 @@ use serde::de::{Error as _, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use strandline::AppendError;
-use strandline_core::OwnedDraft;
+use strandline_core::{OwnedDraft, PAYLOAD_BYTES_MAX};
 
 use super::atomic::Atomic;
 use super::validate;
 use crate::body::text;
-use crate::cloud_event::{CloudEvent, Members};
+use crate::cloud_event::{CloudEvent, Members, refuse_long_string};
 use crate::parameters::{Parameters, header, unescaped};
 use crate::problem::Problem;
 use crate::tags;
@@ -133,11 +133,12 @@ fn parse_body(headers: &HeaderMap, parameters: &Parameters, body: &[u8]) -> Resu
     let content_type = header(headers, "Content-Type")?.filter(|value| !value.is_empty());
     check_encoding(headers)?;
     let media_type = content_type.unwrap_or_default().split(';').next().unwrap_or_default();
-    let is_binary = headers.contains_key("ce-specversion");
     match media_type.trim().to_ascii_lowercase().as_str() {
         "application/cloudevents+json" => Ok(ParsedBody::One(Incoming::structured(text(body)?, domain)?)),
         "application/cloudevents-batch+json" => batch(text(body)?, domain).map(ParsedBody::Batch),
-        _ if is_binary => binary(headers, content_type, body, domain).map(ParsedBody::One),
+        _ if headers.contains_key("ce-specversion") => {
+            binary(headers, content_type, body, domain).map(ParsedBody::One)
+        }
         "application/json" | "text/json" => plain(parameters, text(body)?, domain).map(ParsedBody::One),
         "" => Err(Problem::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -171,7 +172,7 @@ fn invalid_json(error: &serde_json::Error) -> Problem {
 fn batch(text: &str, domain: u8) -> Result<Vec<Incoming>, Problem> {
     let mut batch = Batch { domain, refused: None };
     let mut json = serde_json::Deserializer::from_str(text);
-    let read = json.deserialize_seq(&mut batch);
+    let read = refuse_long_string(text, &&mut batch).and_then(|()| json.deserialize_seq(&mut batch));
     match batch.refused {
         Some(problem) => Err(problem),
         None => read.and_then(|events| json.end().map(|()| events)).map_err(|error| invalid_json(&error)),
@@ -283,9 +284,27 @@ fn data_member(content_type: Option<&str>, body: &[u8]) -> Result<String, Proble
         str::from_utf8(body).ok().and_then(|text| json(text).ok())
     } else {
         let is_text = media_type.starts_with("text/") && is_utf8;
-        str::from_utf8(body).ok().filter(|_| is_text).map(|text| format!(",\"data\":{}", Value::from(text)))
+        str::from_utf8(body).ok().filter(|_| is_text).map(text_member).transpose()?
     };
     Ok(member.unwrap_or_else(|| format!(",\"data_base64\":\"{}\"", BASE64_STANDARD.encode(body))))
+}
+
+/// Returns a text as the member `data`. Measures it first, because escapes can make it six times as long.
+fn text_member(text: &str) -> Result<String, Problem> {
+    let escaped = text.bytes().map(|byte| match byte {
+        b'"' | b'\\' | b'\x08' | b'\t' | b'\n' | b'\x0c' | b'\r' => 2,
+        ..b' ' => 6,
+        _ => 1,
+    });
+    match escaped.sum() {
+        ..=PAYLOAD_BYTES_MAX => Ok(format!(",\"data\":{}", Value::from(text))),
+        len => Err(Problem::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!(
+                "the text has {len} bytes with the escapes of JSON, and an event may have {PAYLOAD_BYTES_MAX}; send a shorter text, or use application/octet-stream for binary data"
+            ),
+        )),
+    }
 }
 
 /// Decodes the value of a header `ce-...`. `None` if it is not percent-encoded UTF-8.

@@ -93,25 +93,23 @@ fn is_rfc_3339(text: &str) -> bool {
 
 /// Checks that the specification allows all names and values of the attributes. Returns the first error.
 pub(crate) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
-    let mut seen = BTreeSet::new();
+    /// These need no check here. Each `CloudEvent` has the first four as non-empty strings.
+    const USUAL: [&str; 6] = ["specversion", "id", "source", "type", "data", "data_base64"];
+    let (mut usual, mut others) = ([None; USUAL.len()], BTreeSet::new());
     for (name, value) in event.members() {
         let name = name.ok_or(BadAttribute::NoText)?;
-        if !seen.insert(name.clone()) {
-            return Err(BadAttribute::Twice { name: name.into() });
-        }
-        match &*name {
-            "data" | "data_base64" => {}
-            // Each `CloudEvent` has these as non-empty strings.
-            "specversion" | "id" | "source" | "type" => {}
-            _ => check_member(&name, value.get())?,
+        match USUAL.iter().position(|usual| *usual == name) {
+            Some(at) if usual[at].is_none() => usual[at] = Some(value),
+            None if others.insert(name.clone()) => check_member(&name, value.get())?,
+            _ => return Err(BadAttribute::Twice { name: name.into() }),
         }
     }
     // Some libraries write both members, and set the unused one to null.
-    let set = |name| event.member(name).filter(|value| value.get() != "null");
-    if set("data").is_some() && set("data_base64").is_some() {
+    let [.., data, base64] = usual.map(|value| value.filter(|value| value.get() != "null"));
+    if data.is_some() && base64.is_some() {
         return Err(BadAttribute::DataTwice);
     }
-    match set("data_base64").map(text) {
+    match base64.map(text) {
         Some(base64) if base64.as_deref().is_none_or(|text| BASE64_STANDARD.decode(text).is_err()) => {
             Err(BadAttribute::Base64)
         }

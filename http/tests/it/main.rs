@@ -9,6 +9,7 @@ mod following; // Streams of events, and the client that reads them.
 mod forms; // Rare forms of events, and encodings of bodies.
 mod guarding; // Access control and connection limits.
 mod loading; // Loading an entity, and its condition.
+mod memory; // The memory that requests take.
 mod observing; // Readiness, failures of the journal, and metrics.
 mod operating; // Requests of operators.
 mod origins; // Origins of pages, and the headers of proxies.
