@@ -139,7 +139,7 @@ fn a_hangup_closes_a_server_cleanly() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc of Linux")]
-fn signals_that_were_ignored_at_the_start_stay_ignored() {
+fn nohup_protects_every_command_and_a_script_can_still_interrupt_a_server() {
     let place = Place::new();
     let start = |arguments: &[&str]| start_with_signals("--ignore-signal=HUP,INT", arguments);
     let server =
@@ -152,8 +152,11 @@ fn signals_that_were_ignored_at_the_start_stay_ignored() {
         publisher.write("0\n");
         assert!(subscriber.line().contains(&format!("\"sequence\":{sequence}")));
         for running in [&server, &subscriber, &publisher] {
-            assert!(["-HUP", "-INT"].iter().all(|signal| strandline_testkit::signal(signal, running.id())));
+            assert!(strandline_testkit::signal("-HUP", running.id()));
         }
+        assert!(strandline_testkit::signal("-INT", subscriber.id()));
     }
     assert_eq!(publisher.finish().0, 0);
+    assert!(strandline_testkit::signal("-INT", server.id()));
+    assert_eq!(server.finish().0, 0);
 }

@@ -10,14 +10,18 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 use signal_hook::{flag, low_level};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Returns the signals that end a command. SIGHUP and SIGINT stay ignored if the parent has ignored them, as `nohup`
-/// does. Without `/proc`, only unsafe code could find that out, so SIGHUP gets no handler there.
-fn ending() -> impl Iterator<Item = c_int> {
-    let bit = |signal: c_int| 1_u128 << (signal - 1);
+/// Whether a signal is ignored, as SIGHUP is under `nohup`. Without `/proc`, only unsafe code could find that out, so
+/// SIGHUP counts as ignored there.
+fn is_ignored(signal: c_int) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(bit(SIGHUP));
-    [SIGHUP, SIGINT].into_iter().filter(move |signal| ignored & bit(*signal) == 0).chain([SIGTERM])
+    let mask =
+        status.lines().find_map(|line| u128::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.map_or(signal == SIGHUP, |mask| mask >> (signal - 1) & 1 == 1)
+}
+
+/// Returns the signals that end a command. A shell ignores SIGINT for `serve &`, but scripts end that with `kill -INT`.
+fn ending() -> impl Iterator<Item = c_int> {
+    [SIGTERM, SIGINT].into_iter().chain((!is_ignored(SIGHUP)).then_some(SIGHUP))
 }
 
 /// Whether this is the first process of a container. The kernel sends it only the signals that it handles.
@@ -51,12 +55,10 @@ pub(crate) fn defer(ends_at_once: &Arc<AtomicBool>, received: &Arc<AtomicUsize>)
     for signal in ending() {
         end_if(signal, ends_at_once);
         let _ = flag::register_usize(signal, Arc::clone(received), signal.unsigned_abs() as usize);
-        if signal == SIGINT {
-            let was_interrupted = Arc::default();
-            end_if(SIGINT, &was_interrupted);
-            let _ = flag::register(SIGINT, was_interrupted);
-        }
     }
+    let was_interrupted = Arc::default();
+    end_if(SIGINT, &was_interrupted);
+    let _ = flag::register(SIGINT, was_interrupted);
 }
 
 /// Ends the process as the deferred signal would have.
@@ -74,9 +76,9 @@ pub(crate) fn set_on_signal(is_set: &Arc<AtomicBool>) {
     }
 }
 
-/// Makes a signal end the process with this code.
+/// Makes a signal that would end the process end it with this code.
 pub(crate) fn exit_on_signal(code: c_int) {
-    for signal in ending() {
+    for signal in ending().filter(|signal| !is_ignored(*signal)) {
         let _ = flag::register_conditional_shutdown(signal, code, Arc::new(AtomicBool::new(true)));
     }
 }
