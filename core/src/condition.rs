@@ -126,7 +126,7 @@ impl Condition {
     #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
         let (from, end) = (self.first().max(events.origin()), events.written_end());
-        if let Some(from) = events.unaccepted {
+        if let Some(&from) = events.unaccepted.iter().min() {
             return Err(Unmet::Unaccepted { from });
         }
         if self.after > end.previous() {

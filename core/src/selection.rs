@@ -6,6 +6,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::Bytes;
@@ -54,8 +55,8 @@ pub struct SelectionCursor {
     last: Seq,
     /// The caller's start, until it is compared with the end of the journal.
     unchecked: Option<Seq>,
-    /// The place of lost events whose numbers were reused, if the selection covers it.
-    unaccepted: Option<Seq>,
+    /// The places of lost events whose numbers were reused, as far as the selection covers them.
+    unaccepted: Vec<Seq>,
     /// The numbers between the two plans.
     unplanned: Range<Seq>,
     skips_trimmed: bool,
@@ -121,7 +122,7 @@ impl SelectionCursor {
             last_seen: view.durable_end().previous(),
             last: view.durable_end().previous(),
             unchecked: None,
-            unaccepted: view.unaccepted,
+            unaccepted: view.unaccepted.clone(),
             unplanned: view.origin()..view.durable_end(),
             skips_trimmed: false,
             has_failed: false,
@@ -151,7 +152,7 @@ impl SelectionCursor {
     pub fn after(&mut self, seq: Seq) {
         self.unplanned.start = self.unplanned.start.max(seq.next());
         self.unchecked = self.unchecked.max(Some(seq).filter(|seq| *seq > self.last_seen));
-        self.unaccepted = self.unaccepted.filter(|lost| *lost > seq);
+        self.unaccepted.retain(|lost| *lost > seq);
         self.retain(|planned| planned > seq);
     }
 
@@ -159,7 +160,7 @@ impl SelectionCursor {
     pub fn before(&mut self, seq: Seq) {
         self.unplanned.end = self.unplanned.end.min(seq);
         self.last = self.last.min(seq.previous());
-        self.unaccepted = self.unaccepted.filter(|lost| *lost < seq);
+        self.unaccepted.retain(|lost| *lost < seq);
         self.retain(|planned| planned < seq);
     }
 
@@ -171,7 +172,7 @@ impl SelectionCursor {
     /// Ends the selection after an error.
     pub fn abandon(&mut self) {
         (self.unplanned, self.unchecked, self.failed) = (Seq::ZERO..Seq::ZERO, None, None);
-        (self.has_failed, self.unaccepted) = (true, None);
+        (self.has_failed, self.unaccepted) = (true, Vec::new());
         self.retain(|_| false);
     }
 
@@ -191,7 +192,7 @@ impl SelectionCursor {
 
     /// Returns the next event at one end, or what is needed to get it.
     pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
-        if self.failed.is_some() || self.unchecked.is_some() || self.unaccepted.is_some() {
+        if self.failed.is_some() || self.unchecked.is_some() || !self.unaccepted.is_empty() {
             return SelectionStep::Plan;
         }
         if let Some((end, range, sealed)) = self.deferred.take() {
@@ -263,7 +264,7 @@ impl SelectionCursor {
 
     fn try_plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
         let (first, last) = (view.first(), view.durable_end().previous());
-        if let Some(from) = self.unaccepted {
+        if let Some(&from) = self.unaccepted.iter().min() {
             return Err(ReadError::Unaccepted { from });
         }
         // A start after `last_seen` is valid if another thread has seen that event since.

@@ -257,7 +257,7 @@ impl Opening {
         // The manifest alone proves nothing: it has the same origin after an accepted loss or a partial import.
         view.set_origin(config.first_seq.unwrap_or(F::FIRST_SEQ).min(self.manifest.origin));
         let unnumbered = self.manifest.unaccepted.iter().filter(|lost| lost.is_empty());
-        view.unaccepted = unnumbered.map(|lost| lost.start).max();
+        view.unaccepted = unnumbered.map(|lost| lost.start).collect();
         report.first = view.first();
         Recovery::after_scan(
             Config { keeps_old: self.manifest.keeps_old, ..config },

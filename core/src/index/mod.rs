@@ -45,8 +45,8 @@ pub struct View<F: Framing> {
     trimmed: Seq,
     /// The number with which the journal has begun, as far as that is certain.
     origin: Seq,
-    /// The newest number at which events were lost and new ones took their numbers, until an operator accepts that.
-    pub(crate) unaccepted: Option<Seq>,
+    /// The numbers at which events were lost and new ones took their numbers, until an operator accepts that.
+    pub(crate) unaccepted: Vec<Seq>,
     /// The size of the side files of all segments, in bytes.
     side_bytes: u64,
     /// Alive while an [`IndexBuilder`] works for this view.
@@ -68,7 +68,7 @@ impl<F: Framing> View<F> {
             tail: Tail::default(),
             trimmed: first,
             origin: F::FIRST_SEQ,
-            unaccepted: None,
+            unaccepted: Vec::new(),
             side_bytes: 0,
             builder: Weak::new(),
             sealed: None,

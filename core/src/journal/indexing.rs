@@ -19,8 +19,8 @@ impl Journal<EventFraming> {
     }
 
     /// Lets selections and conditions ignore a loss of the newest events, because a cluster has stored them again.
-    pub const fn note_refilled(&mut self) {
-        self.view.unaccepted = None;
+    pub fn note_refilled(&mut self) {
+        self.view.unaccepted.clear();
     }
 
     /// Takes the index of a finished builder.

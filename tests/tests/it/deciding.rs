@@ -220,6 +220,14 @@ fn a_bus_that_has_lost_its_newest_events_decides_nothing_until_that_is_accepted(
         let refused = bus.events().append_tagged(Some(&unchanged), &[event(&["ann"])]);
         assert_eq!(refused, Err(Unmet::Unaccepted { from }.into()));
     }
+    // A second loss does not hide the first one.
+    let second = open().events().append_tagged(None, &[event(&["bob"])]).unwrap().start;
+    std::fs::remove_file(root.path().join("event-journal-00000000000000000004.seg")).unwrap();
+    let bus = open();
+    assert_eq!(bus.events().select(Filter::all()).before(second).next(), Some(Err(lost)));
+    let later = bus.events().select(Filter::all()).after(from).next();
+    assert_eq!(later, Some(Err(ReadError::Unaccepted { from: second })));
+    drop(bus);
     strandline::tools::accept_faults(Directory::open(root.path()).unwrap().disk(), &Config::default())
         .unwrap();
     assert_eq!(claim(&open()), Ok(Seq::new(4)..Seq::new(5)));
