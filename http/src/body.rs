@@ -42,7 +42,8 @@ pub(crate) struct Bodies {
 /// The memory of all requests, in units.
 #[derive(Debug)]
 struct Memory {
-    all: usize,
+    /// No request counts as more. Under a low limit, a batch of tiny events could otherwise never succeed.
+    share_max: usize,
     free: AtomicUsize,
 }
 
@@ -54,10 +55,10 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// Counts this many bytes from now on. A request that is alone always fits, or it could never succeed.
+    /// Counts this many bytes from now on.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), Problem> {
         self.shrink_to(bytes);
-        let more = bytes.div_ceil(ROOM_BYTES).min(self.memory.all) - self.units;
+        let more = bytes.div_ceil(ROOM_BYTES).min(self.memory.share_max) - self.units;
         let take = |free: usize| free.checked_sub(more);
         if more > 0 && self.memory.free.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             let detail = "too many large requests at once; try again in a moment";
@@ -105,7 +106,8 @@ impl Bodies {
         let ServerSettings { body_bytes_max: bytes_max, bodies_bytes_max, body_timeout: timeout, .. } =
             *settings;
         let all = bodies_bytes_max.max(bytes_max).div_ceil(ROOM_BYTES);
-        let memory = Arc::new(Memory { all, free: AtomicUsize::new(all) });
+        let share_max = (all - all / 4).max(bytes_max.div_ceil(ROOM_BYTES));
+        let memory = Arc::new(Memory { share_max, free: AtomicUsize::new(all) });
         Self { bytes_max, timeout, memory, turns: Arc::new(Semaphore::new(PARSED_BYTES_MAX as usize)) }
     }
 
@@ -194,6 +196,18 @@ mod tests {
         assert_eq!(read(3073).await.unwrap_err().status, StatusCode::TOO_MANY_REQUESTS);
         drop(answer);
         assert!(read(4096).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_request_above_the_whole_limit_fits_beside_small_ones_but_not_twice() {
+        let bodies = Bodies::new(&ServerSettings {
+            body_bytes_max: 1024,
+            bodies_bytes_max: 4096,
+            ..Default::default()
+        });
+        let room = async || bodies.read(&HeaderMap::new(), "1".into()).await.unwrap().room;
+        let (mut first, mut second) = (room().await, room().await);
+        assert!(first.resize(1 << 20).is_ok() && second.resize(1 << 20).is_err());
     }
 
     #[tokio::test]

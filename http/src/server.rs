@@ -38,7 +38,8 @@ pub struct ServerSettings {
     /// MiB and its attributes.
     pub body_bytes_max: usize,
     /// The maximum memory for the bodies, the parsed events and the answers of all requests, in bytes. The server
-    /// refuses more with status 429. Default 256 MiB.
+    /// refuses more with status 429. Default 256 MiB. One batch of tiny events can exceed a limit below twelve
+    /// times `body_bytes_max`.
     pub bodies_bytes_max: usize,
     /// The maximum length of all messages that clients have not read yet, in bytes. At this limit, clients
     /// that read nothing lose their streams and have to reconnect. Default 128 MiB. The minimum is 32 MiB,

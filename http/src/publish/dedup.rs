@@ -59,6 +59,10 @@ struct Pending {
 impl Pending {
     fn outcome(&mut self) -> oneshot::Receiver<Stored> {
         let (sender, outcome) = oneshot::channel();
+        // While the disk stalls, clients give up and repeat their requests.
+        if self.waiters.len() == self.waiters.capacity() {
+            self.waiters.retain(|waiter| !waiter.is_closed());
+        }
         self.waiters.push(sender);
         outcome
     }
