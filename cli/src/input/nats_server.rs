@@ -57,7 +57,7 @@ impl NatsFlags {
     /// Returns options that read the secret again for each connection.
     fn authenticate(&self, servers: &str, warnings: Arc<Warnings>) -> Result<ConnectOptions> {
         let (place, path) = match (&self.creds, &self.nats_password_file, &self.nats_token_file) {
-            (Some(path), ..) => (format!("--creds {}", path.display()), path.clone()),
+            (Some(path), ..) => (place_of("--creds", path), path.clone()),
             // These paths are not quoted, because they can be the secret itself, given by mistake.
             (_, Some(path), _) => ("--nats-password-file".into(), path.clone()),
             (.., Some(path)) => ("--nats-token-file".into(), path.clone()),
@@ -133,12 +133,18 @@ impl NatsFlags {
 /// Returns the items of one kind in a file. Returns none without a file, and leaves a pipe to the client.
 fn read_pem<T: PemObject>(flag: &str, path: Option<&PathBuf>, kind: &str) -> Result<Vec<T>> {
     let Some(path) = path.filter(|path| !is_pipe(path)) else { return Ok(Vec::new()) };
-    let place = format!("{flag} {}", path.display());
+    let place = place_of(flag, path);
     let bytes = fs::read(path).map_err(|error| unreadable(&place, &error))?;
     match T::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>() {
         Ok(items) if !items.is_empty() => Ok(items),
         _ => bail!("{place}: the file has no {kind} in PEM format; name the file that has it"),
     }
+}
+
+/// Names a flag and its path, unless that is the content of the file, given by mistake.
+fn place_of(flag: &str, path: &Path) -> String {
+    let path = path.to_string_lossy();
+    if path.contains("-----") { flag.into() } else { format!("{flag} {path}") }
 }
 
 fn unreadable(place: &str, error: &std::io::Error) -> anyhow::Error {

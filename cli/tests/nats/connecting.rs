@@ -167,6 +167,7 @@ fn an_unusable_file_is_named_with_its_flag() {
         ("--tls-cert own.pem --tls-key own.pem", "--tls-key own.pem: the file has no unencrypted key"),
         ("--tls-cert own.pem --tls-key ca.key", "its own key"),
         ("--creds secret", "--creds secret: the file lacks a JWT"),
+        ("--creds=-----BEGIN", "--creds: the file cannot be read"),
     ] {
         expect(&root, &format!("{RELAY} --to {port} {flags}"), 2, part);
     }
@@ -207,4 +208,22 @@ fn a_node_warns_unless_its_server_needs_a_secret_or_a_certificate() {
         drop(servers);
         assert_eq!(wait_for_log(&root, "connect again").contains("needs no login"), flags.is_empty());
     }
+}
+
+#[tokio::test]
+async fn a_relay_warns_after_a_restore_if_the_messages_to_compare_are_removed() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), directory());
+    let relay = format!("{RELAY} --to {}", servers.addresses());
+    expect(&root, "backup bus --to copy", 0, "");
+    publish(&root);
+    let first = start(&root, &relay);
+    wait_for_copies(&servers, 2);
+    drop(first);
+    let client = async_nats::connect(servers.addresses()).await.unwrap();
+    client.request("$JS.API.STREAM.MSG.DELETE.orders", r#"{"seq":2}"#.into()).await.unwrap();
+    fs::remove_dir_all(root.path().join("bus")).unwrap();
+    expect(&root, "restore copy --to bus", 0, "");
+    publish(&root);
+    let _second = start(&root, &relay);
+    wait_for_log(&root, "reused the numbers from 2 on, and 1 messages up to 2 are removed");
 }

@@ -149,6 +149,9 @@ impl Consumer {
             StatusCode::REQUEST_TERMINATED if is_exhausted && self.remaining.1 < PULL_BYTES_MAX => {
                 self.remaining = (0, 0);
             }
+            _ if ["Server Shutdown", "Leadership Change", "Consumer Deleted"].contains(&words) => {
+                return Err(ApiError::ConsumerLost);
+            }
             StatusCode::IDLE_HEARTBEAT | StatusCode::NO_RESPONDERS => return Err(ApiError::ConsumerLost),
             _ => return Err(ApiError::PullRefused(format!("{status} {words}"))),
         }

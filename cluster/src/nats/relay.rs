@@ -173,7 +173,11 @@ impl Relay {
                             event.number
                         )));
                     }
-                    Ok(_) => {}
+                    Ok(None) => tracing::warn!(
+                        "event {} counts as copied, but its answer was lost and its message is already removed; if another program publishes to the stream, check that event",
+                        event.number
+                    ),
+                    Ok(Some(_)) => {}
                     Err(_) => break,
                 }
                 self.next = event.number.next();

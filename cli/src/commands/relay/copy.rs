@@ -166,7 +166,7 @@ fn differs_since_branch<F: Printable>(
     let branch =
         followed.map_or_else(|| history.branch_points().min(), |followed| history.shared_end(followed));
     let Some(branch) = branch.filter(|branch| *branch < relay.next()) else { return Ok(false) };
-    let mut reader = source.read::<F>(Some(branch), None)?;
+    let (mut reader, mut removed) = (source.read::<F>(Some(branch), None)?, 0_u64);
     while reader.next_seq() < relay.next() {
         let batch = match reader.next_batch() {
             ReadStep::Records(batch) => batch,
@@ -175,10 +175,18 @@ fn differs_since_branch<F: Printable>(
         };
         for record in batch.records().filter(|record| F::seq(*record) < relay.next()) {
             let copy = runtime.block_on(relay.event(F::seq(record)))?;
+            removed += u64::from(copy.is_none());
             if copy.is_some_and(|copy| copy.payload != F::payload(record)) {
                 return Ok(true);
             }
         }
+    }
+    if removed > 0 {
+        warn(format_args!(
+            "{}: a restore or a salvage has reused the numbers from {branch} on, and {removed} messages up to {} are removed and cannot be compared; if the stream got them before that, it lacks the new events, so copy to a new stream",
+            source.name(),
+            relay.next().previous()
+        ));
     }
     Ok(false)
 }
