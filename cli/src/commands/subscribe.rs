@@ -125,7 +125,7 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
             || accepts(0).await && store_in_gap(&client, request, last).await;
         if !is_stored {
             warn(format_args!(
-                "the next run may repeat the fetched events, because the server has not confirmed the position; continue with --after {last}, or run once without --limit"
+                "the next run may repeat the fetched events, because the server has not confirmed the position; run once without --limit"
             ));
         }
     }

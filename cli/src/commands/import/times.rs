@@ -86,7 +86,7 @@ impl Times {
                 imported.event = OwnedDraft::from(draft.at(time)).tagged(imported.event.tags());
             }
             (None, None) if self.fills && is_first => warn(format_args!(
-                "{}: events get the time of the import until a line has the member of --time-field; check its name",
+                "{}: events get the time of the import until a line has the member of --time-field; check its name, or start at a line that has it",
                 imported.place
             )),
             _ => {}
