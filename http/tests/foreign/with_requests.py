@@ -42,5 +42,6 @@ assert [event["data"] for event in page()] == NAMES
 
 # The clock of Python has microseconds.
 for event in page():
-    assert event in page(since=event["time"].replace("Z", "999+00:00")), event
+    seconds, _, fraction = event["time"].rstrip("Z").partition(".")
+    assert event in page(since=f"{seconds}.{fraction:0<3}999+00:00"), event
 print(f"Python, requests: {len(NAMES)} events came back unchanged")
