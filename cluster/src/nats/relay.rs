@@ -6,7 +6,8 @@ use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, ErrorCode, stream};
 use async_nats::{ConnectOptions, HeaderMap};
 use bytes::Bytes;
-use strandline_core::Seq;
+use serde_json::json;
+use strandline_core::{HistoryId, Seq};
 
 use super::address::Addresses;
 use super::api::{ApiError, StreamApi};
@@ -14,6 +15,8 @@ use super::{NatsError, create};
 
 /// The time before the next attempt if the stream accepts no events.
 const RETRY: Duration = Duration::from_millis(500);
+/// The key in the metadata of a stream that names the history of its events.
+const HISTORY: &str = "strandline.history";
 
 /// Copies events into a stream. The number of an event is its number in the stream. So the last number of the
 /// stream shows where to continue, and no event is copied twice, even by two relays at the same time.
@@ -21,6 +24,7 @@ pub struct Relay {
     api: StreamApi,
     /// The state of the stream when it was opened.
     opened: stream::State,
+    history: Option<HistoryId>,
     subject: String,
     next: Seq,
 }
@@ -85,7 +89,33 @@ impl Relay {
             );
         }
         let next = Seq::new(info.state.last_sequence).next();
-        Ok(Self { api, opened: info.state, subject, next })
+        let history = info.config.metadata.get(HISTORY).and_then(|text| text.parse().ok());
+        Ok(Self { api, opened: info.state, history, subject, next })
+    }
+
+    /// Returns the history that the stream named when it was opened. Unlike a header, it outlives the messages.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn history(&self) -> Option<HistoryId> {
+        self.history
+    }
+
+    /// Stores in the stream that all its events belong to this history.
+    ///
+    /// # Errors
+    /// Returns a [`NatsError`] if the stream cannot be changed.
+    #[doc(hidden)]
+    pub async fn set_history(&self, history: HistoryId) -> Result<(), NatsError> {
+        let update = async {
+            // As JSON, the settings keep the members that this client does not know.
+            let mut info = self.api.request(format!("STREAM.INFO.{}", self.api.name), &json!({})).await?;
+            let config = info.get_mut("config").and_then(|config| config.as_object_mut());
+            let config = config.ok_or(ApiError::Invalid)?;
+            let metadata = config.entry("metadata").or_insert(json!({})).as_object_mut();
+            metadata.ok_or(ApiError::Invalid)?.insert(HISTORY.into(), history.to_string().into());
+            self.api.request(format!("STREAM.UPDATE.{}", self.api.name), &json!(config)).await
+        };
+        update.await.map(drop).map_err(|error| self.failed(&error))
     }
 
     /// Returns the number of the next event.

@@ -69,7 +69,8 @@ impl<'a, F: Printable> Copier<'a, F> {
                 source.name()
             )));
         }
-        let history = source.manifest().unwrap_or_default().history.current();
+        let histories = source.manifest().unwrap_or_default().history;
+        let history = histories.current();
         let found = source.inspect_end::<F>()?;
         let (end, outcome) = (found.report.end, Outcome::lacking(None, faults_after(&found)));
         let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
@@ -85,6 +86,14 @@ impl<'a, F: Printable> Copier<'a, F> {
                 "the journal has reused some of its numbers, as after a restore; copy to a new stream"
             }
             _ => {
+                let needs_name = histories.branch_points().next().is_some() || relay.history().is_some();
+                if let Some(history) = history.filter(|_| needs_name && relay.history() != history)
+                    && let Err(error) = runtime.block_on(relay.set_history(history))
+                {
+                    warn(format_args!(
+                        "{error}; if the stream removes its last message, the relay restarts only if it has the metadata strandline.history={history}"
+                    ));
+                }
                 warn(format_args!("{}: copying to {} from event {next} on", source.name(), flags.stream));
                 return Ok(Self { source, runtime, relay, history, headers, outcome });
             }
@@ -152,7 +161,7 @@ impl<'a, F: Printable> Copier<'a, F> {
 }
 
 /// Returns whether the stream has other events than the journal, among those that it got from an earlier
-/// history.
+/// history. Fails if one of them is removed, because continuing could skip the event that has its number now.
 fn differs_since_branch<F: Printable>(
     source: &Source,
     runtime: &Runtime,
@@ -163,8 +172,8 @@ fn differs_since_branch<F: Printable>(
         source.manifest().unwrap_or_default().history,
     );
     let followed = last.and_then(|last| last.headers.get(HISTORY)?.as_str().parse().ok());
-    let branch =
-        followed.map_or_else(|| history.branch_points().min(), |followed| history.shared_end(followed));
+    let shared = [followed, relay.history()].into_iter().filter_map(|id| history.shared_end(id?));
+    let branch = shared.max().or_else(|| history.branch_points().min());
     let Some(branch) = branch.filter(|branch| *branch < relay.next()) else { return Ok(false) };
     let (mut reader, mut removed) = (source.read::<F>(Some(branch), None)?, 0_u64);
     while reader.next_seq() < relay.next() {
@@ -181,12 +190,12 @@ fn differs_since_branch<F: Printable>(
             }
         }
     }
-    if removed > 0 {
-        warn(format_args!(
-            "{}: a restore or a salvage has reused the numbers from {branch} on, and {removed} messages up to {} are removed and cannot be compared; if the stream got them before that, it lacks the new events, so copy to a new stream",
+    if let Some(current) = history.current().filter(|_| removed > 0) {
+        return Err(Failure::problem(anyhow::anyhow!(
+            "{}: a restore or a salvage has reused the numbers from {branch} on, and {removed} messages up to {} are removed and cannot be compared; copy to a new stream, or if this one has got the present events, give it the metadata strandline.history={current}",
             source.name(),
             relay.next().previous()
-        ));
+        )));
     }
     Ok(false)
 }
