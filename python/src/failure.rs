@@ -1,0 +1,101 @@
+//! Sorts the errors of the library into the exceptions of `strandline/_errors.py`.
+
+use std::fmt::Display;
+
+use pyo3::prelude::*;
+use serde::{Deserialize, Serialize};
+use strandline::core::{RecoveryError, Refusal};
+use strandline::{AppendError, DirectoryError, OpenError, ReadError, Unmet};
+
+/// The name of an exception.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Kind {
+    Conflict,
+    Corrupt,
+    Locked,
+    MissingEvents,
+    OwnerLeft,
+    StalePosition,
+    StorageError,
+    Unconfirmed,
+    ValueError,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Failure(Kind, String);
+
+impl Kind {
+    pub fn with(self, message: impl Display) -> Failure {
+        Failure(self, message.to_string())
+    }
+}
+
+impl From<Failure> for PyErr {
+    fn from(Failure(kind, message): Failure) -> Self {
+        let module = if matches!(kind, Kind::ValueError) { "builtins" } else { "strandline._errors" };
+        Python::attach(|py| {
+            py.import(module)?.call_method1(format!("{kind:?}"), (message,)).map(Self::from_value)
+        })
+        .unwrap_or_else(|error| error)
+    }
+}
+
+impl From<DirectoryError> for Failure {
+    fn from(error: DirectoryError) -> Self {
+        if matches!(error, DirectoryError::Locked { .. }) { Kind::Locked } else { Kind::StorageError }
+            .with(error)
+    }
+}
+
+impl From<OpenError> for Failure {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::Name(_) => return Kind::ValueError.with(format!("name: {error}")),
+            OpenError::Incomplete(_) => Kind::MissingEvents,
+            OpenError::Recovery { source: RecoveryError::Refused { ref refusal, .. }, .. } => match refusal {
+                Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Kind::StorageError,
+                Refusal::MissingRecords { .. } => Kind::MissingEvents,
+                _ => Kind::Corrupt,
+            },
+            _ => Kind::StorageError,
+        }
+        .with(error)
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        match error {
+            // The library's own message names a call that Python lacks.
+            ReadError::Trimmed { first } => {
+                return Kind::MissingEvents.with(format!(
+                    "the events before {first} were trimmed, and any of them may have matched; start from a saved state with `after`"
+                ));
+            }
+            ReadError::Lost { .. } | ReadError::Unaccepted { .. } => Kind::MissingEvents,
+            ReadError::Corrupt { .. } | ReadError::Shrank { .. } => Kind::Corrupt,
+            ReadError::PastEnd { .. } | ReadError::OtherHistory { .. } => Kind::StalePosition,
+            _ => Kind::StorageError,
+        }
+        .with(error)
+    }
+}
+
+impl From<AppendError> for Failure {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::Draft(_) => return Kind::ValueError.with(format!("events: {error}")),
+            AppendError::Unreadable(error) => return error.into(),
+            AppendError::Conflict { .. } => Kind::Conflict,
+            AppendError::Undecidable(Unmet::PastEnd { .. }) => Kind::StalePosition,
+            AppendError::Undecidable(_) => Kind::MissingEvents,
+            AppendError::Closed => Kind::OwnerLeft,
+            AppendError::NoSpace | AppendError::TooManyFiles | AppendError::SequenceExhausted => {
+                Kind::StorageError
+            }
+            // Only a known error proves that nothing was stored.
+            _ => Kind::Unconfirmed,
+        }
+        .with(error)
+    }
+}

@@ -1,0 +1,75 @@
+//! `strandline._native`, the private half of the Python package. `strandline/_native.pyi` has its types.
+
+mod envelope;
+mod failure;
+mod journals;
+mod request;
+#[cfg(unix)]
+mod server;
+
+#[pyo3::pymodule]
+mod _native {
+    use std::path::PathBuf;
+    use std::sync::Arc;
+
+    use pyo3::prelude::*;
+    use strandline::{Directory, StdDisk};
+
+    #[pymodule_export]
+    use crate::envelope::{pack, unpack};
+    use crate::failure::Failure;
+    use crate::journals::Journals;
+    use crate::request::Answer;
+    #[pymodule_export]
+    use crate::request::{Request, decode};
+
+    /// Creates a missing directory so that it survives a power loss.
+    #[pyfunction]
+    fn create(py: Python<'_>, path: PathBuf) -> std::io::Result<()> {
+        py.detach(|| StdDisk::create(&path).map(drop))
+    }
+
+    /// A directory whose lock this process holds.
+    #[pyclass(frozen)]
+    struct Owner {
+        journals: Arc<Journals>,
+        #[cfg(unix)]
+        server: std::sync::Mutex<Option<crate::server::Server>>,
+    }
+
+    #[pymethods]
+    impl Owner {
+        #[new]
+        fn new(py: Python<'_>, path: PathBuf) -> Result<Self, Failure> {
+            Ok(Self {
+                journals: Arc::new(Journals::new(py.detach(|| Directory::open(path))?)),
+                #[cfg(unix)]
+                server: Default::default(),
+            })
+        }
+
+        #[cfg(unix)]
+        fn serve(&self, py: Python<'_>, socket: PathBuf, greeting: Vec<u8>) -> std::io::Result<()> {
+            let journals = Arc::clone(&self.journals);
+            let server = py.detach(|| crate::server::Server::start(journals, socket, greeting))?;
+            *crate::journals::locked(&self.server) = Some(server);
+            Ok(())
+        }
+
+        fn call(&self, py: Python<'_>, request: &Request) -> Result<Answer, Failure> {
+            py.detach(|| self.journals.call(request))
+        }
+
+        /// Answers the calls that have begun, and releases the lock.
+        fn close(&self, py: Python<'_>) {
+            py.detach(|| {
+                // The socket must be gone before the next owner can create its own.
+                let _lock = self.journals.close();
+                #[cfg(unix)]
+                if let Some(server) = crate::journals::locked(&self.server).take() {
+                    server.stop();
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,31 @@
+"""A crash-safe event store. Begin with `open`, or use `strandline.eventsourcing` with the library of that name."""
+
+from ._errors import Closed, Conflict, Corrupt, Error, Locked, MissingEvents, StalePosition, StorageError, Unconfirmed
+from ._journal import Journal, open
+from ._reading import Follower, Selection
+from ._values import Condition, Event, Query, StoredEvent
+
+__all__ = [
+    "Closed",
+    "Condition",
+    "Conflict",
+    "Corrupt",
+    "Error",
+    "Event",
+    "Follower",
+    "Journal",
+    "Locked",
+    "MissingEvents",
+    "Query",
+    "Selection",
+    "StalePosition",
+    "StorageError",
+    "StoredEvent",
+    "Unconfirmed",
+    "open",
+]
+
+# Tracebacks and pickles get the public names.
+for _name in __all__:
+    if isinstance(_value := globals()[_name], type) and issubclass(_value, Error):
+        _value.__module__ = __name__

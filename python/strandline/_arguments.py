@@ -1,0 +1,66 @@
+"""Checks arguments. Each error begins with the name of its argument."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+NUMBER_MAX = 2**63 - 1
+# More than thirty years, and still a valid timeout of a socket.
+SECONDS_MAX = 1e9
+
+
+def wrong(name: str, expected: str, value: object) -> TypeError:
+    return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
+
+
+def instance(name: str, value: object, kind: type[T]) -> T:
+    if not isinstance(value, kind):
+        raise wrong(name, kind.__name__, value)
+    return value
+
+
+def text(name: str, value: object) -> str:
+    checked = instance(name, value, str)
+    try:
+        checked.encode()
+    except UnicodeEncodeError as error:
+        raise ValueError(f"{name} must be valid Unicode: {error}") from None
+    return checked
+
+
+def texts(name: str, value: object) -> tuple[str, ...]:
+    """A single text counts as one, and not as its characters."""
+    if isinstance(value, str):
+        return (text(name, value),)
+    if not isinstance(value, Iterable) or isinstance(value, (bytes, dict)):
+        raise wrong(name, "str or a list of str", value)
+    return tuple(text(f"{name}[{index}]", item) for index, item in enumerate(value))
+
+
+def number(name: str, value: object) -> int:
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise wrong(name, "int", value)
+    if not 0 <= value <= NUMBER_MAX:
+        raise ValueError(f"{name} must be between 0 and {NUMBER_MAX}")
+    return value
+
+
+def seconds(name: str, value: object) -> float:
+    if not isinstance(value, (int, float)):
+        raise wrong(name, "a number of seconds", value)
+    if not value >= 0:
+        raise ValueError(f"{name} must be 0 or more seconds, not {value}")
+    return min(value, SECONDS_MAX)
+
+
+def start(after: object) -> tuple[int, str | None]:
+    """Returns the number, and the position if `after` is one."""
+    if not isinstance(after, str):
+        return number("after", after), None
+    if not (found := re.fullmatch(r"([0-9]{1,19})@[0-9a-fA-F]{16}", after)):
+        raise ValueError(f"after must be an int, or a whole position such as '42@9f3b5c0d12e4a678', not {after[:50]!r}")
+    return number("after", int(found[1])), after

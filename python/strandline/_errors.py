@@ -1,0 +1,41 @@
+"""The exceptions. `src/failure.rs` raises them by their names."""
+
+
+class Error(Exception):
+    """The base of Strandline's exceptions. An append that raises one has stored nothing, except for `Unconfirmed`."""
+
+
+class Conflict(Error):
+    """An event has changed what the condition covers. Select again, and decide again."""
+
+
+class Unconfirmed(Error):
+    """All events of the append may be stored, or none. Repeat it only under a condition that would notice them."""
+
+
+class Locked(Error):
+    """Another process has the directory open, and does not share it or does not answer."""
+
+
+class Closed(Error):
+    """The journal was closed."""
+
+
+class StalePosition(Error):
+    """The position is from another journal, or from before a restore. Discard what you have computed up to it."""
+
+
+class MissingEvents(Error):
+    """Events were trimmed or lost, and any of them may have matched."""
+
+
+class Corrupt(Error):
+    """Stored bytes have changed. Run `strandline doctor`."""
+
+
+class StorageError(Error, OSError):
+    """The files cannot be used, for example because the disk is full or a permission is missing."""
+
+
+class OwnerLeft(Exception):
+    """The request had no effect, and can go to the next owner. No user sees this."""

@@ -1,0 +1,101 @@
+"""One journal in plain tuples, as in `src/request.rs`. `Journal` and the recorders make their own objects of them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterator, Sequence
+
+from ._errors import Closed
+from ._link import Link
+from ._native import Request
+
+# Sources, types, tags, domain.
+Item = tuple[Sequence[str], Sequence[str], Sequence[str], int | None]
+# A query, the number after which it applies, and a position that the journal must still have.
+Scope = tuple[Sequence[Item], int, str | None]
+# Type, source, payload, tags, domain.
+Draft = tuple[str, str, bytes, Sequence[str], int]
+# Number, type, source, payload, tags, milliseconds.
+Row = tuple[int, str, str, bytes, list[str], int]
+# Events, whether more may follow, and the number and the position at which the whole selection ends.
+Page = tuple[list[Row], bool, int, str]
+
+PAGE = 1000
+
+
+def position_of(seq: int, later: str) -> str:
+    """Returns the position of an event in the history of a later position."""
+    return f"{seq}@{later.partition('@')[2]}"
+
+
+class Store:
+    """A handle of one journal."""
+
+    def __init__(self, path: str, name: str, shared: bool, timeout: float) -> None:
+        self.name, self._timeout, self.is_closed = name, timeout, False
+        self._waits: dict[tuple[asyncio.AbstractEventLoop, int], asyncio.Future[int]] = {}
+        self.link = Link.join(path, shared, self)
+        try:
+            self.last()
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self.is_closed = True
+        self.link.leave(self)
+
+    def check_open(self) -> None:
+        if self.is_closed:
+            raise Closed(f"{self.link.path}: the journal is closed; open it again")
+
+    def append(self, events: Sequence[Draft], condition: Scope | None) -> range:
+        self.check_open()
+        return range(*self.link.call(Request.append(self.name, events, condition), self._timeout))
+
+    def page(
+        self, scope: Scope, limit: int = PAGE, before: int | None = None, backwards: bool = False, waits: bool = False
+    ) -> Page:
+        self.check_open()
+        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, waits)
+        page: Page = self.link.call(request, self._timeout)
+        return page
+
+    def rows(self, scope: Scope, first: Page, backwards: bool = False) -> Iterator[Row]:
+        """Yields the events of a page, and then the rest of its selection, in growing pages."""
+        (query, after, _), (rows, has_more, end, known) = scope, first
+        yield from rows
+        while has_more and rows:
+            start, before = (after, rows[-1][0]) if backwards else (rows[-1][0], end + 1)
+            rows, has_more, _, _ = self.page((query, start, known), 4 * len(rows), before, backwards)
+            yield from rows
+
+    def last(self, awaits_more_than: int | None = None) -> int:
+        """Returns the number of the last event. Can wait a moment for a new one."""
+        return self.page(((), awaits_more_than or 0, None), 0, waits=awaits_more_than is not None)[2]
+
+    async def last_async(self, awaits_more_than: int) -> int:
+        """Idle followers share one wait, so that they leave threads for appends."""
+        loop = asyncio.get_running_loop()
+        key = loop, awaits_more_than
+        if key not in self._waits or self._waits[key].done():
+            self._waits[key] = loop.run_in_executor(None, self.last, awaits_more_than)
+            self._waits[key].add_done_callback(lambda _: self._waits.pop(key, None))
+        return await asyncio.shield(self._waits[key])
+
+
+class Cursor:
+    """The place of a follower. It moves only over events that are in `rows`, or that the journal has ruled out."""
+
+    def __init__(self, store: Store, scope: Scope) -> None:
+        self.store, self.scope = store, scope
+        self.rows: deque[Row] = deque()
+
+    def take(self, page: Page) -> None:
+        rows, has_more, end, known = page
+        after = rows[-1][0] if has_more else max(end, self.scope[1])
+        self.rows, self.scope = deque(rows), (self.scope[0], after, position_of(after, known))
+
+    def fill(self, waits: bool = True) -> None:
+        self.take(self.store.page(self.scope, waits=waits))

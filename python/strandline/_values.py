@@ -1,0 +1,109 @@
+"""Events, queries and conditions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+
+from . import _arguments as check
+from ._store import Item, Row, position_of
+
+Texts = str | Iterable[str]
+
+
+@dataclass(frozen=True, init=False)
+class Event:
+    """An event to append. `source` names where it has happened, and each tag something that it concerns.
+
+    Text as `data` is stored as UTF-8.
+    """
+
+    type: str
+    source: str
+    data: bytes
+    tags: tuple[str, ...]
+
+    def __init__(
+        self, type: str, source: str, data: bytes | bytearray | memoryview | str = b"", tags: Texts = ()
+    ) -> None:
+        if not isinstance(data, (bytes, bytearray, memoryview, str)):
+            raise check.wrong("data", "bytes or str, such as the result of json.dumps", data)
+        self.__dict__.update(
+            type=check.text("type", type),
+            source=check.text("source", source),
+            data=check.text("data", data).encode() if isinstance(data, str) else bytes(data),
+            tags=check.texts("tags", tags),
+        )
+
+
+@dataclass(frozen=True, init=False)
+class StoredEvent(Event):
+    """An event of a journal. To continue after it, save its `position`, because a restore reuses the number `seq`."""
+
+    seq: int
+    position: str
+
+    @property
+    def time(self) -> datetime:
+        """The time of the event, in UTC."""
+        return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=self.__dict__["_time"])
+
+
+def stored(row: Row, known: str) -> StoredEvent:
+    event, (seq, type, source, data, tags, time) = object.__new__(StoredEvent), row
+    position = position_of(seq, known)
+    event.__dict__.update(type=type, source=source, data=data, tags=tuple(tags), seq=seq, position=position, _time=time)
+    return event
+
+
+class Query:
+    """Matches the events that have one of the sources, one of the types, and all of the tags.
+
+    `Query()` matches every event, and `a | b` those that match either query.
+    """
+
+    def __init__(self, *, source: Texts | None = None, type: Texts | None = None, tags: Texts = ()) -> None:
+        item = _one_of("source", source), _one_of("type", type), check.texts("tags", tags), None
+        self._items: tuple[Item, ...] = (item,)
+
+    def __or__(self, other: Query) -> Query:
+        if not isinstance(other, Query):
+            return NotImplemented
+        either = Query()
+        either._items = self._items + other._items
+        return either
+
+    def __bool__(self) -> bool:
+        # `a or b` would silently leave out `b`, and so weaken a condition.
+        raise TypeError("a query has no truth value; combine queries with `|`, and compare with `is None`")
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Query) and self._items == other._items
+
+    def __hash__(self) -> int:
+        return hash(self._items)
+
+    def __repr__(self) -> str:
+        items = (zip(("source", "type", "tags"), item) for item in self._items)
+        return " | ".join(f"Query({', '.join(f'{key}={value!r}' for key, value in item if value)})" for item in items)
+
+
+def _one_of(name: str, value: Texts | None) -> tuple[str, ...]:
+    if value is None:
+        return ()
+    if not (choices := check.texts(name, value)):
+        raise ValueError(f"{name} is an empty list; name at least one, or pass None for any")
+    return choices
+
+
+@dataclass(frozen=True)
+class Condition:
+    """Holds if no event that matches `query` came after the position or number `after`."""
+
+    query: Query
+    after: int | str = 0
+
+    def __post_init__(self) -> None:
+        check.instance("query", self.query, Query)
+        check.start(self.after)

@@ -1,0 +1,134 @@
+"""The calls of a journal, for an owner and for a guest."""
+
+import asyncio
+import random
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import strandline
+from strandline import Condition, Event, Query
+
+EVENT = Event("sold", "/shop", "Müller", tags="seat")
+
+
+def numbers(events):
+    return [event.seq for event in events]
+
+
+def test_an_event_is_read_as_it_was_appended(journal):
+    assert journal.append([EVENT, EVENT]) == range(1, 3)
+    event = journal.select()[1]
+    assert (event.seq, event.type, event.source, event.tags) == (2, "sold", "/shop", ("seat",))
+    assert event.data == "Müller".encode()
+
+
+def test_selections_equal_a_scan(journal):
+    choices = random.Random(1)
+    events = [
+        Event(choices.choice("ab"), choices.choice("xy"), bytes(choices.randrange(3000)), choices.sample("pqr", 2))
+        for _ in range(2500)
+    ]
+    journal.append(events)
+    queries = [
+        (Query(), lambda e: True),
+        (Query(source=["x", "y"], tags="p"), lambda e: "p" in e.tags),
+        (Query(type="a") | Query(tags=["p", "q"]), lambda e: e.type == "a" or "r" not in e.tags),
+    ]
+    for _ in range(60):
+        (query, matches), backwards = choices.choice(queries), choices.random() < 0.5
+        after, before = choices.choice([0, 1, 700, 2500]), choices.choice([None, 0, 2000, 9000])
+        limit = choices.choice([None, 0, 1, 1000, 1001])
+        found = [n for n, e in enumerate(events, 1) if matches(e) and after < n and (before is None or n < before)]
+        selected = journal.select(query, after=after, before=before, limit=limit, backwards=backwards)
+        assert numbers(selected) == sorted(found, reverse=backwards)[:limit]
+
+
+def test_a_selection_and_its_condition_end_at_the_same_event(journal):
+    journal.append([EVENT] * 1500)
+    history = journal.select(tags="seat")
+    journal.append(Event("other", "/shop"))
+    journal.append(EVENT, history.unchanged())
+    assert len(history) == 1500
+    for outdated in history, journal.select(limit=7), journal.select(before=1502):
+        with pytest.raises(strandline.Conflict):
+            journal.append(EVENT, outdated.unchanged())
+    assert journal.select(after=journal.select(limit=7).position)[0].seq == 8
+    assert journal.append(EVENT, journal.select(limit=1, backwards=True).unchanged()) == range(1503, 1504)
+
+
+def test_threads_and_tasks_sell_each_seat_once(journal):
+    def rule(sold):
+        return [Event("sold", "/shop", str(len(sold)), "seat")] if len(sold) < 40 else []
+
+    async def slow_rule(sold):
+        await asyncio.sleep(0)
+        return rule(sold)
+
+    async def tasks():
+        return await asyncio.gather(*(journal.decide_async(Query(tags="seat"), slow_rule) for _ in range(25)))
+
+    with ThreadPoolExecutor(8) as pool:
+        threads = pool.map(lambda _: journal.decide(Query(tags="seat"), rule), range(25))
+        assert sum(map(len, [*asyncio.run(tasks()), *threads])) == 40
+    assert [int(event.data) for event in journal.select()] == list(range(40))
+
+
+def test_a_follower_gets_old_and_new_events_until_the_journal_closes(journal):
+    journal.append([EVENT, Event("other", "/shop")] * 1200)
+    assert numbers(journal.follow(tags="seat", timeout=0)) == list(range(1, 2400, 2))
+    follower = journal.follow(after=journal.select()[-1].position)
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(next, follower)
+        journal.append(EVENT)
+        assert waiting.result().seq == 2401
+        waiting = pool.submit(list, follower)
+        journal.close()
+        assert waiting.result() == []
+    with pytest.raises(strandline.Closed):
+        journal.append(EVENT)
+
+
+def test_a_cancelled_wait_loses_no_event(journal):
+    async def run():
+        followers = [journal.follow() for _ in range(50)]
+        for seq in 1, 2, 3:
+            waits = [asyncio.ensure_future(anext(follower)) for follower in followers]
+            await asyncio.sleep(0.01)
+            waits[0].cancel()
+            await journal.append_async(EVENT)
+            assert numbers(await asyncio.gather(anext(followers[0]), *waits[1:])) == [seq] * 50
+
+    asyncio.run(run())
+
+
+def test_a_wrong_argument_is_named_and_nothing_is_stored(journal, path):
+    for name, call in [
+        ("path", lambda: strandline.open(None)),
+        ("path", lambda: strandline.open("")),
+        ("name", lambda: strandline.open(path, name="Bank")),
+        ("timeout", lambda: strandline.open(path, timeout=float("nan"))),
+        ("data", lambda: Event("t", "/s", {"a": 1})),
+        ("data", lambda: Event("t", "/s", 5)),
+        ("source", lambda: Event("t", "\udc80")),
+        ("tags[1]", lambda: Event("t", "/s", tags=["a", 1])),
+        ("events", lambda: journal.append([])),
+        ("events[1]", lambda: journal.append([EVENT, None])),
+        ("events[1]", lambda: journal.append([EVENT, Event("", "/s")])),
+        ("events[0]", lambda: journal.append(Event("t", "/s", tags="x" * 256))),
+        ("events", lambda: journal.append([Event("t", "/s", bytes(9 << 20))] * 2)),
+        ("condition", lambda: journal.append(EVENT, Query())),
+        ("query", lambda: Condition("seat")),
+        ("query", lambda: journal.select(Query(), source="/s")),
+        ("a query", lambda: Query() or Query()),
+        ("source", lambda: journal.select(source=[])),
+        ("after", lambda: journal.select(after="7")),
+        ("after", lambda: journal.follow(after=2**64)),
+        ("limit", lambda: journal.select(limit=-1)),
+        ("rule", lambda: journal.decide(Query(), [EVENT])),
+        ("the result of rule", lambda: journal.decide(Query(), lambda _: None)),
+    ]:
+        with pytest.raises((TypeError, ValueError), match=f"^{re.escape(name)}"):
+            call()
+    assert not journal.select()
