@@ -1,0 +1,187 @@
+"""The recorders of aggregates, applications and tracking.
+
+Versions can arrive in any order, as those of snapshots do. Each event therefore states the highest version that its
+source had by then. So a search from the newest event knows when no older one can matter.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Sequence
+from typing import Any
+from uuid import UUID
+
+from eventsourcing import persistence as es
+
+from .. import _arguments as check
+from .._errors import Conflict
+from .._native import pack, unpack
+from .._store import PAGE, Draft, Item, Row, Scope
+from ._recorder import Feed, Recorder, clamped, translated
+
+# The domains. They keep tracking records out of notifications, and apart from any aggregate of the same name.
+EVENTS, TRACKING = 1, 2
+
+# A source and a domain.
+Key = tuple[str, int]
+
+
+def _item(key: Key) -> Item:
+    return (key[0],), (), (), key[1]
+
+
+class _Versioned(Recorder):
+    def _insert(self, events: Sequence[es.StoredEvent], tracking: es.Tracking | None) -> range:
+        records = [((str(event.originator_id), EVENTS), event) for event in events]
+        if tracking is not None:
+            name = tracking.application_name
+            records.append(((name, TRACKING), es.StoredEvent(name, tracking.notification_id, "tracking", b"null")))
+        if not records:
+            return range(0)
+        versions: dict[Key, set[int]] = {}
+        for key, event in records:
+            if event.originator_version in versions.setdefault(key, set()):
+                raise es.IntegrityError(f"version {event.originator_version} of {key[0]} is given twice")
+            versions[key].add(event.originator_version)
+        query = [_item(key) for key in versions]
+        # New aggregates need no read, because the condition checks this guess.
+        are_new = max(map(min, versions.values())) <= 1
+        while True:
+            highest: dict[Key, int] = {}
+            # The first read covers the least.
+            seen = (0, None) if are_new else min(self._check(key, new, highest) for key, new in versions.items())
+            drafts: list[Draft] = []
+            for key, event in records:
+                version = event.originator_version
+                highest[key] = max(version, highest.get(key, version))
+                payload = pack(event.state, version, highest[key], isinstance(event.originator_id, UUID))
+                drafts.append((event.topic, key[0], payload, (), key[1]))
+            try:
+                return self._store.append(drafts, (query, seen[0], seen[1]))
+            except Conflict:
+                are_new = False
+
+    def _check(self, key: Key, new: set[int], highest: dict[Key, int]) -> tuple[int, str]:
+        """Refuses versions that are taken, and notes the highest one. Returns up to where that holds."""
+        scope: Scope = ([_item(key)], 0, None)
+        first, lowest = self._store.page(scope, 1, None, True), min(new)
+        for row in self._store.rows(scope, first, True):
+            _, version, ceiling, _ = unpack(row[0], row[3])
+            highest.setdefault(key, ceiling)
+            if ceiling < lowest:
+                break
+            if key[1] == TRACKING:
+                raise es.IntegrityError(f"{key[0]} is already processed up to notification {version}")
+            if version in new:
+                raise es.IntegrityError(f"version {version} of {key[0]} exists; load the aggregate again")
+        return first[2:]
+
+    def _newest(self, item: Item) -> Row | None:
+        rows = self._store.page(([item], 0, None), 1, None, True)[0]
+        return rows[0] if rows else None
+
+
+class AggregateRecorder(_Versioned, es.AggregateRecorder):
+    """Stores the events or the snapshots of aggregates."""
+
+    @translated
+    def insert_events(self, stored_events: Sequence[es.StoredEvent], **kwargs: Any) -> Sequence[int] | None:
+        self._insert(stored_events, None)
+        return None
+
+    @translated
+    def select_events(
+        self,
+        originator_id: UUID | str,
+        *,
+        gt: int | None = None,
+        lte: int | None = None,
+        desc: bool = False,
+        limit: int | None = None,
+    ) -> Sequence[es.StoredEvent]:
+        if limit is not None and check.number("limit", limit) == 0:
+            return []
+        scope: Scope = ([_item((str(originator_id), EVENTS))], 0, None)
+        newest = limit if desc else None
+        first = self._store.page(scope, newest or (PAGE if gt is None else 16), None, True)
+        floor, top = -math.inf if gt is None else gt, math.inf if lte is None else lte
+        found: list[tuple[int, str, bytes]] = []
+        for row in self._store.rows(scope, first, True):
+            state, version, ceiling, _ = unpack(row[0], row[3])
+            if floor < version <= top:
+                (heapq.heapreplace if len(found) == newest else heapq.heappush)(found, (version, row[1], state))
+                if len(found) == newest:
+                    floor = found[0][0]
+            if ceiling <= floor:
+                break
+        found.sort(reverse=desc)
+        return [es.StoredEvent(originator_id, version, topic, state) for version, topic, state in found[:limit]]
+
+
+class ApplicationRecorder(AggregateRecorder, es.ApplicationRecorder):
+    """Also returns the events of all aggregates in order. The id of a notification is the number of its event."""
+
+    @translated
+    def insert_events(self, stored_events: Sequence[es.StoredEvent], **kwargs: Any) -> Sequence[int] | None:
+        return list(self._insert(stored_events, kwargs.get("tracking"))[: len(stored_events)])
+
+    @translated
+    def select_notifications(
+        self,
+        start: int | None,
+        limit: int,
+        stop: int | None = None,
+        topics: Sequence[str] = (),
+        *,
+        inclusive_of_start: bool = True,
+    ) -> Sequence[es.Notification]:
+        before = None if stop is None else clamped(stop + 1)
+        rows, _ = self._select([_of_topics(topics)], (start or 0) - inclusive_of_start, limit, before)
+        return list(map(_notification, rows))
+
+    @translated
+    def max_notification_id(self) -> int | None:
+        row = self._newest(_of_topics(()))
+        return row[0] if row else None
+
+    @translated
+    def subscribe(self, gt: int | None = None, topics: Sequence[str] = ()) -> es.Subscription[es.ApplicationRecorder]:
+        return _Subscription(self, gt, topics)
+
+
+class TrackingRecorder(_Versioned, es.TrackingRecorder):
+    """Stores up to which notification each application is processed."""
+
+    @translated
+    def insert_tracking(self, tracking: es.Tracking) -> None:
+        self._insert((), tracking)
+
+    @translated
+    def max_tracking_id(self, application_name: str) -> int | None:
+        row = self._newest(_item((application_name, TRACKING)))
+        return unpack(row[0], row[3])[1] if row else None
+
+
+class ProcessRecorder(TrackingRecorder, ApplicationRecorder, es.ProcessRecorder):
+    """Stores events and their tracking record as one atomic batch."""
+
+
+class _Subscription(es.Subscription[ApplicationRecorder]):
+    def __init__(self, recorder: ApplicationRecorder, gt: int | None, topics: Sequence[str]) -> None:
+        super().__init__(recorder, gt, topics)
+        self._feed = Feed(recorder._store, [_of_topics(topics)], gt)
+
+    @translated
+    def __next__(self) -> es.Notification:
+        return _notification(self._feed.next(lambda: self._has_been_stopped))
+
+
+def _of_topics(topics: Sequence[str]) -> Item:
+    return (), check.texts("topics", topics or ()), (), EVENTS
+
+
+def _notification(row: Row) -> es.Notification:
+    seq, topic, source, payload, _, _ = row
+    state, version, _, is_uuid = unpack(seq, payload)
+    return es.Notification(UUID(source) if is_uuid else source, version, topic, state, seq)

@@ -1,0 +1,70 @@
+"""The recorder for dynamic consistency boundaries."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from eventsourcing.dcb import api as dcb
+from eventsourcing.persistence import ProgrammingError
+
+from .._native import pack, unpack
+from .._store import Item, Row
+from ._recorder import Feed, Recorder, clamped, translated
+
+
+class DCBRecorder(Recorder, dcb.DCBRecorder):
+    """Stores events with tags. Queries and conditions are those of the journal."""
+
+    @translated
+    def read(
+        self, query: dcb.DCBQuery | None = None, *, after: int | None = None, limit: int | None = None
+    ) -> dcb.DCBReadResponse:
+        rows, head = self._select(_items(query), after, limit)
+        if limit is None:
+            return _Response(rows, head or None)
+        loaded = list(rows)
+        return _Response(iter(loaded), loaded[-1][0] if loaded else None)
+
+    @translated
+    def append(self, events: Sequence[dcb.DCBEvent], condition: dcb.DCBAppendCondition | None = None) -> int:
+        if not events:
+            raise ProgrammingError("events is empty; append at least one event")
+        scope = (_items(condition.fail_if_events_match), clamped(condition.after), None) if condition else None
+        return self._store.append([(event.type, "/", pack(event.data), event.tags, 1) for event in events], scope)[-1]
+
+    @translated
+    def subscribe(self, query: dcb.DCBQuery | None = None, *, after: int | None = None) -> dcb.DCBSubscription[Any]:
+        return _Subscription(self, query, after)
+
+
+class _Response(dcb.DCBReadResponse):
+    def __init__(self, rows: Iterator[Row], head: int | None) -> None:
+        self._rows, self._head = rows, head
+
+    @property
+    def head(self) -> int | None:
+        return self._head
+
+    @translated
+    def __next__(self) -> dcb.DCBSequencedEvent:
+        return _sequenced(next(self._rows))
+
+
+class _Subscription(dcb.DCBSubscription[DCBRecorder]):
+    def __init__(self, recorder: DCBRecorder, query: dcb.DCBQuery | None, after: int | None) -> None:
+        super().__init__(recorder, query, after)
+        self._feed = Feed(recorder._store, _items(query), after)
+
+    @translated
+    def __next__(self) -> dcb.DCBSequencedEvent:
+        return _sequenced(self._feed.next(lambda: self._has_been_stopped))
+
+
+def _items(query: dcb.DCBQuery | None) -> list[Item]:
+    return [((), item.types, item.tags, None) for item in query.items] if query else []
+
+
+def _sequenced(row: Row) -> dcb.DCBSequencedEvent:
+    seq, type, _, payload, tags, _ = row
+    return dcb.DCBSequencedEvent(dcb.DCBEvent(type, unpack(seq, payload)[0], tags), seq)

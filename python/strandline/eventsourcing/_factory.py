@@ -1,0 +1,85 @@
+"""Makes the recorders of an application from its environment."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable
+from typing import TypeVar
+
+from eventsourcing import persistence as es
+from eventsourcing.dcb.persistence import DCBInfrastructureFactory
+from eventsourcing.utils import Environment, EnvType, resolve_topic, strtobool
+
+from .. import _arguments as check
+from .._journal import TIMEOUT, Journal, open
+from ._classic import AggregateRecorder, ApplicationRecorder, ProcessRecorder, TrackingRecorder
+from ._dcb import DCBRecorder
+from ._recorder import Recorder, translated
+
+R = TypeVar("R", bound=Recorder)
+T = TypeVar("T")
+
+
+def journal_name(application: str, purpose: str) -> str:
+    """Returns a name that no other application gets. Stored data depends on it, so it must never change."""
+    words = "-".join(re.findall("[A-Z][a-z0-9]*|[a-z0-9]+", application)).lower()
+    if not re.fullmatch("([A-Z][a-z0-9]*)+", application) or len(words) > 50:
+        words = f"{words[:33] or 'application'}_{hashlib.sha256(application.encode()).hexdigest()[:16]}"
+    return f"{words}.{purpose}"
+
+
+class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFactory[TrackingRecorder]):
+    """Passes `STRANDLINE_PATH`, `STRANDLINE_SHARED` and `STRANDLINE_TIMEOUT` to `strandline.open`."""
+
+    def __init__(self, env: Environment | EnvType | None) -> None:
+        super().__init__(env)
+        self._journals: list[Journal] = []
+        self._path = self._setting("STRANDLINE_PATH", str, "")
+        self._shared = self._setting("STRANDLINE_SHARED", strtobool, True)
+        self._timeout = self._setting("STRANDLINE_TIMEOUT", lambda text: check.seconds("it", float(text)), TIMEOUT)
+        if not self._path:
+            keys = " or ".join(self.env.create_keys("STRANDLINE_PATH"))
+            raise es.InfrastructureFactoryError(f"the directory for the events is not set; name it in {keys}")
+
+    def aggregate_recorder(self, purpose: str = "events") -> AggregateRecorder:
+        return AggregateRecorder(self._open(purpose))
+
+    def application_recorder(self) -> ApplicationRecorder:
+        return self._class(ApplicationRecorder, self.APPLICATION_RECORDER_TOPIC)(self._open("events"))
+
+    def process_recorder(self) -> ProcessRecorder:
+        return self._class(ProcessRecorder, self.PROCESS_RECORDER_TOPIC)(self._open("events"))
+
+    def tracking_recorder(self, tracking_recorder_class: type[TrackingRecorder] | None = None) -> TrackingRecorder:
+        chosen = self._class(TrackingRecorder, self.TRACKING_RECORDER_TOPIC, tracking_recorder_class)
+        return chosen(self._open("tracking"))
+
+    def dcb_recorder(self) -> DCBRecorder:
+        return DCBRecorder(self._open("dcb"))
+
+    def close(self) -> None:
+        for journal in self._journals:
+            journal.close()
+
+    def _setting(self, key: str, parse: Callable[[str], T], default: T) -> T:
+        try:
+            return parse(text) if (text := self.env.get(key)) else default
+        except ValueError as error:
+            raise es.InfrastructureFactoryError(f"{key} is invalid: {error}") from None
+
+    def _class(self, base: type[R], key: str, given: type[R] | None = None) -> type[R]:
+        chosen: type[R] = given or self._setting(key, resolve_topic, base)
+        if not issubclass(chosen, base):
+            raise es.InfrastructureFactoryError(
+                f"{chosen.__name__} is no strandline.eventsourcing.{base.__name__}; derive it from that, or name "
+                f"its own store in {self.env.create_keys(self.PERSISTENCE_MODULE)[0]}"
+            )
+        return chosen
+
+    @translated
+    def _open(self, purpose: str) -> Journal:
+        name = journal_name(self.env.name, purpose)
+        journal = open(self._path, name=name, shared=self._shared, timeout=self._timeout)
+        self._journals.append(journal)
+        return journal

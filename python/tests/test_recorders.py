@@ -1,0 +1,107 @@
+"""What the library's own tests leave out."""
+
+import json
+import random
+from concurrent.futures import ThreadPoolExecutor
+from uuid import UUID
+
+import pytest
+from eventsourcing import persistence as es
+from eventsourcing.dcb.api import DCBEvent
+from eventsourcing.sqlite import SQLiteAggregateRecorder, SQLiteDatastore
+from eventsourcing.utils import Environment
+
+import strandline
+from strandline import _native
+from strandline import eventsourcing as ours
+from strandline.eventsourcing._factory import journal_name
+
+
+def is_inserted(recorder, events, **more):
+    try:
+        recorder.insert_events(events, **more)
+    except es.IntegrityError:
+        return False
+    return True
+
+
+def test_versions_in_any_order_work_as_in_sqlite(journal):
+    choices, recorder = random.Random(2), ours.AggregateRecorder(journal)
+    peer = SQLiteAggregateRecorder(SQLiteDatastore(":memory:", originator_id_type="text"))
+    peer.create_table()
+    for step in range(500):
+        versions = [step // 5 - choices.randrange(30) + 20 for _ in range(choices.randrange(4))]
+        events = [es.StoredEvent(choices.choice("abc"), version, "t", choices.randbytes(2)) for version in versions]
+        assert is_inserted(recorder, events) == is_inserted(peer, events)
+        wanted = {key: choices.choice([None, choices.randrange(step // 4 + 9)]) for key in ("gt", "lte")}
+        wanted.update(desc=choices.random() < 0.5, limit=choices.choice([None, 0, 1, 3, 50]))
+        assert recorder.select_events("a", **wanted) == peer.select_events("a", **wanted)
+
+
+def test_racing_writers_store_each_version_once(journal):
+    recorder = ours.ApplicationRecorder(journal)
+    with ThreadPoolExecutor(8) as pool:
+        assert sum(pool.map(lambda n: is_inserted(recorder, [es.StoredEvent("a", n // 8, "t", b"")]), range(400))) == 50
+
+
+def test_tracking_records_are_no_notifications_and_no_events(journal):
+    recorder = ours.ProcessRecorder(journal)
+    for n in 1, 2, 3:
+        recorder.insert_events([es.StoredEvent("Shop", n, "tracking", b"")], tracking=es.Tracking("Shop", 10 * n))
+    assert not is_inserted(recorder, [es.StoredEvent("Shop", 4, "t", b"")], tracking=es.Tracking("Shop", 25))
+    assert [found.id for found in recorder.select_notifications(None, 3)] == [1, 3, 5]
+    assert (recorder.max_notification_id(), len(recorder.select_events("Shop"))) == (5, 3)
+    assert recorder.select_notifications(99, 3) == []
+    assert next(recorder.subscribe(gt=1)).id == 3
+
+
+def test_format_1_never_changes(journal):
+    recorder = ours.ProcessRecorder(journal)
+    events = [es.StoredEvent(UUID(int=1), 2, "t", b'{"a": 1.0}'), es.StoredEvent(UUID(int=1), 1, "t", b"\xff")]
+    recorder.insert_events(events, tracking=es.Tracking("Shop", 7))
+    assert recorder.select_events(UUID(int=1), desc=True) == events
+    ours.DCBRecorder(journal).append([DCBEvent("t", b"[]")])
+    assert [(event.source[-4:], event.data) for event in journal.select()] == [
+        ("0001", b'{"eventsourcing":1,"version":2,"source_is_uuid":true,"state":{"a": 1.0}}'),
+        ("0001", b'{"eventsourcing":1,"version":1,"highest":2,"source_is_uuid":true,"state_base64":"/w=="}'),
+        ("Shop", b'{"eventsourcing":1,"version":7,"state":null}'),
+        ("/", b'{"eventsourcing":1,"state":[]}'),
+    ]
+    assert journal_name("BankAccounts", "events") == "bank-accounts.events"
+    assert journal_name("abc", "snapshots") == "abc_ba7816bf8f01cfea.snapshots"
+
+
+def test_later_members_are_ignored_and_later_formats_refused(journal):
+    journal.append(strandline.Event("t", "a", '{"eventsourcing":1,"version":1,"metadata":{},"state":5}'))
+    journal.append(strandline.Event("t", "b", '{"eventsourcing":2,"version":1,"state":5}'))
+    assert ours.AggregateRecorder(journal).select_events("a") == [es.StoredEvent("a", 1, "t", b"5")]
+    with pytest.raises(es.DataError, match="event 2 .* it has format 2"):
+        ours.AggregateRecorder(journal).select_events("b")
+
+
+def test_any_state_returns_byte_for_byte_also_after_export(journal, path, command):
+    choices, parts = (
+        random.Random(3),
+        [b"null", b"NaN", b"1e999", b"\\ud800", *(bytes([c]) for c in b'[]{}"" \n,:1\xff')],
+    )
+    states = [b"".join(choices.choices(parts, k=choices.randrange(5))) for _ in range(5000)]
+    assert all(json.loads(_native.pack(state)) for state in states)
+    events = [es.StoredEvent("a", n, "t", state) for n, state in enumerate([*states, b"[" * 9999 + b"]" * 9999])]
+    ours.ProcessRecorder(journal).insert_events(events, tracking=es.Tracking("a", 3))
+    command("import", path.parent / "copy", input=command("export", path))
+    with strandline.open(path.parent / "copy") as copy:
+        assert ours.ProcessRecorder(copy).select_events("a") == events
+        assert ours.ProcessRecorder(copy).max_tracking_id("a") == 3
+
+
+def test_each_application_has_its_own_journals(path):
+    for name in "MyApp", "Myapp", "myapp", "my-app", "My_App", "", "Bücher", "Bächer", "A" * 70, "A" * 71:
+        factory = ours.Factory(Environment(name, {"STRANDLINE_PATH": str(path)}))
+        assert is_inserted(factory.aggregate_recorder("snapshots"), [es.StoredEvent("a", 1, "t", b"")])
+        factory.close()
+
+
+@pytest.mark.parametrize(("key", "value"), [("PATH", ""), ("SHARED", "perhaps"), ("TIMEOUT", "-1")])
+def test_a_wrong_setting_is_named(path, key, value):
+    with pytest.raises(es.InfrastructureFactoryError, match=f"STRANDLINE_{key}"):
+        ours.Factory({"STRANDLINE_PATH": str(path), f"STRANDLINE_{key}": value})
