@@ -62,6 +62,12 @@ new_venv() {
   python3 -m venv "$1"
 }
 
+# Tests the installed module, and writes nothing into the checkout.
+python_tests() {
+  PYTHONDONTWRITEBYTECODE=1 pytest -q -p no:cacheprovider --basetemp "$work/pytest" \
+    -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true "$@"
+}
+
 # Makes CloudEvents of the real payloads in the package @octokit/webhooks-examples (MIT licence).
 install_webhooks() {
   export STRANDLINE_WEBHOOKS=$work/webhooks.jsonl

@@ -1,0 +1,21 @@
+"""Runs each Python program of the manual in an empty directory. A `# prints:` comment states a line of its output."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+
+@pytest.mark.parametrize("page", ["README.md", "python/README.md", "docs/python.md"])
+def test_the_programs_print_what_they_state(page, tmp_path):
+    programs = re.findall(r"```python\n(.*?)```", (Path(__file__).parents[2] / page).read_text(), re.DOTALL)
+    settings = {"PERSISTENCE_MODULE": "strandline.eventsourcing", "STRANDLINE_PATH": "data"}
+    assert programs
+    for number, program in enumerate(programs):
+        (folder := tmp_path / str(number)).mkdir()
+        output = subprocess.check_output([sys.executable, "-c", program], cwd=folder, env=os.environ | settings)
+        assert output.decode().splitlines() == re.findall("# prints: (.*)", program)
+        assert list(folder.glob("*/*.manifest"))
