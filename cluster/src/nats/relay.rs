@@ -26,6 +26,7 @@ pub struct Relay {
     opened: stream::State,
     history: Option<HistoryId>,
     subject: String,
+    origin: Seq,
     next: Seq,
 }
 
@@ -90,7 +91,15 @@ impl Relay {
         }
         let next = Seq::new(info.state.last_sequence).next();
         let history = info.config.metadata.get(HISTORY).and_then(|text| text.parse().ok());
-        Ok(Self { api, opened: info.state, history, subject, next })
+        let origin = Seq::new(info.config.first_sequence.unwrap_or(0).max(1));
+        Ok(Self { api, opened: info.state, history, subject, origin, next })
+    }
+
+    /// Returns the number with which the stream has begun. It never had an earlier event.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn origin(&self) -> Seq {
+        self.origin
     }
 
     /// Returns the history that the stream named when it was opened. Unlike a header, it outlives the messages.

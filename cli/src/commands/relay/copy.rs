@@ -171,9 +171,21 @@ fn differs_since_branch<F: Printable>(
         runtime.block_on(relay.event(relay.next().previous()))?,
         source.manifest().unwrap_or_default().history,
     );
+    if let Some((named, current)) = relay.history().zip(history.current())
+        && history.shared_end(named).is_none()
+        && last.is_none()
+        && relay.origin() < relay.next()
+    {
+        let why = format!(
+            "the stream has followed another journal or another copy of this one, and its message {} is removed",
+            relay.next().previous()
+        );
+        return Err(uncompared(source, &why, current));
+    }
     let followed = last.and_then(|last| last.headers.get(HISTORY)?.as_str().parse().ok());
     let shared = [followed, relay.history()].into_iter().filter_map(|id| history.shared_end(id?));
     let branch = shared.max().or_else(|| history.branch_points().min());
+    let branch = branch.map(|branch| branch.max(relay.origin()));
     let Some(branch) = branch.filter(|branch| *branch < relay.next()) else { return Ok(false) };
     let (mut reader, mut removed) = (source.read::<F>(Some(branch), None)?, 0_u64);
     while reader.next_seq() < relay.next() {
@@ -191,13 +203,21 @@ fn differs_since_branch<F: Printable>(
         }
     }
     if let Some(current) = history.current().filter(|_| removed > 0) {
-        return Err(Failure::problem(anyhow::anyhow!(
-            "{}: a restore or a salvage has reused the numbers from {branch} on, and {removed} messages up to {} are removed and cannot be compared; copy to a new stream, or if this one has got the present events, give it the metadata strandline.history={current}",
-            source.name(),
+        let why = format!(
+            "a restore or a salvage has reused the numbers from {branch} on, and {removed} messages up to {} are removed",
             relay.next().previous()
-        )));
+        );
+        return Err(uncompared(source, &why, current));
     }
     Ok(false)
+}
+
+/// Refuses a stream that may have got other events than those of the history `current`.
+fn uncompared(source: &Source, why: &str, current: HistoryId) -> Failure {
+    Failure::problem(anyhow::anyhow!(
+        "{}: {why} and cannot be compared; copy to a new stream, or if this one has got the present events, give it the metadata strandline.history={current}",
+        source.name()
+    ))
 }
 
 /// Returns the payload of one event, or `None` if it was removed.
