@@ -181,7 +181,34 @@ pub(crate) fn text(body: &[u8]) -> Result<&str, Problem> {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::Uri;
+    use axum::http::header::CONTENT_TYPE;
+    use strandline::bus::EventBus;
+
     use super::*;
+    use crate::publish::publish;
+    use crate::server::ServerState;
+
+    #[tokio::test]
+    async fn a_long_batch_waits_for_its_turn_and_its_answer_counts() {
+        let root = tempfile::TempDir::new().unwrap();
+        let bus = EventBus::open(root.path()).unwrap();
+        let server = ServerState::new(bus, ServerSettings::default()).await.unwrap();
+        let (turns, free) = (&server.bodies.turns, || server.bodies.memory.free.load(Ordering::Relaxed));
+        let (all, others) = (free(), turns.try_acquire_many(PARSED_BYTES_MAX - 1).unwrap());
+        let kind = (CONTENT_TYPE, "application/cloudevents-batch+json".parse().unwrap());
+        let head = Box::new((HeaderMap::from_iter([kind]), Uri::default()));
+        let body =
+            " ".repeat(SHORT_BYTES_MAX) + r#"[{"specversion":"1.0","id":"1","source":"s","type":"t"}]"#;
+        let mut request = pin!(publish(&server, head, body.into()));
+        assert!(request.as_mut().now_or_never().is_none());
+        assert_eq!(turns.available_permits(), 0, "a waiting request takes what is left");
+        drop(others);
+        let answer = request.await.unwrap();
+        assert_eq!(free(), all - 1);
+        drop(answer);
+        assert_eq!(free(), all);
+    }
 
     #[tokio::test]
     async fn an_answer_counts_until_it_is_dropped() {

@@ -130,6 +130,19 @@ pub(crate) struct ServerState<S> {
 /// which Base64 makes a third longer.
 const MESSAGES_BYTES_MIN: usize = 32 << 20;
 
+impl<S: Backend> ServerState<S> {
+    pub(crate) async fn new(backend: S, settings: ServerSettings) -> Result<Arc<Self>, ReadError> {
+        let published = Published::read_back(&backend).await?;
+        let streams = Streams {
+            messages: MessageCache::new(settings.messages_bytes_max.max(MESSAGES_BYTES_MIN)),
+            metrics: Arc::new(Metrics::new(&settings)),
+            shutdown: Arc::new(Shutdown::default()),
+        };
+        let (bodies, shortage) = (Bodies::new(&settings), RecentShortage::default());
+        Ok(Arc::new(Self { backend, published, streams, settings, bodies, shortage }))
+    }
+}
+
 impl Server {
     /// Creates a server for a bus. To recognise events that are published again, it reads all retained
     /// events. With a size limit above 50 MiB, it instead keeps their ids in files, and reads these later.
@@ -151,22 +164,9 @@ impl Server {
     /// # Errors
     /// Returns a [`ReadError`] if the events cannot be read.
     pub async fn on(backend: impl Backend, settings: ServerSettings) -> Result<Self, ReadError> {
-        let published = Published::read_back(&backend).await?;
-        let streams = Streams {
-            messages: MessageCache::new(settings.messages_bytes_max.max(MESSAGES_BYTES_MIN)),
-            metrics: Arc::new(Metrics::new(&settings)),
-            shutdown: Arc::new(Shutdown::default()),
-        };
-        let bodies = Bodies::new(&settings);
         let (stops, body_bytes_max) = (backend.clone(), settings.body_bytes_max);
-        let shared = Arc::new(ServerState {
-            backend,
-            published,
-            streams: streams.clone(),
-            settings,
-            bodies,
-            shortage: RecentShortage::default(),
-        });
+        let shared = ServerState::new(backend, settings).await?;
+        let streams = shared.streams.clone();
         let stopped = Box::new(move || stops.stopped());
         let router = routes(Arc::clone(&shared));
         let publish = Arc::new(move |request| guarded_publish(State(Arc::clone(&shared)), request));

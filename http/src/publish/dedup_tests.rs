@@ -4,7 +4,7 @@
 mod older;
 
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, Uri};
 use strandline::AppendError;
 use strandline::bus::EventBus;
 use strandline_core::{EventDraft, Filter};
@@ -12,6 +12,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::publish::parse::parse;
+use crate::server::{ServerSettings, ServerState};
 
 fn events(ids: &[u8]) -> Vec<Incoming> {
     let event = |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/a","type":"t"}}"#);
@@ -149,4 +150,32 @@ async fn batches_that_wait_for_each_other_continue() {
     let mut waiting = std::pin::pin!(first.wait_for(for_second));
     assert!(waiting.as_mut().now_or_never().is_none());
     assert!(second.wait_for(for_first).now_or_never().is_some() && waiting.now_or_never().is_some());
+}
+
+#[tokio::test]
+async fn a_request_settles_its_events_while_it_waits_for_another() {
+    let mut bus = Bus::new();
+    let server = ServerState::new(bus.1.clone(), ServerSettings::default()).await.unwrap();
+    bus.0 = Arc::clone(&server.published);
+    let mut other = Progress::new(&bus.0);
+    assert!(bus.publish(&events(&[2]), &mut other).is_none());
+    let kind = (CONTENT_TYPE, HeaderValue::from_static("application/cloudevents-batch+json"));
+    let head = Box::new((HeaderMap::from_iter([kind]), Uri::default()));
+    let body = ["1", "2"]
+        .map(|id| serde_json::json!({ "specversion": "1.0", "id": id, "source": "/a", "type": "t" }));
+    let body = serde_json::to_vec(&body).unwrap();
+    let mut request = std::pin::pin!(crate::publish::publish(&server, head, body.into()));
+    assert!(request.as_mut().now_or_never().is_none());
+    assert_eq!(bus.1.publish(EventDraft::new("t", "/b", b"0")).unwrap(), Seq::new(4));
+    assert!(request.as_mut().now_or_never().is_none());
+    assert!(bus.publish(&events(&[2, 1]), &mut other).is_none());
+}
+
+#[test]
+fn cancelled_repetitions_do_not_pile_up() {
+    let mut pending = Pending::default();
+    let mut waiting = pending.outcome();
+    (0..1_000).for_each(|_| drop(pending.outcome()));
+    assert!(pending.waiters.len() < 100);
+    assert_eq!(waiting.try_recv(), Err(oneshot::error::TryRecvError::Empty));
 }

@@ -164,6 +164,24 @@ fn an_idle_follower_notices_a_segment_that_no_other_file_announces() {
 }
 
 #[test]
+fn an_idle_follower_notices_a_single_mark_and_a_torn_tail() {
+    let (directory, copy) = (Directory::in_memory(), Directory::in_memory());
+    let journal = open(&directory, config());
+    journal.append(b"a").unwrap();
+    replace(&copy, &directory);
+    let mut follower = follow(copy.disk(), 0, ReadUpTo::Durable);
+    assert_eq!(drain(&mut follower).unwrap(), "");
+    journal.close().unwrap();
+    let (disk, mut bytes) = (directory.disk(), [0; 1_000]);
+    let len = disk.read_at(&disk.open(FIRST_FILE, Access::Read).unwrap(), 0, &mut bytes).unwrap();
+    overwrite(&copy, FIRST_FILE, 0, &bytes[..len]);
+    assert_eq!(drain(&mut follower).unwrap(), "a");
+    overwrite(&copy, FIRST_FILE, len as u64, &[9, 0, 0]);
+    (0..2).for_each(|_| assert_eq!(drain(&mut follower).unwrap(), ""));
+    assert_eq!(follower.torn_tail().map(|torn| torn.offset), Some(len as u64));
+}
+
+#[test]
 fn the_largest_record_and_a_large_batch_arrive_whole() {
     let directory = Directory::in_memory();
     let journal = open(&directory, config());
@@ -214,6 +232,18 @@ fn another_history_is_noticed_although_the_last_record_is_equal() {
     let unmarked = Config { version: 1, ..config() };
     write(&directory, unmarked.clone(), &["a", "b"]);
     write(&other, unmarked, &["A", "b", "c"]);
+    let mut follower = follow(directory.disk(), 1, ReadUpTo::Durable);
+    assert_eq!(drain(&mut follower).unwrap(), "b");
+    replace(&directory, &other);
+    assert_eq!(drain(&mut follower), replaced(2, None));
+}
+
+#[test]
+fn an_idle_follower_notices_another_history_by_its_manifest_alone() {
+    let (directory, other) = (Directory::in_memory(), Directory::in_memory());
+    let unmarked = Config { version: 1, ..config() };
+    write(&directory, unmarked.clone(), &["a", "b"]);
+    write(&other, unmarked, &["A", "b"]);
     let mut follower = follow(directory.disk(), 1, ReadUpTo::Durable);
     assert_eq!(drain(&mut follower).unwrap(), "b");
     replace(&directory, &other);
