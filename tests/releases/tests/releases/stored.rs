@@ -14,6 +14,8 @@ use crate::place::{Place, files, json_lines, source};
 const WRITERS: [&str; 4] = ["249e39d", "25d379c", "6e8fa46", "648618e7"];
 /// The commit that wrote only the directories with atomic batches.
 pub(crate) const WRITER_OF_BATCHES: &str = "9a7a4a9";
+/// The commit that wrote only the directory with tags.
+pub(crate) const WRITER_OF_TAGS: &str = "2e68b999";
 
 /// Returns whether `found` is `expected`, perhaps with more members.
 fn extends(found: &Value, expected: &Value) -> bool {
@@ -58,7 +60,7 @@ fn directories(release: &str) -> Vec<String> {
 
 #[test]
 fn no_byte_that_a_release_wrote_has_changed() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_BATCHES]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_BATCHES, WRITER_OF_TAGS]) {
         let data = source("data").join(release);
         let sums = fs::read_to_string(data.join("SHA256SUMS")).unwrap();
         assert_eq!(sums.lines().count() + 1, files(&data).len());
@@ -72,7 +74,9 @@ fn no_byte_that_a_release_wrote_has_changed() {
 
 #[test]
 fn every_directory_has_the_contents_that_its_release_read() {
-    for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17]).chain([(WRITER_OF_BATCHES, 2)]) {
+    for (release, count) in
+        WRITERS.into_iter().zip([7, 11, 12, 17]).chain([(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1)])
+    {
         let (place, directories) = (Place::with_data(release), directories(release));
         assert_eq!(directories.len(), count);
         directories.iter().for_each(|directory| assert_whole(&place, directory));

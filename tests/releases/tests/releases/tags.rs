@@ -3,10 +3,11 @@
 use std::fs;
 
 use strandline::bus::EventBus;
-use strandline::{Config, Directory, EventJournal, OwnedDraft};
+use strandline::{Config, Directory, EventJournal, OwnedDraft, Query, Verify};
 
 use crate::clients::with_clients;
 use crate::place::{Place, files, json_lines};
+use crate::stored::WRITER_OF_TAGS;
 
 /// Appends events of 1,000 bytes with these tags to segments that are large enough for side files.
 fn append(place: &Place, count: usize, tags: &[&str]) {
@@ -75,4 +76,21 @@ fn older_releases_import_no_line_with_tags() {
         assert!(String::from_utf8_lossy(&refused.stderr).contains("line 2"), "{refused:?}");
         assert_eq!((refused.status.code(), place.run("strandline cat copy").lines().count()), (Some(1), 1));
     }
+}
+
+#[test]
+fn the_stored_index_finds_tags_without_reading_other_events() {
+    let place = Place::with_data(WRITER_OF_TAGS);
+    let segment = place.path("version-4/event-journal-00000000000000000001.seg");
+    let mut bytes = fs::read(&segment).unwrap();
+    let at = bytes.windows(9).position(|window| window == b"event 100").unwrap();
+    bytes[at] ^= 1;
+    fs::write(segment, bytes).unwrap();
+
+    let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
+    let directory = Directory::open(place.path("version-4")).unwrap();
+    let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
+    journal.append_tagged(None, &[OwnedDraft::new("t", "/s", "").tag("course:1")]).unwrap();
+    let found = journal.matching(Query::tagged("course:1")).map(|event| event.unwrap().seq().get());
+    assert_eq!(Vec::from_iter(found), Vec::from_iter((1..=211).filter(|n| n % 7 == 1 && n % 3 != 0)));
 }
