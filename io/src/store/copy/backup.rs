@@ -17,6 +17,7 @@ use crate::store::copy::alongside::Alongside;
 use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
 use crate::store::copy::held::Held;
+use crate::store::copy::moment::{NO_MOMENT, common_ends};
 use crate::store::copy::read_back::{Written, verify};
 use crate::store::copy::stage::Stage;
 use crate::store::inspect::InspectError;
@@ -201,19 +202,22 @@ impl CopyRequest {
             return Err(BackupError::OtherJournal { path: to.path.clone(), journal: journal.clone() });
         }
         let until = if let CopyKind::Restore(until) = self.kind { until } else { None };
-        // The seed only protects the speed of the index, and changes no result.
-        let options = ScanOptions {
-            index_events: until.map(|_| crate::clock::random_seed()),
-            ..ScanOptions::default()
-        };
         let tries = if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 };
+        let is_live = self.kind == CopyKind::Backup && self.open_journals.is_none();
+        let ends = common_ends(&from, if is_live { &names } else { &[] }, tries);
+        let may_cut = until.is_some() || ends.as_ref().is_some_and(|ends| !ends.is_empty());
+        // The seed only protects the speed of the index, and changes no result.
+        let index_events = may_cut.then(crate::clock::random_seed);
+        let options = ScanOptions { index_events, ..ScanOptions::default() };
         let scanned = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
         let (surveys, mut scans): (Vec<_>, Vec<_>) =
             survey_all(&(Arc::clone(&scanned) as Arc<dyn Disk>), &names, options, tries)?.into_iter().unzip();
         let mut stage = Stage { to, from, scanned: &scanned, switch: Switch::default(), notes: Vec::new() };
         let (all, mut plans): (Vec<_>, _) = (surveys.iter().collect(), Vec::new());
+        stage.notes.extend(ends.is_none().then(|| NO_MOMENT.to_owned()));
         for (survey, scan) in surveys.iter().zip(&scans) {
-            let plan = |scan| self.plan_scanned((survey, scan), &all, until, &mut stage.notes);
+            let moment = ends.as_ref().and_then(|ends| ends.get(&survey.name).copied());
+            let plan = |scan| self.plan_scanned((survey, scan), &all, (until, moment), &mut stage.notes);
             plans.push(scan.as_ref().map(plan).transpose()?);
         }
         let faults = source_faults(&all, until);
@@ -229,8 +233,9 @@ impl CopyRequest {
                 Scanned::Events(scan) => stage.add((&source, scan), &mut plan)?,
             };
             journals.insert(0, JournalBackup { journal: source.name.clone(), report });
-            // A restore can end before the original, whose survey then does not describe the copy.
-            written.push(Written { source, plan, current: if until.is_none() { current } else { 0 } });
+            // A copy can end before the original, whose survey then does not describe it.
+            let is_whole = !may_cut || plan.is_fulfilled_by(&source);
+            written.push(Written { source, plan, current: if is_whole { current } else { 0 } });
         }
         if let Some(source) =
             to.source.as_ref().filter(|_| self.kind == CopyKind::Backup && !stage.has_same_path())
@@ -246,14 +251,17 @@ impl CopyRequest {
         &self,
         (survey, scanned): (&Survey, &Scanned),
         all: &[&Survey],
-        until: Option<Seq>,
+        (until, moment): (Option<Seq>, Option<Seq>),
         notes: &mut Vec<String>,
     ) -> Result<CopyPlan, BackupError> {
         let source = match scanned {
             Scanned::Records(source) => return self.plan(survey, source, all, None),
             Scanned::Events(source) => source,
         };
-        let until = end_of(&survey.name, all, until);
+        let mut moment = moment.filter(|end| *end < source.view.written_end());
+        // The journal was still empty then, or is trimmed beyond that by now.
+        notes.extend(moment.take_if(|end| *end <= source.view.first()).map(|_| NO_MOMENT.to_owned()));
+        let until = end_of(&survey.name, all, until).or(moment);
         let plan = self.plan(survey, source, all, until)?;
         if let Some(end) = until.filter(|end| source.view.batch_start(*end) < *end) {
             let (last, first) = (end.previous(), plan.parts.end);

@@ -6,6 +6,7 @@ mod compare;
 pub(crate) mod destination;
 pub(crate) mod error;
 mod held;
+mod moment;
 mod read_back;
 #[cfg(test)]
 mod reading_tests;
