@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use strandline::core::directory::Accepts;
 use strandline::{
-    Condition, Config, Directory, EventJournal, Filter, OwnedDraft, Query, ReadUpTo, Seq, Verify,
+    Condition, Config, Directory, EventJournal, Filter, OwnedDraft, Query, ReadError, ReadUpTo, Seq, Verify,
 };
 
 use crate::failure::{Failure, Kind};
@@ -82,7 +82,12 @@ fn resolve(journal: &EventJournal, (items, after, known): &Scope) -> Result<(Que
 
 fn read(journal: &EventJournal, call: &Read) -> Result<Answer, Failure> {
     let (query, after) = resolve(journal, &call.scope)?;
-    if call.waits && journal.durable_end() == after.next() {
+    // A page without room for events would not notice this.
+    let last = journal.durable_end().previous();
+    if after > last {
+        return Err(ReadError::PastEnd { after, last }.into());
+    }
+    if call.waits && after == last {
         journal.reader(after.next(), ReadUpTo::Durable).next_batch(Some(WAIT))?;
     }
     let mut selection = journal.matching(query).after(after);

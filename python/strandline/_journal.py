@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import inspect
 import math
@@ -13,7 +12,7 @@ from typing import NoReturn, final
 from . import _arguments as check
 from ._errors import Conflict
 from ._reading import Follower, Selection
-from ._store import Cursor, Store
+from ._store import Cursor, Store, in_thread
 from ._values import Condition, Event, Query, Texts
 
 Events = Event | Iterable[Event]
@@ -26,8 +25,8 @@ def open(
 ) -> Journal:
     """Opens the journal `name` in the directory `path`, and creates both if they are missing.
 
-    On Unix, other Python processes can open the directory too, unless `shared` is false. A call waits up to `timeout`
-    seconds for the one that owns it. Threads, tasks and forked children can all use the result.
+    On Unix, forked children and other Python processes can use it too, unless `shared` is false. A call waits up to `timeout`
+    seconds for the one that owns it. Threads and tasks can share the result.
     """
     if not isinstance(path, (str, os.PathLike)):
         raise check.wrong("path", "str or a Path", path)
@@ -110,14 +109,15 @@ class Journal:
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""
-        return await asyncio.to_thread(self.append, _listed("events", events), condition)
+        listed = _listed("events", events)
+        return await in_thread(lambda: self.append(listed, condition))
 
     async def decide_async(
         self, query: Query, rule: Callable[[Selection], Events | Awaitable[Events]], *, after: int | str = 0
     ) -> range:
         """Works like `decide` without blocking the loop. The rule runs in the task, and can be `async`."""
         while True:
-            history = await asyncio.to_thread(self._load, query, rule, after)
+            history = await in_thread(lambda: self._load(query, rule, after))
             result = rule(history)
             events = _listed("the result of rule", await result if inspect.isawaitable(result) else result)
             with contextlib.suppress(Conflict):

@@ -10,11 +10,14 @@ import atexit
 import contextlib
 import functools
 import os
+import select
 import socket
 import sys
 import threading
 import time
 import weakref
+from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Any
 
 from . import _native
@@ -23,11 +26,14 @@ from ._errors import Closed, Locked, OwnerLeft, StorageError, Unconfirmed
 PROTOCOL = 1
 SOCKET = "python.sock"
 PAUSE = 0.005
+# The longest wait without a look at the cancellation, in milliseconds.
+SLICE = 100
 
 # Held while a process becomes an owner or ceases to be one, and during a fork. Signal handlers can enter it again.
 _lock = threading.RLock()
 _links: weakref.WeakValueDictionary[tuple[int, int, bool], Link] = weakref.WeakValueDictionary()
-_is_exiting = False
+# Set in a thread that works for a task. It ends the thread's waits when the task is cancelled.
+cancellation: ContextVar[threading.Event | None] = ContextVar("cancellation", default=None)
 
 
 def _identity(path: str) -> tuple[int, int]:
@@ -86,8 +92,10 @@ class Link:
             if time.monotonic() >= deadline:
                 raise Locked(
                     f"{self.path} is open in a process that does not share it with this one, such as `strandline serve`, "
-                    "one with shared=False, or one of another user or release; close it there first"
+                    f"one with shared=False, one of another user or release, or one whose {SOCKET} was deleted; "
+                    "close it there first"
                 )
+            _check_cancellation()
             time.sleep(PAUSE)
 
     def _connection(self, timeout: float) -> socket.socket | None:
@@ -97,49 +105,63 @@ class Link:
         except IndexError:
             if not self.is_shared or not self._users:
                 return None
-        connection = socket.socket(socket.AF_UNIX)
-        try:
-            _limit(connection, timeout)
-            connection.connect(self._address)
-            if _receive(connection) == self._greeting:
+        with contextlib.ExitStack() as unless_greeted, contextlib.suppress(ConnectionError):
+            connection = unless_greeted.enter_context(socket.socket(socket.AF_UNIX))
+            connection.setblocking(False)
+            if connection.connect_ex(self._address) == 0 and self._receive(connection, timeout) == self._greeting:
+                unless_greeted.pop_all()
                 return connection
-        except TimeoutError:
-            connection.close()
-            raise self._silent() from None
-        except OSError:
-            pass
-        connection.close()
         return None
 
     def _ask(self, connection: socket.socket, request: _native.Request, timeout: float) -> Any:
-        is_sent = False
+        unsent = memoryview(request.encode())
         try:
-            _limit(connection, timeout)
-            connection.sendall(request.encode(), getattr(socket, "MSG_NOSIGNAL", 0))
-            is_sent = True
-            answer = _receive(connection)
+            while unsent:
+                try:
+                    unsent = unsent[connection.send(unsent, getattr(socket, "MSG_NOSIGNAL", 0)) :]
+                except BlockingIOError:
+                    self._wait(connection, select.POLLOUT, timeout)
+            answer = self._receive(connection, timeout)
         except BaseException as error:
             # Its late answer must not reach another request.
             connection.close()
-            if not isinstance(error, OSError):
-                raise
-            # Only the failure of the connection proves that a part is unsent. A signal handler can raise at any time.
-            is_broken = isinstance(error, ConnectionError)
-            if request.is_append and (is_sent or not is_broken):
+            if isinstance(error, (ConnectionError, Locked)) and request.is_append and not unsent:
                 raise Unconfirmed(
-                    f"{self.path}: the process that owns it has not answered ({error}), so the events may be stored; "
+                    f"{self.path}: the process that owns it was killed or is silent, so the events may be stored; "
                     "repeat the append only under a condition that would notice them"
                 ) from error
-            raise (OwnerLeft() if is_broken else self._silent()) from error
+            if isinstance(error, ConnectionError):
+                raise OwnerLeft from error
+            raise
         self._idle.append(connection)
         if not self._users:
             self.release()
         return _native.decode(answer)
 
-    def _silent(self) -> Locked:
-        return Locked(f"{self.path}: the process that owns it does not answer; resume or end it, or raise the timeout")
+    def _receive(self, connection: socket.socket, timeout: float) -> bytes:
+        """Returns a message. Only the farewell of an owner can follow it, and then the next request cannot be sent."""
+        data = bytearray()
+        while len(data) < (end := 8 + int.from_bytes(data[:8], "little")):
+            self._wait(connection, select.POLLIN, timeout)
+            if not (part := connection.recv(1 << 16)):
+                raise ConnectionResetError("the owner has ended")
+            data += part
+        return bytes(data[8:end])
+
+    def _wait(self, connection: socket.socket, event: int, timeout: float) -> None:
+        ready = select.poll()
+        ready.register(connection, event)
+        # Even a healthy owner needs a moment. Counting slices leaves out the time for which this process is stopped.
+        for _ in range(int(max(timeout, 1) * 1000 / SLICE)):
+            if ready.poll(SLICE):
+                return
+            _check_cancellation()
+        raise Locked(f"{self.path}: the process that owns it does not answer; resume or end it, or raise the timeout")
 
     def _take_over(self) -> bool:
+        # A daemon thread may have ended with the lock.
+        if sys.is_finalizing():
+            raise Closed(f"{self.path}: the interpreter is shutting down; use `atexit` instead of `__del__`")
         with _lock:
             if not self._users:
                 raise Closed(f"{self.path}: the journal is closed; open it again")
@@ -155,7 +177,7 @@ class Link:
                     return False
                 raise Locked(f"{error}; processes can share it only on Unix, and all need shared=True") from None
             try:
-                if self.is_shared and not _is_exiting:
+                if self.is_shared:
                     owner.serve(self._address, self._greeting)
                 self._owner = owner
             except OSError as error:
@@ -181,60 +203,44 @@ class Link:
                     idle.pop().close()
 
     def leave(self, user: object) -> None:
-        with _lock:
-            self._users.discard(user)
+        self._users.discard(user)
+        self._close_if_unused()
+
+    def _close_if_unused(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # The collector can call this in a thread for which a fork waits. That fork releases the directory anyway.
+        if is_finalizing() or self._users or not _lock.acquire(timeout=5):
+            return
+        try:
             if not self._users:
-                self._close()
+                self.release()
+                folder, self._folder = self._folder, None
+                if folder is not None:
+                    os.close(folder)
+        finally:
+            _lock.release()
 
-    def _close(self) -> None:
-        self.release()
-        folder, self._folder = self._folder, None
-        if folder is not None:
-            os.close(folder)
-
-    def __del__(self) -> None:
-        # At the exit, the modules may be gone.
-        if _is_exiting is False:
-            self._close()
+    __del__ = _close_if_unused
 
 
-def _limit(connection: socket.socket, timeout: float) -> None:
-    # Even a healthy owner needs a moment.
-    seconds = max(timeout, 1.0)
-    if connection.gettimeout() != seconds:
-        connection.settimeout(seconds)
+def _check_cancellation() -> None:
+    if (event := cancellation.get()) and event.is_set():
+        raise Closed("the task was cancelled")
 
 
-def _receive(connection: socket.socket) -> bytes:
-    """Returns a message. Only the farewell of an owner can follow it, and then the next request cannot be sent."""
-    data = bytearray()
-    while len(data) < (end := 8 + int.from_bytes(data[:8], "little")):
-        if not (part := connection.recv(1 << 16)):
-            raise ConnectionResetError("it has ended")
-        data += part
-    return bytes(data[8:end])
-
-
+@atexit.register
 def _release_shared() -> None:
+    """Answers the guests, and lets one of them take over."""
     with _lock:
         for link in list(_links.values()):
             if link.is_shared:
                 link.release()
 
 
-@atexit.register
-def _before_exit() -> None:
-    """Answers the guests, and takes no new ones."""
-    global _is_exiting
-    _is_exiting = True
-    _release_shared()
-
-
 @functools.cache
 def _watch_exit(process: int) -> None:
     """The children of `multiprocessing` end without `atexit`, and each has its own list of finalizers."""
     if util := sys.modules.get("multiprocessing.util"):
-        util.Finalize(None, _before_exit, exitpriority=-100)
+        util.Finalize(None, _release_shared, exitpriority=-100)
 
 
 if os.name == "posix":

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
+import threading
 import time
 from collections.abc import Iterator, Sequence
 from itertools import islice
@@ -11,7 +11,7 @@ from typing import final, overload
 
 from . import _arguments as check
 from ._errors import Closed
-from ._store import PAGE, Cursor, Scope, Store, position_of
+from ._store import PAGE, Cursor, Scope, Store, in_thread, position_of
 from ._values import Condition, Query, StoredEvent, stored
 
 
@@ -78,6 +78,7 @@ class Follower:
 
     def __init__(self, cursor: Cursor, timeout: float) -> None:
         self._cursor, self._timeout, self._is_closed = cursor, timeout, False
+        self._in_use = threading.Lock()
 
     def close(self) -> None:
         """Ends the loop, also from another thread."""
@@ -102,21 +103,29 @@ class Follower:
             yield waits
             waits = True
 
+    @contextlib.contextmanager
+    def _alone(self) -> Iterator[None]:
+        if self._in_use.locked():
+            raise RuntimeError("another thread or task waits for this follower; give each its own")
+        with self._in_use, contextlib.suppress(Closed):
+            yield
+
     def _next(self, end: type[Exception]) -> StoredEvent:
         if self._is_closed or self._cursor.store.is_closed or not self._cursor.rows:
             raise end
         return stored(self._cursor.rows.popleft(), str(self._cursor.scope[2]))
 
     def __next__(self) -> StoredEvent:
-        with contextlib.suppress(Closed):
-            for waits in self._attempts():
-                self._cursor.fill(waits)
+        if not self._cursor.rows:
+            with self._alone():
+                for waits in self._attempts():
+                    self._cursor.fill(waits)
         return self._next(StopIteration)
 
     async def __anext__(self) -> StoredEvent:
         cursor = self._cursor
-        with contextlib.suppress(Closed):
+        with self._alone():
             for waits in self._attempts():
-                if not waits or await cursor.store.last_async(cursor.scope[1]) != cursor.scope[1]:
-                    cursor.take(await asyncio.to_thread(cursor.store.page, cursor.scope))
+                if not waits or await cursor.store.has_news(cursor.scope[1]):
+                    cursor.take(await in_thread(lambda: cursor.store.page(cursor.scope)))
         return self._next(StopAsyncIteration)

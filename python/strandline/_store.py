@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
+import sys
+import threading
+import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from typing import TypeVar
 
-from ._errors import Closed
-from ._link import Link
+from ._errors import Closed, Error
+from ._link import Link, cancellation
 from ._native import Request
 
 # Sources, types, tags, domain.
@@ -21,7 +26,19 @@ Row = tuple[int, str, str, bytes, list[str], int]
 # Events, whether more may follow, and the number and the position at which the whole selection ends.
 Page = tuple[list[Row], bool, int, str]
 
+T = TypeVar("T")
+
 PAGE = 1000
+
+
+async def in_thread(call: Callable[[], T]) -> T:
+    """Works like `asyncio.to_thread`, but the thread stops waiting with its task, because the exit waits for it."""
+    context, is_over = contextvars.copy_context(), threading.Event()
+    context.run(cancellation.set, is_over)
+    try:
+        return await asyncio.get_running_loop().run_in_executor(None, context.run, call)
+    finally:
+        is_over.set()
 
 
 def position_of(seq: int, later: str) -> str:
@@ -34,7 +51,7 @@ class Store:
 
     def __init__(self, path: str, name: str, shared: bool, timeout: float) -> None:
         self.name, self._timeout, self.is_closed = name, timeout, False
-        self._waits: dict[tuple[asyncio.AbstractEventLoop, int], asyncio.Future[int]] = {}
+        self._waits: dict[tuple[asyncio.AbstractEventLoop, int], asyncio.Task[bool]] = {}
         self.link = Link.join(path, shared, self)
         try:
             self.last()
@@ -71,16 +88,23 @@ class Store:
             rows, has_more, _, _ = self.page((query, start, known), 4 * len(rows), before, backwards)
             yield from rows
 
-    def last(self, awaits_more_than: int | None = None) -> int:
-        """Returns the number of the last event. Can wait a moment for a new one."""
-        return self.page(((), awaits_more_than or 0, None), 0, waits=awaits_more_than is not None)[2]
+    def last(self) -> int:
+        """Returns the number of the last event."""
+        return self.page(((), 0, None), 0)[2]
 
-    async def last_async(self, awaits_more_than: int) -> int:
-        """Idle followers share one wait, so that they leave threads for appends."""
+    def _wait(self, last: int) -> bool:
+        try:
+            return self.page(((), last, None), 0, waits=True)[2] > last
+        except Error:
+            # Each follower that still waits gets the error from its own read.
+            return True
+
+    async def has_news(self, last: int) -> bool:
+        """Waits a moment for an event. Idle followers share one wait, so that they leave threads for appends."""
         loop = asyncio.get_running_loop()
-        key = loop, awaits_more_than
+        key = loop, last
         if key not in self._waits or self._waits[key].done():
-            self._waits[key] = loop.run_in_executor(None, self.last, awaits_more_than)
+            self._waits[key] = loop.create_task(in_thread(lambda: self._wait(last)))
             self._waits[key].add_done_callback(lambda _: self._waits.pop(key, None))
         return await asyncio.shield(self._waits[key])
 
@@ -98,4 +122,8 @@ class Cursor:
         self.rows, self.scope = deque(rows), (self.scope[0], after, position_of(after, known))
 
     def fill(self, waits: bool = True) -> None:
-        self.take(self.store.page(self.scope, waits=waits))
+        # A wait in Rust would stop all greenlets of an owner.
+        if waits and "gevent.monkey" in sys.modules and self.store.last() == self.scope[1]:
+            time.sleep(0.02)
+        else:
+            self.take(self.store.page(self.scope, waits=waits))

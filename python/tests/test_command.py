@@ -35,7 +35,7 @@ def test_a_position_from_before_a_restore_is_refused(journal, path, command):
         assert len(restored.select(after=kept)) == 1
         for call in (
             lambda: restored.select(after=replaced),
-            lambda: restored.select(after=3),
+            lambda: restored.select(after=3, limit=0),
             lambda: next(restored.follow(after=replaced, timeout=0)),
             lambda: restored.append(EVENT, Condition(Query(), replaced)),
         ):
@@ -48,7 +48,7 @@ def test_damage_is_refused_and_lost_events_are_never_skipped(path, command):
         for data in "first", "second", "third":
             journal.append(Event("t", "/s", data))
     (segment,) = (file for file in path.iterdir() if b"second" in file.read_bytes())
-    segment.write_bytes(segment.read_bytes().replace(b"second", b"sekond"))
+    segment.write_bytes(segment.read_bytes().replace(b"second", b"broken"))
     with pytest.raises(strandline.Corrupt):
         strandline.open(path)
     command("salvage", path, "--to", path.parent / "saved", code=1)

@@ -96,9 +96,17 @@ def test_a_cancelled_wait_loses_no_event(journal):
         for seq in 1, 2, 3:
             waits = [asyncio.ensure_future(anext(follower)) for follower in followers]
             await asyncio.sleep(0.01)
+            with pytest.raises(RuntimeError, match="give each its own"):
+                await anext(followers[1])
             waits[0].cancel()
             await journal.append_async(EVENT)
             assert numbers(await asyncio.gather(anext(followers[0]), *waits[1:])) == [seq] * 50
+        # This one is cancelled while its thread reads events.
+        reading = asyncio.ensure_future(anext(late := journal.follow(timeout=0)))
+        await asyncio.sleep(0)
+        reading.cancel()
+        (result,) = await asyncio.gather(reading, return_exceptions=True)
+        assert numbers([result] * (not reading.cancelled()) + [event async for event in late]) == [1, 2, 3]
 
     asyncio.run(run())
 

@@ -41,15 +41,15 @@ def test_a_guest_and_its_follower_continue_after_a_kill(path, spawn):
 
 @pytest.mark.parametrize("condition", [None, Condition(Query())])
 def test_a_lost_answer_is_neither_repeated_nor_a_conflict(path, spawn, monkeypatch, condition):
-    owner, receive = spawn(), _link._receive
+    owner, receive = spawn(), _link.Link._receive
 
-    def lose(connection):
-        receive(connection)
+    def lose(*arguments):
+        receive(*arguments)
         kill(owner)
-        return receive(connection)
+        return receive(*arguments)
 
     with strandline.open(path) as journal:
-        monkeypatch.setattr(_link, "_receive", lose)
+        monkeypatch.setattr(_link.Link, "_receive", lose)
         with pytest.raises(strandline.Unconfirmed):
             journal.append(EVENT, condition)
         assert len(journal.select()) == 1
@@ -98,7 +98,8 @@ def test_an_idle_child_does_not_keep_the_lock_of_a_killed_parent(path, spawn):
 
 def test_a_stopped_owner_causes_errors_and_its_late_answer_is_ignored(path, spawn):
     owner = spawn()
-    with strandline.open(path, timeout=600) as patient, strandline.open(path, timeout=2) as journal:
+    with strandline.open(path, timeout=600) as patient, strandline.open(path, timeout=600) as journal:
+        journal._store._timeout = 0
         stop(owner)
         with pytest.raises(strandline.Unconfirmed):
             journal.append(EVENT)
@@ -115,6 +116,8 @@ def test_a_stopped_owner_causes_errors_and_its_late_answer_is_ignored(path, spaw
         (False, "next(journal.follow())"),
         (False, "asyncio.run(anext(journal.follow()))"),
         (True, "journal.append(Event('t', '/s'))"),
+        (True, "asyncio.run(journal.append_async(Event('t', '/s', bytes(1 << 22))))"),
+        (True, "asyncio.run(anext(journal.follow()))"),
         (True, "strandline.open(sys.argv[1], timeout=600)"),
     ],
 )
@@ -186,3 +189,55 @@ def test_a_full_disk_stores_nothing_and_the_journal_continues(spawn):
             print(journal.append(Event("t", "/s")))
     """
     assert spawn(program).stdout.read() == "range(1, 2)\n"
+
+
+def test_a_stopped_journal_is_opened_again_and_its_loss_is_reported(journal, path):
+    journal.append(EVENT)
+    next(path.glob("*.seg")).unlink()
+    with pytest.raises((strandline.Unconfirmed, strandline.MissingEvents)):
+        journal.append(EVENT)
+    with pytest.raises(strandline.MissingEvents):
+        journal.select()
+
+
+def test_a_daemon_thread_in_a_takeover_does_not_hold_up_the_exit(spawn):
+    program = """
+        import atexit, threading
+        atexit._run_exitfuncs()
+        holder = threading.Thread(target=strandline._link._lock.acquire)
+        holder.start(), holder.join()
+        class Application:
+            def __del__(self, journal=journal, write=os.write, Closed=strandline.Closed):
+                try:
+                    journal.select()
+                except Closed:
+                    journal.close()
+                    write(1, b"closed")
+        application = Application()
+    """
+    assert spawn(program).communicate(timeout=120)[0] == "closed"
+
+
+def test_a_guest_passes_on_the_exception_of_a_signal_handler(spawn):
+    program = """
+        def alarm(*_):
+            raise TimeoutError("mine")
+        signal.signal(signal.SIGALRM, alarm)
+        try:
+            signal.setitimer(signal.ITIMER_REAL, 0.05)
+            next(journal.follow())
+        except TimeoutError as error:
+            print(error)
+    """
+    spawn()
+    assert spawn(program).stdout.read() == "mine\n"
+
+
+def test_a_follower_lets_other_greenlets_run(spawn):
+    program = """
+        import gevent.monkey
+        gevent.monkey.patch_all(ssl=False)
+        gevent.spawn(journal.append, Event("t", "/s"))
+        print(next(journal.follow(timeout=60)).seq)
+    """
+    assert spawn(program).stdout.read() == "1\n"

@@ -55,6 +55,13 @@ def test_tracking_records_are_no_notifications_and_no_events(journal):
     assert next(recorder.subscribe(gt=1)).id == 3
 
 
+def test_a_subscription_does_not_end_silently_with_its_journal(journal):
+    subscription = ours.ApplicationRecorder(journal).subscribe()
+    journal.close()
+    with pytest.raises(es.DatabaseError, match="closed"):
+        next(subscription)
+
+
 def test_format_1_never_changes(journal):
     recorder = ours.ProcessRecorder(journal)
     events = [es.StoredEvent(UUID(int=1), 2, "t", b'{"a": 1.0}'), es.StoredEvent(UUID(int=1), 1, "t", b"\xff")]

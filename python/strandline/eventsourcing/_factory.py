@@ -23,8 +23,8 @@ T = TypeVar("T")
 
 def journal_name(application: str, purpose: str) -> str:
     """Returns a name that no other application gets. Stored data depends on it, so it must never change."""
-    words = "-".join(re.findall("[A-Z][a-z0-9]*|[a-z0-9]+", application)).lower()
-    if not re.fullmatch("([A-Z][a-z0-9]*)+", application) or len(words) > 50:
+    words = "-".join(re.findall("[A-Z]+(?![a-z])|[A-Z][a-z0-9]*|[a-z0-9]+", application)).lower()
+    if not re.fullmatch("([A-Z][a-z][a-z0-9]*)+", application) or len(words) > 50:
         words = f"{words[:33] or 'application'}_{hashlib.sha256(application.encode()).hexdigest()[:16]}"
     return f"{words}.{purpose}"
 

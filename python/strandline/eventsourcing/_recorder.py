@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import logging
 from collections.abc import Callable, Iterator, Sequence
@@ -81,10 +80,14 @@ class Feed:
         self._cursor = Cursor(store, (query, min(self._after, last), None))
 
     def next(self, is_stopped: Callable[[], bool]) -> Row:
-        with contextlib.suppress(errors.Closed):
+        try:
             while not is_stopped():
                 if not self._cursor.rows:
                     self._cursor.fill()
                 elif (row := self._cursor.rows.popleft())[0] > self._after:
                     return row
+        except errors.Closed:
+            # The collector closes an application too, and then an end would hide events.
+            if not is_stopped():
+                raise
         raise StopIteration
