@@ -238,7 +238,7 @@ async fn a_relay_passes_removed_messages_after_a_restore_only_if_the_stream_name
     fs::rename(root.path().join("bus"), root.path().join("original")).unwrap();
     expect(&root, "restore copy --to bus", 0, "");
     (2..=3).for_each(|_| publish(&root));
-    relay("bus", "old", 1, "reused the numbers from 2 on, and 1 messages up to 2 are removed");
+    relay("bus", "old", 1, "reused the numbers from 2 on, and 1 messages or events up to 2 are removed");
 
     // A stream that began after the restore gets the name, and keeps its settings.
     let config = json!({ "name": "new", "retention": "workqueue", "max_msgs": 9, "metadata": { "a": "b" } });
@@ -255,7 +255,8 @@ async fn a_relay_passes_removed_messages_after_a_restore_only_if_the_stream_name
     api("CREATE.later", json!({ "name": "later", "first_seq": 3 })).await;
     relay("bus", "later", 0, "from event 3 on");
 
-    // The refusal copies nothing, and its advice works.
+    // The refusal outlasts a trim and copies nothing, and its advice works.
+    expect(&root, "compact bus --through 2", 0, "");
     relay("bus", "old", 1, &format!("strandline.history={}", history.as_str().unwrap()));
     let mut old = api("INFO.old", json!({})).await;
     assert_eq!(old["state"]["last_seq"], 2);

@@ -161,7 +161,7 @@ impl<'a, F: Printable> Copier<'a, F> {
 }
 
 /// Returns whether the stream has other events than the journal, among those that it got from an earlier
-/// history. Fails if one of them is removed, because continuing could skip the event that has its number now.
+/// history. Fails if one is removed on either side, because continuing could skip the event that has its number now.
 fn differs_since_branch<F: Printable>(
     source: &Source,
     runtime: &Runtime,
@@ -187,7 +187,8 @@ fn differs_since_branch<F: Printable>(
     let branch = shared.max().or_else(|| history.branch_points().min());
     let branch = branch.map(|branch| branch.max(relay.origin()));
     let Some(branch) = branch.filter(|branch| *branch < relay.next()) else { return Ok(false) };
-    let (mut reader, mut removed) = (source.read::<F>(Some(branch), None)?, 0_u64);
+    let (mut reader, mut removed) =
+        (source.read::<F>(Some(branch), None)?, relay.next().get() - branch.get());
     while reader.next_seq() < relay.next() {
         let batch = match reader.next_batch() {
             ReadStep::Records(batch) => batch,
@@ -196,7 +197,7 @@ fn differs_since_branch<F: Printable>(
         };
         for record in batch.records().filter(|record| F::seq(*record) < relay.next()) {
             let copy = runtime.block_on(relay.event(F::seq(record)))?;
-            removed += u64::from(copy.is_none());
+            removed -= u64::from(copy.is_some());
             if copy.is_some_and(|copy| copy.payload != F::payload(record)) {
                 return Ok(true);
             }
@@ -204,7 +205,7 @@ fn differs_since_branch<F: Printable>(
     }
     if let Some(current) = history.current().filter(|_| removed > 0) {
         let why = format!(
-            "a restore or a salvage has reused the numbers from {branch} on, and {removed} messages up to {} are removed",
+            "a restore or a salvage has reused the numbers from {branch} on, and {removed} messages or events up to {} are removed",
             relay.next().previous()
         );
         return Err(uncompared(source, &why, current));
