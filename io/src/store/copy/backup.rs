@@ -171,7 +171,7 @@ impl CopyRequest {
             }
             // Open files cost descriptors and keep trimmed bytes on disk, so the first attempt holds none.
             let from = if attempts > 1 { Arc::new(Held::new(Arc::clone(from))) } else { Arc::clone(from) };
-            match self.stage(&from, to, &found.journals) {
+            match self.stage(&from, to, &found.journals, attempts < TRIES) {
                 Err(error) if error.may_pass() => Err(error),
                 staged => Ok(staged),
             }
@@ -189,6 +189,7 @@ impl CopyRequest {
         from: &Arc<dyn Disk>,
         to: &Destination,
         earlier: &[JournalName],
+        may_retry: bool,
     ) -> Result<(Switch, CopyOutcome), BackupError> {
         to.staging().clear().map_err(to.failed())?;
         let from = as_opened(Arc::clone(from))?;
@@ -223,6 +224,9 @@ impl CopyRequest {
         let faults = source_faults(&all, until);
         if let Some(fault) = blocking_fault(&faults, &all) {
             return Err(fault.clone().into());
+        }
+        if let Some(why) = stage.notes.iter().find(|note| may_retry && *note == NO_MOMENT) {
+            return Err(BackupError::Unsound { path: to.path.clone(), why: why.clone() });
         }
 
         let (mut written, mut journals) = (Vec::new(), Vec::new());

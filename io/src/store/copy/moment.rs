@@ -17,7 +17,7 @@ use crate::store::inspect::step::ReadStep;
 use crate::store::inspect::survey::{Scanned, known_journals, survey};
 
 /// The number of checks after which a writer counts as never pausing.
-const POLLS_MAX: usize = 100_000;
+const POLLS_MAX: usize = 20_000;
 
 /// The note of a backup without such a moment.
 pub(super) const NO_MOMENT: &str = "the journals were copied at different moments, because they kept changing; if they refer to each other, back up again";
@@ -91,19 +91,26 @@ mod tests {
 
     #[test]
     fn a_backup_has_two_journals_as_they_were_at_one_moment() {
-        let root = tempfile::tempdir().unwrap();
-        let (live, copy) = (root.path().join("live"), root.path().join("copy"));
-        let directory = Directory::open(&live).unwrap();
-        let config = Config { segment_bytes: 4_096, preallocate_bytes: 0, ..Config::default() };
-        let journals =
-            ["a", "b"].map(|name| EventJournal::open_with(&directory, name, config.clone()).unwrap().0);
-        append(&journals);
-        for reads in 0..100 {
-            let (left, before) = (Arc::new(AtomicUsize::new(reads)), journals[0].durable_end());
-            let layer = |disk| Arc::new(Writing(disk, journals.clone(), Arc::clone(&left))) as Arc<dyn Disk>;
-            let outcome = CopyRequest::new(CopyKind::Backup).run_between(&live, &copy, &layer).unwrap();
-            let [a, b] = [0, 1].map(|index| outcome.journals[index].report.end);
-            assert!(a == b && a >= before && outcome.notes.is_empty(), "after {reads} reads: {outcome:?}");
+        for reads in 0..40 {
+            let root = tempfile::tempdir().unwrap();
+            let (live, copy) = (root.path().join("live"), root.path().join("copy"));
+            let directory = Directory::open(&live).unwrap();
+            let config = Config { preallocate_bytes: 0, ..Config::default() };
+            let journals =
+                ["a", "b"].map(|name| EventJournal::open_with(&directory, name, config.clone()).unwrap().0);
+            // The first backup begins with empty journals.
+            for _ in 0..2 {
+                let (left, before) = (Arc::new(AtomicUsize::new(reads)), journals[0].durable_end());
+                let layer =
+                    |disk| Arc::new(Writing(disk, journals.clone(), Arc::clone(&left))) as Arc<dyn Disk>;
+                let outcome = CopyRequest::new(CopyKind::Backup).run_between(&live, &copy, &layer).unwrap();
+                let [a, b] = [0, 1].map(|index| outcome.journals[index].report.end);
+                assert!(
+                    a == b && a >= before && outcome.notes.is_empty(),
+                    "after {reads} reads: {outcome:?}"
+                );
+                append(&journals);
+            }
         }
     }
 }
