@@ -68,6 +68,11 @@ def test_an_owner_that_is_not_killed_answers_every_append(path, spawn, ending):
         assert sorted(int(event.tags[0]) for event in journal.select()) == list(range(next(numbers)))
 
 
+def test_an_exit_without_close_hands_over_in_order(spawn, path):
+    assert spawn("pass").wait() == 0
+    assert not (path / "python.sock").exists()
+
+
 def test_children_of_multiprocessing_use_an_inherited_handle_and_need_not_close_it(spawn, path):
     program = """
         import multiprocessing

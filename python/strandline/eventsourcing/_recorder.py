@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import logging
+import time
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import ParamSpec, TypeVar
@@ -87,7 +88,9 @@ class Feed:
                 elif (row := self._cursor.rows.popleft())[0] > self._after:
                     return row
         except errors.Closed:
-            # The collector closes an application too, and then an end would hide events.
+            # The collector closes an application too, and then an end would hide events. A runner that is
+            # collected with it stops its subscription from another thread.
+            time.sleep(0.1)
             if not is_stopped():
                 raise
         raise StopIteration
