@@ -26,10 +26,11 @@ def is_inserted(recorder, events, **more):
 
 
 def test_versions_in_any_order_work_as_in_sqlite(journal):
-    choices, recorder = random.Random(2), ours.AggregateRecorder(journal)
+    choices, recorders = random.Random(2), [ours.AggregateRecorder(journal) for _ in range(2)]
     peer = SQLiteAggregateRecorder(SQLiteDatastore(":memory:", originator_id_type="text"))
     peer.create_table()
     for step in range(500):
+        recorder = choices.choice(recorders)
         versions = [step // 5 - choices.randrange(30) + 20 for _ in range(choices.randrange(4))]
         events = [es.StoredEvent(choices.choice("abc"), version, "t", choices.randbytes(2)) for version in versions]
         assert is_inserted(recorder, events) == is_inserted(peer, events)

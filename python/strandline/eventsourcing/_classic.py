@@ -15,9 +15,10 @@ from uuid import UUID
 from eventsourcing import persistence as es
 
 from .. import _arguments as check
-from .._errors import Conflict
+from .._errors import Conflict, StalePosition
+from .._journal import Journal
 from .._native import pack, unpack
-from .._store import PAGE, Draft, Item, Row, Scope
+from .._store import PAGE, Draft, Item, Row, Scope, position_of
 from ._recorder import Feed, Recorder, clamped, translated
 
 # The domains. They keep tracking records out of notifications, and apart from any aggregate of the same name.
@@ -25,6 +26,10 @@ EVENTS, TRACKING = 1, 2
 
 # A source and a domain.
 Key = tuple[str, int]
+# The highest version of each source that has events, and the number and the position up to which that holds.
+Known = tuple[dict[Key, int], int, str | None]
+
+REMEMBERED_MAX = 1000
 
 
 def _item(key: Key) -> Item:
@@ -32,6 +37,28 @@ def _item(key: Key) -> Item:
 
 
 class _Versioned(Recorder):
+    def __init__(self, journal: Journal) -> None:
+        super().__init__(journal)
+        self._remembered: dict[Key, Known] = {}
+
+    def _remember(self, key: Key, highest: int, end: int, position: str) -> None:
+        if len(self._remembered) >= REMEMBERED_MAX:
+            self._remembered.clear()
+        self._remembered[key] = {key: highest}, end, position
+
+    def _guess(self, versions: dict[Key, set[int]]) -> Known | None:
+        """Saves a read for new aggregates, and for one that was just used. The append's condition checks the guess."""
+        key = next(iter(versions))
+        if len(versions) == 1 and (known := self._remembered.pop(key, None)):
+            return known if known[0][key] < min(versions[key]) else None
+        return ({}, 0, None) if max(map(min, versions.values())) <= 1 else None
+
+    def _read(self, versions: dict[Key, set[int]]) -> Known:
+        highest: dict[Key, int] = {}
+        # The first read covers the least.
+        end, position = min(self._check(key, new, highest) for key, new in versions.items())
+        return highest, end, position
+
     def _insert(self, events: Sequence[es.StoredEvent], tracking: es.Tracking | None) -> range:
         records = [((str(event.originator_id), EVENTS), event) for event in events]
         if tracking is not None:
@@ -45,12 +72,9 @@ class _Versioned(Recorder):
                 raise es.IntegrityError(f"version {event.originator_version} of {key[0]} is given twice")
             versions[key].add(event.originator_version)
         query = [_item(key) for key in versions]
-        # New aggregates need no read, because the condition checks this guess.
-        are_new = max(map(min, versions.values())) <= 1
+        guess = self._guess(versions)
         while True:
-            highest: dict[Key, int] = {}
-            # The first read covers the least.
-            seen = (0, None) if are_new else min(self._check(key, new, highest) for key, new in versions.items())
+            highest, end, position = guess or self._read(versions)
             drafts: list[Draft] = []
             for key, event in records:
                 version = event.originator_version
@@ -58,9 +82,13 @@ class _Versioned(Recorder):
                 payload = pack(event.state, version, highest[key], isinstance(event.originator_id, UUID))
                 drafts.append((event.topic, key[0], payload, (), key[1]))
             try:
-                return self._store.append(drafts, (query, seen[0], seen[1]))
-            except Conflict:
-                are_new = False
+                numbers = self._store.append(drafts, (query, end, position))
+            except (Conflict, StalePosition):
+                guess = None
+                continue
+            if position:
+                self._remember(key, highest[key], numbers[-1], position_of(numbers[-1], position))
+            return numbers
 
     def _check(self, key: Key, new: set[int], highest: dict[Key, int]) -> tuple[int, str]:
         """Refuses versions that are taken, and notes the highest one. Returns up to where that holds."""
@@ -102,13 +130,16 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
     ) -> Sequence[es.StoredEvent]:
         if limit is not None and check.number("limit", limit) == 0:
             return []
-        scope: Scope = ([_item((str(originator_id), EVENTS))], 0, None)
+        key = str(originator_id), EVENTS
+        scope: Scope = ([_item(key)], 0, None)
         newest = limit if desc else None
         first = self._store.page(scope, newest or (PAGE if gt is None else 16), None, True)
         floor, top = -math.inf if gt is None else gt, math.inf if lte is None else lte
         found: list[tuple[int, str, bytes]] = []
         for row in self._store.rows(scope, first, True):
             state, version, ceiling, _ = unpack(row[0], row[3])
+            if row is first[0][0]:
+                self._remember(key, ceiling, first[2], first[3])
             if floor < version <= top:
                 (heapq.heapreplace if len(found) == newest else heapq.heappush)(found, (version, row[1], state))
                 if len(found) == newest:
