@@ -151,8 +151,8 @@ class Link:
     def _wait(self, connection: socket.socket, event: int, timeout: float) -> None:
         ready = select.poll()
         ready.register(connection, event)
-        # Even a healthy owner needs a moment. Counting slices leaves out the time for which this process is stopped.
-        for _ in range(int(max(timeout, 1) * 1000 / SLICE)):
+        # Counting slices leaves out the time for which this process is stopped.
+        for _ in range(int(timeout * 1000 / SLICE)):
             if ready.poll(SLICE):
                 return
             _check_cancellation()

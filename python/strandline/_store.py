@@ -50,7 +50,8 @@ class Store:
     """A handle of one journal."""
 
     def __init__(self, path: str, name: str, shared: bool, timeout: float) -> None:
-        self.name, self._timeout, self.is_closed = name, timeout, False
+        # Even a healthy owner or a takeover needs a moment.
+        self.name, self._timeout, self.is_closed = name, max(timeout, 1), False
         self._waits: dict[tuple[asyncio.AbstractEventLoop, int], asyncio.Task[bool]] = {}
         self.link = Link.join(path, shared, self)
         try:

@@ -104,7 +104,7 @@ def test_an_idle_child_does_not_keep_the_lock_of_a_killed_parent(path, spawn):
 def test_a_stopped_owner_causes_errors_and_its_late_answer_is_ignored(path, spawn):
     owner = spawn()
     with strandline.open(path, timeout=600) as patient, strandline.open(path, timeout=600) as journal:
-        journal._store._timeout = 0
+        journal._store._timeout = 1
         stop(owner)
         with pytest.raises(strandline.Unconfirmed):
             journal.append(EVENT)
