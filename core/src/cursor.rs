@@ -251,7 +251,7 @@ impl<F: Framing> Cursor<F> {
         if self.next < view.first() {
             // Events start with 1, so a cursor at 0 has missed no record.
             let missed = view.first() > F::FIRST_SEQ;
-            (self.next, self.place) = (view.first(), None);
+            (self.next, self.place, self.ready) = (view.first(), None, None);
             if missed {
                 return CursorStep::Trimmed { first: self.next };
             }

@@ -87,7 +87,7 @@ impl Matches {
     /// The highest possible number.
     #[must_use]
     pub const fn at_most(self) -> u64 {
-        self.known + self.unknown
+        self.known.saturating_add(self.unknown)
     }
 
     pub(crate) const fn any(self) -> bool {
@@ -114,7 +114,7 @@ impl RecordedGap {
     /// Returns the gap extended to `end`. `more` of the added events match the filter, if that is known.
     #[must_use]
     pub(crate) fn grown(self, end: Seq, more: Option<u64>) -> Self {
-        Self { end: end.max(self.end), count: self.count.zip(more).map(|(count, more)| count + more), ..self }
+        Self { end: end.max(self.end), count: add_counts(self.count, more), ..self }
     }
 
     /// Returns the report of the gap, extended to the journal's `end`.
@@ -123,6 +123,11 @@ impl RecordedGap {
         let last = end.previous();
         SubscriptionGap { from, to: last, count, reason, resume_after: last }
     }
+}
+
+/// Adds two counts of events. The sum is unknown if one of them is, or if a stored count is impossibly high.
+pub(super) fn add_counts(count: Option<u64>, more: Option<u64>) -> Option<u64> {
+    count?.checked_add(more?)
 }
 
 /// The events that a replay can deliver.
@@ -198,7 +203,7 @@ impl View<EventFraming> {
             && next < to
             && let Some(lost) = self.first_lost(next, to)
         {
-            matches.known -= self.count_matches(filter, lost.start, lost.end);
+            matches.known = matches.known.saturating_sub(self.count_matches(filter, lost.start, lost.end));
             matches.unknown += lost.start.until(lost.end);
             next = lost.end;
         }

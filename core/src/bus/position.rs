@@ -5,7 +5,7 @@
 //! [`View::possible_matches`] is the only proof that events do not match.
 
 use super::event_cursor::EventCursor;
-use super::gap::{GapReason, Matches, RecordedGap};
+use super::gap::{GapReason, Matches, RecordedGap, add_counts};
 use super::lifecycle::Trigger;
 use super::subscription::{Phase, Subscription, Undelivered, Unrecorded};
 use crate::{EventFraming, Seq, Timestamp, View};
@@ -108,7 +108,7 @@ impl Subscription {
             if more.any() {
                 let before =
                     connection.undelivered.unwrap_or(Undelivered { from, lost: Some(0), reported: None });
-                let lost = before.lost.zip(more.exact()).map(|(before, more)| before + more);
+                let lost = add_counts(before.lost, more.exact());
                 connection.undelivered = Some(Undelivered { lost, ..before });
             }
             if !unseen.any() || connection.phase == Phase::GapDue {

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 
 use super::event_cursor::EventCursor;
-use super::gap::{GapReason, MissedEvents, RecordedGap, ReplayWindow};
+use super::gap::{GapReason, MissedEvents, RecordedGap, ReplayWindow, add_counts};
 use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::position::{Passed, Position};
@@ -325,7 +325,8 @@ impl Subscription {
         let count = |filter: &Filter| {
             events.count_matches(filter, from.max(self.resume_from.get()), events.durable_end())
         };
-        self.given_up = count(&self.filter) - self.filter.and(&filter).as_ref().map_or(0, count);
+        self.given_up =
+            count(&self.filter).saturating_sub(self.filter.and(&filter).as_ref().map_or(0, count));
         *all_bytes -= self.record_bytes();
         (self.filter, self.unmatched) = (Arc::new(filter), Seq::ZERO..Seq::ZERO);
         *all_bytes += self.record_bytes();
@@ -409,8 +410,7 @@ impl Subscription {
                 .possible_matches(&self.filter, from, gap.from)
                 .exact()
                 .filter(|_| from >= window.first);
-            let wider =
-                RecordedGap { from, count: gap.count.zip(more).map(|(count, more)| count + more), ..gap };
+            let wider = RecordedGap { from, count: add_counts(gap.count, more), ..gap };
             return MissedEvents::Gap(if from < gap.from { wider } else { gap });
         }
         window.decide(events, &self.filter, from, unacknowledged)
@@ -432,6 +432,10 @@ impl Subscription {
             // The rest of the gap fits into a replay.
             self.reported_gap = None;
             self.touch(Unrecorded::Everything);
+        }
+        if self.gap.is_none() && self.state == SubscriptionState::Expired {
+            // A cluster has withdrawn the gap, or the record had none.
+            self.state = SubscriptionState::Suspended;
         }
         let cursor = EventCursor::new(from);
         self.latest_connection = number;

@@ -64,7 +64,7 @@ fn pieces(segment: &SegmentView, bytes: u64, from: Seq) -> Vec<Range<Seq>> {
     while end < segment.end() {
         let seq = end;
         end = segment.batch_end(seq.next());
-        if seq == from || offset(end) - offset(start) > bytes {
+        if seq == from || offset(end).saturating_sub(offset(start)) > bytes {
             pieces.push(start..seq);
             start = seq;
         }

@@ -39,7 +39,8 @@ impl CopyPlan {
             let Front::Whole { frame: Frame::Mark(mark), .. } = front::<F>(F::layout(2), tail) else {
                 return None;
             };
-            let is_closing = Some(mark.salt) == salt && mark.offset + tail.len() as u64 == file.len;
+            let is_closing =
+                Some(mark.salt) == salt && mark.offset.checked_add(tail.len() as u64) == Some(file.len);
             (is_closing && mark.offset <= equal.min(len)).then_some(mark.durable_end)?
         };
         let (id, has_equal) = (file.id, end > file.id.0);

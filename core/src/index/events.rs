@@ -195,9 +195,11 @@ impl EventIndex {
     /// Returns the first range of events in `from..to` that are only placeholders for lost events.
     pub(crate) fn lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
         let lost = self.has_lost.then(|| self.event_types.find(LOST_TYPE.as_bytes()))??;
-        let lost = lost.within(&self.range(from, to));
-        let start = lost.iter().next()?;
-        let len = lost.iter().zip(start..self.offsets.len()).take_while(|(at, next)| at == next).count();
+        let range = self.range(from, to);
+        let lost = lost.within(&range);
+        // The positions in a side file may be out of order.
+        let start = lost.iter().next().filter(|start| range.contains(start))?;
+        let len = lost.iter().zip(start..range.end).take_while(|(at, next)| at == next).count();
         Some(self.seq(start)..self.seq(start.saturating_add(len)))
     }
 

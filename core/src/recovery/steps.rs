@@ -332,18 +332,24 @@ impl Rewrite {
 
     /// Returns the next effect: a read, or the sync after all bytes are written.
     pub(super) fn next(&mut self) -> Effect {
-        let left = usize::try_from(self.end.saturating_sub(self.position)).unwrap_or(usize::MAX);
-        if left == 0 {
+        let len = self.read_len();
+        if len == 0 {
             self.step = RewriteStep::Syncing;
             return Effect::Sync { segment: self.segment };
         }
         self.step = RewriteStep::Reading;
-        let len = self.need.max(ReadRequest::LEN_MAX).min(left);
         Effect::Read(ReadRequest { segment: self.segment, offset: self.position, len })
+    }
+
+    fn read_len(&self) -> usize {
+        let left = usize::try_from(self.end.saturating_sub(self.position)).unwrap_or(usize::MAX);
+        self.need.max(ReadRequest::LEN_MAX).min(left)
     }
 
     /// Verifies the whole frames in `bytes` and returns the effect that writes them again.
     pub(super) fn rewrite_frames<F: Framing>(&mut self, bytes: &[u8]) -> Result<Effect, Changed> {
+        let bytes =
+            bytes.get(..self.read_len()).ok_or(Changed { offset: self.position + bytes.len() as u64 })?;
         let mut at = if self.position == 0 { F::HEADER_LEN } else { 0 };
         let left = self.end - self.position;
         loop {

@@ -1,7 +1,7 @@
 //! The conclusions that a scan allows about a directory.
 
 use bytes::BytesMut;
-use strandline_core::copy::Salvage;
+use strandline_core::copy::{ComparedFile, CopyPlan, Salvage};
 use strandline_core::directory::{Intent, Manifest, Opening, Survey, judge};
 use strandline_core::{
     Config, EventDraft, EventFraming, Framing, JournalName, Mark, OpaqueRecord, RecordFraming, SegmentId,
@@ -101,4 +101,16 @@ fn a_salvage_ends_the_events_of_a_session_before_an_earlier_placeholder_that_it_
             .is_copied
     });
     assert_eq!((copied, salvage.summary().rebuilt_from), ([true, false, false], Some(Seq::new(2))));
+}
+
+#[test]
+fn a_backup_whose_last_mark_has_an_impossible_offset_is_not_recognised() {
+    let mut disk = one_event();
+    let (view, report) = scan_all::<EventFraming>(&disk);
+    let plan = CopyPlan::new((&survey::<EventFraming>(&disk, "a", None), &view, &report), &[], None).unwrap();
+    let (mark, mut tail) = (EventFraming::parse_mark(disk.last_file()).unwrap(), [0; MARK]);
+    EventFraming::encode_mark(&Mark { offset: u64::MAX, ..mark }, at(70), &mut tail);
+    let file = disk.listing().files()[0];
+    let compared = ComparedFile { file, equal: 0, salt: Some(mark.salt), tail: &tail };
+    assert!(plan.recognise::<EventFraming>(compared).is_none());
 }

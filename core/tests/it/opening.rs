@@ -327,3 +327,24 @@ fn bytes_that_change_between_two_reads_are_reported_with_their_offset() {
     };
     assert_eq!(open_unstable(disk, renumbered), Err(unstable), "a valid record with another number");
 }
+
+#[test]
+fn a_file_that_shrinks_before_the_rewrite_ends_the_recovery() {
+    let mut disk = write_and_kill(&small(2), &[10, 10]);
+    let mut step = Recovery::<RecordFraming>::start(small(2), disk.listing());
+    for _ in 0..20 {
+        let RecoveryStep::Perform(effect, recovery) = step else { panic!("the journal has opened") };
+        if matches!(effect, Effect::Open { .. }) {
+            disk.last_file().pop();
+        }
+        let answer = match effect {
+            Effect::Read(read) => Answer::Bytes(disk.slice(read.segment, read.offset, read.len)),
+            _ => Answer::Done,
+        };
+        step = match recovery.resume(answer) {
+            Ok(next) => next,
+            Err(error) => return assert!(matches!(error, RecoveryError::Unstable { .. }), "{error}"),
+        };
+    }
+    panic!("the recovery does not end");
+}

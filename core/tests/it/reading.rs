@@ -137,3 +137,18 @@ fn reading_starts_directly_at_a_large_record() {
         assert_eq!(read.offset, offset, "record {seq}");
     }
 }
+
+#[test]
+fn a_cursor_returns_no_record_that_it_has_reported_as_trimmed() {
+    let mut disk = Disk::default();
+    let (mut journal, _) =
+        open::<RecordFraming>(&mut disk, Config { tail_bytes_max: 0, ..small(2) }).unwrap();
+    journal.append(at(1), b"x").unwrap();
+    drain(&mut journal, &mut disk);
+    let mut cursor = Cursor::new(Seq::ZERO, ReadUpTo::Durable);
+    let CursorStep::Read(read) = cursor.poll(journal.view()) else { panic!("no read") };
+    cursor.handle_read(Ok(Bytes::copy_from_slice(disk.slice(read.segment, read.offset, read.len)))).unwrap();
+    journal.trim_to(Seq::new(1));
+    assert!(matches!(cursor.poll_before(journal.view(), Seq::ZERO), CursorStep::Trimmed { .. }));
+    assert!(matches!(cursor.poll(journal.view()), CursorStep::CaughtUp));
+}

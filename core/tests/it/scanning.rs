@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use strandline_core::{
     Config, Cursor, CursorStep, EventFraming, Framing, Mark, Proof, ReadError, ReadRequest, ReadUpTo,
-    RecordFraming, RecoveryPolicy, Refusal, Scan, ScanOptions, ScanStep, SegmentId, Seq, Verdict, Verify,
-    View, verdict::Diagnosis,
+    RecordFraming, RecoveryPolicy, Refusal, Scan, ScanOptions, ScanStep, SegmentId, Seq, StartPoint, Verdict,
+    Verify, View, verdict::Diagnosis,
 };
 
 use crate::disk::{Disk, at, drain, open, read_from, scan, scan_all, small};
@@ -274,4 +274,29 @@ fn a_scan_of_the_tail_reads_a_segment_with_a_long_last_record_completely() {
     let disk = write_and_kill(&Config { segment_bytes: 700_000, ..small(2) }, &[300_000; 9]);
     let (_, expected) = scan_all::<RecordFraming>(&disk);
     assert_eq!(scan::<RecordFraming>(&disk, disk.listing(), TAIL).1, expected);
+}
+
+#[test]
+fn a_start_point_whose_file_has_changed_ends_in_a_verdict() {
+    let mut disk = write_and_kill(&Config { segment_bytes: 400, ..small(2) }, &[10; 12]);
+    let [at_head, later] = [0, 1].map(|from| {
+        StartPoint::find::<RecordFraming>(&disk.listing(), Seq::new(from), None, |read| {
+            Ok(Bytes::copy_from_slice(disk.slice(read.segment, read.offset, read.len)))
+        })
+    });
+    let scan_from = |disk: &Disk, start, mut whole_reads: std::ops::Range<u32>| {
+        let mut step = Scan::<RecordFraming>::start_at(disk.listing(), ScanOptions::default(), start);
+        loop {
+            match step {
+                ScanStep::Done(_, report) => return report,
+                ScanStep::Read(read, scan) => {
+                    let len = whole_reads.next().map_or(0, |_| read.len);
+                    step = scan.resume(Ok(disk.slice(read.segment, read.offset, len)));
+                }
+            }
+        }
+    };
+    assert!(matches!(scan_from(&disk, at_head, 0..1).verdict, Verdict::Refused(Refusal::Shrank { .. })));
+    disk.files.pop_first();
+    assert_eq!(scan_from(&disk, later, 0..99), scan_all::<RecordFraming>(&disk).1);
 }

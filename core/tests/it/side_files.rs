@@ -376,3 +376,22 @@ fn a_requested_size_includes_the_side_files_of_large_segments() {
     let whole = sealed(&view).filter(|segment| segment.first() >= first).count() as u64;
     assert!(whole > 1 && (135_000..=146_000).contains(&(view.bytes_since(first) + 10_000 * whole)));
 }
+
+#[test]
+fn positions_out_of_order_in_an_index_give_no_loss_outside_of_the_range() {
+    let numbers = Vec::from_iter((0..200).map(|at| if [2, 9].contains(&at) { 999 } else { at }));
+    let (disk, journal) = written(4_000, &numbers);
+    let mut file = index_files(journal.view())[0].to_vec();
+    let entry = [LOST_TYPE.as_bytes(), &[2, 2, 9]].concat();
+    let end = file.windows(entry.len()).position(|bytes| bytes == entry).unwrap() + entry.len();
+    file.swap(end - 2, end - 1);
+    let (covered, checksum) = file.split_last_chunk_mut().unwrap();
+    *checksum = crc32c::crc32c(covered).to_le_bytes();
+    let view = from_files(&disk, &[file.into()]).0;
+    assert!(view.segments().next().unwrap().has_stored_index());
+    for (from, to) in (1..12).flat_map(|from| (from..12).map(move |to| (Seq::new(from), Seq::new(to)))) {
+        assert!(view.first_lost(from, to).is_none_or(|lost| from <= lost.start && lost.end <= to));
+        let matches = view.possible_matches(&Filter::all().event_type(LOST_TYPE), from, to);
+        assert!(matches.at_most() <= from.until(to));
+    }
+}

@@ -351,11 +351,14 @@ impl<F: Framing> Scan<F> {
                 }
                 let index_seed = self.options.index_events;
                 let mut walk = SegmentWalk::new(file, head, index_seed, self.times);
-                if let Some(start) = self.start.take().filter(|start| start.offset > 0) {
+                // The files may have changed since the point was found.
+                let fits = |start: &StartPoint| start.segment == file.id && start.next >= first;
+                if let Some(start) = self.start.take().filter(|start| start.offset > 0 && fits(start)) {
+                    let offset = start.offset.max(head.records_at);
                     (self.first, self.end, self.proven_end) = (start.next, start.next, start.next);
-                    walk.skip_to(start.next, start.offset);
+                    walk.skip_to(start.next, offset);
                     self.stage = Stage::Frames(walk);
-                    return self.request_read(start.offset, ReadRequest::LEN_MAX);
+                    return self.request_read(offset, ReadRequest::LEN_MAX);
                 }
                 if self.is_skipped(self.at) && head.layout.has_marks() {
                     return self.read_end(walk, END_LEN);

@@ -1,8 +1,13 @@
 //! A salvaged journal contains a placeholder for each event that was lost. Every subscriber gets a gap
 //! instead: a report of the range of lost events.
+//!
+//! Its subscriptions may also contradict its events in any way.
 
-use strandline_core::bus::{GapReason, SubscribeRequest, SubscriptionGap};
-use strandline_core::{EventDraft, Filter, Seq};
+use strandline_core::bus::{
+    AckMode, AckRequest, BusConfig, BusRequest, Delivery, EventBus, GapReason, Restore, SubscribeRequest,
+    SubscriptionGap, Urgency,
+};
+use strandline_core::{EventDraft, EventFraming, Filter, Monotonic, ReadRequest, Seq, View};
 
 use super::harness::{Harness, Seen, settings, wall};
 
@@ -78,5 +83,85 @@ fn dropping_a_lost_event_gives_every_filter_a_gap() {
         }
         let Seen::Gap(gap) = harness.receive(connection)[0] else { panic!("no gap") };
         assert_eq!((gap.from.get(), gap.to.get(), gap.count, gap.reason), (1, 9, None, GapReason::Expired));
+    }
+}
+
+/// Returns a number below its argument.
+type Pick<'a> = &'a mut dyn FnMut(u8) -> u8;
+
+fn any_seq(pick: Pick<'_>) -> Seq {
+    Seq::new(u64::from(pick(16)).wrapping_sub(3))
+}
+
+/// Restores the subscription `a` from a record with any positions, state and gap.
+fn any_bus(pick: Pick<'_>, view: &View<EventFraming>) -> EventBus {
+    let start = |restore: Restore| {
+        restore.start(BusConfig { replay_events_max: 4, ..settings().1 }, Monotonic::default(), wall(0), view)
+    };
+    let mut bus = start(Restore::new());
+    bus.subscribe(wall(0), SubscribeRequest::durable("a"), view).unwrap();
+    let last = std::iter::from_fn(|| bus.poll_request(Monotonic::default())).last();
+    let Some(BusRequest::Record { payload, .. }) = last else { panic!("no record") };
+    let (mut record, mut restore) = (payload.to_vec(), Restore::new());
+    (record[40], record[41]) = (1 + pick(3), pick(5));
+    for at in [16, 24, 42, 50, 58] {
+        record[at..at + 8].copy_from_slice(&any_seq(pick).get().to_le_bytes());
+    }
+    restore.add_record(Seq::ZERO, &record).unwrap();
+    start(restore)
+}
+
+fn any_request(pick: Pick<'_>) -> SubscribeRequest {
+    SubscribeRequest {
+        name: (pick(4) > 0).then(|| "a".into()),
+        filter: if pick(3) > 0 { Filter::all() } else { Filter::all().source("other") },
+        last_sequence: (pick(2) > 0).then(|| any_seq(pick)),
+        received: (pick(2) > 0).then(|| any_seq(pick)),
+        ack_mode: if pick(2) > 0 { AckMode::Explicit } else { AckMode::OnReconnect },
+    }
+}
+
+#[test]
+fn any_record_and_any_calls_with_any_views_leave_a_subscriber_connected() {
+    let (mut harness, now) = (salvaged_bus(), Monotonic::default());
+    let mut views = vec![Harness::new(settings()).events.view().clone()];
+    for first in [1, 3, 8] {
+        harness.publish_as("other", "type", 1);
+        harness.events.trim_to(Seq::new(first));
+        views.push(harness.events.view().clone());
+    }
+    let mut state = 1u64;
+    let pick = &mut |end: u8| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        state.to_be_bytes()[0] % end
+    };
+    for _ in 0..2_000 {
+        let mut view = &views[usize::from(pick(4))];
+        let mut bus = any_bus(pick, view);
+        let mut connection = bus.subscribe(wall(0), any_request(pick), view).unwrap();
+        for _ in 0..40 {
+            let sequence = any_seq(pick);
+            match pick(12) {
+                0 => view = &views[usize::from(pick(4))],
+                1 => connection = bus.subscribe(wall(0), any_request(pick), view).unwrap(),
+                2 => _ = bus.acknowledge(now, wall(0), AckRequest { connection, sequence }, Urgency::Now),
+                3 => _ = bus.force_acknowledge(wall(0), connection.subscription, sequence, view),
+                4 => bus.trim_to(sequence, wall(0), view),
+                5 => bus.handle_refused(now),
+                6 | 7 => {
+                    while let Some(BusRequest::Record { id, .. }) = bus.poll_request(now) {
+                        bus.handle_recorded(id);
+                    }
+                }
+                _ => {
+                    if let Delivery::Read(read) = bus.poll_delivery(connection, view) {
+                        let offset = read.offset + u64::from(pick(4) == 0);
+                        bus.handle_read(connection, harness.read(ReadRequest { offset, ..read }), view)
+                            .unwrap();
+                    }
+                }
+            }
+            assert!(bus.status(connection.subscription, view).unwrap().state.is_connected());
+        }
     }
 }
