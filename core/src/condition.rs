@@ -139,6 +139,7 @@ impl Condition {
         let (searched_end, found) = self.searched;
         let later = events.matching(&self.query, from.max(searched_end), end).next_back();
         if let Some(seq) = later.or(found.filter(|seq| *seq >= events.first())) {
+            debug_assert!(seq >= self.first(), "an event that the writer has seen is no conflict");
             return Err(Unmet::Conflict { seq });
         }
         let known_from = events.last_lost(from, end).map_or(events.first(), |lost| lost.end);

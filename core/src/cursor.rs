@@ -217,6 +217,7 @@ impl<F: Framing> Cursor<F> {
 
     /// Gives a batch back to the cursor, so that the next poll delivers it again.
     pub(crate) fn put_back(&mut self, batch: Batch<F>) {
+        debug_assert_eq!(batch.end(), self.next, "only the last batch is given back");
         self.next = batch.first();
         self.ready = Some(batch);
     }
@@ -278,6 +279,7 @@ impl<F: Framing> Cursor<F> {
 
     /// Continues with the record at this offset and skips all records before it.
     pub(crate) fn skip_to(&mut self, seq: Seq, segment: SegmentId, offset: u64) {
+        debug_assert!(seq >= self.next, "a cursor never moves back");
         (self.next, self.place) = (seq, Some(Place { segment, offset, seq }));
         (self.ready, self.need) = (None, 0);
     }
@@ -291,6 +293,8 @@ impl<F: Framing> Cursor<F> {
 
     fn deliver(&mut self, batch: Batch<F>, end: Seq) -> CursorStep<F> {
         let batch = batch.before(end);
+        assert_eq!(batch.first(), self.next, "a cursor neither skips nor repeats a record");
+        debug_assert!(!batch.is_empty(), "each batch moves the cursor");
         if batch.end() < end {
             self.next = batch.end();
         } else {
@@ -345,6 +349,7 @@ impl<F: Framing> Cursor<F> {
         });
         // `place` is never `None`, because the index of every segment with records contains its first record.
         let place = place.unwrap_or(Place { segment: segment.id(), offset: 0, seq: segment.first() });
+        debug_assert!(place.seq <= self.next && self.next < limit, "a read covers the next record");
         let up_to = |end: u64| usize::try_from(end.saturating_sub(place.offset)).unwrap_or(usize::MAX);
         let wanted = up_to(segment.end_before(limit));
         let wanted = if self.reads_one { wanted } else { wanted.min(ReadRequest::LEN_MAX) };

@@ -304,9 +304,11 @@ impl SelectionCursor {
         Ok(())
     }
 
-    /// Plans the matches that are nearest to one end of the unplanned numbers. `sound` begins at that end, and has
-    /// no trimmed or lost events.
+    /// Plans the matches that are nearest to one end of the unplanned numbers. `sound` has no trimmed or lost
+    /// events.
     fn search(&mut self, end: SelectionEnd, sound: Range<Seq>, view: &View<EventFraming>) {
+        debug_assert!(self.plans(end).0.is_empty(), "a plan is used up before the next one");
+        debug_assert!(!sound.is_empty(), "each search makes progress");
         let count =
             self.plan_events.unwrap_or(if end == SelectionEnd::Oldest { PLAN_EVENTS.start } else { 1 });
         let matches = view.matches((&self.query).into(), sound.start, sound.end);
@@ -315,14 +317,20 @@ impl SelectionCursor {
         let last_of_full = |plan: &VecDeque<Planned>| plan.get(count - 1).map(|last| last.seq);
         match end {
             SelectionEnd::Oldest => {
+                assert_eq!(sound.start, self.unplanned.start, "a search skips no older event");
                 self.oldest.extend(matches.take(count).map(planned));
                 self.unplanned.start = last_of_full(&self.oldest).map_or(sound.end, Seq::next);
             }
             SelectionEnd::Newest => {
+                assert_eq!(sound.end, self.unplanned.end, "a search skips no newer event");
                 self.newest.extend(matches.rev().take(count).map(planned));
                 self.unplanned.end = last_of_full(&self.newest).unwrap_or(sound.start);
             }
         }
+        debug_assert!(
+            self.oldest.iter().chain(self.newest.iter().rev()).is_sorted_by(|a, b| a.seq < b.seq),
+            "the plans have each event once, in order"
+        );
         self.plan_events = Some((4 * count).min(PLAN_EVENTS.end));
     }
 }

@@ -88,6 +88,7 @@ impl EventBus {
     pub fn poll_delivery(&mut self, connection: ConnectionId, events: &View<EventFraming>) -> Delivery {
         let recorded = self.recorded;
         let Some(subscription) = self.connected(connection) else { return Delivery::Ended };
+        subscription.assert_invariants();
         let (is_durable, is_recorded) = (subscription.is_durable(), subscription.is_recorded(recorded));
         let filter = Arc::clone(&subscription.filter);
         let Some(current) = &mut subscription.connection else { return Delivery::Ended };
@@ -165,6 +166,7 @@ impl EventBus {
 impl super::Subscription {
     /// Reports events that cannot be read. Delivery continues after them.
     fn report_corrupt(&mut self, lost: Range<Seq>, count: Option<u64>) -> Delivery {
+        debug_assert!(!lost.is_empty(), "a corrupt gap has events");
         let (from, to) = (lost.start, lost.end.previous());
         let gap = SubscriptionGap { from, to, count, reason: GapReason::Corrupt, resume_after: to };
         self.delivered = self.delivered.max(to);

@@ -96,6 +96,8 @@ impl EventCursor {
                     return EventStep::Read(request);
                 }
                 CursorStep::Records(batch) => {
+                    assert_eq!(batch.first(), wanted.seq, "delivery continues with the next match");
+                    assert!(batch.end() <= limit, "delivery stops at its limit and at lost events");
                     if let Some(corrupt) = self.take_corrupt(filter, events) {
                         self.cursor.put_back(batch);
                         return corrupt;

@@ -24,6 +24,7 @@ mod event_cursor;
 mod gap;
 mod given;
 mod history;
+mod invariants;
 pub mod lifecycle;
 mod position;
 mod query;
@@ -210,6 +211,7 @@ impl EventBus {
             self.subscriptions.get_mut(&id).ok_or(AcknowledgeError::Unknown { subscription: id })?;
         let before = subscription.resume_from.get();
         let acknowledged = subscription.acknowledge(sequence, wall);
+        subscription.assert_invariants();
         let after = subscription.resume_from.get();
         self.note_resume_position(before, after);
         self.record_soon(now, urgency);
@@ -271,6 +273,7 @@ impl EventBus {
         subscription.connection = None;
         if subscription.is_durable() {
             subscription.change(lifecycle::Trigger::Leave, wall);
+            subscription.assert_invariants();
             self.record_soon(now, Urgency::Soon);
         } else {
             self.subscriptions.remove(&connection.subscription);
@@ -391,6 +394,7 @@ impl EventBus {
         }
         self.urgent = false;
         self.record_by = Some(now.after(RETRY_MS));
+        self.assert_invariants();
     }
 
     /// Returns whether the bus has decided on a trim but not requested it yet.

@@ -97,6 +97,7 @@ impl Subscription {
             None if self.unmatched.end == from => self.unmatched.start,
             None => from,
         };
+        debug_assert!(start <= to, "the unmatched events end with the gap");
         self.unmatched = start..to;
         let is_receiving = self.is_receiving();
         if let Some(connection) = &mut self.connection {

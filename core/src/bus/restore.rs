@@ -194,6 +194,7 @@ impl Restore {
             shared: *self.shared,
         };
         bus.forget_unshared();
+        bus.assert_invariants();
         bus
     }
 }
@@ -217,6 +218,8 @@ impl Subscription {
             self.touch(Unrecorded::Everything);
         }
         self.move_to(first, Passed::Dropped(events, wall));
+        assert!(self.after_gap() >= first, "a gap covers the needed events that are gone");
+        assert!(self.resume_from.get() <= end.max(first), "a restored position skips no future event");
     }
 }
 

@@ -165,6 +165,7 @@ impl EventBus {
             }
             Some(from) => subscription.missed_events(from, from, window, events),
         });
+        assert!(from >= Some(first) || matches!(missed, MissedEvents::Gap(_)), "dropped events are a gap");
         subscription.connect(number, awaits_acks, missed, end, from.unwrap_or(end));
         let live =
             matches!(subscription.connection.as_ref().map(|connection| connection.phase), Some(Phase::Live));

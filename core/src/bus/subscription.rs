@@ -257,8 +257,7 @@ impl Subscription {
         self.connection.as_ref()?.undelivered?.reported
     }
 
-    /// Advances the acknowledged position, which never moves back. Resumes delivery if it waited for
-    /// `sequence`.
+    /// Advances the acknowledged position. Resumes delivery if it waited for `sequence`.
     ///
     /// If the gap has grown since its report, the bus ignores the acknowledgement and reports the whole gap
     /// again.
@@ -267,9 +266,16 @@ impl Subscription {
         if sequence > self.delivered && self.connection.as_ref().is_some_and(is_due) {
             return Acknowledged::Stored;
         }
+        let before = self.acknowledged;
         if self.advance(sequence) {
             self.delivered = self.delivered.max(sequence);
         }
+        debug_assert_eq!(
+            self.acknowledged,
+            before.max(sequence),
+            "the acknowledged position never moves back"
+        );
+        debug_assert!(self.resume_from.get() >= sequence.next(), "an acknowledged event is no longer needed");
         let phase = self.connection.as_ref().map(|connection| connection.phase);
         let covers_gap = self.gap.is_some_and(|gap| self.has_passed(gap, sequence));
         let (settles, ends) = match phase {
@@ -316,6 +322,7 @@ impl Subscription {
         let connection = self.connection.as_mut()?;
         let Undelivered { from, lost: count, .. } = connection.undelivered?;
         let report = RecordedGap { from, count, ..gap }.report(end, more);
+        assert!(report.resume_after.next() >= gap.end, "a report reaches the end of the recorded gap");
         self.given.note_gap(&report);
         self.known_end = end;
         connection.cursor = EventCursor::new(report.resume_after.next());

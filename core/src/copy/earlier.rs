@@ -158,6 +158,7 @@ impl CopyPlan {
         update.leaving.extend(
             gone.iter().map(|file| (file.id, if is_put_back(file.id) { Fate::SetAside } else { fate })),
         );
+        assert!(!update.leaving.iter().any(|(id, _)| is_planned(id)), "no planned segment leaves a backup");
         Ok(update)
     }
 

@@ -47,6 +47,10 @@ impl CopyPlan {
         let end = until.unwrap_or(view.written_end());
         let kept: Vec<_> =
             view.segments().filter(|segment| until.is_none_or(|end| segment.first() < end)).collect();
+        assert!(
+            kept.last().is_none_or(|last| (last.first()..=last.end()).contains(&end)),
+            "a copy ends in its last segment"
+        );
         let len =
             |segment: &SegmentView| until.and_then(|end| segment.event_at(end)).unwrap_or(segment.bytes());
         let oldest = kept.first().map_or(end, |segment| segment.first());

@@ -188,7 +188,8 @@ impl Salvage {
                 u64::from(self.fingerprints.get(&seq) != Some(&F::fingerprint(record, tags)));
             return Ok(Take::default());
         }
-        let placeholders = self.lose_until(seq)?;
+        let (missing, placeholders) = (self.next.until(seq), self.lose_until(seq)?);
+        assert!(placeholders == missing || self.summary.rebuilt_from.is_some(), "a copy keeps its number");
         if self.file.1.is_some_and(|next| next <= seq) {
             self.fingerprints.insert(seq, F::fingerprint(record, tags));
         }
@@ -268,6 +269,7 @@ impl Salvage {
         let named = self.named_first.map_or(oldest, |named| named.min(oldest));
         let stated = self.stated_first.unwrap_or(named);
         let first = oldest.max(stated.min(end));
+        assert!(first <= end, "a salvage trims only records that it has written");
         let from = if self.reads_trimmed { stated.min(named) } else { stated.min(first) };
         let replaced = self.summary.lost.iter().map(|lost| lost.start.max(from)..lost.end);
         let lost = core::iter::once(from..oldest).chain(replaced).filter(|lost| !lost.is_empty()).collect();
@@ -330,6 +332,7 @@ impl Salvage {
         if replaced > LOST_MAX || ranges >= Manifest::LOST_MAX {
             return Err(TooManyLost { lost, end });
         }
+        debug_assert!(self.summary.lost.last().is_none_or(|last| last.end <= self.next), "the losses ascend");
         self.summary.lost.push(self.next..end);
         self.next = end;
         Ok(replaced)

@@ -65,6 +65,8 @@ fn pieces(segment: &SegmentView, bytes: u64, from: Seq) -> Vec<Range<Seq>> {
         let seq = end;
         end = segment.batch_end(seq.next());
         if seq == from || offset(end).saturating_sub(offset(start)) > bytes {
+            assert!(start < seq, "each new segment has its own name");
+            assert_eq!(segment.batch_start(seq), seq, "a split divides no atomic batch");
             pieces.push(start..seq);
             start = seq;
         }

@@ -118,6 +118,10 @@ impl Keeper {
                 return ManifestWrite { offset: None, bytes, result };
             }
         };
+        assert!(
+            self.file.as_ref().is_some_and(|file| file.offset != result.offset || *file == result),
+            "a write never changes the newer slot"
+        );
         ManifestWrite {
             offset: Some(result.offset as u64),
             bytes: result.manifest.encode(result.generation),

@@ -146,6 +146,12 @@ impl Opening {
             manifest.trimmed <= first && manifest.end <= end,
             "opening neither trims nor demands records"
         );
+        assert!(manifest.trimmed <= manifest.end, "trimmed records were durable");
+        assert!(
+            intent.accepts == Accepts::Everything || manifest.unaccepted.len() >= own.unaccepted().count(),
+            "a loss stays on record until an operator accepts it"
+        );
+        debug_assert!(manifest.history.current().is_some(), "an open journal has a history");
         Ok(opening)
     }
 
@@ -184,6 +190,7 @@ impl Opening {
             self.manifest.is_original |= own.manifest.is_none();
         }
         (self.manifest.newest, self.manifest.end, self.manifest.understated) = (None, first, None);
+        assert!(own.is_empty(), "opening removes only files without bytes");
         self.emptied = own.files.iter().map(|file| file.id).collect();
         self.fresh = Some(first);
     }

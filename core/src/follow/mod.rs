@@ -371,6 +371,7 @@ impl<F: Framing> Follow<F> {
     ) -> Result<Option<FollowStep<F>>, Setback> {
         let before = core::mem::replace(&mut position.place, chunk.after_records);
         if let Some(audit) = &mut position.audit {
+            debug_assert!(position.place.seq <= self.next, "an audit reads only returned records");
             audit.add(chunk.records.clone().since(audit.first), proven);
             if position.place.seq == self.next {
                 if self.returned.is_some_and(|returned| returned.digest.finish() != audit.digest.finish()) {
@@ -384,6 +385,11 @@ impl<F: Framing> Follow<F> {
         if records.is_empty() {
             return Ok(None);
         }
+        debug_assert!(records.first() <= self.next.max(F::FIRST_SEQ), "a follower skips no record");
+        debug_assert!(
+            records.end() <= proven || self.until == ReadUpTo::Written || self.trusts_unmarked,
+            "a durable record has a proof"
+        );
         // A restore may have replaced the files since the first check.
         self.check_history(files.manifest().as_ref())?;
         let unproven = self.returned.filter(|returned| !returned.is_proven);

@@ -209,6 +209,8 @@ impl Place {
             anchor: frame.map_or(place.anchor, |frame: &[u8]| (frame.len(), digest_of(frame))),
             ..place
         });
+        debug_assert!(after_records.seq <= limit.max(self.seq), "a chunk ends at its limit");
+        debug_assert_eq!(after_marks.seq, after_records.seq, "no place is inside an atomic batch");
         let records = Batch::new(bytes, self.seq, after_records.seq);
         Chunk { records, after_records, after_marks, last_mark, stop }
     }

@@ -46,6 +46,7 @@ impl Batches {
 impl SegmentView {
     /// Notes that the record `seq` belongs to the same batch as the one before it.
     pub(crate) fn note_linked(&mut self, seq: Seq) {
+        debug_assert!(seq > self.first, "no batch continues from another segment");
         self.batches.link(self.first.until(seq));
     }
 

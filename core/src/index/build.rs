@@ -156,5 +156,6 @@ impl View<EventFraming> {
             index.append(later);
         }
         segment.events = Some(Arc::new(index));
+        debug_assert!(segment.unindexed().is_empty(), "a build completes the index");
     }
 }

@@ -29,7 +29,7 @@ pub(crate) struct Place {
 /// The index of the events in one segment. `docs/event-sourcing.md` states the memory that it takes.
 #[derive(Clone, Debug)]
 pub(crate) struct EventIndex {
-    /// The first event. All others follow without gaps.
+    /// The first event.
     first: Seq,
     /// The offset of each event in the file.
     offsets: Numbers,
@@ -103,6 +103,7 @@ impl EventIndex {
     }
 
     fn push(&mut self, place: Place, source: &str, event_type: &str, domain: u8) {
+        self.assert_continues_with(place.seq);
         let at = self.offsets.len();
         if at == 0 {
             self.first = place.seq;
@@ -122,12 +123,20 @@ impl EventIndex {
     }
 
     fn push_age(&mut self, timestamp: Timestamp, seq: Seq) {
+        debug_assert!(
+            self.age_times.last().map(u64::cast_signed) <= Some(timestamp.as_millis()),
+            "the ages ascend"
+        );
         self.age_times.push(timestamp.as_millis().cast_unsigned());
         self.age_events.push(seq.get());
     }
 
-    /// Adds the events of `later`, which follow directly.
+    /// Adds the events of `later`.
     pub(super) fn append(&mut self, later: &Self) {
+        assert!(
+            later.len() == 0 || later.first == self.seq(self.offsets.len()),
+            "joined indexes are adjacent"
+        );
         let first = self.offsets.len();
         later.offsets.iter().for_each(|offset| self.offsets.push(offset));
         self.digest = self.digest.wrapping_add(later.digest);
@@ -146,6 +155,13 @@ impl EventIndex {
         self.earliest = self.earliest.into_iter().chain(later.earliest).min();
     }
 
+    pub(super) fn assert_continues_with(&self, next: Seq) {
+        debug_assert!(
+            self.len() == 0 || self.seq(self.offsets.len()) == next,
+            "the index has each event once"
+        );
+    }
+
     /// The number of events.
     pub(super) const fn len(&self) -> u64 {
         self.offsets.len() as u64
@@ -156,6 +172,7 @@ impl EventIndex {
         let matches = self.search(filter.into(), from, to);
         // An event has one text in each field of a filter, so only an intersection needs a search.
         let count = if matches!(matches.set, Set::All(_)) { matches.count() } else { matches.set.len_max() };
+        debug_assert!(count as u64 <= from.until(to), "no event counts twice");
         count as u64
     }
 
@@ -329,7 +346,12 @@ impl View<EventFraming> {
     #[must_use]
     pub fn first_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
         let (from, to) = (from.max(self.first()), to.min(self.written_end()));
-        self.indexes(from, to).find_map(|(_, events)| events.lost(from, to))
+        self.indexes(from, to).find_map(|(_, events)| events.lost(from, to)).inspect(|lost| {
+            debug_assert!(
+                from <= lost.start && lost.start < lost.end && lost.end <= to,
+                "a loss is in the range"
+            );
+        })
     }
 
     /// Works like [`first_lost`](Self::first_lost), but returns the last range.

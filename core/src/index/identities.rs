@@ -116,6 +116,11 @@ pub struct IdentityFilter {
 
 impl IdentityFilter {
     fn new(head: IdentityHead, entries: &[Entry]) -> Self {
+        debug_assert!(entries.is_sorted(), "a search needs sorted entries");
+        debug_assert!(
+            entries.len() as u64 <= head.events.first.until(head.events.end),
+            "an event has one identity"
+        );
         let mut bytes = Vec::with_capacity(head.filter_end());
         bytes.extend(head.encode());
         for bucket in 0..head.buckets() {

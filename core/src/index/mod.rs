@@ -145,17 +145,23 @@ impl<F: Framing> View<F> {
     }
 
     pub(crate) fn push(&mut self, segment: SegmentView) {
+        assert!(self.last().is_none_or(|last| last.end == segment.first), "segments have no gap or overlap");
         self.sealed = None;
         self.segments.push_back(segment);
     }
 
     pub(crate) fn pop_oldest(&mut self) {
+        debug_assert!(
+            self.oldest_sealed().is_some_and(|it| it.end <= self.first),
+            "retained records stay in the view"
+        );
         self.sealed = None;
         self.segments.pop_front();
         self.count_side_bytes();
     }
 
     pub(crate) fn pop_newest(&mut self) {
+        debug_assert!(self.last().is_some_and(SegmentView::is_empty), "only an empty segment is replaced");
         self.sealed = None;
         self.segments.pop_back();
     }
@@ -183,7 +189,7 @@ impl<F: Framing> View<F> {
     }
 
     pub(crate) fn set_first(&mut self, first: Seq) {
-        debug_assert!(first >= self.first, "the start of the journal never moves back");
+        assert!(first >= self.first, "the start of the journal never moves back");
         (self.first, self.trimmed) = (first, first);
     }
 
@@ -242,6 +248,7 @@ impl<F: Framing> View<F> {
 
     pub(crate) fn set_written_end(&mut self, end: Seq) {
         debug_assert!(end >= self.written_end, "the written end never moves back");
+        debug_assert!(self.last().is_none_or(|last| last.end == end), "the last segment has the written end");
         self.written_end = end;
     }
 
@@ -388,6 +395,7 @@ impl SegmentView {
     /// Sets the exclusive end of the records, and the size of the segment in bytes.
     pub(crate) fn extend(&mut self, end: Seq, bytes: u64) {
         debug_assert!(end >= self.end && bytes >= self.bytes, "a segment only grows");
+        self.events.iter().for_each(|events| events.assert_continues_with(end));
         self.end = end;
         self.bytes = bytes;
     }
@@ -399,6 +407,7 @@ impl SegmentView {
 
     /// Sets the end of the bytes that are known to be durable.
     pub(crate) fn set_durable_bytes(&mut self, bytes: u64) {
+        debug_assert!(bytes <= self.bytes, "only written bytes are durable");
         self.durable_bytes = bytes;
     }
 }
@@ -410,7 +419,7 @@ const STRIDE: u64 = 64 * 1024;
 /// Each position takes 16 bytes of memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SparseIndex {
-    /// The number and the offset of each record. Both ascend.
+    /// The number and the offset of each record.
     points: Vec<(Seq, u64)>,
 }
 
@@ -419,6 +428,7 @@ impl SparseIndex {
     pub(crate) fn note(&mut self, seq: Seq, offset: u64) {
         let far_enough = self.points.last().is_none_or(|(_, last)| offset.saturating_sub(*last) >= STRIDE);
         if far_enough {
+            debug_assert!(self.points.last().is_none_or(|(last, _)| *last <= seq), "the points ascend");
             self.points.push((seq, offset));
         }
     }
@@ -454,6 +464,7 @@ impl Tail {
 
     /// Adds the newest commit. Drops the oldest ones if the limit is exceeded.
     pub(crate) fn push(&mut self, commit: TailCommit) {
+        debug_assert!(self.commits.back().is_none_or(|last| last.end == commit.first), "the tail has no gap");
         self.bytes += commit.frames.len();
         self.commits.push_back(commit);
         while self.bytes > self.bytes_max {

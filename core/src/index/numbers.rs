@@ -131,7 +131,9 @@ impl Line {
         lines.put_u8(self.width);
         let (mut waiting, mut count) = (0u128, 0u8);
         for (at, number) in numbers.iter().enumerate().filter(|_| self.width > 0) {
-            waiting |= u128::from(number.wrapping_sub(self.height(at))) << count;
+            let distance = u128::from(number.wrapping_sub(self.height(at)));
+            debug_assert_eq!(distance >> self.width, 0, "each distance fits its bits");
+            waiting |= distance << count;
             count += self.width;
             if count >= 64 {
                 bits.extend_from_slice(waiting.to_le_bytes().split_at(8).0);

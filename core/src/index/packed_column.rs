@@ -166,5 +166,6 @@ fn sort_into_buckets(hashes: &[u64]) -> (Vec<usize>, Vec<(usize, u64)>) {
         sorted.get_mut(*at).into_iter().for_each(|place| *place = (id, *hash));
         *at += 1;
     }
+    debug_assert!(sorted.is_sorted_by_key(|(_, hash)| bucket(*hash, buckets)), "each text is in its bucket");
     (next, sorted)
 }

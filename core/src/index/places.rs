@@ -127,7 +127,14 @@ impl View<EventFraming> {
         let (from, to) = (from.max(self.first), to.min(self.written_end));
         self.indexes(from, to).flat_map(move |(segment, events)| {
             let matches = events.matches(wanted, from, to);
-            matches.map(move |place| Extent { seq: place.seq, segment, offset: place.offset })
+            matches.map(move |place| {
+                debug_assert!(from <= place.seq && place.seq < to, "a match is in the range");
+                debug_assert!(
+                    segment.first <= place.seq && place.seq < segment.end,
+                    "a match is in its segment"
+                );
+                Extent { seq: place.seq, segment, offset: place.offset }
+            })
         })
     }
 

@@ -149,6 +149,7 @@ impl Set<'_> {
                 let (mut candidate, mut agreeing) = (None, 0);
                 for turn in (0..sets.len()).cycle() {
                     let found = sets.get_mut(turn)?.find(range.clone(), is_back)?;
+                    debug_assert!(range.contains(&found), "an intersection never searches backwards");
                     agreeing = if candidate.replace(found) == Some(found) { agreeing + 1 } else { 1 };
                     if agreeing == sets.len() {
                         break;

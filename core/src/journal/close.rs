@@ -56,6 +56,8 @@ impl<F: Framing> Journal<F> {
     }
 
     fn closed(&mut self) {
+        assert_eq!(self.view.durable_end(), self.next, "a close makes all accepted records durable");
+        debug_assert_eq!(self.active.extent, self.active.end, "a closed segment has its exact length");
         self.phase = Phase::Closed;
         self.outputs.push_back(Output::Closed);
     }
@@ -67,6 +69,7 @@ impl<F: Framing> Journal<F> {
     }
 
     pub(super) fn write_mark(&mut self, mark: &Mark) -> EffectId {
+        assert!(mark.durable_end <= self.view.durable_end(), "a mark proves only durable records");
         let mut data = BytesMut::with_capacity(F::MARK_LEN);
         super::push_mark::<F>(self.active.layout, mark, self.latest(), &mut data);
         let (segment, offset) = (self.active.id, self.active.end);

@@ -84,6 +84,7 @@ impl<F: Framing> Journal<F> {
 
     /// Handles a successful sync. `end` is the written end at the time when the sync started.
     pub(super) fn synced(&mut self, end: Seq) {
+        assert_eq!(end, self.view.written_end(), "no commit is written during a sync");
         self.active.unsynced = false;
         self.timers.synced();
         if let Some(last) = self.view.last_mut() {
@@ -166,6 +167,7 @@ impl<F: Framing> Journal<F> {
             self.active.add_marks::<F>(durable_end, first, times, &mut gathered.frames);
         let points =
             gathered.points.iter().map(|(seq, at)| (*seq, at.saturating_sub(dropped) as u64)).collect();
+        assert_eq!(gathered.layout.version, self.active.layout.version, "a segment has one version");
         let frames = gathered.frames.freeze();
         let id = self.write_commit(frames.clone());
         let (commit, first, end) = (gathered.id, gathered.first, gathered.end);
@@ -187,6 +189,7 @@ impl<F: Framing> Journal<F> {
     }
 
     fn commit_written(&mut self, commit: InFlight) {
+        assert_eq!(commit.first, self.view.written_end(), "the written records have no gap");
         let offset = self.active.end;
         self.active.end += commit.frames.len() as u64;
         self.active.extent = self.active.extent.max(self.active.end);
@@ -218,7 +221,7 @@ impl<F: Framing> Journal<F> {
     }
 
     /// Whether a write of this many bytes at the end would overlap the running preallocation.
-    fn overlaps_preallocation(&self, bytes: u64) -> bool {
+    pub(super) fn overlaps_preallocation(&self, bytes: u64) -> bool {
         match self.active.preallocation {
             Preallocation::Running { from, .. } => self.active.end.saturating_add(bytes) > from,
             Preallocation::Disabled | Preallocation::Idle => false,

@@ -4,6 +4,7 @@ mod accept;
 mod close;
 mod commit;
 mod indexing;
+mod invariants;
 mod output;
 mod queue;
 mod rollback;
@@ -125,6 +126,7 @@ impl<F: Framing> Journal<F> {
         }
         assert_eq!(self.phase.id(), Some(id), "a completion must answer an outstanding effect");
         self.handle_phase(result);
+        self.assert_invariants();
     }
 
     /// Returns the next output. `None` if the journal can continue only after a call of another method.
@@ -132,6 +134,7 @@ impl<F: Framing> Journal<F> {
         if self.outputs.is_empty() {
             self.advance();
         }
+        self.assert_invariants();
         self.outputs.pop_front()
     }
 
@@ -175,6 +178,10 @@ impl<F: Framing> Journal<F> {
         if first <= self.view.first() || self.poison.is_some() || self.closing {
             return;
         }
+        assert!(
+            first <= seq && first <= self.view.durable_end(),
+            "a trim drops only requested, durable records"
+        );
         self.view.set_first(first);
         self.timers.activity();
         self.outputs.push_back(Output::Trimmed { first });
@@ -250,6 +257,7 @@ impl<F: Framing> Journal<F> {
     }
 
     fn emit(&mut self, effect: Effect) -> EffectId {
+        self.assert_harmless(&effect);
         let id = EffectId(self.next_effect);
         self.next_effect += 1;
         self.outputs.push_back(Output::Effect { id, effect });

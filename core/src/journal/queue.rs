@@ -97,6 +97,7 @@ impl Queue {
             });
         }
         let Some(open) = self.commits.back_mut() else { return self.last_id };
+        debug_assert_eq!(open.end, seq, "the records of a commit have no gap");
         let count = drafts.len();
         for (index, draft) in drafts.enumerate() {
             let at = open.frames.len();
@@ -123,6 +124,7 @@ impl Queue {
 
     /// Subtracts the bytes of a written commit from the pending bytes.
     pub(super) fn settle(&mut self, record_bytes: usize) {
+        debug_assert!(record_bytes <= self.pending, "a commit is pending until it is written");
         self.pending = self.pending.saturating_sub(record_bytes);
     }
 

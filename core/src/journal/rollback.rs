@@ -11,8 +11,7 @@ use super::{Journal, Output};
 use crate::{Effect, Framing, IoFailure, Shortage};
 
 impl<F: Framing> Journal<F> {
-    /// Truncates the file to its last valid frame. No preallocation may be running, because it would write
-    /// after the new end.
+    /// Truncates the file to its last valid frame.
     pub(super) fn truncate_unwritten(&mut self) {
         match core::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::RollbackPending(unwritten) => {
@@ -80,6 +79,8 @@ impl<F: Framing> Journal<F> {
         if self.active.preallocation == Preallocation::Idle {
             self.active.preallocation = Preallocation::Disabled;
         }
+        assert_eq!(self.next, self.view.written_end(), "a rollback reuses exactly the unwritten numbers");
+        assert!(rollback.commit > self.written_commit, "a written commit is never rolled back");
         // A requested sync now covers only written commits, because the others were rolled back.
         self.sync_after = self.sync_after.map(|after| after.min(self.written_commit));
         self.timers.activity();

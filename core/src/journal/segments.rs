@@ -180,6 +180,7 @@ impl Active {
 
 /// Appends a mark to `out`.
 pub(crate) fn push_mark<F: Framing>(layout: Layout, mark: &Mark, latest: Timestamp, out: &mut BytesMut) {
+    assert!(mark.first <= mark.durable_end, "a mark trims only records that it proves");
     let at = out.len();
     out.resize(at + F::MARK_LEN, 0);
     if let Some(room) = out.get_mut(at..) {

@@ -158,8 +158,8 @@ pub(super) struct Plan<F: Framing> {
     pub(super) report: Report,
 }
 
-/// The steps that remove everything after the last valid frame.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The steps that remove everything after the last valid frame, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub(super) enum RepairStep {
     Open,
     RemoveTemporaries,
@@ -191,6 +191,29 @@ impl<F: Framing> Plan<F> {
 
     pub(super) fn last(&self) -> Option<(&SegmentView, &LastSegment)> {
         self.view.last().zip(self.report.last.as_ref())
+    }
+
+    /// Checks that a repair destroys no valid record.
+    pub(super) fn assert_harmless(&self, effect: &Effect) {
+        match *effect {
+            Effect::Remove { segment, .. } => {
+                assert_eq!(segment.0, self.view.written_end(), "an unfinished segment has no records");
+                assert!(
+                    self.view.last().is_some(),
+                    "the only segment stays, because its name has the next number"
+                );
+            }
+            Effect::Truncate { segment, len } => {
+                let valid =
+                    self.report.segments.iter().rfind(|it| it.diagnosis != Some(Diagnosis::UnfinishedCreate));
+                assert_eq!(valid.map(|it| (it.id, it.bytes)), Some((segment, len)), "all valid frames stay");
+                assert!(
+                    self.report.last.is_some_and(|last| last.proven_bytes <= len),
+                    "all proven bytes stay"
+                );
+            }
+            _ => {}
+        }
     }
 
     /// Returns the first step of the repair and its effect. This step opens the last segment, so that a

@@ -104,8 +104,10 @@ impl<F: Framing> Recovery<F> {
             (RepairStep::Sync, answer) => check_done(answer, "sync", segment)?,
         }
         match plan.repair_after(step) {
-            Some((step, effect)) => {
-                self.stage = Stage::Repairing(plan, step);
+            Some((next, effect)) => {
+                assert!(step < next, "the steps of a repair keep their order");
+                plan.assert_harmless(&effect);
+                self.stage = Stage::Repairing(plan, next);
                 Ok(RecoveryStep::Perform(effect, self))
             }
             None => {
@@ -153,6 +155,7 @@ impl<F: Framing> Recovery<F> {
             }
             (RewriteStep::Syncing, answer) => {
                 check_done(answer, "sync the unproven end of", segment)?;
+                assert_eq!(rewrite.position, rewrite.end, "all unproven bytes are rewritten before the mark");
                 return self.begin_mark(plan);
             }
         };
@@ -232,6 +235,7 @@ impl<F: Framing> Recovery<F> {
 
     /// Creates the first segment, or replaces an empty segment of the same name.
     fn create(mut self: Box<Self>, plan: Box<Plan<F>>) -> StepResult<F> {
+        assert!(plan.view.last().is_none_or(SegmentView::is_empty), "only an empty segment is replaced");
         let (first, logical_first) = (plan.report.end, plan.view.trimmed());
         let layout = F::layout(self.config.version);
         let room = self.config.segments_bytes_max.saturating_sub(plan.view.bytes());
@@ -275,6 +279,7 @@ impl<F: Framing> Recovery<F> {
 
     fn open(self: Box<Self>, plan: Box<Plan<F>>, active: Active) -> RecoveryStep<F> {
         let Plan { mut view, report } = *plan;
+        assert_eq!(view.written_end(), report.end, "a recovery keeps the numbers");
         let latest = report.latest;
         if let Some(last) = view.last_mut() {
             last.mark_durable();

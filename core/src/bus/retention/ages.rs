@@ -8,7 +8,7 @@ use crate::{Monotonic, Seq};
 /// do not affect the age of events.
 #[derive(Debug)]
 pub(in crate::bus) struct Ages {
-    /// Each point is a time and the end of the events that existed then. Both fields ascend.
+    /// Each point is a time and the end of the events that existed then.
     points: VecDeque<(Monotonic, Seq)>,
     /// Milliseconds between two points. `None` if there is no limit on the age.
     stride: Option<u64>,
@@ -29,6 +29,10 @@ impl Ages {
     /// Adds a point if there are new events before `end` and the last point is old enough.
     pub(in crate::bus) fn observe(&mut self, now: Monotonic, end: Seq) {
         if self.observe_at(now, end).is_some_and(|due| due <= now) {
+            debug_assert!(
+                self.points.back().is_none_or(|(at, seq)| *at <= now && *seq < end),
+                "the points ascend"
+            );
             self.points.push_back((now, end));
         }
     }

@@ -120,6 +120,12 @@ impl EventBus {
         }
         self.opened_end = None;
         if let Some((to, reason)) = self.candidate(now, events, occupied) {
+            assert!(to <= events.durable_end(), "retention drops only durable events");
+            debug_assert!(
+                reason != TrimReason::Unneeded
+                    || self.subscriptions.values().filter_map(|it| it.pins(events)).all(|pin| pin >= to),
+                "no subscription pins an unneeded event"
+            );
             self.begin_trim(to, reason, wall, events);
         }
     }
@@ -128,14 +134,23 @@ impl EventBus {
         let to = self.trim.map_or(to, |pending| pending.to.max(to));
         for subscription in self.subscriptions.values_mut() {
             subscription.move_to(to, Passed::Dropped(events, wall));
+            assert!(
+                subscription.after_gap() >= to,
+                "each subscription passes the dropped events or has their gap"
+            );
         }
         self.trim = Some(PendingTrim { to, reason, after: None });
         self.urgent = true;
+        self.assert_invariants();
     }
 
     /// Notes that all pending records have been requested.
     pub(in crate::bus) fn note_all_requested(&mut self) {
         if let Some(trim) = &mut self.trim {
+            debug_assert!(
+                self.subscriptions.values().all(|it| it.is_recorded(self.requested)),
+                "a trim waits for the records of all losses"
+            );
             trim.after.get_or_insert(self.requested);
         }
         self.snapshot.note_all_requested(self.requested);
@@ -170,6 +185,7 @@ impl SnapshotProgress {
 
     fn note_all_requested(&mut self, requested: RecordId) {
         if self.from.is_some() {
+            assert!(self.from < Some(requested), "a snapshot has records of its own");
             self.last.get_or_insert(requested);
         }
     }
@@ -192,6 +208,7 @@ impl EventBus {
         if !wanted || self.snapshot.from.is_some() {
             return;
         }
+        self.assert_invariants();
         self.snapshot.from = Some(self.requested);
         self.records.extend([Record::NextId(self.next_id), Record::EventsEnd(self.events_end)]);
         self.records.extend(self.shared.record_again());

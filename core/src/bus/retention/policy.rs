@@ -105,6 +105,10 @@ impl Retention {
         let candidates =
             [(too_many, TrimReason::Size), (old, TrimReason::Age), (unneeded, TrimReason::Unneeded)];
         let (first, reason) = candidates.into_iter().max_by_key(|(first, _)| *first)?;
+        assert!(
+            occupied.wanted > 0 || newest_with_events(view).is_none_or(|newest| first <= newest.first()),
+            "the newest events stay unless an event waits for their space"
+        );
         (first > view.first()).then_some((first.min(end), reason))
     }
 

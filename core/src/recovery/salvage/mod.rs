@@ -278,6 +278,7 @@ impl<F: Framing> SegmentSalvage<F> {
         match found {
             Found::Record { len, seq, layout } => {
                 self.position += len as u64;
+                debug_assert!(self.position <= self.file.len, "a salvaged record is inside its file");
                 self.skipped = 0;
                 self.layout = Some(layout);
                 self.expected = seq.next();

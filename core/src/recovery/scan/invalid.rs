@@ -51,6 +51,7 @@ impl<F: Framing> Scan<F> {
         match action {
             Action::CleanEnd => self.end_of_segment(walk, Some(diagnosis)),
             Action::Truncate => {
+                assert!(next.is_none() && search.proof().is_none(), "nothing proves a torn tail durable");
                 let bytes = search.bytes_with_content();
                 self.has_long_tail =
                     !search.bad.cut_short && bytes > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
@@ -95,6 +96,7 @@ impl<F: Framing> Scan<F> {
             diagnosis: Some(diagnosis),
         });
         if action == Action::Truncate {
+            assert!(last && evidence.short, "only the last segment can be unfinished");
             let content = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);
             let first_lost = file.id.0;
             return self.finish(Verdict::TornTail(TornTail {

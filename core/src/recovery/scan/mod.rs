@@ -467,6 +467,10 @@ impl<F: Framing> Scan<F> {
     }
 
     fn finish(self: Box<Self>, verdict: Verdict) -> ScanStep<F> {
+        assert!(
+            verdict != Verdict::Sound || self.at == self.files.len(),
+            "a sound journal was read to its end"
+        );
         let Self {
             segments,
             last,
@@ -480,6 +484,10 @@ impl<F: Framing> Scan<F> {
             has_long_tail,
             ..
         } = *self;
+        assert!(first <= end, "marks trim only existing records");
+        if let Verdict::TornTail(tail) = verdict {
+            assert_eq!(tail.first_lost, end, "a torn tail begins after the valid records");
+        }
         view.set_first(first);
         view.set_written_end(end);
         view.set_durable_end(proven_end);

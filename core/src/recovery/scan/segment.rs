@@ -250,6 +250,7 @@ impl SegmentWalk {
             let stop = self.accept_frame::<F>(frame, &Frame::Record(record, layout));
             assert!(stop.is_none(), "the records of a whole batch are valid");
         }
+        debug_assert_eq!(self.position, offset + len as u64, "a batch is accepted as a whole");
         None
     }
 
