@@ -5,11 +5,13 @@ pub use strandline_core::directory::LimitsFrom;
 
 pub use crate::bus::identities::{Identities, SharedJournal};
 pub use crate::bus::opening::{OpenedBus, open_bus};
+pub use crate::bus::recording::{Recorder, Records};
 pub use crate::bus::retention_thread::other_bytes;
 pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::sparse::SparseBytes;
 pub use crate::journal::side_files::{RunningJournal, Unshared, store_index};
 pub use crate::platform::codes;
+pub use crate::session::opening::{BlockingJournal, SessionJournals, restore_engine};
 pub use crate::session::provenance::{open_request, provenance};
 pub use crate::shell::{controls_terminal, shell_quoted};
 pub use crate::store::copy::backup::{CopyKind, CopyOutcome, CopyRequest};

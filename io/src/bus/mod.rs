@@ -52,7 +52,7 @@ mod open;
 pub(crate) mod opening;
 mod publish;
 mod query;
-mod recording;
+pub(crate) mod recording;
 pub(crate) mod retention_thread;
 mod settings;
 mod subscriber;

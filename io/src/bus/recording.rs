@@ -1,14 +1,14 @@
 //! Performs the requests of the bus's state machine and reports the results to it.
 
-use super::{BusRequest, EventBusError, Inner, RecordId, State, SubscriptionId};
+use super::{BusRequest, Core, EventBusError, Inner, RecordId, State, SubscriptionId};
 use crate::journal::error::{AppendError, FlushError};
 use crate::journal::ticket::Ticket;
 use crate::sync::MutexGuard;
-use strandline_core::{RecordFraming, Seq, TrimReason};
+use strandline_core::{Monotonic, RecordFraming, Seq, TrimReason, View};
 
 /// The progress of the records that are appended to the journal `subscriptions`.
-#[derive(Debug, Default)]
-pub(super) struct Records {
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Records {
     /// The number that the next record must get. If earlier records were lost, the append fails, so that the
     /// new record cannot get the number of a lost one. `None` before the first record and after a rollback.
     /// After a rollback, the bus requests all lost records again, in order.
@@ -20,76 +20,140 @@ pub(super) struct Records {
     lost: RecordId,
 }
 
-/// A record that was appended but is perhaps not durable yet.
-pub(super) struct Recording {
-    id: RecordId,
-    ticket: Ticket<RecordFraming>,
-}
+/// A bus while one thread has its lock. The provided functions make the decisions, and the simulator runs them
+/// too. None of them waits for the disk.
+pub trait Recorder {
+    /// The handle with which a thread waits for the outcome of a record.
+    type Ticket;
 
-impl Inner {
+    /// Returns the state machine and the progress of its records.
+    fn parts(&mut self) -> (&mut Core, &mut Records);
+    /// Passes the state machine and the journal `subscriptions` to `work`.
+    fn with_records<R>(&mut self, work: impl FnOnce(&mut Core, &View<RecordFraming>) -> R) -> R;
+    /// Returns the time of the monotonic clock.
+    fn now(&self) -> Monotonic;
+    /// Appends a record. Fails with [`AppendError::NotNext`] if it would get another number than `next`.
+    fn append(&mut self, next: Option<Seq>, payload: &[u8]) -> Result<(Seq, Self::Ticket), AppendError>;
+    /// Drops the events before `to`.
+    fn trim_events(&mut self, to: Seq, reason: TrimReason) -> Result<(), EventBusError>;
+    /// Drops the records before `to`.
+    fn trim_records(&mut self, to: Seq) -> Result<(), EventBusError>;
+    /// Announces that records were lost, and that the state machine has a deadline to repeat them.
+    fn announce_loss(&mut self);
+
     /// Performs the requests of the state machine. Returns the newest record that it appended. When this
     /// record is durable, the state machine may have further requests, such as a trim.
-    fn perform(&self, state: &mut State) -> Result<Option<Recording>, EventBusError> {
+    fn perform(&mut self) -> Result<Option<(RecordId, Self::Ticket)>, EventBusError> {
         let mut newest = None;
-        let now = self.events.monotonic();
-        while let Some(request) = state.core.poll_request(now) {
+        let now = self.now();
+        while let Some(request) = self.parts().0.poll_request(now) {
+            let next = self.parts().1.next;
             match request {
-                BusRequest::Record { id, payload } => match self.append(state, id, &payload) {
-                    Ok(ticket) => newest = Some(Recording { id, ticket }),
+                BusRequest::Record { id, payload } => match self.append(next, &payload) {
+                    Ok((seq, ticket)) => {
+                        let (core, records) = self.parts();
+                        core.handle_accepted(id, seq);
+                        (records.next, records.asked) = (Some(seq.next()), id);
+                        newest = Some((id, ticket));
+                    }
                     // Earlier records were rolled back, but the thread that waits for them has not reported
                     // this yet. Try again, because there may be space now.
                     Err(AppendError::NotNext { .. }) => {
-                        self.handle_lost(state);
-                        state.core.record_now();
+                        handle_lost(self);
+                        self.parts().0.record_now();
                     }
                     Err(error) => {
-                        self.handle_lost(state);
+                        handle_lost(self);
                         return Err(EventBusError::from_append(error));
                     }
                 },
-                BusRequest::TrimEvents { to, reason } => self.trim(state, to, reason)?,
-                BusRequest::TrimRecords { to } => self.records.trim_to(to)?,
+                BusRequest::TrimEvents { to, reason } => self.trim_events(to, reason)?,
+                BusRequest::TrimRecords { to } => self.trim_records(to)?,
             }
         }
         Ok(newest)
     }
 
-    /// Drops the events before `to`. Logs and counts the dropped events.
-    fn trim(&self, state: &mut State, to: Seq, reason: TrimReason) -> Result<(), EventBusError> {
-        let first = self.events.first();
-        self.events.trim_prepared(to)?;
+    /// Takes the outcome of a ticket. Threads report their outcomes in any order.
+    fn handle_outcome(&mut self, id: RecordId, is_durable: bool) {
+        if is_durable {
+            self.parts().0.handle_recorded(id);
+            self.with_records(Core::snapshot_if_outdated);
+        } else if id > self.parts().1.lost {
+            handle_lost(self);
+        }
+    }
+
+    /// Takes the end of a flush, and the progress `before` it. Returns whether those records are durable, or
+    /// `None` if other records may have reused their numbers.
+    fn handle_flushed(&mut self, before: Records) -> Option<bool> {
+        let end = before.next.filter(|_| self.parts().1.lost == before.lost)?;
+        let are_durable = self.with_records(|_, records| records.durable_end() >= end);
+        if are_durable {
+            self.handle_outcome(before.asked, true);
+        }
+        Some(are_durable)
+    }
+}
+
+/// Reports to the state machine that all records are lost that are not known to be durable.
+fn handle_lost(bus: &mut (impl Recorder + ?Sized)) {
+    let (now, (core, records)) = (bus.now(), bus.parts());
+    (records.next, records.lost) = (None, records.asked);
+    core.handle_refused(now);
+    bus.announce_loss();
+}
+
+struct LockedBus<'a> {
+    inner: &'a Inner,
+    state: &'a mut State,
+}
+
+impl Recorder for LockedBus<'_> {
+    type Ticket = Ticket<RecordFraming>;
+
+    fn parts(&mut self) -> (&mut Core, &mut Records) {
+        (&mut self.state.core, &mut self.state.records)
+    }
+
+    fn with_records<R>(&mut self, work: impl FnOnce(&mut Core, &View<RecordFraming>) -> R) -> R {
+        self.inner.records.with_view(|records| work(&mut self.state.core, records))
+    }
+
+    fn now(&self) -> Monotonic {
+        self.inner.events.monotonic()
+    }
+
+    fn append(&mut self, next: Option<Seq>, payload: &[u8]) -> Result<(Seq, Self::Ticket), AppendError> {
+        let next = next.unwrap_or_else(|| self.inner.records.next_seq());
+        Ok((next, self.inner.records.append_nowait_if_next(next, payload)?))
+    }
+
+    fn trim_events(&mut self, to: Seq, reason: TrimReason) -> Result<(), EventBusError> {
+        let first = self.inner.events.first();
+        self.inner.events.trim_prepared(to)?;
         // Count from the new start of the journal instead of `to`, because `trim_to` has no effect while the
         // journal is being closed.
-        let new_first = self.events.first();
+        let new_first = self.inner.events.first();
         let events = first.until(new_first);
         if events > 0 {
             let (last, reason) = (new_first.previous(), reason.label());
             tracing::info!("dropped {events} events, {first} to {last}; reason: {reason}");
         }
-        *state.dropped.entry(reason).or_default() += events;
+        *self.state.dropped.entry(reason).or_default() += events;
         Ok(())
     }
 
-    fn append(
-        &self,
-        state: &mut State,
-        id: RecordId,
-        payload: &[u8],
-    ) -> Result<Ticket<RecordFraming>, AppendError> {
-        let next = state.records.next.unwrap_or_else(|| self.records.next_seq());
-        let ticket = self.records.append_nowait_if_next(next, payload)?;
-        state.core.handle_accepted(id, ticket.seq());
-        (state.records.next, state.records.asked) = (Some(next.next()), id);
-        Ok(ticket)
+    fn trim_records(&mut self, to: Seq) -> Result<(), EventBusError> {
+        Ok(self.inner.records.trim_to(to)?)
     }
 
-    /// Reports to the state machine that all records are lost that are not known to be durable.
-    fn handle_lost(&self, state: &mut State) {
-        (state.records.next, state.records.lost) = (None, state.records.asked);
-        state.core.handle_refused(self.events.monotonic());
-        self.events.wake_retention();
+    fn announce_loss(&mut self) {
+        self.inner.events.wake_retention();
     }
+}
 
+impl Inner {
     /// Records all changes of subscriptions and blocks until they are durable. With a `subscription`, it
     /// records nothing if all changes of that subscription are durable already.
     pub(super) fn record<'a>(
@@ -104,25 +168,20 @@ impl Inner {
         }
         let mut nothing_appended = true;
         loop {
-            let performed = self.perform(&mut state);
+            let performed = LockedBus { inner: self, state: &mut state }.perform();
             drop(state);
             // An acknowledgement may allow a waiting subscriber to continue.
             self.events.notify_readers();
-            let Some(recording) = performed? else { break };
+            let Some((id, ticket)) = performed? else { break };
             nothing_appended = false;
-            let ended = recording.ticket.wait();
+            let ended = ticket.wait();
             state = self.lock();
-            match ended {
-                Ok(_) => self.handle_recorded(&mut state, recording.id),
-                Err(error) => {
-                    if recording.id > state.records.lost {
-                        self.handle_lost(&mut state);
-                    }
-                    drop(state);
-                    // Subscribers may be waiting for records that are now lost.
-                    self.events.notify_readers();
-                    return Err(EventBusError::from_append(error));
-                }
+            LockedBus { inner: self, state: &mut state }.handle_outcome(id, ended.is_ok());
+            if let Err(error) = ended {
+                drop(state);
+                // Subscribers may be waiting for records that are now lost.
+                self.events.notify_readers();
+                return Err(EventBusError::from_append(error));
             }
         }
         // If this call recorded anything, all earlier records are durable as well.
@@ -137,11 +196,10 @@ impl Inner {
     /// durable. The result is false if some were lost before this call.
     pub(super) fn await_records(&self) -> Result<bool, EventBusError> {
         loop {
-            let (asked, lost, end) = {
-                let State { records, .. } = &*self.lock();
-                let Some(end) = records.next else { return Ok(records.asked == RecordId::default()) };
-                (records.asked, records.lost, end)
-            };
+            let before = self.lock().records;
+            if before.next.is_none() {
+                return Ok(before.asked == RecordId::default());
+            }
             match self.records.flush_records() {
                 Ok(()) => {}
                 #[allow(deprecated)]
@@ -149,21 +207,10 @@ impl Inner {
                 Err(FlushError::NoSpace | FlushError::TooManyFiles) => return Err(EventBusError::NoSpace),
                 Err(FlushError::Poisoned(poisoned)) => return Err(poisoned.into()),
             }
-            let mut state = self.lock();
-            if state.records.lost == lost {
-                // Because `lost` is unchanged, no other records have reused the numbers before `end`. So the
-                // durable end shows whether the records with these numbers are durable.
-                let are_durable = self.records.durable_end() >= end;
-                if are_durable {
-                    self.handle_recorded(&mut state, asked);
-                }
+            let flushed = LockedBus { inner: self, state: &mut self.lock() }.handle_flushed(before);
+            if let Some(are_durable) = flushed {
                 return Ok(are_durable);
             }
         }
-    }
-
-    fn handle_recorded(&self, state: &mut State, id: RecordId) {
-        state.core.handle_recorded(id);
-        self.records.with_view(|records| state.core.snapshot_if_outdated(records));
     }
 }

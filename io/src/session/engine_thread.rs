@@ -278,14 +278,3 @@ pub(super) enum Stop<E: Engine> {
     Execution(ExecutionError<E::Error>),
     Session(SessionStopped),
 }
-
-impl<E: Engine> Stop<E> {
-    /// Returns the command at which the engine panicked, or emitted other events than the recorded ones.
-    pub(super) fn failed_command(&self) -> Option<Seq> {
-        match self {
-            Self::Execution(ExecutionError::Differs(difference)) => difference.command,
-            Self::Session(SessionStopped::Panicked { command, .. }) => Some(*command),
-            _ => None,
-        }
-    }
-}

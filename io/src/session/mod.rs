@@ -12,6 +12,7 @@ mod engine_thread;
 mod error;
 mod files;
 mod open;
+pub(crate) mod opening;
 pub(crate) mod provenance;
 mod settings;
 mod shared_engine;

@@ -7,20 +7,20 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::session::{
-    FIRST_EVENT, OpenRequest, Opening, Origin, Position, Setup, StoredState, TrimLimit,
-};
-use strandline_core::{Engine, JournalName, RecordFraming, Report, ScanOptions, Seq};
+use bytes::Bytes;
+use strandline_core::session::{FIRST_EVENT, Origin, TrimLimit};
+use strandline_core::{Config, Engine, JournalName, RecordFraming, Report, ScanOptions, Seq};
 
 use super::engine_thread::{EngineThread, Stop};
-use super::error::guard;
 use super::files::target;
+use super::opening::{BlockingJournal, SessionJournals, append_state, open_state};
 use super::provenance::open_request;
-use super::settings::{ENGINE_ID_BYTES_MAX, SessionSettings, session_config};
+use super::settings::SessionSettings;
 use super::shared_engine::SharedEngine;
 use super::snapshots::make_snapshots;
 use super::state::State;
 use super::{Closer, EVENTS, INPUT, Inner, Queue, Session, SessionOpenError, SessionStopped};
+use crate::disk::Disk;
 use crate::journal::Journal;
 use crate::journal::error::AppendError;
 use crate::store::files::directory::Directory;
@@ -46,16 +46,6 @@ pub struct Resumed {
     pub snapshot: Option<Seq>,
     /// The skipped commands, which no engine gets. See [`SessionSettings::skip`].
     pub skipped: Vec<Seq>,
-}
-
-/// The open journals of a session.
-struct Journals {
-    input: Journal<RecordFraming>,
-    input_report: Report,
-    events: Journal<RecordFraming>,
-    events_report: Report,
-    state: State,
-    stored: StoredState,
 }
 
 impl<E: Engine + Send + 'static> Session<E> {
@@ -88,17 +78,7 @@ impl<E: Engine + Send + 'static> Session<E> {
         setup: &[u8],
         settings: SessionSettings,
     ) -> Result<Self, SessionOpenError<E::Error>> {
-        const { assert!(E::ID.len() <= ENGINE_ID_BYTES_MAX, "the ID of an engine has at most 255 bytes") };
-        guard(Seq::ZERO, || E::start(setup))?.map_err(SessionOpenError::Start)?;
-        let request = request(directory, &settings)?;
-        request.check_create(None, None)?;
-        let input = open_input(directory, &settings)?;
-        request.check_create(Some(retained(&input.0)), None)?;
-        let journals = open_others(directory, &settings, &request, input)?;
-        request.check_create(None, Some(journals.events_report.end))?;
-        // The session exists once this record is durable.
-        journals.input.append(&Setup { engine: E::ID, setup }.encode())?;
-        Self::start(journals, request, &settings).map(|(session, _)| session)
+        Ok(Self::start(SessionJournals::create::<E>(directory, setup, &settings)?, &settings)?.0)
     }
 
     /// Opens a session and resumes it. The engine starts with the newest snapshot, or with the setup if there
@@ -115,11 +95,7 @@ impl<E: Engine + Send + 'static> Session<E> {
         directory: &Directory,
         settings: SessionSettings,
     ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {
-        let request = request(directory, &settings)?;
-        request.check_open(None)?;
-        let input = open_input(directory, &settings)?;
-        request.check_open(Some(input.1.end))?;
-        Self::start(open_others(directory, &settings, &request, input)?, request, &settings)
+        Self::start(SessionJournals::open(directory, &settings)?, &settings)
     }
 
     /// Opens a session like [`open_or_create`](Session::open_or_create), with your own directory and
@@ -132,45 +108,31 @@ impl<E: Engine + Send + 'static> Session<E> {
         setup: &[u8],
         settings: SessionSettings,
     ) -> Result<(Self, Option<Resumed>), SessionOpenError<E::Error>> {
-        match Self::open(directory, settings.clone()) {
-            Err(SessionOpenError::NoSession) => {
-                Self::create_new(directory, setup, settings).map(|session| (session, None))
-            }
-            opened => opened.map(|(session, resumed)| (session, Some(resumed))),
-        }
+        let (journals, existed) = SessionJournals::open_or_create::<E>(directory, setup, &settings)?;
+        Self::start(journals, &settings).map(|(session, resumed)| (session, existed.then_some(resumed)))
     }
 
     fn start(
-        journals: Journals,
-        request: OpenRequest,
+        mut journals: SessionJournals<Journal<RecordFraming>>,
         settings: &SessionSettings,
     ) -> Result<(Self, Resumed), SessionOpenError<E::Error>> {
-        let Journals { input, input_report, events, events_report, state, stored } = journals;
-        let mut opening = Opening::new(request, stored, retained(&input), retained(&events))
-            .map_err(SessionOpenError::Execution)?;
         let inner = Arc::new(Inner {
-            input,
-            events,
-            state,
+            input: journals.input.clone(),
+            events: journals.events.clone(),
+            state: State::new(journals.state.clone()),
             queue: Mutex::default(),
             room: Condvar::new(),
             snapshot_due: Condvar::new(),
             unanswered_max: settings.unanswered_max.max(1),
             threads: Mutex::default(),
         });
-        let engine_thread = resume::<E>(&inner, &mut opening)?;
+        let (engine_thread, opened, setup) =
+            journals.resume(|_, origin, skip| execute::<E>(&inner, origin, skip))?;
         let engine = engine_thread.engine().ok_or(SessionOpenError::NoSession)?;
-        let opened = opening.finish(inner.state.retained());
-        inner.state.append_all(&opened.records)?;
-        inner.state.trim_to(opened.state_first);
         inner.state.set_limit(opened.limit);
-        let setup = match &opened.start.snapshot {
-            Some(snapshot) => Some(snapshot.setup.clone()),
-            None => inner.input.records(..=Seq::ZERO).next().transpose()?.map(|(_, setup)| setup),
-        };
         let resumed = Resumed {
-            input: input_report,
-            events_report,
+            input: journals.input_report,
+            events_report: journals.events_report,
             commands: engine_thread.commands,
             events: FIRST_EVENT.until(inner.events.durable_end()),
             appended: engine_thread.appended,
@@ -203,93 +165,63 @@ impl<E: Engine + Send + 'static> Session<E> {
 /// # Errors
 /// Returns a [`SessionOpenError`] if there is no session, or a journal cannot be opened or written.
 pub fn withdraw_snapshot(directory: &Directory) -> Result<Option<Seq>, SessionOpenError<Infallible>> {
-    let settings = SessionSettings::default();
-    let request = request(directory, &settings)?;
+    let request = open_request(&**directory.disk(), false, None)?;
     request.check_open(None)?;
     let input = target(INPUT);
     // Opening `input` could remove trimmed segments, because the session's own settings are unknown here.
     let found =
         inspect_within::<RecordFraming>(Arc::clone(directory.disk()), input, ScanOptions::default(), 1);
     let last = found.map_or(Seq::LAST, |found| found.report.end.previous());
-    let (state, stored) = State::open(directory, &settings, request.has_state)?;
+    let (mut state, stored) = open_state(directory, &SessionSettings::default(), request.has_state)?;
     let snapshot = stored.saved.snapshot;
-    state.append_all(TrimLimit::of(snapshot.as_ref()).withdraw(last).as_slice())?;
-    state.close();
+    append_state(&mut state, TrimLimit::of(snapshot.as_ref()).withdraw(last).as_slice())?;
+    State::new(state).close();
     Ok(snapshot.map(|snapshot| snapshot.position.command))
-}
-
-/// Starts an engine where `opening` decides, and applies the recorded commands.
-fn resume<E: Engine>(
-    inner: &Arc<Inner>,
-    opening: &mut Opening,
-) -> Result<EngineThread<E>, SessionOpenError<E::Error>> {
-    let restored = match inner.state.restore(opening.snapshot(), &[], Some(opening)) {
-        Err(error @ SessionOpenError::NotRestored { .. }) if opening.handle_not_restored() => {
-            tracing::warn!("{error}; all commands are applied again instead");
-            None
-        }
-        origin => origin?.restored,
-    };
-    inner.state.append_all(&opening.check_skip()?)?;
-    opening.check_lost().map_err(SessionOpenError::Execution)?;
-    let snapshot = opening.snapshot().map(|snapshot| snapshot.position.command);
-    let mut stop = match execute(inner, opening, restored) {
-        Ok(thread) => return Ok(thread),
-        Err(stop) => stop,
-    };
-    if let Some(command) = stop.failed_command().filter(|_| opening.handle_difference()) {
-        tracing::warn!(
-            "the restored engine fails at command {command}; all commands are applied again to test the snapshot"
-        );
-        match execute(inner, opening, None) {
-            Ok(thread) => return Ok(thread),
-            // This build does not even reach the snapshot, so the first error is the one to resolve.
-            Err(second) if second.failed_command().is_some_and(|failed| Some(failed) <= snapshot) => {}
-            Err(second) => stop = second,
-        }
-    }
-    Err(match stop {
-        Stop::Execution(error) => SessionOpenError::Execution(opening.explain(error)?),
-        Stop::Session(stopped) => stopped.into(),
-    })
 }
 
 fn execute<E: Engine>(
     inner: &Arc<Inner>,
-    opening: &Opening,
-    restored: Option<(SharedEngine<E>, Position)>,
-) -> Result<EngineThread<E>, Stop<E>> {
-    let answered = restored.as_ref().map_or(Seq::ZERO, |(_, position)| position.command);
+    origin: Origin<SharedEngine<E>>,
+    skip: Option<Seq>,
+) -> Result<EngineThread<E>, SessionOpenError<E::Error>> {
+    let answered = origin.restored.as_ref().map_or(Seq::ZERO, |(_, position)| position.command);
     *inner.lock() = Queue { answered, ..Queue::default() };
-    let origin = Origin { restored, skipped: opening.skipped().to_vec() };
-    let mut thread = EngineThread::new(Arc::clone(inner), origin, opening.skip());
-    thread.resume().map(|()| thread)
+    let mut thread = EngineThread::new(Arc::clone(inner), origin, skip);
+    match thread.resume() {
+        Ok(()) => Ok(thread),
+        Err(Stop::Execution(error)) => Err(SessionOpenError::Execution(error)),
+        Err(Stop::Session(stopped)) => Err(stopped.into()),
+    }
 }
 
-fn request<X>(directory: &Directory, settings: &SessionSettings) -> Result<OpenRequest, SessionOpenError<X>> {
-    Ok(open_request(&**directory.disk(), settings.rebuild_events, settings.skip)?)
-}
+#[doc(hidden)]
+impl BlockingJournal for Journal<RecordFraming> {
+    type Directory = Directory;
 
-fn retained(journal: &Journal<RecordFraming>) -> Range<Seq> {
-    journal.first()..journal.durable_end()
-}
+    fn disk(directory: &Directory) -> &dyn Disk {
+        &**directory.disk()
+    }
 
-type Input = (Journal<RecordFraming>, Report);
+    fn open_in(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
+        Self::open_in_session(directory, name, config)
+    }
 
-fn open_input(directory: &Directory, settings: &SessionSettings) -> Result<Input, OpenError> {
-    Journal::open_in_session(directory, INPUT, session_config(&settings.input, Seq::ZERO))
-}
+    fn retained(&self) -> Range<Seq> {
+        self.first()..self.durable_end()
+    }
 
-fn open_others<X>(
-    directory: &Directory,
-    settings: &SessionSettings,
-    request: &OpenRequest,
-    (input, input_report): Input,
-) -> Result<Journals, SessionOpenError<X>> {
-    let (state, stored) = State::open(directory, settings, request.has_state)?;
-    let config = session_config(&settings.events, request.first_event(&stored, input.first()));
-    let (events, events_report) = Journal::open_in_session(directory, EVENTS, config)?;
-    Ok(Journals { input, input_report, events, events_report, state, stored })
+    fn read_range(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), SessionStopped>> {
+        self.records(range).map(|record| record.map_err(SessionStopped::Read))
+    }
+
+    fn append_durably(&mut self, record: &[u8]) -> Result<(), AppendError> {
+        self.append(record).map(drop)
+    }
+
+    fn begin_trim(&mut self, first: Seq) {
+        // Ignore a failure, because the next trim removes the same records.
+        let _ = self.trim_to(first);
+    }
 }
 
 impl SessionStopped {

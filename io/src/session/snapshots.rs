@@ -11,6 +11,7 @@ use strandline_core::{Engine, Seq};
 
 use super::error::guard;
 use super::files::SessionFiles;
+use super::opening::restore_engine;
 use super::{Inner, SessionOpenError, SessionStopped};
 use crate::journal::error::AppendError;
 
@@ -55,9 +56,10 @@ pub(super) fn make_snapshots<E: Engine>(inner: &Inner, every: NonZeroU64, setup:
 
 impl SnapshotThread<'_> {
     fn make<E: Engine>(&self, setup: Bytes, opened: &Opened) -> Result<(), Failed> {
-        let inner = self.inner;
-        let restore =
-            || inner.state.restore::<E>(opened.start.snapshot.as_ref(), &opened.start.skipped, None);
+        let (inner, start) = (self.inner, &opened.start);
+        let restore = || {
+            restore_engine::<E>(inner.state.journal.as_ref(), start.snapshot.as_ref(), &start.skipped, None)
+        };
         let origin = self.retry(restore, |error| matches!(error, SessionOpenError::Read(_)))?;
         let mut maker = SnapshotMaker::new(self.every, setup, origin).with_test_until(opened.test_until);
         let mut files = SessionFiles::new(inner.input.shared().performer.disk());

@@ -1,21 +1,23 @@
-//! An event bus on the simulated disk. One thread drives the bus and its two journals. These three take
-//! turns, as if each had its own thread. In each turn, a journal performs one disk operation. A seed decides
-//! the order.
+//! An event bus on the simulated disk. One thread drives the bus and its two journals. They and the callers
+//! that wait for records take turns, as if each had its own thread. In each turn, a journal performs one disk
+//! operation. A seed decides the order.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use rand::SeedableRng;
 use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline::Disk;
-use strandline::tools::{Identities, LimitsFrom, OpenedBus, open_bus, other_bytes};
+use strandline::bus::EventBusError;
+use strandline::tools::{Identities, LimitsFrom, OpenedBus, Recorder, Records, open_bus, other_bytes};
+use strandline::{AppendError, Disk};
 use strandline_core::bus::{
-    AckRequest, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, RecordId, RetentionPlan,
-    SubscribeRequest, SubscriptionGap, TrimLimits, Urgency,
+    AckRequest, BusConfig, ConnectionId, Delivery, EventBus, RecordId, RetentionPlan, SubscribeRequest,
+    SubscriptionGap, TrimLimits, Urgency,
 };
 use strandline_core::directory::Budget;
-use strandline_core::{EventFraming, Monotonic, Output, OwnedDraft, RecordFraming, Seq, Timestamp};
+use strandline_core::{
+    CommitId, EventFraming, Monotonic, Output, OwnedDraft, RecordFraming, Seq, Timestamp, TrimReason, View,
+};
 
 use super::scenario::Limits;
 use crate::disk::SimDisk;
@@ -30,12 +32,13 @@ pub(crate) struct Machine {
     pub(crate) events: Driven<EventFraming>,
     records: Driven<RecordFraming>,
     pub(crate) bus: EventBus,
-    /// The subscription records that are not durable yet, oldest first.
-    recording: VecDeque<(RecordId, Seq)>,
-    /// The expected number of the next subscription record. `None` before the first one and after a rollback.
-    /// If the journal would assign another number, it has rolled records back. No record is appended until
-    /// the bus has handled the rollback.
-    next_record: Option<Seq>,
+    progress: Records,
+    /// The callers that wait for a commit of subscription records.
+    waiting: Vec<(CommitId, Caller)>,
+    /// The callers whose commit has ended, and whether it is durable. They report that in any order.
+    woken: Vec<(Caller, bool)>,
+    /// Whether the bus has requested a trim in its current turn.
+    has_trimmed: bool,
     turns: ChaCha8Rng,
     /// The number of times that subscription records were rolled back for lack of space.
     pub(crate) refusals: u64,
@@ -48,16 +51,26 @@ pub(crate) struct Machine {
     pub(super) holds_records: bool,
 }
 
+/// A thread that waits for subscription records.
+#[derive(Clone, Copy)]
+enum Caller {
+    /// It has appended this record.
+    Appended(RecordId),
+    /// It flushes the records of other threads.
+    Flushes(Records),
+}
+
 /// A participant that takes turns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Turn {
     Bus,
     Events,
     Records,
+    Caller,
 }
 
 impl Turn {
-    const ALL: [Self; 3] = [Self::Bus, Self::Events, Self::Records];
+    const ALL: [Self; 4] = [Self::Bus, Self::Events, Self::Records, Self::Caller];
 }
 
 /// The result of a turn.
@@ -100,7 +113,6 @@ impl Machine {
         let wall = wall(now, wall_offset);
         let bus = restore.start(budget.config, Monotonic::from_millis(now), wall, events.journal.view());
         let turns = ChaCha8Rng::seed_from_u64(limits.turns);
-        let (recording, next_record, holds_records) = (VecDeque::new(), None, false);
         let mut machine = Self {
             disk,
             budget,
@@ -108,14 +120,16 @@ impl Machine {
             events,
             records,
             bus,
-            recording,
-            next_record,
+            progress: Records::default(),
+            waiting: Vec::new(),
+            woken: Vec::new(),
+            has_trimmed: false,
             turns,
             refusals: 0,
             awake: Vec::new(),
             now,
             wall_offset,
-            holds_records,
+            holds_records: false,
         };
         machine.run()?;
         if machine.refusals == 0 {
@@ -181,7 +195,8 @@ impl Machine {
         let did = |did: bool| if did { TurnResult::Did } else { TurnResult::Idle };
         let turned = match turn {
             Turn::Bus => did(self.decide()?),
-            Turn::Records => did(self.record()?),
+            Turn::Records => did(self.step_records()?),
+            Turn::Caller => did(self.report()),
             Turn::Events => match self.events.step()? {
                 Some(Some(output)) => TurnResult::Output(output),
                 step => did(step.is_some()),
@@ -207,60 +222,42 @@ impl Machine {
         self.events.journal.tick(now);
         self.records.journal.tick(now);
         self.bus.tick(now, wall, self.events.journal.view(), occupied);
-        let mut did_something = false;
-        while self.may_record()
-            && let Some(request) = self.bus.poll_request(now)
-        {
-            did_something = true;
-            match request {
-                BusRequest::Record { id, payload } => {
-                    let accepted = self.records.journal.append(wall, &payload).map_err(stopped)?;
-                    self.bus.handle_accepted(id, accepted.seq);
-                    self.recording.push_back((id, accepted.seq));
-                    self.next_record = Some(accepted.seq.next());
-                }
-                BusRequest::TrimEvents { to, .. } => self.events.journal.trim_to(to),
-                BusRequest::TrimRecords { to } => self.records.journal.trim_to(to),
+        if self.holds_records {
+            return Ok(false);
+        }
+        let appended = self.perform().map_err(stopped)?;
+        if let Some((id, commit)) = appended {
+            self.waiting.push((commit, Caller::Appended(id)));
+            if self.turns.random_ratio(1, 4) {
+                self.waiting.push((commit, Caller::Flushes(self.progress)));
             }
         }
-        Ok(did_something)
+        Ok(std::mem::take(&mut self.has_trimmed) || appended.is_some())
     }
 
-    /// Returns whether requests of the bus can be performed now. They cannot while records are held back, or
-    /// before the bus has handled a rollback.
-    fn may_record(&self) -> bool {
-        let next = self.records.journal.next_seq();
-        !self.holds_records && self.next_record.is_none_or(|expected| expected == next)
-    }
-
-    /// Performs one step of the journal of subscriptions, and reports its output to the bus.
-    fn record(&mut self) -> Result<bool, Stopped> {
-        let Some(output) = self.records.step()? else { return Ok(false) };
-        match output {
-            Some(Output::Durable { end, .. }) => {
-                let mut newest = None;
-                while let Some((id, seq)) = self.recording.front().copied()
-                    && seq < end
-                {
-                    newest = Some(id);
-                    self.recording.pop_front();
-                }
-                if let Some(id) = newest {
-                    self.bus.handle_recorded(id);
-                    self.bus.snapshot_if_outdated(self.records.journal.view());
-                }
-            }
-            Some(Output::RolledBack { .. }) => self.refused(),
-            _ => {}
-        }
+    /// Performs one step of the journal of subscriptions, and wakes the callers whose commit has ended.
+    fn step_records(&mut self) -> Result<bool, Stopped> {
+        let (ended, is_durable) = match self.records.step()? {
+            Some(Some(Output::Durable { commit, .. })) => (commit, true),
+            Some(Some(Output::RolledBack { commit, .. })) => (commit, false),
+            step => return Ok(step.is_some()),
+        };
+        let woken = self.waiting.extract_if(.., |(commit, _)| *commit <= ended);
+        self.woken.extend(woken.map(|(_, caller)| (caller, is_durable)));
         Ok(true)
     }
 
-    fn refused(&mut self) {
-        self.refusals += 1;
-        self.recording.clear();
-        self.next_record = None;
-        self.bus.handle_refused(self.monotonic());
+    /// Lets one of the woken callers continue. Returns false if there is none.
+    fn report(&mut self) -> bool {
+        if self.woken.is_empty() {
+            return false;
+        }
+        match self.woken.swap_remove(self.turns.random_range(0..self.woken.len())) {
+            (Caller::Appended(id), is_durable) => self.handle_outcome(id, is_durable),
+            // A flush succeeds if it begins only after the rollback.
+            (Caller::Flushes(before), _) => _ = self.handle_flushed(before),
+        }
+        true
     }
 
     pub(super) fn subscribe(&mut self, request: SubscribeRequest) -> Result<ConnectionId, Stopped> {
@@ -351,6 +348,46 @@ impl Machine {
 
     fn other_bytes(&self) -> u64 {
         other_bytes(&self.disk).unwrap_or(0)
+    }
+}
+
+impl Recorder for Machine {
+    type Ticket = CommitId;
+
+    fn parts(&mut self) -> (&mut EventBus, &mut Records) {
+        (&mut self.bus, &mut self.progress)
+    }
+
+    fn with_records<R>(&mut self, work: impl FnOnce(&mut EventBus, &View<RecordFraming>) -> R) -> R {
+        work(&mut self.bus, self.records.journal.view())
+    }
+
+    fn now(&self) -> Monotonic {
+        self.monotonic()
+    }
+
+    fn append(&mut self, expected: Option<Seq>, payload: &[u8]) -> Result<(Seq, CommitId), AppendError> {
+        let next = self.records.journal.next_seq();
+        if let Some(expected) = expected.filter(|expected| *expected != next) {
+            return Err(AppendError::NotNext { expected, next });
+        }
+        Ok((next, self.records.journal.append(self.wall(), payload)?.commit))
+    }
+
+    fn trim_events(&mut self, to: Seq, _: TrimReason) -> Result<(), EventBusError> {
+        self.events.journal.trim_to(to);
+        self.has_trimmed = true;
+        Ok(())
+    }
+
+    fn trim_records(&mut self, to: Seq) -> Result<(), EventBusError> {
+        self.records.journal.trim_to(to);
+        self.has_trimmed = true;
+        Ok(())
+    }
+
+    fn announce_loss(&mut self) {
+        self.refusals += 1;
     }
 }
 

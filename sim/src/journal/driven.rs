@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use strandline::Performer;
 use strandline::tools::{Opened, open_journal};
+use strandline::{OpenError, Performer};
 #[cfg(any(test, feature = "network"))]
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
 use strandline_core::directory::Intent;
 use strandline_core::{
-    Completion, Config, Cursor, CursorStep, Framing, Journal, JournalName, Output, ReadUpTo, Seq, Tags,
+    Completion, Config, Cursor, CursorStep, Framing, Journal, JournalName, Output, ReadUpTo, Report, Seq,
+    Tags,
 };
 
 use crate::disk::SimDisk;
@@ -20,6 +21,7 @@ use crate::disk::SimDisk;
 pub(crate) struct Driven<F: Framing> {
     pub(crate) journal: Journal<F>,
     pub(crate) performer: Performer,
+    pub(crate) report: Report,
 }
 
 /// The error of a journal that cannot continue, because the disk failed or recovery refused its files.
@@ -31,15 +33,13 @@ pub(crate) fn stopped(error: impl ToString) -> Stopped {
 }
 
 impl<F: Framing> Driven<F> {
-    pub(crate) fn open(disk: &SimDisk, name: &str, config: Config) -> Result<Self, Stopped> {
-        let name = JournalName::parse(name).map_err(stopped)?;
-        open_journal(&(Arc::new(disk.clone()) as _), &name, config, Intent::of_session())
-            .map(Self::new)
-            .map_err(stopped)
+    pub(crate) fn open(disk: &SimDisk, name: &str, config: Config) -> Result<Self, OpenError> {
+        let name = JournalName::parse(name)?;
+        open_journal(&(Arc::new(disk.clone()) as _), &name, config, Intent::of_session()).map(Self::new)
     }
 
     pub(crate) fn new(opened: Opened<F>) -> Self {
-        Self { journal: opened.core, performer: opened.performer }
+        Self { journal: opened.core, performer: opened.performer, report: opened.report }
     }
 
     /// Handles the next output of the journal. If it is an effect, performs the effect and returns

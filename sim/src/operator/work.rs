@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use strandline::session::SessionSettings;
 use strandline::tools::{LimitsFrom, open_journal, split_at};
 use strandline_core::bus::{BusConfig, SubscribeRequest, TrimLimits};
 use strandline_core::directory::{Accepts, BusLimits, EVENT_JOURNAL, Intent, SUBSCRIPTIONS};
-use strandline_core::session::{OpenRequest, SessionJournal};
 use strandline_core::{
     Config, EventDraft, EventFraming, HistoryId, Retention, SegmentView, Seq, Timestamp, Verify, View,
 };
@@ -19,7 +19,7 @@ use crate::bus::machine::{Given, Machine as Bus};
 use crate::bus::scenario::Limits as BusSizes;
 use crate::disk::{DiskState, SimDisk, Survivors};
 use crate::journal::driven::Stopped;
-use crate::session::machine::{End, Machine as Session, request};
+use crate::session::machine::{End, Machine as Session, all_records, last_command, open_journals};
 use crate::session::scenario::{Limits, command, reference};
 
 pub(super) const SEGMENT_BYTES: u64 = 400;
@@ -69,9 +69,9 @@ pub(super) fn start(disk: &SimDisk, scenario: &OperatorScenario) -> Checked {
             .map(drop)
             .map_err(text);
     };
-    let session = settle(disk, limits, Session::open(disk, limits, None).map_err(why)?)?;
-    let (first, events) = session.records(SessionJournal::Events).map_err(why)?;
-    let (_, expected) = reference(limits.setup(), session.commands());
+    let session = settle(disk, limits, Session::open(disk, limits, None).map_err(text)?)?;
+    let (first, events) = all_records(&session.journals.events).map_err(why)?;
+    let (_, expected) = reference(limits.setup(), last_command(&session.journals));
     let expected = expected.get(usize::try_from(first - 1).map_err(text)?..).unwrap_or_default();
     let manifest =
         strandline::tools::manifest_of(disk, &name(strandline_core::directory::EVENTS)).unwrap_or_default();
@@ -89,8 +89,9 @@ pub(super) fn start(disk: &SimDisk, scenario: &OperatorScenario) -> Checked {
 /// Moves the events of a session away, and lets it make them again.
 pub(super) fn rebuild(state: &DiskState, limits: Limits) -> Checked<DiskState> {
     let disk = SimDisk::from_state(files::without(state, |file| file.starts_with("events-")));
-    let request = OpenRequest { rebuild_events: true, ..request(&disk, None).map_err(why)? };
-    settle(&disk, limits, Session::open_with(&disk, limits, request).map_err(why)?).map(|_| disk.state())
+    let settings = SessionSettings { rebuild_events: true, ..limits.settings() };
+    let journals = open_journals(&disk, limits, &settings).map_err(text)?;
+    settle(&disk, limits, Session::resume(&disk, limits, journals, None).map_err(text)?).map(|_| disk.state())
 }
 
 /// Runs a session until it is idle, and skips the commands at which its engine panics.
@@ -98,10 +99,10 @@ fn settle(disk: &SimDisk, limits: Limits, mut session: Session) -> Checked<Sessi
     loop {
         match session.run(u32::MAX, drop) {
             Ok(()) => return Ok(session),
-            Err(End::Panicked(command)) => {
-                session = Session::open(disk, limits, Some(command)).map_err(why)?;
+            Err(End::Panicked { command, .. }) => {
+                session = Session::open(disk, limits, Some(command)).map_err(text)?;
             }
-            Err(End::Stopped(why)) => return Err(why),
+            Err(end) => return Err(text(end)),
         }
     }
 }
@@ -241,15 +242,15 @@ impl Run {
 
     fn submit(&mut self, mut limits: Limits, count: u64, trims: bool) -> Checked {
         limits.salt = self.choice.random();
-        let mut session = settle(&self.disk, limits, Session::open(&self.disk, limits, None).map_err(why)?)?;
+        let mut session = settle(&self.disk, limits, Session::open(&self.disk, limits, None).map_err(text)?)?;
         for left in (0..count).rev() {
             if trims && left == 0 {
                 session.trim();
-                self.may_drop = session.records(SessionJournal::Input).map_err(why)?.0;
+                self.may_drop = all_records(&session.journals.input).map_err(why)?.0;
             }
             session.submit().map_err(why)?;
             session = settle(&self.disk, limits, session)?;
-            let seq = session.commands();
+            let seq = last_command(&session.journals);
             self.acknowledged.extend((seq > 0).then(|| (self.disk.steps(), seq, command(seq))));
         }
         Ok(())

@@ -23,16 +23,18 @@ use std::sync::Arc;
 
 use strandline::Disk;
 use strandline::session::{replay_check_on, with_archive};
-use strandline_core::session::{Answered, EventDigest, FIRST_EVENT, SessionJournal, Snapshot, StateRecord};
+use strandline_core::session::{Answered, EventDigest, FIRST_EVENT, Snapshot, StateRecord};
 use strandline_core::{Engine as _, Seq};
 
 use crate::disk::SimDisk;
-use crate::journal::driven::Stopped;
+use crate::journal::driven::{Stopped, stopped};
 use crate::journal::explorer::{
     Application, BrokenPromise, Options, Promises, Statistics, explore_application_on, guarded,
 };
 use crate::violation::Broken;
-use machine::{End, Machine, read_records, request, saved_state};
+use machine::{
+    End, Journals, Machine, all_records, last_command, open_journals, read_records, saved_state, state,
+};
 use scenario::{Limits, Step, Teller, command, is_bad, reference};
 
 #[doc(hidden)]
@@ -52,8 +54,11 @@ pub struct CommandAnswered {
 
 impl SessionScenario {
     fn run_build<const OMITS_FEE: bool>(&self, disk: &SimDisk, promises: &mut Promises<CommandAnswered>) {
-        let open = |skip| Machine::<Teller<OMITS_FEE>>::open_with(disk, self.limits, request(disk, skip)?);
-        let mut machine = open(None).expect("an empty disk");
+        let open = |skip| {
+            Machine::<Teller<OMITS_FEE>>::open(disk, self.limits, skip)
+                .unwrap_or_else(|end| panic!("{}", not_opened(end)))
+        };
+        let mut machine = open(None);
         let mut answered = |answer: Answered| {
             promises.promise(CommandAnswered { command: answer.command.get(), end: answer.end.get() });
         };
@@ -73,13 +78,13 @@ impl SessionScenario {
                     disk.set_capacity(full.then_some(used));
                     Ok(())
                 }
-                Step::Restart => Err(End::Stopped("the scenario restarts the process".into())),
+                Step::Restart => Err(stopped("the scenario restarts the process").into()),
             };
             if let Err(end) = done {
                 // The session may have stopped because the disk was full. Opening it needs space.
                 disk.set_capacity(None);
-                let skip = if let End::Panicked(command) = end { Some(command) } else { None };
-                machine = open(skip).expect("the disk has space again");
+                let skip = if let End::Panicked { command, .. } = end { Some(command) } else { None };
+                machine = open(skip);
             }
         }
     }
@@ -98,17 +103,19 @@ impl Application for SessionScenario {
 
     fn check(&self, disk: SimDisk, promised: &[CommandAnswered]) -> Result<(), String> {
         disk.set_capacity(None);
-        let mut machine = open(&disk, self.limits, None)?;
-        let commands = machine.commands();
+        let journals = open_journals(&disk, self.limits, &self.limits.settings()).map_err(not_opened)?;
+        let commands = last_command(&journals);
         let (_, whole) = reference(self.limits.setup(), commands);
-        check_records(&machine, self.limits, &whole, promised)?;
+        // Resuming appends missing events, which would hide that answered ones were lost.
+        check_records(&journals, self.limits, &whole, promised)?;
+        let mut machine = Machine::resume(&disk, self.limits, journals, None).map_err(not_opened)?;
         check_same(&disk, &mut machine, self.limits, commands)?;
         machine.trim();
         for _ in 0..2 {
             machine.submit().map_err(|Stopped(why)| format!("S5: {why}"))?;
         }
         check_same(&disk, &mut machine, self.limits, commands + 2)?;
-        check_snapshot(&machine, self.limits)?;
+        check_snapshot(&machine.journals, self.limits)?;
         drop(machine);
         let mut machine = open(&disk, self.limits, None)?;
         check_same(&disk, &mut machine, self.limits, commands + 2).map_err(|why| format!("S5: {why}"))?;
@@ -120,25 +127,29 @@ impl Application for SessionScenario {
 }
 
 fn open(disk: &SimDisk, limits: Limits, skip: Option<Seq>) -> Result<Machine, String> {
-    Machine::open(disk, limits, skip).map_err(|Stopped(why)| format!("S7: {why}"))
+    Machine::open(disk, limits, skip).map_err(not_opened)
+}
+
+fn not_opened(end: End) -> String {
+    format!("S7: {end}")
 }
 
 /// Compares the retained commands with the submitted ones, and the retained events with `whole`: all events
 /// of a session that never crashed.
 fn check_records(
-    machine: &Machine,
+    journals: &Journals,
     limits: Limits,
     whole: &[Vec<u8>],
     promised: &[CommandAnswered],
 ) -> Result<(), String> {
-    let records = |side| machine.records(side).map_err(|Stopped(why)| why);
-    let (first, submitted) = records(SessionJournal::Input)?;
+    let records = |journal| all_records(journal).map_err(|Stopped(why)| why);
+    let (first, submitted) = records(&journals.input)?;
     for (number, found) in (first..).zip(&submitted).filter(|(number, _)| *number > 0) {
         if *found != command(number) {
             return Err(format!("S1: command {number} differs from the submitted one"));
         }
     }
-    let (first, recorded) = records(SessionJournal::Events)?;
+    let (first, recorded) = records(&journals.events)?;
     let expected = whole.iter().skip(usize::try_from(first - 1).unwrap_or(usize::MAX));
     let same = expected.zip(&recorded).take_while(|(expected, found)| ***expected == ***found).count();
     if same < recorded.len() {
@@ -147,8 +158,8 @@ fn check_records(
             first + same as u64
         ));
     }
-    let (commands, end) = (machine.commands(), first + recorded.len() as u64);
-    check_skipped(machine, limits, end)?;
+    let (commands, end) = (last_command(journals), first + recorded.len() as u64);
+    check_skipped(journals, limits, end)?;
     let last = promised.iter().max_by_key(|answer| answer.command);
     if last.is_some_and(|answer| answer.command > commands || answer.end > end) {
         return Err(format!(
@@ -160,10 +171,10 @@ fn check_records(
 
 /// Checks that a command at which the engine panics is recorded as skipped before the events of later
 /// commands. `end` is the number after the last recorded event.
-fn check_skipped(machine: &Machine, limits: Limits, end: u64) -> Result<(), String> {
-    let saved = saved_state(&machine.state).map_err(|Stopped(why)| why)?;
+fn check_skipped(journals: &Journals, limits: Limits, end: u64) -> Result<(), String> {
+    let saved = saved_state(journals).map_err(|Stopped(why)| why)?;
     let is_missing = |seq: &u64| is_bad(*seq) && !saved.skipped.contains(&Seq::new(*seq));
-    let Some(bad) = (1..=machine.commands()).find(is_missing) else { return Ok(()) };
+    let Some(bad) = (1..=last_command(journals)).find(is_missing) else { return Ok(()) };
     let (_, before) = reference(limits.setup(), bad);
     if end > FIRST_EVENT.get() + before.len() as u64 {
         return Err(format!("S9: events follow command {bad}, but it is not recorded as skipped"));
@@ -176,12 +187,12 @@ fn check_skipped(machine: &Machine, limits: Limits, end: u64) -> Result<(), Stri
 fn check_same(disk: &SimDisk, machine: &mut Machine, limits: Limits, commands: u64) -> Result<(), String> {
     while let Err(end) = machine.run(ALL, |_| {}) {
         match end {
-            End::Stopped(why) => return Err(format!("S3: {why}")),
-            End::Panicked(command) => *machine = open(disk, limits, Some(command))?,
+            End::Panicked { command, .. } => *machine = open(disk, limits, Some(command))?,
+            end => return Err(format!("S3: {end}")),
         }
     }
     let (_, whole) = reference(limits.setup(), commands);
-    let (first, recorded) = machine.records(SessionJournal::Events).map_err(|Stopped(why)| why)?;
+    let (first, recorded) = all_records(&machine.journals.events).map_err(|Stopped(why)| why)?;
     if !whole.iter().skip(usize::try_from(first - 1).unwrap_or(usize::MAX)).eq(&recorded) {
         return Err(format!("S3: the recorded events are not those that {commands} commands cause"));
     }
@@ -201,8 +212,8 @@ fn digest(events: &[Vec<u8>]) -> [u8; 32] {
 }
 
 /// Compares the newest snapshot with the state of a session that never crashed.
-fn check_snapshot(machine: &Machine, limits: Limits) -> Result<(), String> {
-    let saved = saved_state(&machine.state).map_err(|Stopped(why)| why)?;
+fn check_snapshot(journals: &Journals, limits: Limits) -> Result<(), String> {
+    let saved = saved_state(journals).map_err(|Stopped(why)| why)?;
     let Some(Snapshot { pieces, position, skipped, .. }) = saved.snapshot else { return Ok(()) };
     if limits.forgets {
         return Err("S11: there is a snapshot of an engine that forgets a part of its state".into());
@@ -211,7 +222,7 @@ fn check_snapshot(machine: &Machine, limits: Limits) -> Result<(), String> {
     let mut expected = Vec::new();
     engine.save(&mut |piece| expected.push(piece.to_vec()));
     let mut found = Vec::new();
-    for record in read_records(&machine.state, pieces.start, pieces.end).map_err(|Stopped(why)| why)? {
+    for record in read_records(state(journals), pieces).map_err(|Stopped(why)| why)? {
         if let Ok(StateRecord::Pieces(pieces)) = StateRecord::decode(&record) {
             found.extend(pieces.flatten().map(<[u8]>::to_vec));
         }
@@ -273,13 +284,13 @@ mod tests {
             scenario.run(disk.clone(), &mut Promises::new(&disk));
             disk.set_capacity(None);
             let mut machine = open(&disk, scenario.limits, None).unwrap();
-            let commands = machine.commands();
+            let commands = last_command(&machine.journals);
             check_same(&disk, &mut machine, scenario.limits, commands).unwrap();
-            let saved = saved_state(&machine.state).unwrap();
+            let saved = saved_state(&machine.journals).unwrap();
             snapshots += u32::from(saved.snapshot.is_some());
             skips += u32::from(!saved.skipped.is_empty());
             machine.trim();
-            trims += u32::from(machine.records(SessionJournal::Input).unwrap().0 > 0);
+            trims += u32::from(all_records(&machine.journals.input).unwrap().0 > 0);
         }
         assert!(snapshots > 15 && trims > 15 && skips > 15, "{snapshots} {trims} {skips}");
     }

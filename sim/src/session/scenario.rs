@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::{Config, Engine, Events, Seq, Timestamp};
+use strandline::session::SessionSettings;
+use strandline_core::{Config, Engine, Events, Seq};
 
 /// An engine whose state depends on all previous commands. It emits up to three events for each command.
 ///
@@ -120,35 +121,29 @@ pub(crate) struct Limits {
 impl Limits {
     pub(crate) const SECTOR_BYTES: usize = 64;
 
-    fn config(&self, first: Seq, segment_bytes: u64) -> Config {
-        Config {
-            first_seq: Some(first),
+    pub(crate) fn settings(&self) -> SessionSettings {
+        let [input, events] = [self.input_segment, self.log_segment].map(|segment_bytes| Config {
             segment_bytes,
             preallocate_bytes: if self.preallocates { segment_bytes } else { 0 },
-            tail_bytes_max: 150,
-            commit_bytes_max: 300,
             keeps_old: self.keeps_old,
-            block_bytes: Self::SECTOR_BYTES as u64,
-            ..Config::new(self.salt, Timestamp::from_millis(0))
+            ..Config::default()
+        });
+        SessionSettings {
+            input,
+            events,
+            snapshot_every: Some(self.snapshot_every),
+            ..SessionSettings::default()
         }
     }
 
-    pub(crate) fn input(&self) -> Config {
-        self.config(Seq::ZERO, self.input_segment)
-    }
-
-    /// The settings of the journal `state`. Its trimmed segments are not kept, because a check of the whole
-    /// history does not need them.
-    pub(crate) fn state(&self) -> Config {
-        Config { keeps_old: false, ..self.config(Seq::ZERO, self.input_segment) }
+    /// Adapts the settings of a journal to the seed and to the small simulated disk.
+    pub(crate) fn adapt(&self, config: Config) -> Config {
+        let block_bytes = Self::SECTOR_BYTES as u64;
+        Config { salt_seed: self.salt, block_bytes, tail_bytes_max: 150, commit_bytes_max: 300, ..config }
     }
 
     pub(crate) const fn setup(&self) -> &'static [u8] {
         SETUPS[self.forgets as usize]
-    }
-
-    pub(crate) fn log(&self) -> Config {
-        self.config(strandline_core::session::FIRST_EVENT, self.log_segment)
     }
 }
 

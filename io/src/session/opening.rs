@@ -1,0 +1,249 @@
+//! The steps that create, open and resume a session, without threads. The simulator runs them too.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use strandline_core::session::{
+    ExecutionError, OpenRefusal, OpenRequest, Opened, Opening, Origin, Resaved, Restorer, Setup, Snapshot,
+    StoredState,
+};
+use strandline_core::{Config, Engine, Report, Seq};
+
+use super::error::guard;
+use super::provenance::open_request;
+use super::settings::{ENGINE_ID_BYTES_MAX, SessionSettings, session_config};
+use super::{EVENTS, INPUT, STATE, SessionOpenError, SessionStopped};
+use crate::disk::Disk;
+use crate::journal::error::AppendError;
+use crate::store::open::error::OpenError;
+
+/// A journal of a session, as opening uses it.
+pub trait BlockingJournal: Sized {
+    /// The directory of the session.
+    type Directory;
+
+    /// Returns the disk with the directory.
+    fn disk(directory: &Self::Directory) -> &dyn Disk;
+    /// Opens or creates a journal.
+    fn open_in(directory: &Self::Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError>;
+    /// Returns the numbers of the durable records.
+    fn retained(&self) -> Range<Seq>;
+    /// Reads the durable records in a range.
+    fn read_range(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), SessionStopped>>;
+    /// Appends a record, and blocks until it is durable.
+    fn append_durably(&mut self, record: &[u8]) -> Result<(), AppendError>;
+    /// Begins to drop the records before `first`.
+    fn begin_trim(&mut self, first: Seq);
+}
+
+/// The open journals of a session.
+pub struct SessionJournals<J> {
+    /// The setup and the commands.
+    pub input: J,
+    /// The events.
+    pub events: J,
+    /// The snapshots and skipped commands. `None` if the session has neither, and makes none.
+    pub state: Option<J>,
+    pub(super) input_report: Report,
+    pub(super) events_report: Report,
+    request: OpenRequest,
+    stored: StoredState,
+}
+
+impl<J: BlockingJournal> SessionJournals<J> {
+    /// Opens the journals, and creates the session if there is none. Also returns whether it existed.
+    pub fn open_or_create<E: Engine>(
+        directory: &J::Directory,
+        setup: &[u8],
+        settings: &SessionSettings,
+    ) -> Result<(Self, bool), SessionOpenError<E::Error>> {
+        match Self::open(directory, settings) {
+            Err(SessionOpenError::NoSession) => Ok((Self::create::<E>(directory, setup, settings)?, false)),
+            opened => Ok((opened?, true)),
+        }
+    }
+
+    pub(super) fn create<E: Engine>(
+        directory: &J::Directory,
+        setup: &[u8],
+        settings: &SessionSettings,
+    ) -> Result<Self, SessionOpenError<E::Error>> {
+        const { assert!(E::ID.len() <= ENGINE_ID_BYTES_MAX, "the ID of an engine has at most 255 bytes") };
+        guard(Seq::ZERO, || E::start(setup))?.map_err(SessionOpenError::Start)?;
+        let mut journals =
+            Self::open_if(directory, settings, |request, input| request.check_create(input, None))?;
+        journals.request.check_create(None, Some(journals.events_report.end))?;
+        // The session exists once this record is durable.
+        journals.input.append_durably(&Setup { engine: E::ID, setup }.encode())?;
+        Ok(journals)
+    }
+
+    pub(super) fn open<X>(
+        directory: &J::Directory,
+        settings: &SessionSettings,
+    ) -> Result<Self, SessionOpenError<X>> {
+        Self::open_if(directory, settings, |request, input| request.check_open(input.map(|input| input.end)))
+    }
+
+    /// Calls `check` before and after it opens the journal `input`, so that a refusal creates no further journal.
+    fn open_if<X>(
+        directory: &J::Directory,
+        settings: &SessionSettings,
+        check: fn(&OpenRequest, Option<Range<Seq>>) -> Result<(), OpenRefusal>,
+    ) -> Result<Self, SessionOpenError<X>> {
+        let request = open_request(J::disk(directory), settings.rebuild_events, settings.skip)?;
+        check(&request, None)?;
+        let (input, input_report) = J::open_in(directory, INPUT, session_config(&settings.input, Seq::ZERO))?;
+        let commands = input.retained();
+        check(&request, Some(commands.clone()))?;
+        let (state, stored) = open_state(directory, settings, request.has_state)?;
+        let config = session_config(&settings.events, request.first_event(&stored, commands.start));
+        let (events, events_report) = J::open_in(directory, EVENTS, config)?;
+        Ok(Self { input, events, state, input_report, events_report, request, stored })
+    }
+
+    /// Resumes the session. Call this once. `execute` gets a start and a command to skip. It applies the recorded
+    /// commands, and makes their missing events durable. Returns its result, the start and the record of the setup.
+    pub fn resume<E: Engine, T>(
+        &mut self,
+        execute: impl FnMut(&mut Self, Origin<E>, Option<Seq>) -> Result<T, SessionOpenError<E::Error>>,
+    ) -> Result<(T, Opened, Option<Bytes>), SessionOpenError<E::Error>> {
+        let (request, stored) = (std::mem::take(&mut self.request), std::mem::take(&mut self.stored));
+        let mut opening = Opening::new(request, stored, self.input.retained(), self.events.retained())
+            .map_err(SessionOpenError::Execution)?;
+        let executed = self.start_engine(&mut opening, execute)?;
+        let opened = opening.finish(self.state.as_ref().map(J::retained).unwrap_or_default());
+        append_state(&mut self.state, &opened.records)?;
+        if let Some(state) = &mut self.state {
+            state.begin_trim(opened.state_first);
+        }
+        let setup = match &opened.start.snapshot {
+            Some(snapshot) => Some(snapshot.setup.clone()),
+            None => self.input.read_range(Seq::ZERO..Seq::new(1)).next().transpose()?.map(|(_, setup)| setup),
+        };
+        Ok((executed, opened, setup))
+    }
+
+    /// Starts an engine where `opening` decides, and again with the setup if the snapshot is in doubt.
+    fn start_engine<E: Engine, T>(
+        &mut self,
+        opening: &mut Opening,
+        mut execute: impl FnMut(&mut Self, Origin<E>, Option<Seq>) -> Result<T, SessionOpenError<E::Error>>,
+    ) -> Result<T, SessionOpenError<E::Error>> {
+        let restored = match restore_engine(self.state.as_ref(), opening.snapshot(), &[], Some(opening)) {
+            Err(error @ SessionOpenError::NotRestored { .. }) if opening.handle_not_restored() => {
+                tracing::warn!("{error}; all commands are applied again instead");
+                None
+            }
+            origin => origin?.restored,
+        };
+        append_state(&mut self.state, &opening.check_skip()?)?;
+        opening.check_lost().map_err(SessionOpenError::Execution)?;
+        let snapshot = opening.snapshot().map(|snapshot| snapshot.position.command);
+        let (skipped, skip) = (opening.skipped().to_vec(), opening.skip());
+        let mut error = match execute(self, Origin { restored, skipped: skipped.clone() }, skip) {
+            Ok(executed) => return Ok(executed),
+            Err(error) => error,
+        };
+        if let Some(command) = failed_command(&error).filter(|_| opening.handle_difference()) {
+            tracing::warn!(
+                "the restored engine fails at command {command}; all commands are applied again to test the snapshot"
+            );
+            match execute(self, Origin { restored: None, skipped }, skip) {
+                Ok(executed) => return Ok(executed),
+                // This build does not even reach the snapshot, so the first error is the one to resolve.
+                Err(second) if failed_command(&second).is_some_and(|failed| Some(failed) <= snapshot) => {}
+                Err(second) => error = second,
+            }
+        }
+        Err(match error {
+            SessionOpenError::Execution(error) => SessionOpenError::Execution(opening.explain(error)?),
+            error => error,
+        })
+    }
+}
+
+/// Returns the command at which the engine panicked, or emitted other events than the recorded ones.
+fn failed_command<X>(error: &SessionOpenError<X>) -> Option<Seq> {
+    match error {
+        SessionOpenError::Execution(ExecutionError::Differs(difference)) => difference.command,
+        SessionOpenError::Panicked { command, .. } => Some(*command),
+        _ => None,
+    }
+}
+
+/// Opens the journal `state` if it `exists`, or if the settings need it.
+pub(super) fn open_state<J: BlockingJournal, X>(
+    directory: &J::Directory,
+    settings: &SessionSettings,
+    exists: bool,
+) -> Result<(Option<J>, StoredState), SessionOpenError<X>> {
+    let mut stored = StoredState::default();
+    if !exists && settings.skip.is_none() && settings.snapshot_every.is_none() {
+        return Ok((None, stored));
+    }
+    // Preallocating would write the space twice, because a snapshot fills it at once. The journal `state`
+    // shares only `segment_bytes` with the journal `input`, not its limits.
+    let segment_bytes = settings.input.segment_bytes;
+    let config = Config { preallocate_bytes: 0, segment_bytes, ..Config::default() };
+    let (journal, _) = J::open_in(directory, STATE, session_config(&config, Seq::ZERO))?;
+    for record in journal.read_range(journal.retained()) {
+        let (record, payload) = record?;
+        stored.add(record, &payload).map_err(SessionOpenError::Execution)?;
+    }
+    Ok((Some(journal), stored))
+}
+
+pub(super) fn append_state<X>(
+    state: &mut Option<impl BlockingJournal>,
+    records: &[Bytes],
+) -> Result<(), SessionOpenError<X>> {
+    let append = |record: &Bytes| state.as_mut().ok_or(AppendError::Closed)?.append_durably(record);
+    records.iter().try_for_each(append).map_err(SessionOpenError::State)
+}
+
+/// Restores the engine of a snapshot. Without one, the execution starts with the setup. `opening` judges the
+/// pieces that the engine then saves.
+pub fn restore_engine<E: Engine>(
+    state: Option<&impl BlockingJournal>,
+    snapshot: Option<&Snapshot>,
+    skipped: &[Seq],
+    opening: Option<&Opening>,
+) -> Result<Origin<E>, SessionOpenError<E::Error>> {
+    let skipped = skipped.to_vec();
+    let Some((snapshot, state)) = snapshot.zip(state) else { return Ok(Origin { restored: None, skipped }) };
+    let command = snapshot.position.command;
+    let restored = guard(command, || -> Result<_, SessionOpenError<E::Error>> {
+        let pieces = snapshot.pieces.clone();
+        let mut restorer = Restorer::new(snapshot.clone()).map_err(SessionOpenError::Execution)?;
+        for record in state.read_range(pieces) {
+            restorer.add(&record?.1).map_err(SessionOpenError::Execution)?;
+        }
+        let saved = opening.map_or(Resaved::Same, |_| restorer.resave());
+        let restored = restorer.finish().map_err(SessionOpenError::Execution)?;
+        if opening.is_some_and(|opening| !opening.accepts(saved)) {
+            let message = match saved {
+                Resaved::Fewer => {
+                    "it drops some pieces, like an older version; to drop them on purpose, let it save a new piece too"
+                }
+                _ => "it then saves other pieces",
+            };
+            return Err(SessionOpenError::NotRestored { command, message: message.into() });
+        }
+        if saved != Resaved::Same {
+            tracing::warn!(
+                "the engine saves other pieces than its snapshot of command {command} has; unless their format is new, correct `save` or `restore`"
+            );
+        }
+        Ok(restored)
+    });
+    match restored {
+        Ok(Err(SessionOpenError::Execution(ExecutionError::Restore { command, error }))) => {
+            Err(SessionOpenError::NotRestored { command, message: error.to_string().into() })
+        }
+        Err(SessionStopped::Panicked { command, message }) => {
+            Err(SessionOpenError::NotRestored { command, message })
+        }
+        restored => Ok(Origin { restored: Some(restored??), skipped }),
+    }
+}
