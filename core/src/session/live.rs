@@ -116,9 +116,15 @@ impl<E: Engine> Session<E> {
     ) -> Result<SessionStep, ExecutionError<E::Error>> {
         loop {
             let step = self.execution.poll(input, log)?;
-            let is_compared =
-                matches!(step, ExecutionStep::Event { is_recorded: false } | ExecutionStep::CaughtUp);
-            if let (Some(command), true) = (self.skip, is_compared) {
+            let is_due = |skip: &Seq| match step {
+                ExecutionStep::Event { is_recorded: false } | ExecutionStep::CaughtUp => true,
+                // The engine may panic at a later command too, and each start skips only one.
+                ExecutionStep::Command => {
+                    self.command() > Some(*skip) && self.execution.next_event() >= log.durable_end()
+                }
+                _ => false,
+            };
+            if let Some(command) = self.skip.filter(is_due) {
                 return Ok(SessionStep::Skip(command));
             }
             match step {

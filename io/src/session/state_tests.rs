@@ -136,6 +136,29 @@ fn a_skipped_command_stays_skipped_in_every_version() {
 }
 
 #[test]
+fn two_commands_in_a_row_at_which_the_engine_panics_can_be_skipped_one_by_one() {
+    let disk = TestDisk::new();
+    submit(&begin::<PANICS>(&disk, settings()), ["aa"]);
+    let (input, _) =
+        Journal::<RecordFraming>::open_in_session(&Directory::on(disk.clone()), INPUT, settings().input)
+            .unwrap();
+    input.append_all([&b"rare"[..]; 2]).unwrap();
+    drop(input);
+    let skip = |command| SessionSettings { skip: Some(Seq::new(command)), ..settings() };
+    // The first attempt does not reach its command, so it records nothing.
+    for (skipped, next) in [(3, 2), (2, 3)] {
+        let error = open::<PANICS>(&disk, skip(skipped)).unwrap_err();
+        assert!(
+            matches!(error, SessionOpenError::Panicked { command, .. } if command.get() == next),
+            "{error}"
+        );
+    }
+    let (session, resumed) = open::<PANICS>(&disk, skip(3)).unwrap();
+    assert_eq!(resumed.skipped, [2, 3].map(Seq::new));
+    assert_eq!(session.read(Sum::clone).unwrap(), Sum(2));
+}
+
+#[test]
 fn a_read_sees_all_answered_commands_and_reports_a_stop() {
     let disk = TestDisk::new();
     let session = begin::<PANICS>(&disk, settings());
