@@ -334,8 +334,12 @@ impl Run {
         bus.close().map_err(why)?;
         let oldest = |view: &View<EventFraming>| view.segments().next().map(SegmentView::id);
         assert_eq!(bus.first(), plan.to.get(), "D7: a drop differs from its plan");
+        // A journal that keeps its trimmed segments splits none, because its archive needs them whole.
+        let stays_whole = events.segments().next().is_some_and(|oldest| plan.to < oldest.end())
+            && strandline::tools::manifest_of(&self.disk, &name(EVENT_JOURNAL))
+                .is_some_and(|it| it.keeps_old);
         assert!(
-            plan.events == 0 || oldest(bus.events.journal.view()) > oldest(&events),
+            plan.events == 0 || stays_whole || oldest(bus.events.journal.view()) > oldest(&events),
             "D7: a drop frees no file"
         );
         Ok(())
