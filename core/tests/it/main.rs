@@ -15,6 +15,7 @@ mod evidence;
 mod failure;
 mod framing;
 mod golden;
+mod indexes;
 mod manifest;
 mod marks;
 mod nodes;

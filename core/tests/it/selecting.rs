@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use strandline_core::directory::{Intent, Opening, Survey};
 use strandline_core::{
-    Condition, Config, Cursor, CursorStep, EventDraft, EventFraming, Filter, Framing, IndexBuilder, IoCause,
-    IoFailure, IoOperation, Journal, LOST_TYPE, ReadError, ReadRequest, ReadUpTo, SelectionCursor,
-    SelectionEnd, SelectionStep, Seq, Unmet,
+    Answer, Condition, Config, Cursor, CursorStep, EventDraft, EventFraming, Filter, Framing, History,
+    IndexBuilder, IoCause, IoFailure, IoOperation, Journal, JournalName, LOST_TYPE, ReadError, ReadRequest,
+    ReadUpTo, RecoveryStep, SelectionCursor, SelectionEnd, SelectionStep, Seq, Unmet, Verify,
 };
 
-use crate::disk::{Disk, at, drain, open, small};
+use crate::disk::{Disk, at, drain, open, scan_all, small};
 
 const SOURCES: [&str; 4] = ["a", "b", "c", "rare"];
 const TYPES: [&str; 2] = ["t", "u"];
@@ -362,5 +363,159 @@ fn a_cursor_does_not_split_atomic_batches() {
             }
         }
         assert_eq!(numbers, (3..=70).collect::<Vec<_>>());
+    }
+}
+
+/// The length of each event of [`indexed`].
+const EVENT_BYTES: usize = 46;
+
+/// Returns a journal with an index, and with short events of the source `a` in one commit.
+fn indexed(events: usize) -> World {
+    let mut world = World::new(Config { index_events: true, tail_bytes_max: 0, ..small(2) });
+    world.append(&vec![(0, 0); events], 10, false);
+    world
+}
+
+#[test]
+fn limits_also_apply_to_a_selection_that_has_begun() {
+    let world = indexed(9);
+    let mut cursor = world.source("a");
+    assert_eq!(world.next(&mut cursor, SelectionEnd::Oldest), Ok(Some(1)));
+    cursor.after(Seq::new(3));
+    cursor.before(Seq::new(7));
+    assert_eq!(world.all(cursor, SelectionEnd::Oldest), (vec![4, 5, 6], None));
+}
+
+#[test]
+fn the_position_of_a_failed_selection_is_refused() {
+    let (mut cursor, mut history, last) = (indexed(3).source("a"), History::default(), Seq::new(3));
+    history.branch(1, Seq::ZERO);
+    assert_eq!(history.resume(cursor.position(&history), last), Ok(last));
+    cursor.abandon();
+    assert!(matches!(history.resume(cursor.position(&history), last), Err(ReadError::OtherHistory { .. })));
+}
+
+#[test]
+fn a_selection_tells_a_shorter_file_from_a_wrong_length_and_from_another_event() {
+    for change in ["shorter", "length", "other"] {
+        let (mut world, expected) = (indexed(2), Seq::new(1));
+        let place = world.journal.view().first_match(&Filter::all(), expected, Seq::LAST).unwrap();
+        let (segment, offset, start) = (place.segment, place.offset, usize::try_from(place.offset).unwrap());
+        let (file, mut error) = (world.disk.last_file(), ReadError::Corrupt { segment, offset, expected });
+        match change {
+            "length" => file[start + 10] += 1,
+            "other" => file.copy_within(start + EVENT_BYTES.., start),
+            _ => {
+                file.truncate(start + 45);
+                error = ReadError::Shrank { segment, end: offset + 45, expected };
+            }
+        }
+        assert_eq!(world.all(world.source("a"), SelectionEnd::Oldest), (vec![], Some(error)), "{change}");
+    }
+}
+
+#[test]
+fn an_unaccepted_loss_fails_every_condition_and_the_selections_that_cover_its_number() {
+    let (mut world, from) = (indexed(0), Seq::new(3));
+    world.disk = Disk::default();
+    let mut survey = Survey::new(JournalName::parse("a").unwrap(), world.disk.listing(), None);
+    let (mut view, mut report) = scan_all::<EventFraming>(&world.disk);
+    survey.add_scan(&mut view, &mut report, Verify::All);
+    let mut opening = Opening::plan::<EventFraming>(&survey, &[], &world.config, Intent::default()).unwrap();
+    opening.manifest.unaccepted.push(from..from);
+    let mut step = opening.recover(world.config.clone(), *view, *report);
+    world.journal = loop {
+        match step {
+            RecoveryStep::Done(journal, _) => break journal,
+            RecoveryStep::Perform(effect, recovery) => {
+                world.disk.perform(&effect).unwrap();
+                step = recovery.resume(Answer::Done).unwrap();
+            }
+        }
+    };
+    world.append(&[(0, 0); 5], 1, false);
+    let condition = Condition::unchanged(Filter::all(), Seq::new(5));
+    assert_eq!(condition.check(world.journal.view()), Err(Unmet::Unaccepted { from }));
+    for (after, before, expected) in [
+        (0, 3, (vec![1, 2], None)),
+        (3, 9, (vec![4, 5], None)),
+        (2, 4, (vec![], Some(ReadError::Unaccepted { from }))),
+    ] {
+        let mut cursor = world.source("a");
+        cursor.after(Seq::new(after));
+        cursor.before(Seq::new(before));
+        assert_eq!(world.all(cursor, SelectionEnd::Oldest), expected);
+    }
+}
+
+#[test]
+fn a_trim_of_planned_events_fails_only_a_selection_that_needs_them() {
+    let mut world =
+        World::new(Config { index_events: true, tail_bytes_max: 0, segment_bytes: 2_000, ..small(2) });
+    world.append(&[(0, 0); 4], 1_000, false);
+    let [mut strict, mut skipping, mut short] = ["a"; 3].map(|source| world.source(source));
+    skipping.skip_trimmed();
+    short.before(Seq::new(2));
+    for cursor in [&mut strict, &mut skipping, &mut short] {
+        assert_eq!(world.next(cursor, SelectionEnd::Oldest), Ok(Some(1)));
+    }
+    world.apply(&Op::Trim(75));
+    let trimmed = Some(ReadError::Trimmed { first: Seq::new(3) });
+    assert_eq!(world.all(strict, SelectionEnd::Oldest), (vec![], trimmed));
+    assert_eq!(world.all(skipping, SelectionEnd::Oldest), (vec![3, 4], None));
+    assert_eq!(short.plan(SelectionEnd::Oldest, world.journal.view()), Ok(()));
+    assert_eq!(world.all(world.source("a"), SelectionEnd::Newest), (vec![4, 3], trimmed));
+}
+
+#[test]
+fn a_failed_read_of_several_events_is_repeated_for_the_first_one() {
+    let world = indexed(3);
+    let mut cursor = world.source("a");
+    assert_eq!(world.next(&mut cursor, SelectionEnd::Oldest), Ok(Some(1)));
+    for events in [2, 1] {
+        assert!(
+            matches!(cursor.poll(SelectionEnd::Oldest), SelectionStep::Read(read) if read.len == events * EVENT_BYTES)
+        );
+        cursor.handle_read(SelectionEnd::Oldest, Err(IoFailure::new(IoOperation::Read, IoCause::Other)));
+    }
+    assert!(matches!(world.next(&mut cursor, SelectionEnd::Oldest), Err(ReadError::Failed { .. })));
+}
+
+#[test]
+fn a_read_ends_before_the_events_that_are_in_memory() {
+    let mut world = indexed(2);
+    world.config.tail_bytes_max = 1_000;
+    world.apply(&Op::Reopen);
+    world.append(&[(0, 0)], 10, false);
+    let mut cursor = world.source("a");
+    assert_eq!(world.next(&mut cursor, SelectionEnd::Oldest), Ok(Some(1)));
+    let SelectionStep::Read(read) = cursor.poll(SelectionEnd::Oldest) else { panic!("no read") };
+    let newest = world.journal.view().last_match(&Filter::all(), Seq::ZERO, Seq::LAST).unwrap();
+    assert_eq!(read.offset + read.len as u64, newest.offset);
+}
+
+#[test]
+fn plans_and_reads_grow_with_the_events_that_the_caller_has_taken() {
+    let world = indexed(80);
+    for (end, planned_after, events_read) in [
+        (SelectionEnd::Oldest, &[0, 16][..], &[1, 2, 4, 8, 1, 17, 34, 13][..]),
+        (SelectionEnd::Newest, &[0, 1, 5, 21], &[1, 2, 2, 6, 10, 22, 37]),
+    ] {
+        let (mut cursor, mut taken, mut plans, mut reads) = (world.source("a"), 0, Vec::new(), Vec::new());
+        for _ in 0..200 {
+            match cursor.poll(end) {
+                SelectionStep::Event(_) => taken += 1,
+                SelectionStep::Plan => {
+                    plans.push(taken);
+                    cursor.plan(end, world.journal.view()).unwrap();
+                }
+                SelectionStep::Read(request) => {
+                    reads.push(request.len / EVENT_BYTES);
+                    cursor.handle_read(end, world.read(request));
+                }
+                SelectionStep::End => break,
+            }
+        }
+        assert_eq!((taken, &plans[..], &reads[..]), (80, planned_after, events_read));
     }
 }

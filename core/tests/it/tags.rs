@@ -260,3 +260,29 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn rare_and_frequent_tags_are_found_from_both_ends_of_a_packed_index() {
+    let mut disk = Disk::default();
+    let (mut journal, _) = open(&mut disk, Config { segment_bytes: 14_000, ..config() }).unwrap();
+    // Each event has its divisors as tags.
+    for seq in 1..=400 {
+        let tags = [2, 3, 5, 90].iter().filter(|divisor| seq % *divisor == 0).map(u64::to_string);
+        append(&mut journal, &[tagged(&[]).tagged(tags).tag("1")]).unwrap();
+    }
+    drain(&mut journal, &mut disk);
+    pack(&mut journal);
+    for (query, divisors) in [
+        (Query::tagged("90"), &[90][..]),
+        (Query::tagged("1").tag("2").tag("3").tag("5"), &[30]),
+        (Query::tagged("2").or(Query::tagged("3")).or(Query::tagged("5")), &[2, 3, 5]),
+        (Query::tagged("90").or(Query::tagged("2").tag("7")), &[90]),
+    ] {
+        let expected =
+            (1..=400).filter(|seq| divisors.iter().any(|divisor| seq % divisor == 0)).map(Seq::new);
+        let found = || journal.view().matching(&query, Seq::ZERO, Seq::LAST);
+        assert!(found().eq(expected.clone()) && found().rev().eq(expected.rev()), "{query:?}");
+        assert_eq!(query.as_filter(), None);
+    }
+    assert_eq!(Query::of(Filter::all()).as_filter(), Some(&Filter::all()));
+}

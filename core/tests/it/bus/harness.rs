@@ -3,12 +3,12 @@
 
 use bytes::Bytes;
 use strandline_core::bus::{
-    AckRequest, AcknowledgeError, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, Restore,
-    SubscribeRequest, SubscriptionGap, SubscriptionId, SubscriptionStatus, Urgency,
+    AckRequest, AcknowledgeError, BusConfig, BusRequest, ConnectionId, Delivery, EventBus, GapReason,
+    Restore, SubscribeRequest, SubscriptionGap, SubscriptionId, SubscriptionStatus, Urgency,
 };
 use strandline_core::{
-    Config, DiskUsage, EventDraft, EventFraming, History, IoCause, IoFailure, IoOperation, Journal,
-    Monotonic, Output, ReadRequest, ReadUpTo, RecordFraming, SegmentId, Seq, Timestamp,
+    Config, DiskUsage, EventDraft, EventFraming, IoCause, IoFailure, IoOperation, Journal, Monotonic, Output,
+    ReadRequest, ReadUpTo, RecordFraming, SegmentId, Seq, Timestamp,
 };
 
 use crate::disk::{Disk, close, drain, open, read_from, small};
@@ -51,16 +51,16 @@ impl Harness {
 
     /// Opens the bus on these disks. `now` is the time in milliseconds.
     pub(crate) fn over(events_disk: Disk, records_disk: Disk, config: (Config, BusConfig), now: u64) -> Self {
-        Self::in_history(events_disk, records_disk, config, now, (History::default(), None))
+        Self::prepared(events_disk, records_disk, config, now, |_| ())
     }
 
-    /// Like [`over`](Self::over), with the arguments of `Restore::set_history`.
-    pub(crate) fn in_history(
+    /// Like [`over`](Self::over), but calls `prepare` after the last record.
+    pub(crate) fn prepared(
         mut events_disk: Disk,
         mut records_disk: Disk,
         config: (Config, BusConfig),
         now: u64,
-        (history, reused_from): (History, Option<Seq>),
+        prepare: impl FnOnce(&mut Restore),
     ) -> Self {
         let (events, _) = open::<EventFraming>(&mut events_disk, config.0.clone()).unwrap();
         let record_settings = Config { segment_bytes: 1_024, index_events: false, ..config.0.clone() };
@@ -73,7 +73,7 @@ impl Harness {
         for (seq, payload) in payloads {
             restore.add_record(seq, &payload).unwrap();
         }
-        restore.set_history(history, reused_from);
+        prepare(&mut restore);
         let bus = restore.start(config.1, Monotonic::from_millis(now), wall(now), events.view());
         let mut harness = Self {
             events_disk,
@@ -119,6 +119,12 @@ impl Harness {
                 self.run();
             }
         }
+        self.run();
+    }
+
+    /// Drops the events before `to`, as an operator does.
+    pub(crate) fn trim(&mut self, to: u64) {
+        self.bus.trim_to(Seq::new(to), wall(self.now), self.events.view());
         self.run();
     }
 
@@ -198,6 +204,12 @@ impl Harness {
         connection
     }
 
+    /// Subscribes, and returns the first delivery.
+    pub(crate) fn first_seen(&mut self, request: SubscribeRequest) -> Seen {
+        let connection = self.subscribe(request);
+        self.receive(connection).remove(0)
+    }
+
     /// Returns all deliveries until the connection has to wait. The last one is the reason for the wait.
     pub(crate) fn receive(&mut self, connection: ConnectionId) -> Vec<Seen> {
         let mut seen = Vec::new();
@@ -267,6 +279,11 @@ impl Harness {
 
 pub(crate) fn wall(ms: u64) -> Timestamp {
     Timestamp::from_millis(1_700_000_000_000 + i64::try_from(ms).unwrap())
+}
+
+pub(crate) fn gap(from: u64, to: u64, count: Option<u64>, reason: GapReason) -> Seen {
+    let (from, to) = (Seq::new(from), Seq::new(to));
+    Seen::Gap(SubscriptionGap { from, to, count, reason, resume_after: to })
 }
 
 /// Returns the deliveries of these events.

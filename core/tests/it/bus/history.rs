@@ -1,9 +1,11 @@
 //! Subscribers of a bus whose numbers from 6 on were used twice.
 
-use strandline_core::bus::{AckMode, AckRequest, ConnectionId, GapReason, SubscribeRequest};
+use strandline_core::bus::{AckMode, AckRequest, ConnectionId, GapReason, Restore, SubscribeRequest};
+use strandline_core::directory::{Manifest, ManifestFile};
 use strandline_core::{History, HistoryId, Seq};
 
-use super::harness::{Harness, Seen, settings, wall};
+use super::harness::{Harness, Seen, gap, settings, wall};
+use crate::disk::drain;
 
 const OLD: usize = 1;
 const NEW: usize = 2;
@@ -15,8 +17,11 @@ fn history(len: usize) -> History {
 }
 
 fn reopen(bus: Harness, len: usize, reused_from: Option<u64>) -> Harness {
-    let history = (history(len), reused_from.map(Seq::new));
-    Harness::in_history(bus.events_disk, bus.records_disk, bus.config, bus.now + 1, history)
+    reopen_with(bus, |restore| restore.set_history(history(len), reused_from.map(Seq::new)))
+}
+
+fn reopen_with(bus: Harness, prepare: impl FnOnce(&mut Restore)) -> Harness {
+    Harness::prepared(bus.events_disk, bus.records_disk, bus.config, bus.now + 1, prepare)
 }
 
 fn billing() -> SubscribeRequest {
@@ -110,10 +115,12 @@ fn a_connection_that_received_nothing_does_not_make_an_old_position_valid() {
 }
 
 #[test]
-fn a_forced_acknowledgement_does_not_make_an_old_position_valid() {
-    let mut bus = restored();
-    bus.bus.force_acknowledge(wall(0), bus.named("billing").id, Seq::new(7), bus.events.view()).unwrap();
-    assert!(connect(&mut bus, billing().after(10), None).1);
+fn a_forced_acknowledgement_makes_no_old_position_valid() {
+    for last in [6, 10] {
+        let mut bus = restored();
+        bus.bus.force_acknowledge(wall(0), bus.named("billing").id, Seq::new(7), bus.events.view()).unwrap();
+        assert!(connect(&mut bus, billing().after(last), None).1);
+    }
 }
 
 #[test]
@@ -156,5 +163,133 @@ fn a_bus_that_ignores_its_history_accepts_the_position_of_another_node() {
         let mut bus = restored();
         bus.bus.ignore_history();
         assert!(!connect(&mut bus, billing().after(10), followed).1);
+    }
+}
+
+#[test]
+fn a_position_without_a_history_gets_a_gap_only_if_the_subscriber_cannot_have_it_from_the_new_one() {
+    // The last event that the subscriber has received in the new history, and the last acknowledged one.
+    for (received, confirmed, restarts, last, has_gap) in [
+        (5, 5, false, 5, false),
+        (5, 5, false, 6, true),
+        (8, 5, false, 8, false),
+        (8, 5, false, 9, true),
+        (8, 5, true, 8, false),
+        (8, 5, true, 9, true),
+        (8, 6, false, 9, false),
+    ] {
+        let mut bus = reopen(acknowledged(5), NEW, Some(6));
+        bus.publish(received - 5);
+        let (connection, _) = connect(&mut bus, billing(), None);
+        bus.acknowledge(connection, confirmed).unwrap();
+        if restarts {
+            bus.trim(7);
+            bus = reopen(bus, NEW, None);
+        }
+        bus.publish(3);
+        assert_eq!(
+            connect(&mut bus, billing().after(last), None).1,
+            has_gap,
+            "{received} {confirmed} {last}"
+        );
+    }
+}
+
+#[test]
+fn position_0_is_valid_even_if_the_histories_share_nothing() {
+    let mut unrelated = history(OLD);
+    unrelated.branch(9, Seq::ZERO);
+    let mut bus = reopen_with(acknowledged(5), |restore| restore.set_history(unrelated, None));
+    assert_eq!(bus.first_seen(billing().after(0)), Seen::Event(1));
+}
+
+/// Returns the new history, with the flag of the manifest that durable events were lost at its branch.
+fn history_after_loss() -> History {
+    let mut manifest = Manifest::default();
+    manifest.history = history(NEW);
+    let mut slot = manifest.encode_file();
+    slot.truncate(slot.len() / 2 - 4);
+    slot[7] |= 1;
+    slot.extend(crc32c::crc32c(&slot).to_le_bytes());
+    ManifestFile::decode(&slot.repeat(2)).unwrap().manifest.history
+}
+
+fn reopen_after_loss(bus: Harness) -> Harness {
+    reopen_with(bus, |restore| restore.set_history(history_after_loss(), Some(Seq::new(6))))
+}
+
+#[test]
+fn lost_events_give_one_gap_to_a_subscriber_that_had_not_reached_them() {
+    let (lost, expired) = (gap(3, 5, None, GapReason::PastEnd), gap(3, 5, Some(3), GapReason::Expired));
+    for (first, replay_events_max, expected) in
+        [(1, 9, &lost), (3, 9, &lost), (1, 2, &lost), (4, 9, &expired)]
+    {
+        let mut bus = acknowledged(2);
+        bus.publish(3);
+        bus.trim(first);
+        bus.config.1.replay_events_max = replay_events_max;
+        let mut bus = reopen(bus.close_and_restart(), OLD, None);
+        bus.subscribe(billing());
+        let mut bus = reopen_after_loss(bus);
+        let connection = bus.subscribe(billing());
+        assert_eq!(&bus.receive(connection)[0], expected);
+        bus.acknowledge(connection, 5).unwrap();
+        assert_eq!(reopen_after_loss(bus).first_seen(billing()), Seen::CaughtUp);
+    }
+}
+
+#[test]
+fn a_node_that_gets_lost_events_back_keeps_only_the_gaps_of_those_who_had_reached_them() {
+    for (reached, has_gap) in [(2, false), (7, true)] {
+        let mut bus =
+            reopen_after_loss(Harness { events_disk: acknowledged(5).events_disk, ..acknowledged(reached) });
+        bus.bus.ignore_history();
+        bus.run();
+        assert_eq!(bus.restart().named("billing").gap.is_some(), has_gap);
+    }
+}
+
+#[test]
+fn a_lost_record_that_may_have_had_the_gap_for_reused_numbers_brings_it_back() {
+    for (reached, is_lost, has_gap) in [(8, true, true), (5, true, false), (8, false, false)] {
+        let mut bus = acknowledged(reached);
+        if is_lost {
+            bus.records.append(wall(0), &[]).unwrap();
+            drain(&mut bus.records, &mut bus.records_disk);
+        }
+        assert_eq!(connect(&mut reopen(bus, NEW, None), billing(), None).1, has_gap);
+    }
+}
+
+#[test]
+fn records_that_have_lost_their_end_give_a_gap_only_to_older_subscriptions() {
+    // A copy also branches the records, but it reuses the numbers of events too.
+    for (is_older, reused_from, reason) in [
+        (true, None, GapReason::PastEnd),
+        (false, None, GapReason::Expired),
+        (true, Some(Seq::new(11)), GapReason::Expired),
+    ] {
+        let mut bus = acknowledged(8);
+        bus.publish(2);
+        let recorded_at = bus.records.next_seq();
+        bus.trim(10);
+        let mut manifest = Manifest::default();
+        manifest.history.branch(1, if is_older { bus.records.next_seq() } else { recorded_at });
+        let bus = reopen_with(bus, |restore| {
+            restore.set_history(history(NEW), reused_from);
+            restore.set_own_manifest(&manifest);
+        });
+        assert_eq!(bus.named("billing").gap.unwrap().reason, reason);
+    }
+}
+
+#[test]
+fn while_subscriptions_may_be_lost_an_unknown_name_starts_with_the_first_event() {
+    for (losses, expected) in [(0, Seen::CaughtUp), (1, Seen::Event(1))] {
+        let mut manifest = Manifest::default();
+        manifest.unaccepted = vec![Seq::ZERO..Seq::ZERO; losses];
+        let mut bus = reopen_with(acknowledged(3), |restore| restore.set_own_manifest(&manifest));
+        assert_eq!(bus.first_seen(SubscribeRequest::durable("unknown")), expected);
+        assert_eq!(bus.first_seen(SubscribeRequest::default()), Seen::CaughtUp);
     }
 }

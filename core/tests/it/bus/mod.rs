@@ -3,10 +3,12 @@
 mod harness;
 mod history;
 mod model;
+mod positions;
 mod queries;
 mod replay;
 mod requests;
 mod retention;
 mod salvaged;
+mod subscriptions;
 mod too_many;
 mod unnamed;

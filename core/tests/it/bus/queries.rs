@@ -1,11 +1,9 @@
 //! Queries read past events without a subscription.
 
-use strandline_core::bus::{
-    Delivery, EventQuery, GapReason, QueryCursor, QueryStep, SubscribeRequest, SubscriptionGap,
-};
-use strandline_core::{Config, EventDraft, Filter, Seq, Timestamp};
+use strandline_core::bus::{Delivery, EventQuery, GapReason, QueryCursor, QueryStep, SubscribeRequest};
+use strandline_core::{Config, EventDraft, Filter, OwnedDraft, Query, Seq, Timestamp};
 
-use super::harness::{Harness, Seen, events, settings, wall};
+use super::harness::{Harness, Seen, events, gap, settings, wall};
 use super::replay::corrupt;
 
 /// Returns the result of a query, and the number of bytes that it read from files.
@@ -26,11 +24,6 @@ fn read(harness: &Harness, query: EventQuery) -> (Vec<Seen>, usize) {
             QueryStep::End => return (seen, bytes),
         }
     }
-}
-
-fn missing(from: u64, to: u64, count: Option<u64>, reason: GapReason) -> Seen {
-    let (from, to) = (Seq::new(from), Seq::new(to));
-    Seen::Gap(SubscriptionGap { from, to, count, reason, resume_after: to })
 }
 
 fn range(after: u64, before: u64) -> EventQuery {
@@ -64,16 +57,15 @@ fn a_query_names_the_events_that_it_cannot_return() {
     harness.run();
     corrupt(&mut harness, 40);
     let first = harness.events.view().first().get();
-    let sound =
-        |from| [events(from..=39), vec![missing(40, 40, Some(1), GapReason::Corrupt)], events(41..=60)];
-    let lost = missing(61, 63, None, GapReason::Corrupt);
+    let sound = |from| [events(from..=39), vec![gap(40, 40, Some(1), GapReason::Corrupt)], events(41..=60)];
+    let lost = gap(61, 63, None, GapReason::Corrupt);
     let retained: Vec<_> = sound(first).into_iter().flatten().chain([lost]).collect();
     assert_eq!(read(&harness, EventQuery::default()).0, retained);
-    let mut all = vec![missing(6, first - 1, None, GapReason::Expired)];
+    let mut all = vec![gap(6, first - 1, None, GapReason::Expired)];
     all.extend(retained);
     assert_eq!(read(&harness, range(5, 99)).0, all);
-    assert_eq!(read(&harness, range(5, 9)).0, [missing(6, 8, None, GapReason::Expired)]);
-    assert_eq!(read(&harness, range(80, 99)).0, [missing(first, 63, None, GapReason::PastEnd)]);
+    assert_eq!(read(&harness, range(5, 9)).0, [gap(6, 8, None, GapReason::Expired)]);
+    assert_eq!(read(&harness, range(80, 99)).0, [gap(first, 63, None, GapReason::PastEnd)]);
 }
 
 #[test]
@@ -164,4 +156,59 @@ fn a_query_by_time_reports_a_lost_event_that_may_be_in_its_time() {
         matches!(&since(10_000)[..], [Seen::Gap(gap), Seen::Event(3), Seen::Event(4)] if gap.from.get() == 2)
     );
     assert_eq!(since(11_500), [Seen::Event(4)]);
+}
+
+#[test]
+fn a_query_by_time_reports_dropped_and_corrupt_events_and_reads_no_earlier_ones() {
+    let mut harness = Harness::new(settings());
+    harness.publish(6);
+    harness.trim(3);
+    let mut harness = harness.close_and_restart();
+    corrupt(&mut harness, 4);
+    let since =
+        |ms, after| read(&harness, EventQuery { times: Some(wall(ms)..wall(9_000)), ..range(after, 6) });
+    let (dropped, corrupt) = (gap(1, 2, None, GapReason::Expired), gap(4, 4, Some(1), GapReason::Corrupt));
+    assert_eq!(since(0, 0).0, [dropped, Seen::Event(3), corrupt, Seen::Event(5)]);
+    assert_eq!(since(1_000, 2), (vec![], 0));
+}
+
+#[test]
+fn a_query_by_time_and_filter_reads_only_its_matches_in_each_segment() {
+    let mut harness = Harness::new(settings());
+    for _ in 0..2 {
+        harness.publish(15);
+        harness.publish_as("rare", "type", 1);
+    }
+    let query =
+        EventQuery { filter: Filter::all().source("rare"), times: Some(wall(0)..wall(1)), ..range(0, 99) };
+    let (seen, bytes) = read(&harness.restart(), query);
+    assert_eq!(seen, [16, 32].map(Seen::Event));
+    assert!(bytes < 600, "{bytes} bytes were read for two events and their marks");
+}
+
+#[test]
+fn a_query_by_tags_pauses_between_segments() {
+    let mut harness = Harness::new(settings());
+    // Each event fills a segment.
+    for tag in ["a", "b", "a"] {
+        let draft = OwnedDraft::new("t", "s", [0; 1_500]).tag(tag);
+        harness.events.append_tagged(wall(0), std::iter::once(draft.parts())).unwrap();
+    }
+    crate::disk::drain(&mut harness.events, &mut harness.events_disk);
+    let view = harness.events.view();
+    let by = |tag, times| {
+        QueryCursor::new(EventQuery { times, ..EventQuery::default() }, view).by(Query::tagged(tag))
+    };
+    let (mut cursor, mut batches) = (by("b", None), Vec::new());
+    for _ in 0..9 {
+        match cursor.poll(view) {
+            QueryStep::Events(batch) => batches.push(batch),
+            QueryStep::Read(read) => _ = cursor.handle_read(harness.read(read), view).unwrap(),
+            QueryStep::Missing(_) | QueryStep::End => break,
+        }
+    }
+    assert_eq!(batches.iter().map(|batch| batch.records().count()).collect::<Vec<_>>(), [0, 1]);
+    let (event, tags) = batches[1].tagged().next().unwrap();
+    let cursors = [cursor, by("a", None), by("b", Some(wall(1)..wall(2)))];
+    assert_eq!(cursors.map(|cursor| cursor.selects(&event, tags)), [true, false, false]);
 }

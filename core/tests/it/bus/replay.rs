@@ -3,17 +3,10 @@
 mod corruption;
 
 use strandline_core::bus::lifecycle::SubscriptionState;
-use strandline_core::bus::{
-    AckMode, AcknowledgeError, BusConfig, GapReason, Restore, SubscribeRequest, SubscriptionGap,
-};
+use strandline_core::bus::{AckMode, AcknowledgeError, BusConfig, GapReason, Restore, SubscribeRequest};
 use strandline_core::{Filter, Monotonic, Seq};
 
-use super::harness::{Harness, Seen, events, events_then, settings, wall};
-
-fn gap(from: u64, to: u64, count: Option<u64>, reason: GapReason) -> Seen {
-    let (from, to) = (Seq::new(from), Seq::new(to));
-    Seen::Gap(SubscriptionGap { from, to, count, reason, resume_after: to })
-}
+use super::harness::{Harness, Seen, events, events_then, gap, settings, wall};
 
 /// Creates a bus that retains all events.
 fn retaining_bus() -> Harness {

@@ -126,3 +126,23 @@ fn an_event_of_an_earlier_filter_does_not_count() {
     acknowledge(&mut harness, 2).unwrap();
     acknowledge(&mut harness, 4).unwrap();
 }
+
+#[test]
+fn after_a_connection_on_another_node_nothing_counts_and_the_next_one_is_a_takeover() {
+    let (mut harness, first) = connected(9);
+    harness.disconnect(first);
+    harness.bus.handle_connected_elsewhere("a");
+    assert!(matches!(acknowledge(&mut harness, 1), Err(AcknowledgeError::NotGiven { .. })));
+    assert!(matches!(harness.first_seen(request()), Seen::Gap(_)));
+    assert!(matches!(acknowledge(&mut harness, 9), Err(AcknowledgeError::GapAfterTakeover { .. })));
+}
+
+#[test]
+fn a_repetition_before_a_gap_counts_and_leaves_the_gap_to_be_settled() {
+    let (mut harness, first) = connected(9);
+    harness.disconnect(first);
+    acknowledge(&mut harness, 2).unwrap();
+    assert!(matches!(harness.first_seen(request()), Seen::Gap(_)));
+    acknowledge(&mut harness, 2).unwrap();
+    acknowledge(&mut harness, 9).unwrap();
+}

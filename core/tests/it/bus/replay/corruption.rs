@@ -1,5 +1,8 @@
 //! Events that cannot be read become a gap, and the others are delivered.
 
+use strandline_core::bus::Delivery;
+use strandline_core::{IoCause, IoFailure, IoOperation, ReadError};
+
 use super::*;
 
 /// Flips `bits` in the byte at position `at` of an event's frame.
@@ -98,4 +101,16 @@ fn a_missing_or_truncated_segment_is_one_gap() {
         expected.extend(events_then(end..=60, Seen::CaughtUp));
         assert_eq!(harness.receive(logger), expected);
     }
+}
+
+#[test]
+fn a_read_that_may_succeed_later_is_an_error_and_is_repeated() {
+    let mut harness = retaining_bus();
+    harness.publish(9);
+    let logger = harness.subscribe(SubscribeRequest::default().after(0));
+    assert!(matches!(harness.bus.poll_delivery(logger, harness.events.view()), Delivery::Read(_)));
+    let failure = IoFailure::new(IoOperation::Open, IoCause::Denied);
+    let result = harness.bus.handle_read(logger, Err(failure), harness.events.view());
+    assert!(matches!(result, Err(ReadError::Failed { .. })), "{result:?}");
+    assert_eq!(harness.receive(logger), events_then(1..=9, Seen::CaughtUp));
 }
