@@ -312,7 +312,8 @@ impl Subscription {
         first
     }
 
-    /// Sets the filter, and counts the waiting events from `from` on that only the old one matches.
+    /// Sets the filter, and counts the waiting events from `from` on that only the old one matches. The count of
+    /// a gap follows the new filter.
     pub(super) fn replace_filter(
         &mut self,
         filter: Filter,
@@ -331,6 +332,10 @@ impl Subscription {
         *all_bytes -= self.record_bytes();
         (self.filter, self.unmatched) = (Arc::new(filter), Seq::ZERO..Seq::ZERO);
         *all_bytes += self.record_bytes();
+        let end = self.after_gap();
+        if let Some(gap) = self.gap.as_mut().filter(|gap| gap.count.is_some()) {
+            gap.count = events.possible_matches(&self.filter, gap.from, end).exact();
+        }
         self.given.note_new_filter();
         self.touch(Unrecorded::Everything);
     }

@@ -173,6 +173,17 @@ fn a_longer_report_of_the_same_gap_needs_no_new_record() {
 }
 
 #[test]
+fn a_gap_counts_the_events_of_a_new_filter_unless_they_were_dropped() {
+    for (first, expected) in [(1, gap(1, 15, Some(15), TooMany)), (9, gap(1, 15, None, Expired))] {
+        let (mut harness, _) = connected(0, 6);
+        harness.publish_as("other", "type", 9);
+        harness.trim(first);
+        assert!(matches!(harness.first_seen(request()), Seen::Gap(gap) if gap.count == Some(6)));
+        assert_eq!(harness.first_seen(SubscribeRequest::durable("a")), expected);
+    }
+}
+
+#[test]
 fn a_stated_position_is_not_awaited_and_a_forced_one_counts_as_delivered() {
     let (mut harness, connection) = connected(0, 4);
     harness
