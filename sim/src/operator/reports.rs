@@ -1,8 +1,10 @@
 //! Operations whose result is incomplete, and must say so. They change nothing that the script continues with.
 
 use strandline::tools::{CopyKind, Destination, SalvageSource, known_journals, manifest_of};
+use strandline_core::copy::head_salt;
 use strandline_core::directory::Missing;
 use strandline_core::names::FileName;
+use strandline_core::{EventFraming, RecordFraming};
 
 use super::files::{self, shared, text};
 use super::work::SEGMENT_BYTES;
@@ -23,7 +25,14 @@ impl World<'_> {
         let mut names: Vec<_> = self.backup.files().map(|(name, _)| name).collect();
         names.sort_unstable();
         let Ok(all) = self.records(&self.backup) else { return Ok(()) };
-        let Some(second) = names.iter().copied().filter(is_tagged).nth(1) else { return Ok(()) };
+        // The pieces of a split file of version 1 have new numbers, but no marks that could carry a tag.
+        let has_marks = |file: &&str| {
+            let salt = |bytes| head_salt::<EventFraming>(bytes).or_else(|| head_salt::<RecordFraming>(bytes));
+            self.backup.files().any(|(name, bytes)| name == *file && salt(bytes).is_some())
+        };
+        let Some(second) = names.iter().copied().filter(is_tagged).filter(has_marks).nth(1) else {
+            return Ok(());
+        };
         for last in names.iter().filter(|name| **name >= second) {
             let half = files::without(&self.backup, |name| name > *last);
             let to = SimDisk::from_state(self.empty());

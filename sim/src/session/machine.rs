@@ -340,7 +340,7 @@ impl BlockingJournal for Driven<RecordFraming> {
         name: &str,
         config: Config,
     ) -> Result<(Self, Report), OpenError> {
-        let journal = Self::open(disk, name, limits.adapt(config))?;
+        let journal = Self::open(disk, name, limits.adapt(config, disk))?;
         let report = journal.report.clone();
         Ok((journal, report))
     }

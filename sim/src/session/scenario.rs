@@ -8,6 +8,9 @@ use rand_chacha::ChaCha8Rng;
 use strandline::session::SessionSettings;
 use strandline_core::{Config, Engine, Events, Seq};
 
+use crate::bus::machine::bytes;
+use crate::disk::SimDisk;
+
 /// An engine whose state depends on all previous commands. It emits up to three events for each command.
 ///
 /// The build with `OMITS_FEE` does not save the fee. Its snapshots pass their tests until the fee is charged.
@@ -137,9 +140,11 @@ impl Limits {
     }
 
     /// Adapts the settings of a journal to the seed and to the small simulated disk.
-    pub(crate) fn adapt(&self, config: Config) -> Config {
+    pub(crate) fn adapt(&self, config: Config, disk: &SimDisk) -> Config {
+        // As in production, each opening has its own seed. Otherwise, two segments would get the same salt.
+        let salt_seed = self.salt ^ disk.steps() ^ bytes(disk).rotate_left(32);
         let block_bytes = Self::SECTOR_BYTES as u64;
-        Config { salt_seed: self.salt, block_bytes, tail_bytes_max: 150, commit_bytes_max: 300, ..config }
+        Config { salt_seed, block_bytes, tail_bytes_max: 150, commit_bytes_max: 300, ..config }
     }
 
     pub(crate) const fn setup(&self) -> &'static [u8] {
