@@ -104,3 +104,85 @@ fn a_changed_byte_is_found_before_the_longest_record() {
     file[1_000] = 9;
     assert!(matches!(verdict::<RecordFraming>(&file, 512), Verdict::Refused(_)));
 }
+
+/// Returns three records, of which `draft` is the second. The first block ends after `border` bytes of it.
+fn around_border<F: Sample>(draft: F::Draft<'_>, border: usize) -> Vec<u8> {
+    let mut file = bytes::BytesMut::new();
+    F::encode_header(1, F::FIRST_SEQ, &mut file);
+    let padding = &[7; 128][..128 - border - file.len() - F::measure(F::draft(b""), 0).unwrap()];
+    for (seq, draft) in (F::FIRST_SEQ.get()..).zip([F::draft(padding), draft, F::draft(b"last")]) {
+        F::encode(F::layout(1), Seq::new(seq), Timestamp::from_millis(1), draft, &mut file);
+    }
+    file.into()
+}
+
+/// Changes bytes of the second record with masks. Its payload has zeros from byte 4 to byte 8.
+fn is_torn_after<F: Sample>(payload_len: usize, border: usize, changes: &[(usize, u8)]) -> bool {
+    let mut file = around_border::<F>(F::draft(&b"some\0\0\0\0text"[..payload_len]), border);
+    for (at, mask) in changes {
+        file[128 - border + at] ^= mask;
+    }
+    matches!(verdict::<F>(&file, 128), Verdict::TornTail(_))
+}
+
+#[test]
+fn one_unwritten_byte_at_any_place_of_a_frame_proves_no_corruption() {
+    fn check<F: Sample>(draft: F::Draft<'_>, from: usize) {
+        for border in from..=F::measure(draft, 9).unwrap() {
+            let mut file = around_border::<F>(draft, border);
+            file[127] = 0;
+            let verdict = verdict::<F>(&file, 128).to_string();
+            assert!(!verdict.contains("valid records follow"), "{border}: {verdict}");
+        }
+    }
+    check::<RecordFraming>(&[1, 7], 1);
+    check::<EventFraming>(EventDraft::new("t", "s", &[1, 7]), 1);
+    // Without a payload, the checksum shows no change of a length. So only the texts are torn.
+    check::<EventFraming>(EventDraft::new("t", "s", b""), 35);
+}
+
+#[test]
+fn one_changed_bit_or_length_is_found_although_other_bytes_may_be_unwritten() {
+    for (border, at) in (4..28).flat_map(|at| [(3, at), (20, at)]) {
+        assert!(!is_torn_after::<RecordFraming>(12, border, &[(at, 0x80 >> (at % 7))]), "{border} {at}");
+    }
+    for at in 30..57 {
+        assert!(!is_torn_after::<EventFraming>(12, 53, &[(at, 0x80)]), "{at}");
+    }
+    for at in [6, 8, 10] {
+        assert!(!is_torn_after::<EventFraming>(12, 53, &[(at, 0x70)]), "{at}");
+    }
+    assert!(!is_torn_after::<RecordFraming>(0, 3, &[(0, 0x70)]));
+}
+
+#[test]
+fn several_changed_bits_are_refused_only_if_no_crash_explains_them() {
+    // An event has zeros before its bytes 8, 26 and 53.
+    let payload = (46, 0x35);
+    for (what, border, changes, is_torn) in [
+        ("a payload that may be unwritten", 53, &[payload][..], true),
+        ("a written payload", 26, &[payload], false),
+        ("a number that may be unwritten", 15, &[(14, 2), payload], true),
+        ("the magic", 8, &[(1, 0x35), payload], false),
+        ("the version", 8, &[(4, 0x35), payload], false),
+        ("an unreadable length", 26, &[(13, 0x80), payload], false),
+        ("the number", 26, &[(14, 0x35), payload], false),
+        ("a length and the number after an unwritten byte", 8, &[(10, 0x40), (14, 0x35)], true),
+    ] {
+        assert_eq!(is_torn_after::<EventFraming>(12, border, changes), is_torn, "{what}");
+    }
+}
+
+#[test]
+fn an_event_that_ends_with_many_zeros_proves_corruption() {
+    let mut file = segment::<EventFraming>(1, &[vec![7; 9], vec![0; 300_000]]);
+    file[50] ^= 1;
+    assert!(matches!(verdict::<EventFraming>(&file, 512), Verdict::Refused(_)));
+}
+
+#[test]
+fn a_flipped_bit_in_the_first_record_is_found_although_its_number_may_be_unwritten() {
+    let mut file = segment::<RecordFraming>(1, &[vec![7; 9], vec![7; 9]]);
+    file[30] ^= 1;
+    assert!(matches!(verdict::<RecordFraming>(&file, 24), Verdict::Refused(_)));
+}

@@ -93,21 +93,23 @@ impl Search {
     /// Searches one more piece, which begins at `base`.
     pub(super) fn feed<F: Framing>(&mut self, piece: &[u8], base: u64) {
         // Preallocated zeros contain no mark, and only the first block of them is evidence.
-        if self.first_zero_block.is_some() && self.last_non_zero < Some(base) && is_zero(piece) {
+        if self.first_zero_block.is_some() && is_zero(piece) {
             self.zeros_to = self.zeros_to.max(base + piece.len() as u64);
             self.marks_to = base + (piece.len() + 1).saturating_sub(F::MARK_LEN) as u64;
-            return;
+        } else {
+            self.search_zeros(piece, base);
+            self.search_marks::<F>(piece, base);
         }
-        self.search_zeros(piece, base);
-        self.search_marks::<F>(piece, base);
-        if let Some(tail) = self.unmarked.as_mut().filter(|_| self.last_non_zero >= Some(base)) {
+        // Zeros after other bytes can be the end of a valid record.
+        if let Some(tail) = self.unmarked.as_mut().filter(|_| self.last_non_zero.is_some()) {
             tail.feed(piece, base);
         }
     }
 
     /// Whether later records prove that the invalid frame of a version 1 file is corrupt.
     pub(super) fn is_proven_by_records<F: Framing>(&self) -> bool {
-        self.unmarked.as_deref().is_some_and(UnmarkedTail::is_corrupt::<F>)
+        let content = usize::try_from(self.bytes_with_content()).unwrap_or(usize::MAX);
+        self.unmarked.as_ref().is_some_and(|tail| tail.is_corrupt::<F>(content))
     }
 
     /// The number of bytes from the first invalid byte to the last byte that is not zero.

@@ -36,7 +36,8 @@ impl UnmarkedTail {
         Self { criteria, offset, block_bytes, bytes: Vec::new() }
     }
 
-    /// Adds the piece of the file that begins at `base`. The caller may leave out pieces that are zero.
+    /// Adds the piece of the file that begins at `base`. The caller may leave out the first pieces if they
+    /// are zero.
     pub(super) fn feed(&mut self, piece: &[u8], base: u64) {
         let at = usize::try_from(base.saturating_sub(self.offset)).unwrap_or(usize::MAX);
         if at < HELD_MAX {
@@ -45,9 +46,10 @@ impl UnmarkedTail {
         }
     }
 
-    /// Whether a valid record follows the invalid frame, and no crash explains the frame.
-    pub(super) fn is_corrupt<F: Framing>(&self) -> bool {
-        let mut records = self.later_records::<F>().peekable();
+    /// Whether a valid record follows the invalid frame, and no crash explains the frame. Only zeros follow
+    /// the first `content` bytes.
+    pub(super) fn is_corrupt<F: Framing>(&self, content: usize) -> bool {
+        let mut records = self.later_records::<F>(content).peekable();
         // An active writer may have completed the frame since the scan first read it.
         if self.number::<F>(&self.bytes).is_some() || records.peek().is_none() {
             return false;
@@ -57,10 +59,10 @@ impl UnmarkedTail {
         !self.may_be_torn::<F>() || frames.any(|frame| self.was_changed::<F>(frame))
     }
 
-    /// Returns the position and the number of each valid record.
-    fn later_records<F: Framing>(&self) -> impl Iterator<Item = (usize, Seq)> {
+    /// Returns the position and the number of each valid record that begins before `end`.
+    fn later_records<F: Framing>(&self, end: usize) -> impl Iterator<Item = (usize, Seq)> {
         let mut budget = CHECKED_MAX;
-        (1..self.bytes.len()).filter_map(move |at| {
+        (1..self.bytes.len().min(end)).filter_map(move |at| {
             let rest = self.bytes.get(at..)?;
             let len = crate::recovery::salvage::plausible_len::<F>(rest, self.criteria.expected)?;
             let frame = rest.get(..len)?;
