@@ -1,10 +1,12 @@
 //! Atomic batches, and the conditions of appends.
 
+use strandline_core::directory::{Intent, Opening, Survey};
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{
-    AppendError, Condition, ConditionError, Config, Cursor, CursorStep, DraftError, EventDraft, EventFraming,
-    Filter, Framing, Journal, Output, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, ScanOptions,
-    SegmentId, Seq, SyncPolicy, Unmet, Verdict, Verify,
+    Answer, AppendError, Condition, ConditionError, Config, Cursor, CursorStep, DraftError, EventDraft,
+    EventFraming, Filter, Framing, IoCause, IoFailure, IoOperation, Journal, JournalName, Output, OwnedDraft,
+    Query, ReadError, ReadUpTo, RecordFraming, RecoveryPolicy, RecoveryStep, ScanOptions, SegmentId, Seq,
+    SyncPolicy, Unmet, Verdict, Verify,
 };
 
 use crate::disk::{Disk, answer, at, close, drain, open, read_from, scan, scan_all, small, take_one};
@@ -247,4 +249,72 @@ fn a_first_batch_without_room_changes_no_version_and_delays_no_sync() {
     journal.append(at(1), b"b").unwrap();
     close(journal, disk);
     assert_eq!(versions::<RecordFraming>(disk), [2]);
+}
+
+#[test]
+fn a_cursor_returns_links_and_tags_up_to_the_requested_end() {
+    let disk = &mut Disk::default();
+    // The batch has exactly the greatest length.
+    let (mut journal, _) =
+        open::<EventFraming>(disk, Config { payload_bytes_max: 3 * 38, ..small(2) }).unwrap();
+    let drafts = ["a", "b", "c"].map(|tag| OwnedDraft::new("t", "s", "").tag(tag));
+    journal.append_tagged(at(1), drafts.iter().map(OwnedDraft::parts)).unwrap();
+    drain(&mut journal, disk);
+    let step = Cursor::new(Seq::new(1), ReadUpTo::Durable).poll_before(journal.view(), Seq::new(3));
+    let CursorStep::Records(batch) = step else { panic!("{step:?}") };
+    assert!(batch.tagged().map(|(_, tags)| tags).eq(drafts[..2].iter().map(OwnedDraft::tags)));
+    let (links, first) = batch.records().next_linked().unwrap();
+    assert_eq!((first.seq.get(), links.previous, links.next), (1, false, true));
+}
+
+#[test]
+fn a_decision_syncs_only_if_a_written_event_may_match() {
+    for (index_events, source, syncs) in [(true, "/a", true), (true, "/b", false), (false, "/b", true)] {
+        let (disk, query) = (&mut Disk::default(), Query::of(Filter::all().source(source)));
+        let config = Config { index_events, sync: SyncPolicy::Never, ..small(2) };
+        let (mut journal, _) = open::<EventFraming>(disk, config).unwrap();
+        let commit = journal.append(at(1), event("/a")).unwrap().commit;
+        drain(&mut journal, disk);
+        assert_eq!(journal.sync_matches(&query), syncs.then_some(commit));
+        assert_eq!(
+            drain(&mut journal, disk).pop(),
+            syncs.then_some(Output::Durable { end: Seq::new(2), commit })
+        );
+        assert_eq!(journal.sync_matches(&query), None);
+    }
+}
+
+#[test]
+fn a_condition_sees_an_event_that_is_written_again_after_a_full_disk() {
+    let disk = &mut Disk::default();
+    let config = Config { index_events: true, preallocate_bytes: 4_096, ..small(2) };
+    let journal = &mut open(disk, config).unwrap().0;
+    let mut failure = Some(IoFailure::new(IoOperation::Write, IoCause::NoSpace));
+    disk.fault = Some(Box::new(move |_| failure.take()));
+    append_if(journal, "/a", 0).unwrap();
+    for stage in ["failed write", "truncation", "its sync", "second write", "sync"] {
+        assert!(matches!(append_if(journal, "/a", 0), Err(ConditionError::Pending { .. })), "{stage}");
+        let effect = take_one(journal);
+        answer(journal, disk, effect);
+    }
+    assert_eq!(append_if(journal, "/a", 0), Err(Unmet::Conflict { seq: Seq::new(1) }.into()));
+}
+
+#[test]
+fn a_loss_of_the_newest_events_refuses_conditions_until_they_are_refilled() {
+    let (disk, config, from) = (Disk::default(), Config { index_events: true, ..small(2) }, Seq::new(1));
+    let survey = Survey::new(JournalName::parse("a").unwrap(), disk.listing(), None);
+    let mut opening = Opening::plan::<EventFraming>(&survey, &[], &config, Intent::default()).unwrap();
+    opening.manifest.unaccepted.push(from..from);
+    let (view, report) = scan_all::<EventFraming>(&disk);
+    let mut step = opening.recover(config, *view, *report);
+    let mut journal = loop {
+        match step {
+            RecoveryStep::Perform(_, recovery) => step = recovery.resume(Answer::Done).unwrap(),
+            RecoveryStep::Done(journal, _) => break journal,
+        }
+    };
+    assert_eq!(append_if(&mut journal, "/a", 0), Err(Unmet::Unaccepted { from }.into()));
+    journal.note_refilled();
+    assert_eq!(append_if(&mut journal, "/a", 0), Ok(1));
 }

@@ -163,3 +163,9 @@ fn completing_an_effect_twice_panics() {
     journal.handle_completion(Completion { id, result: Ok(()) });
     journal.handle_completion(Completion { id, result: Ok(()) });
 }
+
+#[test]
+fn an_interval_sets_no_deadline_while_all_records_are_durable() {
+    let config = Config { sync: SyncPolicy::Interval { ms: 10 }, ..small(2) };
+    assert_eq!(open::<RecordFraming>(&mut Disk::default(), config).unwrap().0.next_deadline(), None);
+}

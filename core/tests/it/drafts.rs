@@ -1,7 +1,9 @@
 //! Checks and corrections of single events.
 
 use bytes::BytesMut;
-use strandline_core::{Checksum, DraftError, EventDraft, EventFraming, Framing, Layout, Seq};
+use strandline_core::{
+    Checksum, DraftError, EventDraft, EventFraming, Framing, Layout, OwnedDraft, RecordFraming, Seq,
+};
 
 use crate::disk::{Disk, at, close, open, small};
 
@@ -31,4 +33,37 @@ fn each_flipped_bit_of_a_version_1_payload_is_found() {
             assert_eq!(EventFraming::flipped_bit(layout, &flipped), Some(bit));
         }
     }
+}
+
+#[test]
+fn each_flipped_bit_of_a_version_2_frame_is_found() {
+    fn check<F: Framing>(draft: F::Draft<'_>) {
+        let mut frame = BytesMut::new();
+        F::encode(F::layout(2), Seq::new(1), at(1), draft, &mut frame);
+        for bit in 0..frame.len() * 8 {
+            let mut flipped = frame.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(F::flipped_bit(F::layout(2), &flipped), Some(bit));
+        }
+    }
+    check::<RecordFraming>(b"a");
+    check::<EventFraming>(EventDraft::new("t", "s", b"a"));
+}
+
+#[test]
+fn an_owned_draft_keeps_its_domain_and_its_time() {
+    let owned = OwnedDraft::new("t", "s", "a").domain(3).at(at(7));
+    let copy = OwnedDraft::from(owned.as_draft());
+    assert_eq!((copy.as_draft().domain, copy.as_draft().timestamp), (3, Some(at(7))));
+}
+
+#[test]
+fn tags_need_version_4_and_count_towards_the_limit_of_the_payload() {
+    assert_eq!([3, 4].map(|version| EventFraming::layout(version).has_tags()), [false, true]);
+    let draft = OwnedDraft::new("t", "s", "abc").tag("x");
+    assert_eq!(EventFraming::measure_tagged(draft.parts(), 5), Ok(34 + 2 + 5));
+    assert_eq!(
+        EventFraming::measure_tagged(draft.parts(), 4),
+        Err(DraftError::PayloadTooLong { len: 5, max: 4 })
+    );
 }

@@ -217,3 +217,12 @@ fn a_rollback_stops_preallocation_until_the_next_segment() {
     assert!(!made(&disk).contains(&0), "a segment that ran out of space is not preallocated again");
     assert_eq!(payloads(&disk).len(), 10);
 }
+
+#[test]
+fn a_segment_that_has_its_full_length_gets_no_more_zeros() {
+    let (disk, config) =
+        (&mut Disk::default(), Config { segment_bytes: 1_000, preallocate_bytes: 4_096, ..small(2) });
+    let (mut journal, _) = open::<RecordFraming>(disk, config).unwrap();
+    journal.append(at(1), b"a").unwrap();
+    assert!(matches!(take_one(&mut journal).1, Effect::Write { .. }));
+}

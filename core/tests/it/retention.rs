@@ -232,3 +232,32 @@ fn a_close_waits_for_pending_removals() {
     assert_eq!(drain(&mut journal, &mut disk), [Output::Closed]);
     assert_eq!(disk.files.keys().copied().collect::<Vec<_>>(), before[2..]);
 }
+
+#[test]
+fn a_trim_up_to_the_last_number_rotates_and_is_reported_once() {
+    let (disk, config) = (&mut Disk::default(), Config { first_seq: Some(Seq::LAST.previous()), ..small(2) });
+    let (mut journal, _) = open::<RecordFraming>(disk, config).unwrap();
+    journal.append(at(1), b"a").unwrap();
+    drain(&mut journal, disk);
+    for is_reported in [true, false] {
+        journal.trim_to(Seq::LAST);
+        assert_eq!(drain(&mut journal, disk).contains(&Output::Trimmed { first: Seq::LAST }), is_reported);
+        assert!(disk.files.keys().map(|id| id.0).eq([Seq::LAST]));
+    }
+}
+
+#[test]
+fn a_failed_removal_is_retried_exactly_at_its_deadline() {
+    let (disk, config) = (&mut Disk::default(), Config { removal_retry_ms: 50, ..small(2) });
+    let (mut journal, _) = open::<RecordFraming>(disk, config).unwrap();
+    journal.append(at(1), b"a").unwrap();
+    drain(&mut journal, disk);
+    let mut failure = Some(IoFailure::new(IoOperation::Remove, IoCause::NoSpace));
+    disk.fault = Some(Box::new(move |effect| failure.take_if(|_| matches!(effect, Effect::Remove { .. }))));
+    journal.trim_to(Seq::new(1));
+    for (now, files) in [(0, 2), (49, 2), (50, 1)] {
+        journal.tick(Monotonic::from_millis(now));
+        drain(&mut journal, disk);
+        assert_eq!(disk.files.len(), files, "at {now}");
+    }
+}

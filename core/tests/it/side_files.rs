@@ -14,7 +14,7 @@ use strandline_core::{
     ScanOptions, ScanStep, SegmentId, SegmentView, Seq, Verify, View,
 };
 
-use crate::disk::{Disk, at, drain, open, scan, small, take};
+use crate::disk::{Disk, answer, at, drain, open, scan, small, take, take_one};
 
 type Events = View<EventFraming>;
 
@@ -394,4 +394,68 @@ fn positions_out_of_order_in_an_index_give_no_loss_outside_of_the_range() {
         let matches = view.possible_matches(&Filter::all().event_type(LOST_TYPE), from, to);
         assert!(matches.at_most() <= from.until(to));
     }
+}
+
+/// Returns a journal with the segments 1, 2 and 3, each with one event of the same length.
+fn three_segments(number: u16) -> (Disk, Box<Journal<EventFraming>>) {
+    let (mut disk, mut journal) = written(200, &[]);
+    (0..3).for_each(|_| append(&mut journal, &mut disk, &[number]));
+    assert_eq!(disk.files.len(), 3);
+    (disk, journal)
+}
+
+#[test]
+fn only_large_retained_and_sealed_segments_need_side_files() {
+    let (mut disk, mut journal) = three_segments(12);
+    let len = disk.last_file().len() as u64;
+    let lacking = |journal: &Journal<EventFraming>, above| -> Vec<_> {
+        journal.without_side_file(SideFile::Index, above).map(|segment| segment.first().get()).collect()
+    };
+    assert_eq!((lacking(&journal, len - 1), lacking(&journal, len)), (vec![2, 1], vec![]));
+    assert!(journal.reserve_side_file(SegmentId(Seq::new(2)), SideFile::Index, 9));
+    assert_eq!(lacking(&journal, 0), [1]);
+    journal.trim_to(Seq::new(2));
+    assert!(lacking(&journal, 0).is_empty());
+}
+
+#[test]
+fn identities_are_written_only_for_the_same_events_and_not_after_a_failure() {
+    let ((mut disk, mut journal), (_, other)) = (three_segments(12), three_segments(18));
+    let len = disk.last_file().len() as u64;
+    let [own, other] = [&journal, &other].map(|it| sealed(it.view()).next().unwrap().fingerprint().unwrap());
+    assert!(journal.may_write_identities(own, len - 1));
+    assert!(!journal.may_write_identities(own, len) && !journal.may_write_identities(other, 0));
+    assert!(journal.reserve_side_file(SegmentId(Seq::new(1)), SideFile::Identities, 0));
+    assert!(!journal.may_write_identities(own, 0));
+}
+
+#[test]
+fn sealed_indexes_are_packed_newest_first_or_by_opening() {
+    let ((mut disk, mut journal), (_, other)) = (three_segments(12), three_segments(18));
+    assert!(!journal.take_packed(StoredIndex::of(other.unpacked().unwrap()).unwrap()));
+    for first in [2, 1] {
+        let segment = journal.unpacked().unwrap();
+        assert_eq!(segment.first().get(), first);
+        assert!(journal.take_packed(StoredIndex::of(segment).unwrap()));
+    }
+    assert!(journal.unpacked().is_none());
+    assert!(open::<EventFraming>(&mut disk, config(200)).unwrap().0.unpacked().is_none());
+}
+
+#[test]
+fn a_side_file_leaves_exactly_the_room_of_an_oversized_commit() {
+    let (disk, first) = (&mut three_segments(12).0, SegmentId(Seq::new(1)));
+    let (mut journal, _) =
+        open::<EventFraming>(disk, Config { segments_bytes_max: 5_000, ..config(200) }).unwrap();
+    assert!(journal.reserve_side_file(first, SideFile::Index, 9));
+    journal.append(at(0), EventDraft::new("t", "s", &[0; 1_000])).unwrap();
+    while disk.files.len() == 3 {
+        let effect = take_one(&mut journal);
+        assert!(journal.reserve_side_file(first, SideFile::Index, 9), "the same length needs no room");
+        answer(&mut journal, disk, effect);
+    }
+    disk.perform(&take_one(&mut journal).1).unwrap();
+    let room = 5_000 - disk.files.values().map(|file| file.len() as u64).sum::<u64>();
+    assert!(!journal.reserve_side_file(first, SideFile::Index, room + 1));
+    assert!(journal.reserve_side_file(first, SideFile::Index, room));
 }
