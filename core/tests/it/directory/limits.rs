@@ -1,0 +1,172 @@
+//! The limits of a bus, and the share of each of its files.
+
+use strandline_core::bus::BusConfig;
+use strandline_core::directory::{
+    Accepts, Budget, BusLimits, BusRefusal, LimitsFrom, Manifest, SizeRules, check_bus, keeps_all,
+};
+use strandline_core::{Config, EventDraft, EventFraming, Journal, RecoveryPolicy, Retention, Seq};
+
+use super::notation::{Words, surveys};
+use crate::disk::{Disk, at, drain, open, scan_all, small};
+
+const KIB: u64 = 1 << 10;
+const MIB: u64 = 1 << 20;
+const HOUR: u64 = 3_600_000;
+
+fn config([compact_above, bytes_max, age, replay_events_max]: [u64; 4]) -> BusConfig {
+    let retention = Retention { compact_above, bytes_max, age_ms_max: Some(age) };
+    BusConfig { retention, replay_events_max, ..BusConfig::default() }
+}
+
+fn budget(bytes_max: u64) -> Option<Budget> {
+    Budget::new(config([0, bytes_max, 0, 0]), SizeRules::default())
+}
+
+fn events(count: usize) -> Box<Journal<EventFraming>> {
+    let mut disk = Disk::default();
+    let (mut journal, _) =
+        open::<EventFraming>(&mut disk, Config { index_events: true, ..small(2) }).unwrap();
+    for _ in 0..count {
+        journal.append(at(0), EventDraft::new("t", "s", &[1; 1_000])).unwrap();
+    }
+    drain(&mut journal, &mut disk);
+    journal
+}
+
+#[test]
+fn the_shares_of_all_files_add_up_to_the_size_limit() {
+    assert_eq!(budget(MIB - 1), None);
+    for (limit, event_segment, record_segment, subscriptions, side_files_above) in [
+        (MIB, 64 * KIB, 16 * KIB, 32 * KIB, u64::MAX),
+        (25 * MIB, 512 * KIB, 128 * KIB, 512 * KIB, u64::MAX),
+        (50 * MIB, MIB, 256 * KIB, 512 * KIB, u64::MAX),
+        (100 * MIB, 2 * MIB, 256 * KIB, 512 * KIB, 64 * KIB),
+        (u64::MAX, 64 * MIB, 256 * KIB, 512 * KIB, 64 * KIB),
+    ] {
+        let (budget, given) = (budget(limit).unwrap(), Config::default());
+        let (events, records) = (budget.events_config(&given), budget.records_config(&given));
+        assert_eq!([events.segment_bytes, events.preallocate_bytes], [event_segment; 2]);
+        assert_eq!([records.segment_bytes, records.preallocate_bytes], [record_segment; 2]);
+        assert_eq!(budget.config.subscriptions_bytes_max as u64, subscriptions);
+        assert_eq!(budget.side_files_above, side_files_above);
+        assert_eq!(
+            events.segments_bytes_max + 2 * event_segment + 3 * record_segment + 2 * subscriptions,
+            limit
+        );
+        let usage = budget.occupied(1, 2);
+        assert_eq!(
+            [usage.others, usage.wanted, usage.segment, usage.segments_max],
+            [1, 2, event_segment, events.segments_bytes_max]
+        );
+    }
+}
+
+#[test]
+fn two_of_the_longest_events_and_a_spare_segment_fill_a_small_bus() {
+    let events = budget(MIB).unwrap().events_config(&Config::default());
+    assert_eq!(
+        2 * (events.payload_bytes_max as u64 + 4 * KIB) + events.segment_bytes,
+        events.segments_bytes_max
+    );
+}
+
+#[test]
+fn the_journals_of_a_bus_take_only_the_settings_that_suit_them() {
+    let given =
+        Config { first_seq: Some(Seq::ZERO), block_bytes: 16, recovery: RecoveryPolicy::Strict, ..small(1) };
+    let budget = budget(MIB).unwrap();
+    let (events, records) = (budget.events_config(&given), budget.records_config(&given));
+    assert_eq!(
+        (events.first_seq, events.waits_for_room, events.index_events),
+        (Some(Seq::new(1)), true, true)
+    );
+    assert_eq!((records.first_seq, records.version, records.tail_bytes_max), (Some(Seq::ZERO), 2, 0));
+    assert_eq!((records.block_bytes, records.recovery), (16, RecoveryPolicy::Strict));
+    assert_ne!(records.salt_seed, events.salt_seed);
+}
+
+#[test]
+fn a_default_replaces_a_stored_limit_only_if_it_retains_more() {
+    let default = [40 * MIB, 50 * MIB, HOUR, 1_000];
+    let (low, high) = (default.map(|it| it - 1), default.map(|it| it + 1));
+    let limits = |numbers| BusLimits::of(&config(numbers));
+    for (from, given, may_drop, stored, in_effect, then_stored) in [
+        (LimitsFrom::Settings, default, false, low, default, default),
+        (LimitsFrom::Settings, default, false, [40 * MIB, 45 * MIB, 1, 1], default, default),
+        (LimitsFrom::Settings, default, false, [MIB, 50 * MIB, 1, 1], default, default),
+        (LimitsFrom::Settings, default, false, high, high, high),
+        (LimitsFrom::Settings, default, true, high, default, default),
+        (LimitsFrom::Settings, low, false, high, low, low),
+        (LimitsFrom::Given(limits(default)), low, false, high, default, default),
+        (LimitsFrom::Given(BusLimits::default()), low, false, high, high, high),
+        (LimitsFrom::Maintenance, low, true, high, low, high),
+    ] {
+        let mut manifests = [Manifest::default(), Manifest::default()];
+        manifests[1].limits = limits(stored);
+        let (found, intent) = from.resolve(&config(given), may_drop, &manifests);
+        assert_eq!((found.apply(config(given)), intent.limits), (config(in_effect), limits(then_stored)));
+        assert_eq!(intent.accepts == Accepts::Lasting, matches!(from, LimitsFrom::Maintenance));
+        assert_ne!(intent.uses_stored, matches!(from, LimitsFrom::Settings));
+    }
+    for stored in [BusLimits::default(), limits(default)] {
+        assert_eq!(BusLimits::chosen(&BusConfig::default(), stored), stored);
+    }
+}
+
+#[test]
+fn a_plain_journal_with_events_keeps_them_all_until_it_gets_a_size_limit() {
+    let (none, given) = (BusLimits::default(), BusLimits::of(&BusConfig::default()));
+    for (directory, count, limits, expected) in [
+        ("event-journal; subscriptions new", 1, none, true),
+        ("event-journal; subscriptions new", 0, none, false),
+        ("event-journal; subscriptions new", 1, given, false),
+        ("event-journal; subscriptions files=", 1, none, false),
+        ("event-journal; subscriptions manifest=none", 1, none, false),
+        ("event-journal has_subscriptions; subscriptions new", 1, none, false),
+    ] {
+        let surveys = surveys(directory);
+        let found = keeps_all(events(count).view(), [&surveys[0], &surveys[1]], limits);
+        assert_eq!(found.map(|it| it.size.unwrap()), expected.then_some((u64::MAX, u64::MAX)), "{directory}");
+    }
+}
+
+#[test]
+fn a_bus_that_would_drop_events_opens_only_with_permission() {
+    let events = events(5);
+    let (bytes, none, given) =
+        (events.view().bytes(), BusLimits::default(), BusLimits::of(&BusConfig::default()));
+    // The files other than the segments of events get 50 bytes.
+    let rules = SizeRules {
+        bytes_min: 0,
+        event_segment: (10, 10),
+        record_segment: (10, 10),
+        subscriptions_min: 0,
+        event_overhead: 0,
+    };
+    for (subscriptions, limits, compact_above, bytes_max, refusal) in [
+        ("subscriptions", none, 0, bytes, None),
+        ("subscriptions", none, 0, bytes - 1, Some((bytes - 1, 2))),
+        ("subscriptions files=", none, 0, bytes, None),
+        ("subscriptions new", given, 0, bytes, None),
+        // A plain journal must also stay below the sizes at which retention begins.
+        ("subscriptions new", none, 2_550, MIB, Some((2_500, 4))),
+        ("subscriptions new", none, 2_580, 2_580, Some((2_500, 4))),
+    ] {
+        let config = BusConfig { subscriptions_bytes_max: 0, ..config([compact_above, bytes_max, 0, 0]) };
+        let (budget, survey) = (Budget::new(config, rules).unwrap(), Words(subscriptions).survey());
+        let found = [false, true]
+            .map(|may_drop| check_bus(events.view(), &survey, (&budget, limits), may_drop).err());
+        assert_eq!(
+            found,
+            [refusal.map(|(limit, to)| BusRefusal::WouldDrop { bytes, limit, to: Seq::new(to) }), None]
+        );
+    }
+}
+
+#[test]
+fn emptied_subscriptions_are_refused_if_there_are_events() {
+    let (emptied, budget) = (Words("subscriptions files=0 empty=0").survey(), budget(MIB).unwrap());
+    let check = |events: &_| check_bus(events, &emptied, (&budget, BusLimits::default()), true);
+    assert_eq!(check(events(1).view()), Err(BusRefusal::Emptied));
+    assert_eq!(check(&scan_all(&Disk::default()).0), Ok(()));
+}

@@ -1,0 +1,62 @@
+//! Histories, and the positions in them.
+
+use strandline_core::{History, HistoryId, Position, ReadError, Seq};
+
+fn history(branches: &[(u64, u64)]) -> History {
+    let mut history = History::default();
+    branches.iter().for_each(|(id, at)| history.branch(*id, Seq::new(*at)));
+    history
+}
+
+fn id(number: u64) -> HistoryId {
+    format!("{number:016x}").parse().unwrap()
+}
+
+#[test]
+fn only_the_whole_text_of_a_position_is_parsed() {
+    for seq in [Seq::new(42), Seq::LAST] {
+        let (position, text) = (history(&[(0xab, 0)]).position(seq, seq), format!("{seq}@00000000000000ab"));
+        assert_eq!((position.seq(), text.parse(), position.to_string()), (seq, Ok(position), text));
+    }
+    for text in
+        ["42", "42@ab", "42@+0000000000000ab", "@00000000000000ab", "18446744073709551615@00000000000000ab"]
+    {
+        assert!(text.parse::<Position>().is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_position_resumes_only_if_its_events_are_still_the_same() {
+    let (current, last) = (history(&[(1, 0), (2, 7), (3, 5)]), Seq::new(9));
+    for (id, seq, is_same) in
+        [(1, 4, true), (1, 5, false), (2, 6, false), (3, 9, true), (4, 1, false), (4, 0, true)]
+    {
+        let position = history(&[(id, 0)]).position(Seq::new(seq), last);
+        let expected = if is_same { Ok(Seq::new(seq)) } else { Err(ReadError::OtherHistory { position }) };
+        assert_eq!(current.resume(position, last), expected);
+    }
+    let after = last.next();
+    assert_eq!(current.resume(current.position(after, after), last), Err(ReadError::PastEnd { after, last }));
+    let position = current.position(after, last);
+    assert_eq!(
+        current.resume(position, after),
+        Err(ReadError::OtherHistory { position }),
+        "it was not durable"
+    );
+}
+
+#[test]
+fn two_copies_share_the_records_before_the_earlier_branch() {
+    let [one, other, unrelated] =
+        [[(1, 0), (2, 7)], [(1, 0), (3, 5)], [(4, 0), (5, 7)]].map(|it| history(&it));
+    assert_eq!([one.shared_with(&other), other.shared_with(&one)], [Some(Seq::new(5)); 2]);
+    assert_eq!(one.shared_with(&unrelated), None);
+    assert!(one.branch_points().eq([Seq::new(7)]));
+}
+
+#[test]
+fn a_journal_remembers_its_last_thousand_histories() {
+    let history = history(&Vec::from_iter((0..=1_000).zip(0..)));
+    assert_eq!([0, 1].map(|it| history.shared_end(id(it))), [None, Some(Seq::new(2))]);
+    assert_eq!(history.current(), Some(id(1_000)));
+}
