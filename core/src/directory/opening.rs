@@ -114,7 +114,10 @@ impl Opening {
         let (manifest, range) = (own.current_manifest(), own.range());
         let mut opening = Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, fresh: None };
         let is_lost = opening.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NewestMissing(_)));
-        let is_unfinished = own.manifest().is_some_and(|old| old.newest.is_none() && old.end > old.trimmed);
+        // An opening after a loss ended before its first segment. After an acceptance, only the branch shows that.
+        let is_unfinished = own.manifest().is_some_and(|old| {
+            old.newest.is_none() && (old.end > old.trimmed || old.history.branch_points().next().is_some())
+        });
         if own.files.is_empty() || own.is_empty() && (is_lost || is_unfinished) {
             let first = config.first_seq.unwrap_or(F::FIRST_SEQ);
             opening.start_fresh(own, first, (is_lost || is_unfinished) && !is_expendable);

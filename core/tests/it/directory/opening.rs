@@ -136,6 +136,18 @@ fn a_journal_without_records_reuses_no_known_number_unless_it_makes_them_again()
 }
 
 #[test]
+fn a_crash_before_the_first_segment_after_a_loss_does_not_restart_the_numbers() {
+    for journal in ["a files= +operator", "event-journal files= +bus", "event-journal files= trimmed=8 +bus"]
+    {
+        let (stored, mut survey) = (plan(journal).unwrap().manifest, Words(journal).survey());
+        survey.manifest = Some(Ok(stored.clone()));
+        let again = Opening::plan::<RecordFraming>(&survey, &[], &small(2), intent(Words(journal))).unwrap();
+        assert_eq!(again.manifest.end, Seq::new(8), "{journal}");
+        assert_eq!(again.manifest, stored, "{journal}");
+    }
+}
+
+#[test]
 fn a_session_undoes_the_trim_of_records_that_its_start_needs() {
     let table = "input trimmed=5 +session => trimmed=0 undone=5 is_session=true !
         input trimmed=5 is_session; state snapshot=2,1 +session => trimmed=3 undone=5 !
