@@ -62,7 +62,9 @@ fn a_torn_change_leaves_the_earlier_manifest() {
     for trimmed in [20, 30, 40].map(Seq::new) {
         let before = decode(&file).unwrap().trimmed;
         keeper.note_trim(trimmed);
+        let mut writes = 0..3;
         while !keeper.is_stored() {
+            writes.next().expect("the writes do not end");
             let write = keeper.next_write(true);
             for (at, byte) in (usize::try_from(write.offset.unwrap()).unwrap()..).zip(&write.bytes) {
                 file[at] = *byte;
@@ -97,7 +99,9 @@ fn a_corrupt_slot_does_not_bring_back_an_earlier_limit() {
     let (mut file, mut raised) = (sample().encode_file(), sample());
     raised.limits.size = Some((90, 100));
     let mut keeper = Keeper::new(raised.clone(), ManifestFile::decode(&file).ok(), [].into_iter());
+    let mut writes = 0..3;
     while !keeper.is_stored() {
+        writes.next().expect("the writes do not end");
         let write = keeper.next_write(true);
         file[usize::try_from(write.offset.unwrap()).unwrap()..][..write.bytes.len()]
             .copy_from_slice(&write.bytes);
