@@ -385,6 +385,23 @@ mod tests {
     }
 
     #[test]
+    fn a_repetition_gets_the_number_of_the_oldest_copy_that_is_still_retained() {
+        let identify = |payload: &[u8]| Some([payload.first().copied()?; 16]);
+        let (log, end) = (LogEnd::default(), Seq::new(4));
+        let mut member = BusMember::new(BusReplica::new(("a", 1), identify, log, end, START));
+        for (number, payload) in [(1, b"a"), (2, b"a"), (3, b"b")] {
+            member.replica.remember(Seq::new(number), payload);
+        }
+        let event = encode_event(EventDraft::new("t", "s", b"a"), Timestamp::from_millis(0));
+        let answers = [1, 2, 3].map(|first| {
+            member.replica.handle_recorded(Seq::new(first), end);
+            member.publish(event.clone(), None);
+            member.replica.outbox.take(Features::NONE, None).repeated.pop().map(|(_, number)| number.get())
+        });
+        assert_eq!(answers, [Some(1), Some(2), None]);
+    }
+
+    #[test]
     fn a_node_without_subscriptions_lets_the_others_share_theirs_before_it_serves() {
         for has_begun in [false, true] {
             let (mut member, first, later) = (member(1), Seq::new(1), START.after(1_000));

@@ -1,7 +1,6 @@
 //! The events and changes that a node has to append to the log of an event bus.
 
 use alloc::boxed::Box;
-use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
@@ -33,7 +32,8 @@ pub(super) struct Outbox {
     needs_own_record: bool,
     /// The events and changes of the record that the node appends.
     sent: (Vec<Waiting>, Vec<Change>),
-    known: BTreeMap<Identity, Seq>,
+    /// An identity has several numbers if a node that had dropped its event has accepted a repetition.
+    known: BTreeSet<(Identity, Seq)>,
     /// The same identities, in the order of their events.
     by_number: VecDeque<(Seq, Identity)>,
 }
@@ -88,16 +88,18 @@ struct WaitingEvent {
 }
 
 impl WaitingEvent {
-    /// Returns the number of an equal event that was published before.
-    fn number_in(&self, known: &BTreeMap<Identity, Seq>) -> Option<Seq> {
-        self.dropped_as.or_else(|| known.get(&self.identity?).copied())
+    /// Returns the number of the oldest equal event that was published before.
+    fn number_in(&self, known: &BTreeSet<(Identity, Seq)>) -> Option<Seq> {
+        let identity = self.identity?;
+        let next = known.range((identity, Seq::ZERO)..).next();
+        self.dropped_as.or(next.filter(|(other, _)| *other == identity).map(|(_, number)| *number))
     }
 }
 
 impl Waiting {
     /// Returns the first number if all events were published before, in this order and without others between
     /// them. Returns an error if only some were, or if two events are equal.
-    fn repeats(&self, known: &BTreeMap<Identity, Seq>) -> Result<Option<Seq>, BatchRefused> {
+    fn repeats(&self, known: &BTreeSet<(Identity, Seq)>) -> Result<Option<Seq>, BatchRefused> {
         let numbers = || self.events.iter().map(|event| event.number_in(known));
         if let Some(first) = numbers().next().flatten()
             && numbers().zip(first.get()..).all(|(number, expected)| number == Some(Seq::new(expected)))
@@ -171,7 +173,7 @@ impl Outbox {
             changes: VecDeque::new(),
             needs_own_record: false,
             sent: (Vec::new(), Vec::new()),
-            known: BTreeMap::new(),
+            known: BTreeSet::new(),
             by_number: VecDeque::new(),
         }
     }
@@ -225,9 +227,7 @@ impl Outbox {
     /// Remembers the identity of an event in the log or the journal.
     pub(super) fn remember(&mut self, number: Seq, payload: &[u8]) {
         let Some(identity) = (self.identify)(payload) else { return };
-        // If the journal contains an event twice, the first one counts.
-        if let Entry::Vacant(entry) = self.known.entry(identity) {
-            entry.insert(number);
+        if self.known.insert((identity, number)) {
             self.by_number.push_back((number, identity));
         }
     }
@@ -242,8 +242,8 @@ impl Outbox {
                 event.dropped_as = event.number_in(&self.known).filter(|number| *number < first);
             }
         }
-        while let Some((_, identity)) = self.by_number.front().filter(|(number, _)| *number < first) {
-            self.known.remove(identity);
+        while let Some(&(number, identity)) = self.by_number.front().filter(|(number, _)| *number < first) {
+            self.known.remove(&(identity, number));
             self.by_number.pop_front();
         }
     }
