@@ -6,7 +6,9 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use strandline_core::Seq;
-use strandline_core::cluster::{AppendFailure, LogReader, LogUnavailable, RecordId, SharedLog, checksum};
+use strandline_core::cluster::{
+    AppendFailure, LogReader, LogRecord, LogUnavailable, RecordId, SharedLog, checksum,
+};
 
 /// A shared log in memory. Clones are handles on the same log.
 #[derive(Clone, Default)]
@@ -73,6 +75,13 @@ impl ModelLog {
         let mut state = self.lock();
         let kept = usize::try_from(last.get()).unwrap_or(usize::MAX).saturating_sub(state.trimmed);
         state.records.truncate(kept.max(1));
+    }
+
+    /// Loses up to `count` of the last records, but no event or command before the number `from`.
+    pub(super) fn lose(&self, count: u64, from: u64) {
+        let next_number = |last| Some(LogRecord::decode(&self.get(last)?.1).ok()?.next_number().get());
+        let mut ends = (self.end().get().saturating_sub(count).max(1)..self.end().get()).map(Seq::new);
+        ends.find(|last| next_number(*last) >= Some(from)).into_iter().for_each(|last| self.lose_after(last));
     }
 
     /// Removes all records before `first`.

@@ -5,21 +5,24 @@
 //! |---|---|
 //! | C0 | nothing panics, and every node can continue after every fault |
 //! | C1 | every answered order or event is in the journals of all nodes, under the number in the client's answer |
-//! | C2 | every order is executed once and every event recorded once, however often the client or a node repeats it |
+//! | C2 | every order is executed once, however often it is repeated; an event is recorded again only through a node that had dropped it |
 //! | C3 | all nodes have the same commands with the same digest, and the same events |
 //! | C4 | once all faults have ended, every client gets answers |
-//! | C5 | a subscriber that connects to another node continues after the events that it has acknowledged, and misses none |
+//! | C5 | a subscriber that connects to another node continues after the events that it has acknowledged, and gets each later one, or a gap if that node has dropped some |
 //! | C6 | no record moves a subscription past its own place, and all nodes get the changes that one made alone |
 //! | C7 | a node never says that an answered event does not exist |
 //! | C8 | a node without a log is not ready, and all are ready after the last fault |
 //! | C9 | at every moment, each journal has all events of an atomic batch next to each other, or none |
-//! | C10 | no condition passes on stale state; a conflict names an event that its node has, and never follows the batch itself |
+//! | C10 | no condition passes on stale state; a conflict names an event that its node has, and never follows a retained copy of the batch; only dropped events leave a condition undecided |
 //! | C11 | every event has the tags that its publisher gave it, and each node finds it by them |
 //!
 //! The replicas, the subscriptions, joining and health are the code that runs in production. The log is a
 //! model. It loses answers, appends records after their senders have given up, and gives stale answers. It
 //! can lose records that it had confirmed, or be deleted. An operator leaves, returns, and replaces or
 //! changes nodes.
+//!
+//! With an odd seed, most nodes drop old data, each at its own pace. A bus has its own limits of size and age. A
+//! session takes snapshots, trims their commands, and starts from the newest one.
 
 mod bus;
 mod client;
@@ -184,5 +187,21 @@ impl fmt::Display for ClusterStatistics {
             "{orders} orders, {events} events, {repeats} repeats, {leaders} leaders, {moves} moves of subscribers, {recalled} commands and events that the log had lost, {faults} faults in {} simulated seconds",
             elapsed_ms / 1_000
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::scenario::Fault;
+    use super::*;
+
+    #[test]
+    fn a_session_node_that_has_trimmed_commands_returns_from_its_snapshot() {
+        let scenario = ClusterScenario::dropping(vec![(12_000, Fault::Kill { node: 0, for_ms: 1_000 })]);
+        let mut trace = Trace::silent();
+        let mut world = World::new(&scenario, &mut trace);
+        world.run(12_500).unwrap();
+        assert!(world.nodes[0].replica.is_none() && world.nodes[0].saved.trimmed > 0);
+        run(&mut world).unwrap();
     }
 }

@@ -12,6 +12,7 @@ use strandline_core::cluster::{
 use strandline_core::{Engine, Events, Monotonic, Part, ReadError, Seq};
 
 use super::log::ModelLog;
+use super::scenario::RETAINED_MIN;
 
 /// Records which orders it executed.
 #[derive(Default)]
@@ -36,12 +37,31 @@ impl Engine for Book {
         events.push(command);
     }
 
+    fn save(&self, emit: &mut dyn FnMut(&[u8])) {
+        emit(&self.executed.keys().map(Vec::as_slice).collect::<Vec<_>>().join(&b'\n'));
+    }
+
+    fn restore(&mut self, piece: &[u8]) -> Result<(), Self::Error> {
+        self.executed = piece.split(|byte| *byte == b'\n').map(|order| (order.to_vec(), 1)).collect();
+        Ok(())
+    }
+
     fn describe(_: Part, bytes: &[u8]) -> Option<String> {
         Some(String::from_utf8_lossy(bytes).into_owned())
     }
 }
 
-/// A node. Its disk survives a crash: `journal`, and some of `unsynced`.
+/// The newest snapshot of a node, and its trim.
+#[derive(Clone, Default)]
+pub(super) struct Saved {
+    pieces: Vec<Vec<u8>>,
+    /// The number of commands that the snapshot covers.
+    commands: usize,
+    /// The number of trimmed commands.
+    pub(super) trimmed: usize,
+}
+
+/// A node. Its disk survives a crash: `journal`, `saved`, and some of `unsynced`.
 pub(super) struct Node {
     pub(super) name: String,
     /// `None` while the process is not running.
@@ -49,8 +69,9 @@ pub(super) struct Node {
     pub(super) monitor: Monitor,
     /// Increases when the process starts, so that it gets no answers to earlier requests.
     pub(super) instance: u64,
-    /// The durable commands. The first one has the number 1.
+    /// The durable commands. The first one has the number 1. Only the oracle reads the trimmed ones.
     pub(super) journal: Vec<Bytes>,
+    pub(super) saved: Saved,
     /// Commands that were appended to the journal, but not synced.
     pub(super) unsynced: VecDeque<Bytes>,
     pub(super) engine: Numbered<Book>,
@@ -81,6 +102,7 @@ impl OwnCommands for Node {
 
     fn read(&self, from: Seq, count: usize) -> Result<Vec<Bytes>, ReadError> {
         let index = usize::try_from(from.previous().get()).unwrap_or(usize::MAX);
+        let count = if index < self.saved.trimmed { 0 } else { count };
         Ok(self.journal.iter().chain(&self.unsynced).skip(index).take(count).cloned().collect())
     }
 }
@@ -93,6 +115,7 @@ impl Node {
             monitor: Monitor::default(),
             instance: 0,
             journal: Vec::new(),
+            saved: Saved::default(),
             unsynced: VecDeque::new(),
             engine: new_engine(),
             waiting: BTreeMap::new(),
@@ -135,8 +158,20 @@ impl Node {
         let survivors = self.unsynced.drain(..).take(survive);
         self.journal.extend(survivors);
         self.engine = new_engine();
-        for (command, seq) in self.journal.iter().zip(1..) {
+        for piece in &self.saved.pieces {
+            self.engine.restore(piece).expect("the engine saved the piece");
+        }
+        for (command, seq) in self.journal.iter().zip(1..).skip(self.saved.commands) {
             self.engine.apply(Seq::new(seq), command, &mut Events::default());
+        }
+    }
+
+    /// Trims the commands of the last snapshot and takes a new one, unless too few commands would remain.
+    pub(super) fn trim_and_save(&mut self) {
+        if (self.journal.len() - self.saved.commands) as u64 >= RETAINED_MIN {
+            self.saved =
+                Saved { pieces: Vec::new(), commands: self.journal.len(), trimmed: self.saved.commands };
+            self.engine.save(&mut |piece| self.saved.pieces.push(piece.to_vec()));
         }
     }
 
@@ -181,6 +216,6 @@ impl Node {
 
     pub(super) fn checked(&self) -> Checked {
         let command = self.durable_end().previous();
-        Checked { command, digest: self.engine.digest_after(command).unwrap_or_default() }
+        self.engine.digest_after(command).map_or_else(Checked::default, |digest| Checked { command, digest })
     }
 }

@@ -4,6 +4,11 @@ use std::fmt;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use strandline_core::Retention;
+
+/// The number of newest events or commands that every node retains. If nodes drop older ones, the log loses at
+/// most this many, because no node could append dropped ones again.
+pub(super) const RETAINED_MIN: u64 = 40;
 
 /// The machines of a run, and everything that happens to them.
 #[derive(Clone, Debug)]
@@ -17,6 +22,8 @@ pub struct ClusterScenario {
     pub(super) faults: Vec<(u64, Fault)>,
     /// When the last fault ends, in milliseconds.
     pub(super) healed_at: u64,
+    /// The retention of each node's bus. The session of a node with one takes snapshots and trims.
+    pub(super) retentions: Vec<Option<Retention>>,
 }
 
 /// Something that happens to a machine or to the log.
@@ -88,7 +95,24 @@ impl ClusterScenario {
             at += if is_loss { 8_000 } else { random.random_range(0..8_000) };
         }
         let loss = if random.random_bool(0.5) { 0.0 } else { random.random_range(0.0..0.3) };
-        Self { seed, nodes, clients: random.random_range(1..=6), loss, faults, healed_at: at + 8_000 }
+        let clients = random.random_range(1..=6);
+        let retention = |_| {
+            let compact_above = random.random_range(12..32) << 10;
+            let bytes_max = compact_above + (random.random_range(2..32) << 10);
+            let age_ms_max = Some(random.random_range(500..10_000)).filter(|_| random.random());
+            (seed % 2 == 1 && random.random_bool(0.8)).then_some(Retention {
+                age_ms_max,
+                compact_above,
+                bytes_max,
+            })
+        };
+        let retentions = (0..nodes).map(retention).collect();
+        Self { seed, nodes, clients, loss, faults, healed_at: at + 8_000, retentions }
+    }
+
+    /// Returns the lowest number of an event or a command that the log may lose, if the next one is `end`.
+    pub(super) fn may_lose_from(&self, end: u64) -> u64 {
+        if self.retentions.iter().any(Option::is_some) { end.saturating_sub(RETAINED_MIN) } else { 0 }
     }
 }
 
@@ -96,6 +120,20 @@ impl fmt::Display for ClusterScenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, nodes, clients, loss, faults, .. } = self;
         write!(f, "seed {seed}: {nodes} nodes, {clients} clients, {:.0} % of messages lost", loss * 100.0)?;
+        for (node, retention) in self.retentions.iter().enumerate() {
+            retention.iter().try_for_each(|retention| write!(f, "\n  node {node}: {retention:?}"))?;
+        }
         faults.iter().try_for_each(|(at, fault)| write!(f, "\n  at {at} ms: {fault:?}"))
+    }
+}
+
+#[cfg(test)]
+impl ClusterScenario {
+    /// Returns a scenario with these faults. Two nodes have different retentions, and the third drops nothing.
+    pub(super) fn dropping(faults: Vec<(u64, Fault)>) -> Self {
+        let retention =
+            |kib: u64| Retention { age_ms_max: Some(500), compact_above: kib << 10, bytes_max: 64 << 10 };
+        let retentions = vec![Some(retention(12)), Some(retention(30)), None];
+        Self { seed: 1, nodes: 3, clients: 6, loss: 0.0, faults, healed_at: 30_000, retentions }
     }
 }

@@ -226,6 +226,9 @@ impl<'a> World<'a> {
             replica.handle_last(now, state.last);
         }
         self.nodes[node].monitor.handle_state(now, state);
+        if self.scenario.retentions[node].is_some() && self.random.random_bool(0.02) {
+            self.nodes[node].trim_and_save();
+        }
         self.schedule.add(TICK, Event::Tick(node));
         self.poll(node)
     }
@@ -325,8 +328,9 @@ impl<'a> World<'a> {
                 self.perform(node, ReplicaStep::Announce(self.nodes[node].waiting_status()))
             }
             Err(JoinError::Position(PositionError::Trimmed { .. })) => {
-                let longest = self.nodes.iter().map(|node| &node.journal).max_by_key(|journal| journal.len());
-                self.nodes[node].journal = longest.cloned().unwrap_or_default();
+                let longest = self.nodes.iter().max_by_key(|node| node.journal.len());
+                (self.nodes[node].journal, self.nodes[node].saved) =
+                    longest.map(|node| (node.journal.clone(), node.saved.clone())).unwrap_or_default();
                 self.nodes[node].crash(0);
                 self.schedule.add(TICK, Event::Start(node));
                 Ok(())

@@ -1,8 +1,10 @@
 //! The atomic batches, tags and conditions of the simulated publishers, and their oracle.
 //!
-//! Each event states in its type where it stands in its batch, which tags it has, and under which condition it
-//! was published. So the oracle needs only a journal, and relies neither on the boundaries that the nodes store
-//! nor on their queries.
+//! Each event states in its type where it stands in its batch, which tags it has, what its node retained, and
+//! under which condition it was published. So the oracle needs only a journal, and relies neither on the
+//! boundaries that the nodes store nor on their queries.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
@@ -30,6 +32,8 @@ pub(super) struct Order {
     pub(super) tags: u64,
     /// The events that the condition covers, and its number.
     pub(super) condition: Option<(Covers, u64)>,
+    /// The oldest event that the node retained when it got the order.
+    pub(super) retained: u64,
 }
 
 /// The events that a condition covers.
@@ -80,6 +84,8 @@ pub(super) struct Outcomes {
     conflicts: [u64; Covers::ALL.len()],
     past_end: u64,
     duplicates: u64,
+    undecided: u64,
+    pub(super) gaps: u64,
 }
 
 impl Order {
@@ -95,7 +101,7 @@ impl Order {
             .map_or_else(String::new, |(covers, after)| format!(" {} {after}", covers as usize));
         let draft = |(index, payload): (usize, &String)| {
             let tags = self.tags >> index;
-            let event_type = format!("{} {} {tags}{condition}", index + 1, payloads.len());
+            let event_type = format!("{} {} {tags} {}{condition}", index + 1, payloads.len(), self.retained);
             OwnedDraft::new(event_type, self.source, payload.as_str()).tagged(tags_in(tags))
         };
         let drafts: Vec<_> = payloads.iter().enumerate().map(draft).collect();
@@ -118,18 +124,24 @@ struct Terms {
     at: u64,
     len: u64,
     tags: u64,
+    retained: u64,
     condition: Option<(Covers, u64)>,
 }
 
 fn terms(event: &EventDraft<'_>) -> Terms {
     let mut numbers =
         event.event_type.split(' ').map(|number| number.parse().expect("an order wrote the type"));
-    let [at, len, tags] = [(); 3].map(|()| numbers.next().expect("an order wrote the type"));
+    let [at, len, tags, retained] = [(); 4].map(|()| numbers.next().expect("an order wrote the type"));
     let covers = numbers.next().and_then(|number| Covers::ALL.into_iter().find(|it| *it as u64 == number));
-    Terms { at, len, tags, condition: covers.zip(numbers.next()) }
+    Terms { at, len, tags, retained, condition: covers.zip(numbers.next()) }
 }
 
-fn decoded(event: &Bytes) -> EventDraft<'_> {
+/// Converts a number of events or bytes to an index.
+pub(super) fn index(number: u64) -> usize {
+    usize::try_from(number).unwrap_or(usize::MAX)
+}
+
+pub(super) fn decoded(event: &Bytes) -> EventDraft<'_> {
     decode_tagged(event).expect("the event is valid").0
 }
 
@@ -167,12 +179,27 @@ pub(super) fn check_batches(journal: &[Bytes], old: usize) -> Result<(), String>
     }
 }
 
-/// Checks that the index of a node has exactly the events of each tag.
+/// Checks that each event is new, unless the node that accepted it had dropped all its copies. Returns the number
+/// of such repetitions.
+pub(super) fn check_repetitions(journal: &[Bytes]) -> Result<usize, String> {
+    let mut newest = BTreeMap::new();
+    for (event, number) in journal.iter().map(decoded).zip(1_u64..) {
+        if let Some(copy) =
+            newest.insert(event.payload, number).filter(|copy| *copy >= terms(&event).retained)
+        {
+            return Err(format!("C2: the events {copy} and {number} are the same"));
+        }
+    }
+    Ok(journal.len() - newest.len())
+}
+
+/// Checks that the index of a node has exactly the retained events of each tag.
 pub(super) fn check_index(node: &BusNode) -> Result<(), String> {
     for (tag, bit) in TAGS.into_iter().zip(0..) {
         let has_tag = |(event, _): &(&Bytes, u64)| terms(&decoded(event)).tags >> bit & 1 == 1;
         let expected = node.journal.iter().zip(1..).filter(has_tag).map(|(_, number)| Seq::new(number));
-        if !node.index.view().matching(&Query::tagged(tag), Seq::new(1), node.end()).eq(expected) {
+        let expected = expected.filter(|number| *number >= node.first());
+        if !node.index.view().matching(&Query::tagged(tag), node.first(), node.end()).eq(expected) {
             return Err(format!("C11: {} finds other events with the tag {tag}", node.name));
         }
     }
@@ -180,40 +207,43 @@ pub(super) fn check_index(node: &BusNode) -> Result<(), String> {
 }
 
 impl BusWorld<'_> {
-    /// Returns the order with this number. Its condition stays the same until it is refused.
-    pub(super) fn order(&mut self, publisher: usize, number: u64) -> Order {
+    /// Returns the order with this number, for this node. Its condition stays the same until it is refused.
+    pub(super) fn order(&mut self, publisher: usize, number: u64, node: usize) -> Order {
+        let retained = self.nodes[node].first().get();
         let mut choice = ChaCha8Rng::seed_from_u64(self.scenario.seed ^ (number << 8) ^ publisher as u64);
         let (source, len) = (ACCOUNTS[choice.random_range(0..ACCOUNTS.len())], choice.random_range(1..5));
         let tags = if choice.random() { choice.random_range(1..8) } else { 0 };
         match choice.random_range(0..4) {
-            0 => Order { source, len: None, tags, condition: None },
-            1 => Order { source, len: Some(len), tags, condition: None },
+            0 => Order { source, len: None, tags, condition: None, retained },
+            1 => Order { source, len: Some(len), tags, condition: None, retained },
             _ => {
                 // The publisher reads at any node, so the one that gets the order may be behind.
                 let read = self.nodes[self.random.random_range(0..self.nodes.len())].journal.len() as u64;
                 let after = *self.reads.entry((publisher, number)).or_insert(read);
                 let covers = Covers::ALL[choice.random_range(0..Covers::ALL.len())];
-                Order { source, len: Some(len), tags, condition: Some((covers, after)) }
+                Order { source, len: Some(len), tags, condition: Some((covers, after)), retained }
             }
         }
     }
 
-    /// Sends a batch that must be refused: it has an event of an answered order, or names a future event.
-    pub(super) fn misuse(&mut self, publisher: usize, number: u64) {
+    /// Sends a batch that must be refused: it repeats the retained `event` of an order, or names a future event.
+    pub(super) fn misuse(&mut self, publisher: usize, number: u64, event: u64) {
         let new = format!("x{publisher},{number}");
         let (payloads, condition) = match self.random.random() {
             true => (vec![new, format!("p{publisher},{number}")], None),
             false => (vec![new], Some((Covers::Source, PAST_END))),
         };
-        let order = Order { source: ACCOUNTS[0], len: Some(payloads.len()), tags: 0, condition };
+        let order = Order { source: ACCOUNTS[0], len: Some(payloads.len()), tags: 0, condition, retained: 0 };
         let node = &mut self.nodes[self.random.random_range(0..self.scenario.nodes)];
-        if let Some(member) = &mut node.member {
+        if node.first().get() <= event
+            && let Some(member) = &mut node.member
+        {
             let token = order.publish(member, order.encode_payloads(&payloads, WALL));
             self.waiting.insert((node.instance, token), Waiting::Misuse);
         }
     }
 
-    /// Checks the refusal of a batch. After a conflict, the publisher reads again.
+    /// Checks the refusal of a batch. If its condition is false or undecided, the publisher reads again.
     pub(super) fn refuse(&mut self, node: usize, token: Token, refused: &BatchRefused) -> Result<(), String> {
         let node = &self.nodes[node];
         match (self.waiting.remove(&(node.instance, token)), refused) {
@@ -225,28 +255,43 @@ impl BusWorld<'_> {
                 Some(Waiting::Publisher {
                     publisher,
                     number,
-                    order: Order { source, condition: Some((covers, after)), .. },
+                    order: Order { source, condition: Some((covers, after)), retained, .. },
                 }),
                 BatchRefused::Unmet(Unmet::Conflict { seq }),
             ) => {
-                let index = |number| usize::try_from(number).unwrap_or(usize::MAX);
                 let unseen = node.journal.get(index(after)..index(seq.get())).unwrap_or_default();
                 let own = format!("p{publisher},{number}");
                 if unseen.last().is_none_or(|event| !covers.includes(source, event)) {
                     return Err(format!("C10: {} cannot show its conflict with event {seq}", node.name));
                 }
-                if unseen.iter().any(|event| decoded(event).payload == own.as_bytes()) {
+                let dropped = index(retained.saturating_sub(after + 1));
+                if unseen.iter().skip(dropped).any(|event| decoded(event).payload == own.as_bytes()) {
                     return Err(format!("C10: {own} conflicts with event {seq}, although it is stored"));
                 }
                 self.outcomes.conflicts[covers as usize] += 1;
-                if self.reads.get(&(publisher, number)) == Some(&after) {
-                    self.reads.remove(&(publisher, number));
-                    self.schedule.add(self.random.random_range(1..50), Event::Publish { publisher, number });
-                }
+                self.read_again(publisher, number, after);
+            }
+            (
+                Some(Waiting::Publisher {
+                    publisher,
+                    number,
+                    order: Order { condition: Some((_, after)), .. },
+                }),
+                BatchRefused::Unmet(Unmet::Unknown { through }),
+            ) if after < through.get() && through.next() == node.first() => {
+                self.outcomes.undecided += 1;
+                self.read_again(publisher, number, after);
             }
             _ => return Err(format!("C10: {} refuses a batch without a reason: {refused:?}", node.name)),
         }
         Ok(())
+    }
+
+    fn read_again(&mut self, publisher: usize, number: u64, after: u64) {
+        if self.reads.get(&(publisher, number)) == Some(&after) {
+            self.reads.remove(&(publisher, number));
+            self.schedule.add(self.random.random_range(1..50), Event::Publish { publisher, number });
+        }
     }
 }
 
@@ -256,6 +301,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::ClusterScenario;
+    use crate::cluster::scenario::Fault;
     use crate::trace::Trace;
 
     #[test]
@@ -265,7 +311,7 @@ mod tests {
         let mut trace = Trace::silent();
         let mut world = BusWorld::new(&scenario, &mut trace);
         world.run(scenario.healed_at).unwrap();
-        let Outcomes { conflicts, past_end, duplicates } = world.outcomes;
+        let Outcomes { conflicts, past_end, duplicates, .. } = world.outcomes;
         assert!(!conflicts.contains(&0) && past_end > 0 && duplicates > 0, "{:?}", world.outcomes);
         let is_conditional_batch =
             |event| matches!(terms(&decoded(event)), Terms { at: 2, tags: 1.., condition: Some(_), .. });
@@ -273,10 +319,25 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_drop_events_give_gaps_store_late_repetitions_and_return() {
+        let scenario = ClusterScenario::dropping(vec![(12_000, Fault::Kill { node: 0, for_ms: 3_000 })]);
+        let mut trace = Trace::silent();
+        let mut world = BusWorld::new(&scenario, &mut trace);
+        world.run(13_000).unwrap();
+        assert!(world.nodes[0].member.is_none() && world.nodes[0].first().get() > 1);
+        world.run(scenario.healed_at + 6_000).unwrap();
+        world.check().unwrap();
+        let firsts: Vec<_> = world.nodes.iter().map(|node| node.first().get()).collect();
+        assert!(firsts[0] > firsts[1] && firsts[1] > 1 && firsts[2] == 1, "{firsts:?}");
+        assert!(world.outcomes.gaps > 0 && world.outcomes.undecided > 0, "{:?}", world.outcomes);
+        assert!(check_repetitions(&world.nodes[2].journal).unwrap() > 0);
+    }
+
+    #[test]
     fn the_oracle_finds_broken_batches_and_stale_conditions() {
         let order = |name, len, after: Option<u64>| {
             let condition = after.map(|after| (Covers::Source, after));
-            Order { source: ACCOUNTS[0], len: Some(len), tags: 0, condition }.encode(name, WALL)
+            Order { source: ACCOUNTS[0], len: Some(len), tags: 0, condition, retained: 0 }.encode(name, WALL)
         };
         let (a, b) = (order("a", 2, None), order("b", 2, None));
         let verdict =
@@ -292,8 +353,9 @@ mod tests {
 
     #[test]
     fn the_oracle_finds_lost_tags_and_stale_conditions_on_tags() {
-        let order =
-            |tags, condition| Order { source: ACCOUNTS[0], len: Some(1), tags, condition }.encode("a", WALL);
+        let order = |tags, condition| {
+            Order { source: ACCOUNTS[0], len: Some(1), tags, condition, retained: 0 }.encode("a", WALL)
+        };
         let verdict = |events: &[Bytes]| check_batches(events, 0).map_err(|why| why[..3].to_string());
         let after = |tags| verdict(&[order(tags, None), order(0, Some((Covers::Alternatives, 0)))].concat());
         assert_eq!([0b001, 0b011, 0b100].map(after), [Ok(()), Err("C10".into()), Err("C10".into())]);

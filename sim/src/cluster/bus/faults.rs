@@ -66,7 +66,8 @@ impl BusWorld<'_> {
                 self.schedule.add(for_ms, Event::LogUp);
             }
             Fault::LogLoses { records } => {
-                self.log.lose_after(Seq::new(self.log.end().get().saturating_sub(records).max(1)));
+                let end = self.nodes.iter().map(|node| node.end().get()).max().unwrap_or_default();
+                self.log.lose(records, self.scenario.may_lose_from(end));
                 self.restart_servers();
             }
             Fault::TrimLog => {
@@ -124,7 +125,7 @@ impl BusWorld<'_> {
                 self.write_alone(node);
             }
             Operation::Replace => {
-                self.nodes[node].replace(&[], Vec::new());
+                self.nodes[node].replace(&[], Seq::ZERO, Vec::new());
                 self.schedule.add(TICK, Event::Start(node));
                 if let older @ 0..3 = self.random.random_range(0..6) {
                     self.copy_to(node, older);
@@ -146,13 +147,13 @@ impl BusWorld<'_> {
         if Membership::new(ClusterAddress::default()).leave(Ok(running), node.end()).is_ok() {
             for _ in 0..self.random.random_range(0..3) {
                 let (len, tags) = (self.random.random_range(1..4), self.random.random_range(0..8));
-                let order = Order { source: "/shop", len: Some(len), tags, condition: None };
+                let order = Order { source: "/shop", len: Some(len), tags, condition: None, retained: 0 };
                 node.append(&order.encode(&format!("alone {}", node.end()), WALL));
             }
         }
         // A writer that cannot reach the servers does this even while the others run.
         for _ in 0..4 {
-            let (name, last) = (
+            let (name, mut last) = (
                 format!("o{}", self.random.random_range(0..3)),
                 self.random.random_range(0..node.end().get()),
             );
@@ -177,6 +178,10 @@ impl BusWorld<'_> {
                         WALL,
                         connection.expect("the request is valid"),
                     );
+                    // 0 stands for all retained events.
+                    if last == 0 {
+                        last = node.first().previous().get();
+                    }
                 }
             }
             let position = self.operated.entry(name.into()).or_default();
@@ -204,11 +209,11 @@ impl BusWorld<'_> {
             .nodes
             .iter()
             .max_by_key(|node| (node.end(), node.bus.log_place().map(|place| place.position)));
-        let (journal, mut records) =
-            best.map(|node| (node.journal.clone(), node.records.clone())).unwrap_or_default();
+        let (journal, first, mut records) =
+            best.map(|node| (node.journal.clone(), node.first(), node.records.clone())).unwrap_or_default();
         records.truncate(records.len().saturating_sub(older));
         self.note(node, "gets a copy");
-        self.nodes[node].replace(&journal, records);
+        self.nodes[node].replace(&journal, first, records);
         self.schedule.add(TICK, Event::Start(node));
     }
 }

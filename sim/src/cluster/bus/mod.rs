@@ -13,10 +13,10 @@ use rand_chacha::ChaCha8Rng;
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
     AppendFailure, BusReplica, Condition, Features, JoinError, MemberStep, PositionError, RecordId,
-    ReplicaError, SharedLog as _, Status, Token, decode_tagged, recall, reread,
+    ReplicaError, SharedLog as _, Status, Token, recall, reread,
 };
 
-use self::batches::{Outcomes, check_index};
+use self::batches::{Outcomes, check_index, check_repetitions, decoded, index};
 use self::clients::{Subscriber, Waiting};
 use self::faults::Doomed;
 use self::node::BusNode;
@@ -42,6 +42,8 @@ pub(super) struct BusWorld<'a> {
     publishers: Vec<Client>,
     /// The last event that a publisher has read, by the publisher and the number of its conditional order.
     reads: BTreeMap<(usize, u64), u64>,
+    /// The publisher, the number of the order and the event of each answer.
+    answers: Vec<(usize, u64, u64)>,
     outcomes: Outcomes,
     subscribers: Vec<Subscriber>,
     /// Until when a node can confirm an acknowledgement that the log has lost.
@@ -94,6 +96,11 @@ enum Event {
         publisher: usize,
         number: u64,
     },
+    /// A late copy of an answered order reaches a node.
+    Repeat {
+        publisher: usize,
+        number: u64,
+    },
     Published {
         publisher: usize,
         number: u64,
@@ -115,10 +122,11 @@ impl<'a> BusWorld<'a> {
             random: ChaCha8Rng::seed_from_u64(scenario.seed ^ 0xb05),
             schedule: Schedule::default(),
             log: ModelLog::default(),
-            nodes: (0..scenario.nodes).map(BusNode::new).collect(),
+            nodes: scenario.retentions.iter().enumerate().map(BusNode::new).collect(),
             publishers: (0..scenario.clients).map(|client| Client::new(format!("p{client}"))).collect(),
             subscribers: (0..2).map(|_| Subscriber::default()).collect(),
             reads: BTreeMap::new(),
+            answers: Vec::new(),
             outcomes: Outcomes::default(),
             forgets_until: 0,
             waiting: BTreeMap::new(),
@@ -217,6 +225,7 @@ impl<'a> BusWorld<'a> {
             }
             Event::Tick(..) | Event::Appended { .. } | Event::Record { .. } => {}
             Event::Publish { publisher, number } => self.publish(publisher, number),
+            Event::Repeat { publisher, number } => self.submit(publisher, number),
             Event::Published { publisher, number, event } => self.published(publisher, number, event)?,
             Event::Connect(subscriber) => self.connect(subscriber),
             Event::Receive { subscriber, connection } => self.receive(subscriber, connection)?,
@@ -228,11 +237,17 @@ impl<'a> BusWorld<'a> {
     }
 
     fn published(&mut self, publisher: usize, number: u64, event: u64) -> Result<(), String> {
-        if self.publishers[publisher].answer(number, event)? {
+        self.answers.push((publisher, number, event));
+        if self.publishers[publisher].is_waiting_for(number) {
+            self.publishers[publisher].answers.push(event);
             self.statistics.events += 1;
             self.ask_elsewhere(event)?;
             if self.random.random_bool(0.05) {
-                self.misuse(publisher, number);
+                self.misuse(publisher, number, event);
+                for _ in 0..3 {
+                    self.schedule
+                        .add(self.random.random_range(0..15_000), Event::Repeat { publisher, number });
+                }
             }
             let pause = self.random.random_range(0..100);
             self.schedule.add(pause, Event::Publish { publisher, number: number + 1 });
@@ -274,6 +289,7 @@ impl<'a> BusWorld<'a> {
             self.answered_at = self.schedule.now;
         }
         self.nodes[node].monitor.handle_state(now, state);
+        self.nodes[node].apply_retention(now);
         if self.nodes[node].searches {
             self.search(node)?;
         }
@@ -363,6 +379,7 @@ impl<'a> BusWorld<'a> {
                 if own.condition == Condition::Ready && self.schedule.now > self.answered_at + 4_000 {
                     return Err(format!("C8: {} is ready without a log", own.name));
                 }
+                own.note_retained();
                 self.announce(node, &status);
             }
             MemberStep::Recall(range) => {
@@ -418,18 +435,11 @@ impl<'a> BusWorld<'a> {
                 return Err(format!("C4: {} has only {} events", node.name, node.journal.len()));
             }
         }
-        let mut published = BTreeMap::new();
-        for (event, number) in longest.journal.iter().zip(1_u64..) {
-            let payload = decode_tagged(event).map_err(|error| format!("C0: {error}"))?.0.payload;
-            if let Some(first) = published.insert(payload, number) {
-                return Err(format!("C2: the events {first} and {number} are the same"));
-            }
-        }
-        for (publisher, client) in self.publishers.iter().enumerate() {
-            for (answer, number) in client.answers.iter().zip(1..) {
-                if published.get(format!("p{publisher},{number}").as_bytes()) != Some(answer) {
-                    return Err(format!("C1: event {answer} is not event {number} of publisher {publisher}"));
-                }
+        check_repetitions(&longest.journal)?;
+        for (publisher, number, answer) in &self.answers {
+            let event = longest.journal.get(index(answer - 1)).map(decoded);
+            if event.is_none_or(|event| event.payload != format!("p{publisher},{number}").as_bytes()) {
+                return Err(format!("C1: event {answer} is not event {number} of publisher {publisher}"));
             }
         }
         Ok(())

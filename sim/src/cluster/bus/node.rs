@@ -4,22 +4,25 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use strandline_core::bus::{BusConfig, BusRequest, EventBus, Restore};
+use strandline_core::bus::{BusConfig, BusRequest, ConnectionId, Delivery, EventBus, Restore};
 use strandline_core::cluster::{
     BusMember, BusReplica, Condition, Identity, JoinError, LogEnd, LogPlace, Monitor, OwnBus, ReadBlock,
     Status, Token, batches, compare, decode_tagged, join_bus,
 };
 use strandline_core::{
-    Answer, Completion, Config, EventFraming, Journal, Listing, Monotonic, Output, ReadError, Recovery,
-    RecoveryStep, Seq, Timestamp,
+    Answer, Completion, Config, DiskUsage, Effect, EventFraming, Journal, Listing, Monotonic, Output,
+    ReadError, Recovery, RecoveryStep, Retention, SegmentId, Seq, Timestamp,
 };
 
-use super::batches::check_batches;
+use super::batches::{check_batches, index};
 use crate::cluster::log::ModelLog;
 use crate::cluster::node::run;
 
 /// The wall clock, on which nothing here depends.
 pub(super) const WALL: Timestamp = Timestamp::from_millis(0);
+
+/// The size of a segment of a node that drops events, in bytes.
+const SEGMENT_BYTES: u64 = 2 << 10;
 
 /// The tokens of events with their numbers, and the tokens of changes with whether they took effect.
 type Answered = (Vec<(Token, Seq)>, Vec<(Token, bool)>);
@@ -35,14 +38,18 @@ pub(super) struct BusNode {
     pub(super) searches: bool,
     /// Increases when the process starts, so that it gets no answers to earlier requests.
     pub(super) instance: u64,
-    /// The encoded events. The first one has the number 1.
+    /// The encoded events. The first one has the number 1. Only the oracle reads the dropped ones.
     pub(super) journal: Vec<Bytes>,
     /// The number of events that the oracle has seen.
     checked: usize,
     /// The journal `subscriptions`.
     pub(super) records: Vec<Bytes>,
-    /// The same events for the bus. Nothing reads its files, so they are not stored.
+    /// The retained events, for the bus.
     pub(super) index: Box<Journal<EventFraming>>,
+    /// The segments of `index`, without their headers.
+    files: BTreeMap<SegmentId, Vec<u8>>,
+    /// `None` if the node drops nothing.
+    retention: Option<Retention>,
     pub(super) bus: EventBus,
     pub(super) work: VecDeque<ReadBlock>,
     /// Until when the process does nothing.
@@ -56,8 +63,9 @@ fn identify(payload: &[u8]) -> Option<Identity> {
     Some(identity)
 }
 
-fn empty_index() -> Box<Journal<EventFraming>> {
-    let config = Config { preallocate_bytes: 0, index_events: true, ..Config::default() };
+fn empty_index(retention: Option<Retention>) -> Box<Journal<EventFraming>> {
+    let segment_bytes = retention.map_or(1 << 20, |_| SEGMENT_BYTES);
+    let config = Config { segment_bytes, preallocate_bytes: 0, index_events: true, ..Config::default() };
     let mut step = Recovery::start(config, Listing::Segments(Vec::new()));
     loop {
         match step {
@@ -69,24 +77,35 @@ fn empty_index() -> Box<Journal<EventFraming>> {
     }
 }
 
-fn open(records: &[Bytes], index: &Journal<EventFraming>) -> EventBus {
+fn open(
+    records: &[Bytes],
+    index: &Journal<EventFraming>,
+    retention: Option<Retention>,
+    now: Monotonic,
+) -> EventBus {
     let mut restore = Restore::new();
     for (record, number) in records.iter().zip(0..) {
         restore.add_record(Seq::new(number), record).expect("the bus wrote the record");
     }
-    restore.start(BusConfig::default(), Monotonic::default(), WALL, index.view())
+    // Without a limit for replays, only retention explains a gap.
+    let config = BusConfig {
+        retention: retention.unwrap_or_default(),
+        replay_events_max: u64::MAX,
+        ..BusConfig::default()
+    };
+    restore.start(config, now, WALL, index.view())
 }
 
 impl OwnBus for BusNode {
     fn retained(&self) -> Range<Seq> {
-        Seq::new(1)..self.end()
+        self.first()..self.end()
     }
 
     fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>> {
         let event = |number| {
             Some(Ok((Seq::new(number), self.journal.get(usize::try_from(number - 1).ok()?)?.clone())))
         };
-        (range.start.get().max(1)..range.end.get()).map_while(event)
+        (range.start.max(self.first()).get()..range.end.get()).map_while(event)
     }
 
     fn place(&self) -> (Option<LogPlace>, Seq) {
@@ -95,8 +114,8 @@ impl OwnBus for BusNode {
 }
 
 impl BusNode {
-    pub(super) fn new(node: usize) -> Self {
-        let index = empty_index();
+    pub(super) fn new((node, &retention): (usize, &Option<Retention>)) -> Self {
+        let index = empty_index(retention);
         Self {
             name: format!("node {node}"),
             member: None,
@@ -108,11 +127,18 @@ impl BusNode {
             journal: Vec::new(),
             checked: 0,
             records: Vec::new(),
-            bus: open(&[], &index),
+            bus: open(&[], &index, retention, Monotonic::default()),
+            files: BTreeMap::new(),
+            retention,
             index,
             work: VecDeque::new(),
             frozen_until: 0,
         }
+    }
+
+    /// The oldest retained event.
+    pub(super) fn first(&self) -> Seq {
+        self.index.view().first()
     }
 
     pub(super) fn end(&self) -> Seq {
@@ -139,10 +165,11 @@ impl BusNode {
 
     pub(super) fn start(&mut self, now: Monotonic) {
         self.instance += 1;
+        self.bus = open(&self.records, &self.index, self.retention, now);
         let mut replica =
             BusReplica::new((&self.name, self.instance), identify, LogEnd::default(), self.end(), now);
-        for (event, number) in self.journal.iter().zip(1..) {
-            replica.remember(Seq::new(number), decode_tagged(event).map_or(&[][..], |it| it.0.payload));
+        for (number, event) in self.read(self.retained()).flatten() {
+            replica.remember(number, decode_tagged(&event).map_or(&[][..], |it| it.0.payload));
         }
         let mut member = BusMember::new(replica);
         member.remember_features(self.index.view());
@@ -183,23 +210,59 @@ impl BusNode {
         }
         (self.member, self.instance, self.condition) = (None, self.instance + 1, Condition::Stopped);
         self.work.clear();
-        self.bus = open(&self.records, &self.index);
+        self.bus = open(&self.records, &self.index, self.retention, Monotonic::default());
     }
 
-    /// Ends the process, and gives the node another directory.
-    pub(super) fn replace(&mut self, journal: &[Bytes], records: Vec<Bytes>) {
+    /// Ends the process, and gives the node another directory, which has dropped the events before `first`.
+    pub(super) fn replace(&mut self, journal: &[Bytes], first: Seq, records: Vec<Bytes>) {
         (self.journal, self.records, self.index, self.work) =
-            (Vec::new(), records, empty_index(), VecDeque::new());
+            (Vec::new(), records, empty_index(self.retention), VecDeque::new());
         self.checked = 0;
+        self.files.clear();
         self.append(journal);
+        self.index.trim_to(first);
+        self.perform_effects();
         self.crash(0);
     }
 
-    /// Makes the changes of subscriptions durable.
+    /// Makes the changes of subscriptions durable, and drops the events that the bus wants to drop.
     pub(super) fn flush(&mut self) {
-        while let Some(BusRequest::Record { id, payload }) = self.bus.poll_request(Monotonic::default()) {
-            self.records.push(payload);
-            self.bus.handle_recorded(id);
+        while let Some(request) = self.bus.poll_request(Monotonic::default()) {
+            match request {
+                BusRequest::Record { id, payload } => {
+                    self.records.push(payload);
+                    self.bus.handle_recorded(id);
+                }
+                BusRequest::TrimEvents { to, .. } => self.index.trim_to(to),
+                BusRequest::TrimRecords { .. } => {}
+            }
+        }
+        self.perform_effects();
+    }
+
+    /// Does the work of the retention thread. The replica learns the result later.
+    pub(super) fn apply_retention(&mut self, now: Monotonic) {
+        if self.retention.is_some() {
+            let occupied = DiskUsage { others: 0, segment: SEGMENT_BYTES, segments_max: u64::MAX, wanted: 0 };
+            self.bus.tick(now, WALL, self.index.view(), occupied);
+            self.flush();
+        }
+    }
+
+    /// Reports the retained events to the replica.
+    pub(super) fn note_retained(&mut self) {
+        let Range { start, end } = self.retained();
+        self.member.iter_mut().for_each(|member| member.replica.handle_recorded(start, end));
+    }
+
+    /// Returns the next delivery of a connection, after the reads that it needs.
+    pub(super) fn deliver(&mut self, connection: ConnectionId) -> Delivery {
+        loop {
+            let delivery = self.bus.poll_delivery(connection, self.index.view());
+            let Delivery::Read(request) = delivery else { return delivery };
+            let rest = &self.files[&request.segment][index(request.offset)..];
+            let bytes = Bytes::copy_from_slice(&rest[..request.len.min(rest.len())]);
+            self.bus.handle_read(connection, Ok(bytes), self.index.view()).expect("no read fails");
         }
     }
 
@@ -209,8 +272,21 @@ impl BusNode {
             let drafts = batch.iter().map(|event| decode_tagged(event).expect("the event is valid"));
             self.index.append_tagged(WALL, drafts).expect("there is room");
         }
+        self.perform_effects();
+    }
+
+    fn perform_effects(&mut self) {
         while let Some(output) = self.index.poll_output() {
-            if let Output::Effect { id, .. } = output {
+            if let Output::Effect { id, effect } = output {
+                match effect {
+                    Effect::Write { segment, offset, data } => {
+                        let file = self.files.entry(segment).or_default();
+                        file.resize(index(offset), 0);
+                        file.extend_from_slice(&data);
+                    }
+                    Effect::Remove { segment, .. } => _ = self.files.remove(&segment),
+                    _ => {}
+                }
                 self.index.handle_completion(Completion { id, result: Ok(()) });
             }
         }
@@ -241,9 +317,8 @@ impl BusNode {
             self.flush();
         }
         self.append(compare(self, &read.block).map_err(|error| format!("C3: {}: {error:?}", self.name))?);
-        let end = self.end();
+        self.note_retained();
         let member = self.member.as_mut().expect("only a process has work");
-        member.replica.handle_recorded(Seq::new(1), end);
         Ok((
             member.handle_applied(now),
             read.tokens.into_iter().zip(applied.results.iter().map(Result::is_ok)).collect(),

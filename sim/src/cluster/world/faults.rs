@@ -5,7 +5,7 @@ use strandline_core::Seq;
 use strandline_core::cluster::{LogRecord, NumberedCommand, OwnCommands as _};
 
 use super::{Event, TICK, World};
-use crate::cluster::node::Node;
+use crate::cluster::node::{Node, Saved};
 use crate::cluster::scenario::{Fault, Operation};
 
 impl World<'_> {
@@ -30,7 +30,8 @@ impl World<'_> {
                 self.schedule.add(for_ms, Event::LogUp);
             }
             Fault::LogLoses { records } => {
-                self.log.lose_after(Seq::new(self.log.end().get().saturating_sub(records).max(1)));
+                let end = self.nodes.iter().map(|node| node.end().get()).max().unwrap_or_default();
+                self.log.lose(records, self.scenario.may_lose_from(end));
             }
             Fault::StaleAnswers { is_empty, for_ms } => {
                 self.log.set_stale(Some(if is_empty { Seq::ZERO } else { self.log.end() }));
@@ -94,6 +95,7 @@ impl World<'_> {
             Operation::Replace if self.nodes.len() > 1 => {
                 self.kill(node, 500);
                 self.nodes[node].journal.clear();
+                self.nodes[node].saved = Saved::default();
                 self.nodes[node].crash(0);
             }
             _ => self.kill(node, 500),
