@@ -20,7 +20,7 @@ pub enum Check {
     NumbersNeverRestart,
     /// A second opening finds nothing to truncate and changes nothing.
     SecondOpenIsClean,
-    /// Recovery never refuses a journal only because of a crash.
+    /// An opening never refuses a journal, or reports missing records, only because of a crash.
     NeverRefusedAfterPlainCrash,
     /// If the journal refuses to open, it has changed no byte of any file.
     RefusalChangesNothing,

@@ -15,6 +15,9 @@ use super::file::{FileState, Landing};
 /// changes. A write can need two: for the new length and for the sector.
 const STAMPS_PER_CHANGE: u64 = 2;
 
+/// Returns the part that a reader sees of the file with this name and these bytes, or `None` if it sees all.
+type Visible = fn(&str, &[u8]) -> Option<Vec<u8>>;
+
 pub(crate) const WINDOWS: &str = "Windows";
 
 /// Returns the system whose rules the disks of a run have. It is Windows for every fifth seed, because other
@@ -167,10 +170,24 @@ impl DiskState {
     /// distinguish, even after another power loss. The hash differs between versions of the standard library.
     #[must_use]
     pub fn digest(&self) -> u64 {
+        self.digest_with(None)
+    }
+
+    /// Works like [`digest`](Self::digest) for a reader that ignores some bytes.
+    pub(crate) fn digest_with(&self, visible: Option<Visible>) -> u64 {
         let mut hasher = DefaultHasher::new();
         for (name, inode) in self.directory.entries() {
             name.hash(&mut hasher);
-            self.find(inode).into_iter().for_each(|file| file.hash_state(&mut hasher));
+            let Some(file) = self.find(inode) else { continue };
+            let seen = |file: &FileState| visible?(name, file.bytes());
+            match seen(file) {
+                Some(now) if file.is_durable() => now.hash(&mut hasher),
+                Some(now) => {
+                    let after_loss = [false, true].map(|keeps| seen(&file.after_power_loss(|_| keeps)));
+                    (now, after_loss).hash(&mut hasher);
+                }
+                None => file.hash_state(&mut hasher),
+            }
         }
         if self.unsynced() > 0 {
             self.directory.hash_unsynced(&mut hasher);

@@ -49,14 +49,14 @@ pub(super) fn append(
         let changes = oracle.events_after(after, is_match);
         let decided = journal.append_tagged_if(at, &Condition::unmatched(any.clone(), after), drafts.clone());
         let is_right = match decided {
-            Ok(_) => changes.is_empty() && after.next() >= first,
+            Ok(_) => changes.is_empty() && !oracle.has_trimmed_after(after, first),
             Err(ConditionError::Append(error)) => return Ok(Err(error)),
             Err(ConditionError::Pending { seq, .. }) => changes.contains(&seq) && seq >= durable_end,
             Err(ConditionError::Unmet(Unmet::Conflict { seq })) => {
                 changes.contains(&seq) && seq < durable_end
             }
             Err(ConditionError::Unmet(Unmet::Unknown { through })) => {
-                after < through && through.next() == first
+                oracle.has_trimmed_after(after, first) && through.next() == first
             }
             Err(_) => false,
         };

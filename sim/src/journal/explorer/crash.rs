@@ -4,6 +4,8 @@
 use std::collections::HashSet;
 use std::marker::PhantomData;
 
+use strandline_core::directory::ManifestFile;
+
 use super::machine::{Machine, Moment, SharedBuffer, World};
 use super::opening::is_clean;
 use super::{Options, Statistics, guarded};
@@ -46,6 +48,8 @@ pub(crate) struct Crashes<'a, F> {
     pub(crate) path: Vec<CrashPoint>,
     pub(crate) options: Options,
     seen: HashSet<u64>,
+    /// The states after an opening on which the journal was used further.
+    continued: HashSet<u64>,
     kind: PhantomData<fn() -> F>,
 }
 
@@ -58,14 +62,20 @@ impl<'a, F: SimFraming> Crashes<'a, F> {
             path: Vec::new(),
             options,
             seen: HashSet::new(),
+            continued: HashSet::new(),
             kind: PhantomData,
         }
     }
 
     /// Crashes the machine at every snapshot of a moment: by a process kill, and by one power loss for each
-    /// choice of survivors.
+    /// choice of survivors. Skips a snapshot that no opening can distinguish from the one before it.
     pub(crate) fn visit(&mut self, moment: &Moment) -> Result<(), Broken> {
+        let mut previous = None;
         for snapshot in &moment.snapshots {
+            let key = (snapshot.state.digest_with(Some(valid_slots)), snapshot.state.unsynced());
+            if previous.replace(key) == Some(key) {
+                continue;
+            }
             self.statistics.steps += 1;
             self.crash(&moment.world, snapshot, Loss::Kill)?;
             for survivors in every_survivors(snapshot, self.options.random_subsets) {
@@ -96,7 +106,9 @@ impl<'a, F: SimFraming> Crashes<'a, F> {
             Loss::Power(survivors) => snapshot.state.power_loss(survivors),
         };
         let depth = self.path.len() as u64;
-        let key = state.digest() ^ world.oracle.digest(loss).rotate_left(1) ^ depth.rotate_left(60);
+        let key = state.digest_with(Some(valid_slots))
+            ^ world.oracle.digest(loss).rotate_left(1)
+            ^ depth.rotate_left(60);
         if !self.seen.insert(key) {
             return Ok(());
         }
@@ -129,7 +141,14 @@ impl<'a, F: SimFraming> Crashes<'a, F> {
         // more after a fault, because the opening in `check_second_open` must change no file.
         let machine =
             if faulted { machine.lose(Loss::Kill).open(Loss::Kill)?.0.into_machine() } else { machine };
-        let machine = self.check_second_open(machine)?;
+        // Recovery makes many states equal, except for the bytes in the copy of the torn tail.
+        let visible = |name: &str, bytes: &[u8]| {
+            name.contains(".torn").then(Vec::new).or_else(|| valid_slots(name, bytes))
+        };
+        let key = machine.disk.state().digest_with(Some(visible))
+            ^ machine.world.oracle.digest(Loss::Kill).rotate_left(1);
+        let continues = self.continued.insert(key) || is_turn(self.statistics.states, FULL_EVERY);
+        let machine = if continues { self.check_second_open(machine)? } else { machine };
         self.statistics.openings += machine.world.openings - world.openings;
         Ok(())
     }
@@ -199,6 +218,15 @@ impl<'a, F: SimFraming> Crashes<'a, F> {
     }
 }
 
+/// Returns the slots that a reader accepts, if the file is a manifest or will become one. An opening sees no other
+/// bytes, so one state stands for all tears of a slot that the decoder refuses.
+fn valid_slots(name: &str, bytes: &[u8]) -> Option<Vec<u8>> {
+    let valid =
+        |slot: &[u8]| if ManifestFile::decode(&slot.repeat(2)).is_ok() { slot.to_vec() } else { vec![0] };
+    let (first, second) = bytes.split_at(bytes.len() / 2);
+    name.contains(".manifest").then(|| [valid(first), valid(second)].concat())
+}
+
 /// Returns every choice of unsynced changes that a power loss keeps: none, all, each prefix, all but one, and
 /// `random_subsets` random subsets.
 pub(super) fn every_survivors(
@@ -245,7 +273,7 @@ fn plan_fault(disk: &SimDisk, number: u64) {
         1 => Survivors::All,
         _ => Survivors::Random(number),
     };
-    let after = number / (3 * count) % 4;
+    let after = number / (3 * count) % 5;
     call.into_iter().for_each(|call| disk.plan_fault(*call, after, false, Fault::Error(survivors)));
 }
 

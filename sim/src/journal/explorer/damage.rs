@@ -3,12 +3,13 @@
 //! unchanged.
 
 use rand::Rng;
-use strandline::{Access, Disk};
+use strandline::tools::Opened;
+use strandline::{Access, Disk, OpenError};
 use strandline_core::verdict::Diagnosis;
-use strandline_core::{Mark, ReadUpTo, RecoveryError, Refusal, Report, Seq, Timestamp, Verdict};
+use strandline_core::{Mark, ReadUpTo, Report, Seq, Timestamp, Verdict};
 
 use super::machine::{Machine, journal_name};
-use super::opening::{Outcome, check_agreement};
+use super::opening::{check_agreement, manifest, refusal};
 use super::reading::read;
 use crate::disk::{DiskState, SimDisk, Survivors};
 use crate::journal::workload::{Forgery, SimFraming, Stream};
@@ -28,8 +29,8 @@ struct Sound {
 
 /// Flips bits, each in a copy of the disk, and opens the copies.
 ///
-/// The journal must either refuse the copy, or recover every record that an intact mark proves durable. It
-/// must report every truncation, and must not return a wrong record.
+/// The journal must either refuse the copy, or recover every record that an intact mark or the manifest proves
+/// durable. It must report every truncation, and must not return a wrong record.
 ///
 /// # Errors
 /// Returns the first check that failed.
@@ -125,14 +126,11 @@ fn check_corrupt_copy<F: SimFraming>(
     let mut copy = copy_machine(machine, corrupt);
     let policy = copy.settings.recovery;
     let scan = copy.scan(policy)?.map(|(_, report)| report);
-    let outcome: Outcome<F> = copy.recover(policy)?;
-    let (journal, report) = match outcome {
+    let Opened { core: journal, report, .. } = match copy.recover(policy) {
         Ok(opened) => opened,
-        Err(RecoveryError::Refused { refusal, .. }) => {
-            return check_refusal(&before, &copy.disk.state(), &refusal, scan.as_ref());
-        }
-        Err(error) => return Err(Check::WorkCompletes.broken(error.to_string())),
+        Err(error) => return check_refusal(&before, &copy.disk.state(), &error, scan.as_ref()),
     };
+    let proven = manifest(&before).map_or(proven, |manifest| manifest.end.max(proven));
     check_agreement(&journal, &report, scan.as_ref())?;
     let end = journal.view().written_end();
     copy.world.oracle.check_boundary("the recovered records end", end)?;
@@ -155,21 +153,22 @@ fn check_corrupt_copy<F: SimFraming>(
         .broken(format!("the cursor read up to {read_to}, recovery found up to {end}")))
 }
 
-/// Checks that a refusal changed nothing, and that the scan refuses for the same reason.
+/// Checks that a refusal changed nothing, and that the scan refuses for the same reason, or lacks records that
+/// the manifest demands.
 fn check_refusal(
     before: &DiskState,
     after: &DiskState,
-    refusal: &Refusal,
+    error: &OpenError,
     scan: Option<&Report>,
 ) -> Result<(), Broken> {
     if !before.files().eq(after.files()) {
-        return Err(Check::RefusalChangesNothing.broken(format!("a refusal changed files: {refusal}")));
+        return Err(Check::RefusalChangesNothing.broken(format!("a refusal changed files: {error}")));
     }
-    match scan.map(|scan| &scan.verdict) {
-        Some(Verdict::Refused(seen)) if seen == refusal => Ok(()),
-        seen => {
-            Err(Check::EveryReaderAgrees.broken(format!("recovery reports {refusal:?}, the scan {seen:?}")))
-        }
+    let is_short = scan.zip(manifest(before)).is_some_and(|(scan, manifest)| scan.end < manifest.end);
+    match (scan.map(|scan| &scan.verdict), error) {
+        (Some(Verdict::Refused(seen)), _) if Some(seen) == refusal(error) => Ok(()),
+        (Some(Verdict::TornTail(_)), OpenError::Incomplete(_)) if is_short => Ok(()),
+        (seen, _) => Err(Check::EveryReaderAgrees.broken(format!("the scan reports {seen:?}, but {error}"))),
     }
 }
 

@@ -140,11 +140,15 @@ impl<'a, F: SimFraming> Machine<'a, F> {
         }
     }
 
-    /// Creates the performer of a new process, which has its own file handles.
+    /// Creates the performer of a reader, which has its own file handles.
     pub(crate) fn performer(&self) -> Performer {
+        Performer::new(self.process_disk(), journal_name())
+    }
+
+    /// Returns the disk as a process sees it.
+    pub(super) fn process_disk(&self) -> Arc<dyn Disk> {
         let disk = self.disk.clone();
-        let disk: Arc<dyn Disk> = if self.canary { Arc::new(NeverSyncs(disk)) } else { Arc::new(disk) };
-        Performer::new(disk, journal_name())
+        if self.canary { Arc::new(NeverSyncs(disk)) } else { Arc::new(disk) }
     }
 }
 

@@ -4,6 +4,8 @@
 //! process, and tries power losses in which different unsynced changes survive. [`Options`] select the steps
 //! and the number of power losses.
 //!
+//! The journal keeps its manifest with the production code, so these steps include the writes of the manifest.
+//!
 //! After each crash, the explorer opens the journal and checks it. See [`crash`](self::crash). If several
 //! crashes leave states that no reader can distinguish, the explorer checks only one of them.
 

@@ -1,15 +1,16 @@
-//! Opens a journal after a crash. Compares the scan of an independent reader with the recovery.
+//! Opens a journal after a crash, with the code that programs use. Compares the scan of an independent reader
+//! with the recovery.
 
-use std::rc::Rc;
-
-use strandline::{Performer, files_of};
+use strandline::tools::{Opened, open_journal};
+use strandline::{OpenError, Performer, files_of};
+use strandline_core::directory::{Intent, Manifest, ManifestFile, Survey};
 use strandline_core::verdict::Diagnosis;
 use strandline_core::{
-    Answer, Config, Effect, Journal, Listing, Recovery, RecoveryError, RecoveryPolicy, RecoveryStep, Refusal,
-    Report, Scan, ScanOptions, ScanStep, Verdict, View,
+    Config, Journal, Listing, RecoveryError, RecoveryPolicy, Refusal, Report, Scan, ScanOptions, ScanStep,
+    Verdict, View,
 };
 
-use super::machine::{Machine, describe, outcome, read_into};
+use super::machine::{Machine, journal_name, read_into};
 use super::reading::{check_starts, read_all};
 use super::running::Running;
 use crate::disk::DiskState;
@@ -23,9 +24,6 @@ const TRIES: usize = 6;
 /// The view and the report of a scan.
 pub(super) type Scanned<F> = (View<F>, Report);
 
-/// A recovered journal, or the error of the recovery.
-pub(super) type Outcome<F> = Result<(Box<Journal<F>>, Report), RecoveryError>;
-
 impl<'a, F: SimFraming> Machine<'a, F> {
     /// Opens the journal after a crash, and runs all checks on it.
     ///
@@ -36,22 +34,24 @@ impl<'a, F: SimFraming> Machine<'a, F> {
         let lies = self.disk.state().exposed_lies();
         let mut policy = self.settings.recovery;
         let mut tries = 0;
-        let (journal, report, scanned) = loop {
+        let (Opened { core: journal, performer, report, .. }, scanned) = loop {
             let scanned = self.scan(policy)?;
             let before = self.disk.state();
-            let error = match self.recover(policy)? {
-                Ok((journal, report)) => break (journal, report, scanned),
+            let error = match self.recover(policy) {
+                Ok(opened) => break (opened, scanned),
                 Err(error) => error,
             };
             self.log(|| format!("not opened: {error}"));
             tries += 1;
             policy = self.after_error(&error, policy, &before, tries)?;
         };
+        self.log(|| {
+            format!("opened {}..{}: {:?}, {:?}", report.first, report.end, report.verdict, report.repair)
+        });
         self.check(loss, lies > 0, &journal, &report, scanned.as_ref())?;
         self.disk.forget_lies(lies);
-        let performer = self.performer();
         check_starts(&self, &performer, &listing(&performer)?)?;
-        let mut running = Running::new(self, performer, journal);
+        let mut running = Running::new(self, performer, Box::new(journal));
         running.read_everything()?;
         Ok((running, report))
     }
@@ -60,7 +60,7 @@ impl<'a, F: SimFraming> Machine<'a, F> {
     /// explains the failure.
     fn after_error(
         &self,
-        error: &RecoveryError,
+        error: &OpenError,
         policy: RecoveryPolicy,
         before: &DiskState,
         tries: usize,
@@ -68,8 +68,11 @@ impl<'a, F: SimFraming> Machine<'a, F> {
         if tries + 1 == TRIES {
             self.disk.clear_faults();
         }
-        match error {
-            RecoveryError::Refused { .. } if !before.files().eq(self.disk.state().files()) => {
+        let is_refused = refusal(error).is_some() || matches!(error, OpenError::Incomplete(_));
+        let is_failure = matches!(error, OpenError::Recovery { source: RecoveryError::Failed { .. }, .. })
+            || matches!(refusal(error), Some(Refusal::Unreadable { .. }));
+        match refusal(error) {
+            _ if is_refused && !before.files().eq(self.disk.state().files()) => {
                 let detail = format!("a refusal changed files: {error}");
                 Err(Check::RefusalChangesNothing.broken(detail).into())
             }
@@ -77,16 +80,16 @@ impl<'a, F: SimFraming> Machine<'a, F> {
             // Both calls can change the same sector. If a power loss undoes only the second change, a frame
             // lacks bytes in its middle. Nothing proves that this is a torn write, so the strict policy
             // refuses the journal. An operator would then choose the standard policy.
-            RecoveryError::Refused { refusal, .. }
+            Some(refusal)
                 if policy == RecoveryPolicy::Strict
                     && refusal.diagnosis() == Some(Diagnosis::Unproven)
                     && before.has_torn() =>
             {
                 Ok(RecoveryPolicy::Standard)
             }
-            RecoveryError::Failed { .. }
-            | RecoveryError::Refused { refusal: Refusal::Unreadable { .. }, .. }
-                if tries < TRIES && (self.disk.has_failed() || self.disk.state().is_limited()) =>
+            _ if is_failure
+                && tries < TRIES
+                && (self.disk.has_failed() || self.disk.state().is_limited()) =>
             {
                 // A fault of the disk explains this failure. The same fault must not excuse the next failure,
                 // so forget the fault and remove the limit on the space.
@@ -94,10 +97,8 @@ impl<'a, F: SimFraming> Machine<'a, F> {
                 self.disk.set_capacity(None);
                 Ok(policy)
             }
-            RecoveryError::Refused { .. } if before.exposed_lies() > 0 => Err(Stop::Refused),
-            RecoveryError::Refused { .. } => {
-                Err(Check::NeverRefusedAfterPlainCrash.broken(error.to_string()).into())
-            }
+            _ if is_refused && before.exposed_lies() > 0 => Err(Stop::Refused),
+            _ if is_refused => Err(Check::NeverRefusedAfterPlainCrash.broken(error.to_string()).into()),
             _ => Err(Check::WorkCompletes.broken(error.to_string()).into()),
         }
     }
@@ -131,51 +132,30 @@ impl<'a, F: SimFraming> Machine<'a, F> {
         Ok(())
     }
 
-    pub(super) fn recover(&mut self, policy: RecoveryPolicy) -> Result<Outcome<F>, Broken> {
-        let performer = self.performer();
-        let listing = listing(&performer)?;
+    /// Opens the journal. It accepts no fault of the directory, so every loss that the manifest shows is an error.
+    pub(super) fn recover(&mut self, policy: RecoveryPolicy) -> Result<Opened<F>, OpenError> {
         let config =
             Config { recovery: policy, ..self.settings.config(self.world.openings, self.world.clock) };
-        let mut step = Recovery::<F>::start(config, listing);
-        loop {
-            let (effect, recovery) = match step {
-                RecoveryStep::Perform(effect, recovery) => (effect, recovery),
-                RecoveryStep::Done(journal, report) => return Ok(Ok((journal, *report))),
-            };
-            let resumed = match &effect {
-                Effect::Read(request) => {
-                    let buffer = Rc::clone(&self.buffer);
-                    let buffer = &mut *buffer.borrow_mut();
-                    let answer = read_into(&performer, *request, buffer);
-                    self.record_moment();
-                    recovery.resume(answer.map_or_else(Answer::Failed, Answer::Bytes))
-                }
-                effect => {
-                    let result = performer.perform(effect);
-                    self.record_moment();
-                    self.log(|| format!("recovery: {} {}", describe(effect), outcome(result)));
-                    recovery.resume(result.map_or_else(Answer::Failed, |()| Answer::Done))
-                }
-            };
-            match resumed {
-                Ok(next) => step = next,
-                Err(error) => return Ok(Err(error)),
-            }
-        }
+        let opened = open_journal(&self.process_disk(), &journal_name(), config, Intent::default());
+        self.record_moment();
+        opened
     }
 
     /// Scans the journal as an independent reader does. Returns `None` if there is no segment, because a scan
     /// cannot know the first number of a new journal. Also returns `None` if a planned fault prevented the
     /// scan.
     pub(super) fn scan(&self, policy: RecoveryPolicy) -> Result<Option<Scanned<F>>, Broken> {
-        if !self.disk.state().files().any(|(name, _)| name.ends_with(".seg")) {
+        let state = self.disk.state();
+        if !state.files().any(|(name, _)| name.ends_with(".seg")) {
             return Ok(None);
         }
         let performer = self.performer();
         let options =
             ScanOptions { policy, block_bytes: self.settings.sector_bytes as u64, ..ScanOptions::default() };
         let buffer = &mut *self.buffer.borrow_mut();
-        let mut step = Scan::<F>::start(listing(&performer)?, options);
+        let listing = listing(&performer)?;
+        let mut survey = Survey::new(journal_name(), listing.clone(), manifest(&state).map(Ok));
+        let mut step = Scan::<F>::start(listing, options);
         loop {
             match step {
                 ScanStep::Read(request, scan) => step = scan.resume(read_into(&performer, request, buffer)),
@@ -185,10 +165,29 @@ impl<'a, F: SimFraming> Machine<'a, F> {
                 {
                     return Ok(None);
                 }
-                ScanStep::Done(view, report) => return Ok(Some((*view, *report))),
+                ScanStep::Done(mut view, mut report) => {
+                    // The marks must prove the records without the manifest.
+                    let proven_end = report.proven_end;
+                    survey.add_scan(&mut view, &mut report, options.verify);
+                    report.proven_end = proven_end;
+                    return Ok(Some((*view, *report)));
+                }
             }
         }
     }
+}
+
+/// Returns the reason if the scan of an opening has refused the segments.
+pub(super) const fn refusal(error: &OpenError) -> Option<&Refusal> {
+    match error {
+        OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => Some(refusal),
+        _ => None,
+    }
+}
+
+/// Returns the manifest if the disk has a valid one.
+pub(super) fn manifest(state: &DiskState) -> Option<Manifest> {
+    Some(ManifestFile::decode(state.file(&Manifest::file_name(&journal_name()))?).ok()?.manifest)
 }
 
 fn listing(performer: &Performer) -> Result<Listing, Broken> {
@@ -229,4 +228,28 @@ pub(super) fn check_agreement<F: SimFraming>(
 /// Returns whether the opening found no invalid bytes and truncated nothing.
 pub(crate) fn is_clean(report: &Report) -> bool {
     report.verdict == Verdict::Sound && !report.repair.truncated && !report.repair.set_aside
+}
+
+#[cfg(test)]
+mod tests {
+    use strandline::Disk as _;
+    use strandline_core::RecordFraming;
+
+    use super::super::machine::shared_buffer;
+    use super::*;
+    use crate::journal::workload::{Operation, Settings};
+
+    #[test]
+    fn an_opening_without_the_newest_segment_is_refused_by_the_manifest() {
+        let settings = Settings { segment_bytes: 256, version: 2, ..Settings::from_seed(7, true) };
+        let (running, _) =
+            Machine::<RecordFraming>::new(&settings, shared_buffer()).open(Loss::Kill).unwrap();
+        let running = running.execute(&Operation::Append(vec![200, 200])).unwrap();
+        let machine = running.execute(&Operation::Drain).unwrap().into_machine();
+        let newest = manifest(&machine.disk.state()).unwrap().newest.unwrap();
+        assert!(newest.0 > settings.first_seq);
+        machine.disk.remove(&journal_name().segment_file(newest)).unwrap();
+        let stop = machine.open(Loss::Kill).err().unwrap().to_string();
+        assert!(stop.contains("the newest files are missing"), "{stop}");
+    }
 }

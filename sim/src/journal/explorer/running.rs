@@ -6,8 +6,8 @@ use std::any::Any;
 use rand::Rng;
 use strandline::Performer;
 use strandline_core::{
-    Accepted, AppendError, Completion, Effect, EffectId, Journal, Mark, Monotonic, Output, OwnedDraft,
-    ReadUpTo, Seq, Timestamp,
+    Accepted, AppendError, Completion, Effect, EffectId, IoFailure, Journal, Mark, Monotonic, Output,
+    OwnedDraft, ReadUpTo, Seq, Timestamp,
 };
 
 use super::machine::{Machine, describe, outcome};
@@ -58,7 +58,7 @@ impl<'a, F: SimFraming> Running<'a, F> {
             Operation::Drain => self.drain()?,
             Operation::Step => self.step()?,
             Operation::Tick(ms) => self.tick(u64::from(*ms))?,
-            Operation::Sync => self.journal.request_sync(),
+            Operation::Sync => self.flush()?,
             Operation::Trim(records) => self.trim(u64::from(*records)),
             Operation::Clock(ms) => self.move_clock(i64::from(*ms)),
             Operation::Read => self.read_everything()?,
@@ -106,7 +106,8 @@ impl<'a, F: SimFraming> Running<'a, F> {
         }
         let closed = self.stopped == Some(Stopped::Closed);
         if closed {
-            let was_space = !self.machine.disk.state().is_limited();
+            let noted = self.performer.note_closed(self.journal.view());
+            let was_space = self.trim_stored(noted)? && !self.machine.disk.state().is_limited();
             self.machine.world.oracle.closed(was_space)?;
         }
         Ok((self.machine, closed))
@@ -214,6 +215,31 @@ impl<'a, F: SimFraming> Running<'a, F> {
         self.move_clock(i64::try_from(ms).unwrap_or(i64::MAX));
         self.journal.tick(self.machine.world.now);
         self.pump()
+    }
+
+    /// Requests a sync, and stores the trims in the manifest, as a flush does.
+    fn flush(&mut self) -> Result<(), Broken> {
+        self.journal.request_sync();
+        // The oracle must know the trims before a crash can show them.
+        self.pump()?;
+        let noted = self.performer.note(|keeper| keeper.note_trim(self.journal.view().trimmed()));
+        if !self.trim_stored(noted)? {
+            self.stopped = Some(Stopped::Poisoned);
+        }
+        Ok(())
+    }
+
+    /// Takes the result of storing the trims in the manifest, and returns whether it succeeded. No crash may then
+    /// undo them. The write needs no space, so only a planned fault explains a failure.
+    fn trim_stored(&mut self, result: Result<(), IoFailure>) -> Result<bool, Broken> {
+        self.machine.record_moment();
+        self.machine.log(|| format!("store the manifest: {}", outcome(result)));
+        match result {
+            Ok(()) => self.machine.world.oracle.removed_before(self.journal.view().first()),
+            Err(_) if self.machine.disk.has_failed() => {}
+            Err(failure) => return Err(Check::WorkCompletes.broken(format!("the manifest: {failure}"))),
+        }
+        Ok(result.is_ok())
     }
 
     fn trim(&mut self, records: u64) {

@@ -134,6 +134,11 @@ impl Oracle {
             .collect()
     }
 
+    /// Returns whether a journal that begins at `first` has trimmed a record after the number `after`.
+    pub(crate) fn has_trimmed_after(&self, after: Seq, first: Seq) -> bool {
+        after.next().get().max(self.base) < first.get()
+    }
+
     /// Notes that the journal announced everything before `end` as durable, and with it every commit up to
     /// `commit`.
     ///
@@ -221,7 +226,8 @@ impl Oracle {
         self.check_boundary("a trim ends", first)
     }
 
-    /// Notes that every file before the one that begins at `first` was durably removed.
+    /// Notes that the trim of the records before `first` is durable: their files are removed, or the manifest
+    /// states it.
     pub fn removed_before(&mut self, first: Seq) {
         self.first_min = self.first_min.max(first.get());
     }
@@ -273,6 +279,7 @@ impl Oracle {
         }
         // The marks that proved the records durable may be lost, and there may be no space for a new mark.
         self.proven_min = self.base;
+        self.first_min = self.first_min.min(found.first.get());
         Ok(())
     }
 
