@@ -226,7 +226,7 @@ impl BusWorld<'_> {
         }
     }
 
-    /// Sends a batch that must be refused: it repeats the retained `event` of an order, or names a future event.
+    /// Sends batches that must be refused: they repeat the retained `event`, or name a future or dropped one.
     pub(super) fn misuse(&mut self, publisher: usize, number: u64, event: u64) {
         let new = format!("x{publisher},{number}");
         let (payloads, condition) = match self.random.random() {
@@ -241,6 +241,13 @@ impl BusWorld<'_> {
             let token = order.publish(member, order.encode_payloads(&payloads, WALL));
             self.waiting.insert((node.instance, token), Waiting::Misuse);
         }
+        // No retained event has this source, and the node cannot know that of the last dropped one.
+        if let Some((after, member)) = node.first().get().checked_sub(2).zip(node.member.as_mut()) {
+            let order =
+                Order { source: "/unused", len: Some(1), condition: Some((Covers::Source, after)), ..order };
+            let token = order.publish(member, order.encode(&format!("y{publisher},{number}"), WALL));
+            self.waiting.insert((node.instance, token), Waiting::Misuse);
+        }
     }
 
     /// Checks the refusal of a batch. If its condition is false or undecided, the publisher reads again.
@@ -248,6 +255,11 @@ impl BusWorld<'_> {
         let node = &self.nodes[node];
         match (self.waiting.remove(&(node.instance, token)), refused) {
             (Some(Waiting::Misuse), BatchRefused::Duplicate(1)) => self.outcomes.duplicates += 1,
+            (Some(Waiting::Misuse), BatchRefused::Unmet(Unmet::Unknown { through }))
+                if through.next() == node.first() =>
+            {
+                self.outcomes.undecided += 1;
+            }
             (Some(Waiting::Misuse), BatchRefused::Unmet(Unmet::PastEnd { .. })) => {
                 self.outcomes.past_end += 1;
             }
