@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Records the sessions of sessions.txt with the release build, and compares the digest of each replay with the golden one.
+# Records the sessions of sessions.txt with an optimised build, and compares the digest of each replay with the golden one.
 # The tests do the same with the debug build.
 set -euo pipefail
 cd "$(dirname "$0")/../../../.."
 
-cargo build --release --locked -q -p strandline-exchange
-exchange=${CARGO_TARGET_DIR:-target}/release/strandline-exchange
+# CI has already built the library in this profile.
+cargo build --profile sim --locked -q -p strandline-exchange
+exchange=${CARGO_TARGET_DIR:-target}/sim/strandline-exchange
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
