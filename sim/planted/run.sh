@@ -1,108 +1,98 @@
 #!/usr/bin/env bash
 # Plants each bug of planted.tsv in a copy of the workspace, and runs the check that must find it.
 #
-#   sim/planted/run.sh [NAME...]      all bugs, or the named ones
+#   sim/planted/run.sh [NAME | SEARCH]...      all bugs, the named ones, or those of a search such as bus or test
 #
-# Prints a table of the results. Exits with 1 if a bug is not found, or is found by a different check than
-# planted.tsv names. SEEDS (300) limits the smoke runs. FULL_SEEDS (40) limits the full runs, which follow if
-# the smoke runs find nothing. The network and the cluster have eight times as many full runs.
-# Standard error gets the seed or the test that found each bug, and the time.
+# Exits with 1 if a bug is not found, or is found by a different check than planted.tsv names. SEEDS (300) limits
+# the smoke runs. FULL_SEEDS (40) limits the full runs, which follow if the smoke runs find nothing. The network
+# and the cluster have eight times as many full runs. PLANTED_TARGET_DIR (target/planted) keeps the builds.
 set -euo pipefail
+cd "$(dirname "$0")/../.."
 
-here=$(cd "$(dirname "$0")" && pwd)
-root=$(git -C "$here" rev-parse --show-toplevel)
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
-export CARGO_TARGET_DIR=${PLANTED_TARGET_DIR:-$work/target}
-# Each patched copy runs only for seconds, so that link-time optimization would take longer than it saves.
-export CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16
+for word in "$@"; do
+    grep -qP "^(\w+\t)?\Q$word\E[\t:]" sim/planted/planted.tsv ||
+        { echo "sim/planted/planted.tsv has no bug or search '$word'" >&2 && exit 2; }
+done
+work=$(realpath -m "${PLANTED_TARGET_DIR:-target/planted}")
+mkdir -p "$work"
+exec {lock}>"$work/lock"
+flock "$lock"
+rm -rf "$work/copy"
+mkdir "$work/copy"
+# Without new modification times, cargo could reuse the bug of an earlier run.
+git ls-files -z | xargs -0 tar -c | tar -x -m -C "$work/copy"
+cd "$work/copy"
+# Inside another repository, `git apply` would skip the patches.
+git init -q
+out=$work/out
 
-copy=$work/copy
-mkdir "$copy"
-# New modification times make cargo rebuild all files. Otherwise, it could reuse the bug of an earlier run.
-git -C "$root" ls-files -z | (cd "$root" && xargs -0 tar -c) | tar -x -m -C "$copy"
+# Each build differs by a few lines, and runs for seconds. The costly assertions are off, because they would
+# find many a bug before the check that it is planted for.
+export CARGO_TARGET_DIR=$work CARGO_INCREMENTAL=1
+sed -i '/^\[profile.test.package\]/,/^$/d' Cargo.toml
+printf '[profile.planted]\ninherits = "dev"\nopt-level = 1\ndebug-assertions = false\n' >>Cargo.toml
 
-# Runs the simulator with a limited number of seeds. Sets caught_by and after.
-explore() {
-    local out=$work/out err=$work/err workload=${1:-} full=${FULL_SEEDS:-40}
-    # A run on the network is short, because it is not repeated for each crash.
-    if [[ $workload =~ ^--(network|cluster)$ ]]; then full=$((full * 8)); fi
-    for run in "smoke $workload --seeds 0..${SEEDS:-300} --smoke" "full $workload --seeds 0..$full"; do
-        read -r kind arguments <<<"$run"
-        # shellcheck disable=SC2086
-        if ! timeout 900 "$CARGO_TARGET_DIR/release/strandline-sim" $arguments --no-shrink >"$out" 2>"$err"; then
-            caught_by=$(sed -n 's/^violation of //p' "$out" | head -n 1)
-            local seed crashes
-            seed=$(sed -n 's/.*--seed \([0-9]*\).*/\1/p' "$out" | head -n 1)
-            crashes=$(sed -n 's/^| .* \([0-9,]*\) crashes,.*/\1/p' "$err" | tail -n 1)
-            after="$kind seed $seed${crashes:+, $crashes crashes before}"
-            [ -n "$caught_by" ] || caught_by="(the run ended without a violation)"
-            return
-        fi
+# build SEARCH PROGRAM
+build() {
+    local features=(--no-default-features)
+    [ "$1" != network ] || features=()
+    cargo build -q --locked --profile planted -p strandline-sim "${features[@]}" >"$out" 2>&1 &&
+        cp "$work/planted/strandline-sim" "$2"
+}
+
+# Each of these functions sets `check` and `place` if it finds the bug.
+simulate() {
+    local mode=("--$1") full=${FULL_SEEDS:-40} run seeds smoke seed
+    [ "$1" != sim ] || mode=()
+    # These runs are short, because they are not repeated for each crash.
+    if [[ $1 =~ ^(network|cluster)$ ]]; then full=$((full * 8)); fi
+    build "$1" with-bug || return 0
+    for run in "${SEEDS:-300} --smoke" "$full"; do
+        read -r seeds smoke <<<"$run"
+        timeout 900 ./with-bug "${mode[@]}" --seeds "0..$seeds" ${smoke:+"$smoke"} --no-shrink >"$out" 2>&1 && continue
+        check=$(sed -n '/^violation of /{s///p;q}' "$out")
+        seed=$(grep -oPm1 -e '--seed \K\d+' "$out") || return 0
+        place="seed $seed${smoke:+ $smoke}"
+        "./sound-$1" "${mode[@]}" --seed "$seed" ${smoke:+"$smoke"} --no-shrink &>/dev/null ||
+            check+=', also without the bug'
+        return
     done
 }
 
-# Runs one test of a package, which must fail. Sets caught_by and after.
 run_test() {
-    local package=$1 name=$2 out=$work/out
-    if timeout 600 cargo test --quiet --release --manifest-path "$copy/Cargo.toml" -p "$package" -- "$name" >"$out" 2>&1; then
-        return
-    fi
-    if grep -q "^test result: FAILED\|test result: FAILED" "$out"; then
-        caught_by=test
-        after=$name
-    else
-        caught_by="(the tests do not build)"
-        tail -n 20 "$out" >&2
+    if ! timeout 1800 cargo test -q --locked -p "${1%%:*}" --tests -- "${1#*:}" >"$out" 2>&1 &&
+        grep -q 'test result: FAILED' "$out"; then
+        check='test' place=${1#*:}
     fi
 }
 
-# Runs thread tests in the model checker, and one of them must fail. Sets caught_by and after.
 run_threads() {
-    local name=$1 out=$work/out
-    if THREADS_TARGET_DIR=$CARGO_TARGET_DIR/threads timeout 900 bash "$copy/io/threads.sh" "$name" >"$out" 2>&1; then
-        return
-    fi
-    # The first deadlock or failed assertion.
-    if grep -q "^test result: FAILED\|panicked at\|^deadlock!" "$out"; then
-        caught_by=threads
-        after=$(sed -n "s/^thread '\(thread_tests::[^']*\)'.*/\1/p" "$out" | head -n 1)
-    else
-        caught_by="(the thread tests do not build)"
-        tail -n 20 "$out" >&2
+    if ! THREADS_TARGET_DIR=$work/threads timeout 1800 bash io/threads.sh "$1" >"$out" 2>&1 &&
+        place=$(grep -oPm1 "^thread '\Kthread_tests::[^']*" "$out"); then
+        check=threads
     fi
 }
 
-missed=0
-printf '| bug | caught by |\n|---|---|\n'
-while IFS=$'\t' read -r name catcher checks _; do
+planted=0 found=0
+while IFS=$'\t' read -r -u 3 name search checks _; do
     case $name in '#'* | '') continue ;; esac
-    if [ $# -gt 0 ] && [[ " $* " != *" $name "* ]]; then continue; fi
-    started=$SECONDS
-    caught_by='' after='-'
-    (cd "$copy" && git apply "$here/$name.patch")
-    if [[ $catcher =~ ^(sim|bus|session|operator|cluster|network)$ ]]; then
-        if cargo build --quiet --release --manifest-path "$copy/Cargo.toml" -p strandline-sim 2>"$work/build"; then
-            if [ "$catcher" = sim ]; then explore; else explore "--$catcher"; fi
-        else
-            caught_by="(does not build)"
-            tail -n 20 "$work/build" >&2
-        fi
-    elif [[ $catcher == threads:* ]]; then
-        run_threads "${catcher#threads:}"
-    else
-        IFS=: read -r _ package test <<<"$catcher"
-        run_test "$package" "$test"
-    fi
-    (cd "$copy" && git apply --reverse "$here/$name.patch")
-    case ",$checks," in
-        *",$caught_by,"*) verdict=$caught_by ;;
-        *)
-            verdict="NOT CAUGHT as planned: ${caught_by:-nothing found}"
-            missed=$((missed + 1))
-            ;;
+    [[ $# = 0 || " $* " == *" $name "* || " $* " == *" ${search%%:*} "* ]] || continue
+    [[ $search == *:* || -f sound-$search ]] || build "$search" "sound-$search" || { cat "$out" && exit 2; }
+    started=$SECONDS check='' place='' planted=$((planted + 1))
+    git apply "sim/planted/$name.patch"
+    case $search in
+        test:*) run_test "${search#*:}" ;;
+        threads:*) run_threads "${search#*:}" ;;
+        *) simulate "$search" ;;
     esac
-    printf '| `%s` | %s |\n' "$name" "$verdict"
-    printf '%s: %s; %s s\n' "$name" "$after" $((SECONDS - started)) >&2
-done <"$here/planted.tsv"
-[ "$missed" -eq 0 ]
+    git apply --reverse "sim/planted/$name.patch"
+    if [[ ",$checks," == *",$check,"* ]]; then
+        found=$((found + 1))
+    else
+        tail -n 20 "$out" >&2
+        check="NOT FOUND BY $checks, but by ${check:-nothing}"
+    fi
+    echo "$name: $check; $place; $((SECONDS - started)) s"
+done 3<sim/planted/planted.tsv
+echo "$found of $planted bugs found"
+[ "$found" = "$planted" ]
