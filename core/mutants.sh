@@ -1,46 +1,56 @@
 #!/usr/bin/env bash
-# Changes the core one operator, one condition, one function at a time, and looks whether one of its own tests notices.
+# Changes the core one operator, condition or function at a time, and checks that one of its own tests notices.
 #
-#   core/mutants.sh [FILE...]     which of the files that .cargo/mutants.toml names (default: all)
+#   core/mutants.sh [FILE...]     some of the files that core/mutants.toml names (default: all)
 #
-# Needs cargo-mutants (`cargo install cargo-mutants`). Takes an hour on one core; CARGO_MUTANTS_JOBS=2 tests two at a
-# time. The result is summed up, and every survivor explained, in docs/proof.md. Exits with 1 if a survivor is not
-# listed in core/mutants.survivors, and with what cargo-mutants says if it came to no result. MUTANTS_OUT is a
-# directory for its logs, which are thrown away otherwise.
+# Exits with 1 if core/mutants.survivors lacks a survivor, or, without FILE, lists one too many. Needs Rust 1.95.
+# Installs cargo-gamma, which builds all mutants into one program; a build for each would take a day. Its report is
+# in target/mutants/report, and a second run there is much faster.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. .ci/lib.sh
 
-out=${MUTANTS_OUT:-}
-if [ -z "$out" ]; then
-    out=$(mktemp -d)
-    trap 'rm -rf "$out"' EXIT
-fi
-files=()
-# Not --file, which would add to the files that the configuration names.
-for file in "$@"; do files+=(--re "^${file//./\\.}:"); done
-result=0
-# Each mutant is a small change.
-export CARGO_INCREMENTAL=1
-cargo mutants --package strandline-core --test-package strandline-core,strandline-core-tests --no-shuffle --colors never \
-    --output "$out" "${files[@]}" || result=$?
-# 2: some were missed; 3: some ran for ever, which a test that hangs notices. Anything else is no result.
-case $result in
-    0 | 2 | 3) ;;
-    *) exit "$result" ;;
-esac
+from_debian jq
+cargo install -q cargo-gamma@0.4.0 --locked --debug --root "$tools/gamma" --config profile.dev.debug=false
+only=()
+for file in "$@"; do only+=(--re "^$file:"); done
 
-# A place moves with every edit; what was changed in which function does not. Two of the same name are two.
-name() { sed -E '/^#/d; /^$/d; s/:[0-9]+:[0-9]+: /: /' "$1" | sort; }
-for kind in caught timeout unviable missed; do
-    printf '%-9s %s\n' "$kind" "$(wc -l <"$out/mutants.out/$kind.txt")"
-done
-unknown=$(comm -23 <(name "$out/mutants.out/missed.txt") <(name core/mutants.survivors))
-if [ -n "$unknown" ]; then
-    printf '\nsurvivors that nobody has explained:\n%s\n' "$unknown"
-    exit 1
-fi
-if [ $# -eq 0 ]; then
-    gone=$(comm -13 <(name "$out/mutants.out/missed.txt") <(name core/mutants.survivors))
-    [ -z "$gone" ] || printf '\nexplained, and noticed by now:\n%s\n' "$gone"
-fi
-printf '\nevery survivor is explained in docs/proof.md\n'
+out=$target/mutants
+rm -rf "$out/copy" "$out/report"
+mkdir -p "$out/copy"
+git ls-files -z Cargo.toml Cargo.lock core | xargs -0 tar -c | tar -x -C "$out/copy"
+cd "$out/copy"
+# Otherwise, the tool would take the copy for ignored files of the outer repository.
+git init -q
+sed -i 's|^members = .*|members = ["core", "core/tests"]|; /^default-members/d; /^\[profile/,$d' Cargo.toml
+printf '[profile.dev]\ndebug = false\nopt-level = 1\nincremental = false\n' >>Cargo.toml
+edits=(
+    # A `const fn` cannot choose a mutant at run time. Only those stay that constants need.
+    -e '/const fn (new\(event_type|row\(|join\()/!s/\bconst fn /fn /'
+    # The tool hangs if a module exports a function of its own name.
+    -e 's/use (judge|correct)::\{.*\b\1\};/use \1::*;/'
+    # Correct code cannot show that an assertion is missing.
+    -e 's|^.*\bfn assert_|// #[gamma::skip]\n&|'
+)
+find core/src -name '*.rs' ! -name seq.rs ! -name time.rs ! -name failure.rs -exec sed -i -E "${edits[@]}" {} +
+
+ulimit -c 0 -d 4000000
+RUST_BACKTRACE=0 PROPTEST_CASES=32 PROPTEST_MAX_SHRINK_ITERS=0 "$tools/gamma/bin/cargo-gamma" gamma run \
+    --config core/mutants.toml --cache-dir "$out/cache" --artifact-dir "$out/report" --jobs "$(nproc)" "${only[@]}"
+
+# The report has a hang as a survivor with a reason.
+jq -r '.files | to_entries[] | .key as $file | .value.mutants[]
+    | (if .statusReason // "" | test("^(timed out|out of memory)") then "Hung" else .status end) as $status
+    | "\($status) \(.id) \($file):\(.location.start.line) \(.description)"' "$out/report/gamma-report.json" |
+    awk -v is_whole=$(($# == 0)) '
+    NR == FNR { if (/^[0-9a-f]/) explained[$1] = $0; next }
+    $1 ~ /^(CompileError|Ignored)$/ { next }
+    { all++ }
+    $1 ~ /^(Killed|Hung)$/ { count[$1]++; next }
+    $1 ~ /^(Survived|NoCoverage)$/ && $2 in explained { delete explained[$2]; reasons++; next }
+    { print "needs a test, or a reason in core/mutants.survivors: " $0; fails = 1 }
+    END {
+        if (is_whole) for (id in explained) { print "no survivor, so remove its reason: " explained[id]; fails = 1 }
+        printf "%d mutants: %d fail a test, %d hang one, and %d have a reason\n", all, count["Killed"], count["Hung"], reasons
+        exit fails || !all
+    }' core/mutants.survivors -
