@@ -6,10 +6,12 @@
 #   tests/deep/run.sh           all tests
 #   tests/deep/run.sh kills     1,000 kills of a real writer (KILLS, KILLS_SEED)
 #   tests/deep/run.sh sessions  200 kills of a session of the exchange, which continues after each one (KILLS, KILLS_SEED)
+#   tests/deep/run.sh accounts  200 kills of the account service (KILLS)
 #   tests/deep/run.sh server    100 kills of a server under load (KILLS)
 #   tests/deep/run.sh backups   1,000 backups of a bus under load, each of which is restored (BACKUPS)
 #   tests/deep/run.sh hostile   a server under attack, with 100,000 connections (CONNECTS)
 #   tests/deep/run.sh salvages  10,000 corrupt directories, each salvaged and also searched byte by byte (SALVAGES)
+#   tests/deep/run.sh bits      each bit of 64 KiB of segments, flipped
 #   tests/deep/run.sh large     a journal of 20 GiB that opens without reading all of it (GIB)
 #   tests/deep/run.sh soak      half an hour of 50 clients that stall, reconnect or restart (SECONDS_LONG, CLIENTS)
 #   tests/deep/run.sh full      full file systems of a few MiB; needs root and mount
@@ -39,12 +41,19 @@ sessions() {
     STRANDLINE_KILLS=${KILLS:-200} STRANDLINE_KILLS_SEED=${KILLS_SEED:-1} \
         cargo test --quiet --release --locked -p strandline-exchange --test it -- \
         program::a_session_that_is_killed_repeatedly_continues_with_the_same_events
+    echo "${KILLS:-200} kills of the exchange: no answered command is lost, and the digests are those without kills"
+}
+
+accounts() {
+    KILLS=${KILLS:-200} cargo test --quiet --release --locked -p strandline-examples --test accounts -- --nocapture
+    echo 'the sum of all accounts never changed, and no acknowledged transfer is lost'
 }
 
 server() {
     STRANDLINE_KILLS=${KILLS:-100} \
         cargo test --quiet --release --locked -p strandline-cli --test it -- \
         http::every_acknowledged_event_reaches_every_durable_subscriber_in_order
+    echo "${KILLS:-100} kills of a server under load: the subscribers got every answered event in order, or a gap for it"
 }
 
 backups() {
@@ -55,12 +64,18 @@ hostile() {
     STRANDLINE_CONNECTS=${CONNECTS:-100000} \
         cargo test --quiet --release --locked -p strandline-cli --test it -- \
         hostile::a_server_under_attack_limits_its_memory_and_serves_others
+    echo "${CONNECTS:-100000} connections, and incomplete, oversized, endless and malformed requests: memory is limited, and other clients are served"
 }
 
 salvages() {
     STRANDLINE_SALVAGES=${SALVAGES:-10000} \
         cargo test --quiet --release --locked -p strandline-cli --test it -- --nocapture --exact \
         salvage::a_salvage_finds_what_a_search_of_every_byte_finds
+}
+
+bits() {
+    tests --ignored every_bit_of_64_kib
+    echo 'each flipped bit of 64 KiB of segments gets the expected verdict'
 }
 
 large() {
@@ -91,7 +106,7 @@ on_small() {
         return
     fi
     mounted=$work/mount
-    printf '== %s\n' "$name"
+    echo "on $name"
     STRANDLINE_SMALL_DISK=$mounted tests --ignored --exact \
         real_disk::full_disk::a_journal_continues_after_its_file_system_was_full
     umount "$mounted"
@@ -144,15 +159,17 @@ row() {
     output=$(mktemp)
     "$1" > >(tee "$output")
     wait $!
-    result=$(sed -E '/^(running |test |[.i]* *$|successes:|failures:)|\{/d' "$output" | paste -sd ';' | sed 's/;/; /g')
+    result=$(sed -E '/^(running |test |[.i]* *$|successes:|failures:)|\{/d; s/^\.+//' "$output" | paste -sd ';' | sed 's/;/; /g')
     rm "$output"
     printf '| `tests/deep/run.sh %s` | %s; %s s |\n' "$1" "${result:-passed}" $((SECONDS - started))
 }
 
 case ${1:-all} in
-    kills | sessions | server | backups | hostile | salvages | large | soak | full | years | cluster | replay) row "$1" ;;
+    kills | sessions | accounts | server | backups | hostile | salvages | bits | large | soak | full | years | cluster | replay)
+        row "$1"
+        ;;
     all)
-        for test in kills sessions server backups hostile salvages large soak full years cluster replay; do
+        for test in kills sessions accounts server backups hostile salvages bits large soak full years cluster replay; do
             row "$test"
         done
         ;;

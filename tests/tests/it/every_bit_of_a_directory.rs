@@ -1,9 +1,7 @@
 //! Flips every bit of a directory with several segments, one at a time. Every flipped bit must be detected.
 //!
 //! It takes minutes to test all bits of a directory of 64 KiB. So the ordinary tests flip every bit of a
-//! small directory, but only some bits of the large directory. This command flips every bit of the large
-//! directory:
-//! `cargo test --release -p strandline-tests --test it -- --ignored every_bit_of_64_kib`
+//! small directory, but only some bits of the large directory. `tests/deep/run.sh bits` flips all of those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -268,7 +266,7 @@ fn sampled_flips_in_64_kib_are_detected() {
 }
 
 #[test]
-#[ignore = "takes minutes; the start of this file has the command"]
+#[ignore = "takes minutes: tests/deep/run.sh bits"]
 fn every_bit_of_64_kib() {
     for whole in [records(LARGE, true), events(LARGE, false)] {
         let verdicts = whole.flip(0..whole.bits());

@@ -1,0 +1,27 @@
+# Reads docs/proof.tsv, and prints docs/proof.md with a new text between each <!-- GROUP --> and <!-- end -->.
+BEGIN { FS = "\t" }
+
+NR == FNR {
+  if (FNR == 1) next
+  split($1, name, "/")
+  text[name[1]] = text[name[1]] "| `" $5 "` | " ($2 == "passed" ? $6 : "**" $2 "**") " |\n"
+  parts++
+  if ($2 != "passed") next
+  if (!count[$3]++) commits[++distinct] = $3
+  if (count[$3] > most) most = count[main = $3]
+  names[$3] = names[$3] ", `" $1 "`"
+  seconds += $4
+  passed++
+  next
+}
+
+$0 == "<!-- end -->" { is_old = 0; print; next }
+!is_old { print }
+/^<!-- [a-z]+ -->$/ {
+  is_old = 1
+  group = substr($0, 6, length($0) - 9)
+  if (group != "commit") { printf "| command | result |\n|---|---|\n%s\n", text[group]; next }
+  printf "**%d of %d parts have passed%s,** in %.1f hours.\n", passed, parts, main ? " on " main : "", seconds / 3600
+  for (i = 1; i <= distinct; i++)
+    if (commits[i] != main) printf "Of these, %s ran on %s instead.\n", substr(names[commits[i]], 3), commits[i]
+}
