@@ -68,8 +68,10 @@ impl EventBus {
     #[must_use]
     pub fn losses(&self, to: Seq, events: &View<EventFraming>) -> Vec<Loss> {
         let loss = |subscription: &Subscription| {
-            let lost =
-                events.possible_matches(&subscription.filter, subscription.needs_from()?, to).at_most();
+            // A subscriber can still fetch the retained events of its gap.
+            let unacknowledged = subscription.resume_from.get().max(events.first());
+            let from = subscription.needs_from().map_or(unacknowledged, |from| from.min(unacknowledged));
+            let lost = events.possible_matches(&subscription.filter, from, to).at_most();
             (lost > 0).then_some(Loss { subscription: subscription.id, events: lost })
         };
         self.subscriptions.values().filter_map(loss).collect()

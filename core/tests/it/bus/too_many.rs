@@ -56,6 +56,20 @@ fn a_narrower_filter_or_a_later_position_replaces_the_gap_with_a_replay() {
 }
 
 #[test]
+fn the_retained_events_of_a_gap_count_as_losses() {
+    let lost = |harness: &Harness, to| {
+        Vec::from_iter(harness.bus.losses(Seq::new(to), harness.events.view()).iter().map(|loss| loss.events))
+    };
+    let (harness, _) = with_gap(AckMode::Explicit);
+    assert_eq!(lost(&harness, 11), [10], "while it is connected");
+    let mut harness = harness.restart();
+    assert_eq!(lost(&harness, 11), [10]);
+    harness.bus.trim_to(Seq::new(11), wall(harness.now), harness.events.view());
+    harness.run();
+    assert_eq!((lost(&harness, 11), lost(&harness, 16)), (vec![], vec![5]));
+}
+
+#[test]
 fn the_gap_stays_if_some_of_its_events_were_dropped() {
     let (mut harness, request) = with_gap(AckMode::Explicit);
     harness.bus.trim_to(Seq::new(20), wall(harness.now), harness.events.view());
