@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, end_of, source_faults};
-use strandline_core::directory::{Fault, Survey};
+use strandline_core::directory::{Fault, SUBSCRIPTIONS, Survey};
 use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict, names, newer_version};
 
 use crate::disk::Disk;
@@ -70,8 +70,8 @@ pub fn backup_directory(
 
 /// Copies a backup to a new directory. With `until`, the copy contains only the events before event `until`,
 /// and no part of an atomic batch.
-/// A bus that opens this copy reports a gap to each subscriber that has received later events. Journals of
-/// opaque records, such as `subscriptions`, are always copied completely.
+/// A bus that opens this copy reports a gap to each subscriber that has received later events. Of several
+/// journals, `until` applies only to `event-journal`; the others are copied whole.
 ///
 /// # Errors
 /// Returns a [`BackupError`] if the new directory already has one of the journals, a journal is corrupt, or a
@@ -258,6 +258,12 @@ impl CopyRequest {
         (until, moment): (Option<Seq>, Option<Seq>),
         notes: &mut Vec<String>,
     ) -> Result<CopyPlan, BackupError> {
+        let (name, end) = (&survey.name, end_of(&survey.name, all, until));
+        if end != until && name.as_str() != SUBSCRIPTIONS {
+            notes.push(format!(
+                "the journal {name} is restored whole; if it has snapshots or positions of later events, build it again"
+            ));
+        }
         let source = match scanned {
             Scanned::Records(source) => return self.plan(survey, source, all, None),
             Scanned::Events(source) => source,
@@ -265,7 +271,7 @@ impl CopyRequest {
         let mut moment = moment.filter(|end| *end < source.view.written_end());
         // The journal was still empty then, or is trimmed beyond that by now.
         notes.extend(moment.take_if(|end| *end <= source.view.first()).map(|_| NO_MOMENT.to_owned()));
-        let until = end_of(&survey.name, all, until).or(moment);
+        let until = end.or(moment);
         let plan = self.plan(survey, source, all, until)?;
         if let Some(end) = until.filter(|end| source.view.batch_start(*end) < *end) {
             let (last, first) = (end.previous(), plan.parts.end);

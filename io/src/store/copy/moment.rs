@@ -90,6 +90,20 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_up_to_an_event_names_the_journal_that_stays_ahead() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = Directory::open(root.path().join("live")).unwrap();
+        let journals = ["event-journal", "positions"]
+            .map(|name| EventJournal::open_with(&directory, name, Config::default()).unwrap().0);
+        (0..2).for_each(|_| append(&journals));
+        drop((journals, directory));
+        let restore = CopyRequest::new(CopyKind::Restore(Some(Seq::new(3))));
+        let outcome = restore.run_between(&root.path().join("live"), &root.path().join("copy"), &|disk| disk);
+        let notes = outcome.unwrap().notes;
+        assert!(matches!(&notes[..], [note] if note.contains("positions is restored whole")), "{notes:?}");
+    }
+
+    #[test]
     fn a_backup_has_two_journals_as_they_were_at_one_moment() {
         for reads in 0..40 {
             let root = tempfile::tempdir().unwrap();
