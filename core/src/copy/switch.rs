@@ -38,6 +38,18 @@ impl Switch {
         self.changes.get(file).map_or(Some(file).filter(|file| *file != names::SWITCH), Option::as_deref)
     }
 
+    /// Whether each new manifest exists, under its old or its new name. After half a transfer, one may not, and then
+    /// nothing else shows which segments are missing.
+    #[must_use]
+    pub fn has_manifests(&self, exists: impl Fn(&str) -> bool) -> bool {
+        // The old name comes first, because the switch may be running.
+        self.changes().all(|(file, to)| {
+            to.is_none_or(|to| {
+                !matches!(FileName::of(to), FileName::Manifest(_)) || exists(file) || exists(to)
+            })
+        })
+    }
+
     /// Whether a salvage may replace the journals of a directory that has this switch and these files. The
     /// switch must fill a new directory, which no program has used then, because a writer removes the switch
     /// first. A backup is never replaced.

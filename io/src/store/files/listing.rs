@@ -105,7 +105,7 @@ pub enum ListingError {
     Unfinished,
     /// The list of changes that an interrupted copy has left is corrupt.
     #[error(
-        "the file copy-switch of an interrupted copy is corrupt, or has a newer version; use a newer program, or delete the file and run `strandline doctor`"
+        "the file copy-switch of an interrupted copy is corrupt, has a newer version, or names a missing file; use a newer program, transfer all files, or delete the file and run `strandline doctor`"
     )]
     CorruptSwitch,
     /// A manifest or another file that belongs to the journals has upper case in its name.

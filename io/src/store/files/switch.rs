@@ -17,7 +17,9 @@ use crate::store::files::listing::ListingError;
 /// Returns the switch that a crash has interrupted, or that is running.
 pub(crate) fn pending_switch(disk: &dyn Disk) -> Result<Option<Switch>, ListingError> {
     let bytes = read_whole(disk, names::SWITCH, Switch::FILE_BYTES_MAX)?;
-    bytes.map(|bytes| Switch::decode(&bytes).ok_or(ListingError::CorruptSwitch)).transpose()
+    let exists = |file: &str| !matches!(if_found(disk.open(file, Access::Read)), Ok(None));
+    let decode = |bytes: Vec<u8>| Switch::decode(&bytes).filter(|switch| switch.has_manifests(exists));
+    bytes.map(|bytes| decode(bytes).ok_or(ListingError::CorruptSwitch)).transpose()
 }
 
 /// Completes an interrupted switch, and returns whether it was to fill an empty directory. The caller must be
@@ -168,5 +170,31 @@ impl DiskLayer for Switched {
         }
         let renamed = self.before.get(name).map(|before| if_found(self.disk.open(before, access)));
         renamed.transpose()?.flatten().map_or_else(|| self.disk.open(name, access), Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::store::inspect::as_opened::open_to_read;
+
+    #[test]
+    fn a_switch_without_its_manifest_is_refused_and_removes_nothing() {
+        let root = tempfile::tempdir().unwrap();
+        let (path, old) = (|file: &str| root.path().join(file), "a-00000000000000000001.seg");
+        let mut switch = Switch::default();
+        switch.add(staged("a.manifest"), Some("a.manifest".into()));
+        switch.add(old.into(), None);
+        fs::write(path(names::SWITCH), switch.encode()).unwrap();
+        fs::write(path(old), "").unwrap();
+        assert!(open_to_read(root.path()).is_err_and(|error| error.to_string().contains("missing file")));
+        assert!(crate::Directory::open(root.path()).is_err() && path(old).exists());
+        for manifest in [&staged("a.manifest"), "a.manifest"] {
+            fs::write(path(manifest), "").unwrap();
+            assert!(open_to_read(root.path()).is_ok(), "{manifest}");
+            fs::remove_file(path(manifest)).unwrap();
+        }
     }
 }
