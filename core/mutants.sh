@@ -21,7 +21,7 @@ mkdir -p "$out/copy"
 git ls-files -z Cargo.toml Cargo.lock core | xargs -0 tar -c | tar -x -C "$out/copy"
 cd "$out/copy"
 # Otherwise, the tool would take the copy for ignored files of the outer repository.
-git init -q
+git init -q "$out"
 sed -i 's|^members = .*|members = ["core", "core/tests"]|; /^default-members/d; /^\[profile/,$d' Cargo.toml
 printf '[profile.dev]\ndebug = false\nopt-level = 1\nincremental = false\n' >>Cargo.toml
 edits=(
