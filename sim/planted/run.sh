@@ -49,7 +49,8 @@ simulate() {
     build "$1" with-bug || return 0
     for run in "${SEEDS:-300} --smoke" "$full"; do
         read -r seeds smoke <<<"$run"
-        timeout 900 ./with-bug "${mode[@]}" --seeds "0..$seeds" ${smoke:+"$smoke"} --no-shrink >"$out" 2>&1 && continue
+        timeout --foreground 900 ./with-bug "${mode[@]}" --seeds "$2..$(($2 + seeds))" ${smoke:+"$smoke"} --no-shrink \
+            >"$out" 2>&1 && continue
         check=$(sed -n '/^violation of /{s///p;q}' "$out")
         seed=$(grep -oPm1 -e '--seed \K\d+' "$out") || return 0
         place="seed $seed${smoke:+ $smoke}"
@@ -76,14 +77,16 @@ run_threads() {
 planted=0 found=0
 while IFS=$'\t' read -r -u 3 name search checks _; do
     case $name in '#'* | '') continue ;; esac
-    [[ $# = 0 || " $* " == *" $name "* || " $* " == *" ${search%%:*} "* ]] || continue
-    [[ $search == *:* || -f sound-$search ]] || build "$search" "sound-$search" || { cat "$out" && exit 2; }
+    IFS=: read -r search detail <<<"$search"
+    [[ $# = 0 || " $* " == *" $name "* || " $* " == *" $search "* ]] || continue
+    [[ $search =~ ^(test|threads)$ || -f sound-$search ]] || build "$search" "sound-$search" ||
+        { cat "$out" && exit 2; }
     started=$SECONDS check='' place='' planted=$((planted + 1))
     git apply "sim/planted/$name.patch"
     case $search in
-        test:*) run_test "${search#*:}" ;;
-        threads:*) run_threads "${search#*:}" ;;
-        *) simulate "$search" ;;
+        test) run_test "$detail" ;;
+        threads) run_threads "$detail" ;;
+        *) simulate "$search" "${detail:-0}" ;;
     esac
     git apply --reverse "sim/planted/$name.patch"
     if [[ ",$checks," == *",$check,"* ]]; then
