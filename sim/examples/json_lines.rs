@@ -1,6 +1,6 @@
 //! Finds the event that a naive JSON Lines log loses in a crash.
 //!
-//! `cargo run --release -p strandline-sim --example json_lines`
+//! `cargo run --profile sim -p strandline-sim --example json_lines`
 
 mod applications;
 

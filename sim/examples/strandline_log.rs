@@ -1,6 +1,6 @@
 //! Runs the application of the example `json_lines` on a Strandline journal. No crash loses an event.
 //!
-//! `cargo run --release -p strandline-sim --example strandline_log`
+//! `cargo run --profile sim -p strandline-sim --example strandline_log`
 
 mod applications;
 

@@ -291,7 +291,7 @@ fn run_all<T: std::fmt::Display + Default, X: std::fmt::Display>(
 /// Prints an invariant that failed, and a command that repeats the run.
 fn report_invariant(flags: &Flags, workload: &str, seed: u64, check: &str, broken: &dyn std::fmt::Display) {
     let smoke = if flags.smoke { " --smoke" } else { "" };
-    let replay = format!("cargo run --release -p strandline-sim -- {workload} --seed {seed}{smoke}");
+    let replay = format!("cargo run --profile sim -p strandline-sim -- {workload} --seed {seed}{smoke}");
     say(&format!("violation of {check}\n{broken}\n  replay: {replay}"));
 }
 

@@ -180,7 +180,7 @@ impl Violation {
     #[must_use]
     pub fn replay(&self) -> String {
         let Self { settings, script, .. } = self;
-        format!("cargo run --release -p strandline-sim -- --seed {} --script \"{script}\"", settings.seed)
+        format!("cargo run --profile sim -p strandline-sim -- --seed {} --script \"{script}\"", settings.seed)
     }
 }
 
