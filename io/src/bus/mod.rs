@@ -302,13 +302,15 @@ impl EventBus {
         let mut state = self.inner.lock_open()?;
         self.inner.events.with_view(|events| state.core.trim_to(first, timestamp(), events));
         drop(state);
-        let mut applied = self.inner.apply_retention();
-        if matches!(applied, Err(EventBusError::NoSpace)) {
-            // The trim is now due without its records, which the bus repeats once it has freed the space.
-            applied = self.inner.record(self.inner.lock(), None);
-        }
-        if !matches!(applied, Err(EventBusError::NoSpace)) || self.inner.lock().core.is_trimming() {
-            applied?;
+        // If its records find no space, in this thread or another, the trim is due in the next round without them.
+        loop {
+            match self.inner.apply_retention() {
+                Ok(()) | Err(EventBusError::NoSpace) => {}
+                Err(error) => return Err(error),
+            }
+            if !self.inner.lock().core.has_requested_trim() {
+                break;
+            }
         }
         self.inner.events.store_trim().map_err(EventBusError::from_flush)
     }

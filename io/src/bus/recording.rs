@@ -89,9 +89,7 @@ pub trait Recorder {
     fn handle_flushed(&mut self, before: Records) -> Option<bool> {
         let end = before.next.filter(|_| self.parts().1.lost == before.lost)?;
         let are_durable = self.with_records(|_, records| records.durable_end() >= end);
-        if are_durable {
-            self.handle_outcome(before.asked, true);
-        }
+        self.handle_outcome(before.asked, are_durable);
         Some(are_durable)
     }
 }
@@ -204,7 +202,10 @@ impl Inner {
                 Ok(()) => {}
                 #[allow(deprecated)]
                 Err(FlushError::Closed) => return Err(EventBusError::Closed),
-                Err(FlushError::NoSpace | FlushError::TooManyFiles) => return Err(EventBusError::NoSpace),
+                Err(FlushError::NoSpace | FlushError::TooManyFiles) => {
+                    LockedBus { inner: self, state: &mut self.lock() }.handle_outcome(before.asked, false);
+                    return Err(EventBusError::NoSpace);
+                }
                 Err(FlushError::Poisoned(poisoned)) => return Err(poisoned.into()),
             }
             let flushed = LockedBus { inner: self, state: &mut self.lock() }.handle_flushed(before);

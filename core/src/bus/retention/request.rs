@@ -20,6 +20,13 @@ pub struct TrimLimits {
 }
 
 impl EventBus {
+    /// Returns whether a trim of [`trim_to`](Self::trim_to) is still pending.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_requested_trim(&self) -> bool {
+        self.trim.is_some_and(|trim| trim.reason == TrimReason::Requested)
+    }
+
     /// Returns the events that exceed `limits`, and the subscriptions that would lose some. To drop these
     /// events, pass [`to`](RetentionPlan::to) to [`trim_to`](Self::trim_to).
     ///

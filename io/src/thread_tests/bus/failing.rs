@@ -98,6 +98,28 @@ fn no_event_is_dropped_if_losses_cannot_be_recorded() {
     });
 }
 
+#[test]
+fn a_requested_trim_is_done_whichever_thread_finds_no_space_for_its_gaps() {
+    explore("trims without space", 1_000, || {
+        let disk = MemoryDisk::default();
+        let bus = open(&disk);
+        drop(bus.subscribe(SubscribeRequest::durable("a")).unwrap());
+        bus.publish_all([draft(b"x"); 4]).unwrap();
+        disk.inject_in(SUBSCRIPTIONS, "write", 0, Fault::Error(ENOSPC));
+        let operators = [2, 3].map(Seq::new).map(|first| {
+            let bus = bus.clone();
+            spawn(move || {
+                bus.trim_to(first).unwrap();
+                assert!(bus.events().first() >= first, "the trim to {first} has returned too early");
+            })
+        });
+        for operator in operators {
+            operator.join().unwrap().unwrap();
+        }
+        bus.close().unwrap();
+    });
+}
+
 /// Subscribers receive the durable events before they learn that the journal has stopped. The retention
 /// thread still records their acknowledgements.
 #[test]
