@@ -172,8 +172,8 @@ impl EventIndex {
         let matches = self.search(filter.into(), from, to);
         // An event has one text in each field of a filter, so only an intersection needs a search.
         let count = if matches!(matches.set, Set::All(_)) { matches.count() } else { matches.set.len_max() };
-        debug_assert!(count as u64 <= from.until(to), "no event counts twice");
-        count as u64
+        // The lists of a side file may overlap.
+        from.until(to).min(count as u64)
     }
 
     /// Iterates over the events in `from..to` that match.

@@ -343,7 +343,10 @@ fn a_file_that_shrinks_before_the_rewrite_ends_the_recovery() {
         };
         step = match recovery.resume(answer) {
             Ok(next) => next,
-            Err(error) => return assert!(matches!(error, RecoveryError::Unstable { .. }), "{error}"),
+            Err(RecoveryError::Unstable { offset, .. }) => {
+                return assert_eq!(offset, disk.last_file().len() as u64);
+            }
+            Err(error) => panic!("{error}"),
         };
     }
     panic!("the recovery does not end");
