@@ -18,7 +18,7 @@ counted() {
 interleavings() {
   awk '/ prioritised interleavings/ { sampled += 2 * $(NF - 4); scenarios++ }
     /: all [0-9]+ interleavings/ { all += $(NF - 1); small++ }
-    END { print sampled " interleavings of " scenarios " scenarios, and all " all " of " small " small ones; no violation" }'
+    END { if (scenarios && small) print sampled " interleavings of " scenarios " scenarios, and all " all " of " small " small ones; no violation" }'
 }
 
 sim() { cargo run --profile sim --locked -q -p strandline-sim -- "$@"; }

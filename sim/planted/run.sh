@@ -26,11 +26,14 @@ cd "$work/copy"
 git init -q
 out=$work/out
 
-# Each build differs by a few lines, and runs for seconds. The costly assertions are off, because they would
+# Each build differs by a few lines, and runs for seconds. The assertions of the core are off, because they would
 # find many a bug before the check that it is planted for.
 export CARGO_TARGET_DIR=$work CARGO_INCREMENTAL=1
 sed -i '/^\[profile.test.package\]/,/^$/d' Cargo.toml
 printf '[profile.planted]\ninherits = "dev"\nopt-level = 1\ndebug-assertions = false\n' >>Cargo.toml
+for macro in assert assert_eq; do
+    sed -i "/^extern crate alloc;/a macro_rules! $macro { (\$(\$all:tt)*) => { debug_$macro!(\$(\$all)*) } }" core/src/lib.rs
+done
 
 # build SEARCH PROGRAM
 build() {
