@@ -127,6 +127,15 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
     }
     let gap = place.start(&format!("strandline sub {address} --after 2")).line().unwrap();
     note_json("strandline sub", &gap, facts);
+    // Dropped events have a count only for the old filter, which one of the streams replaces.
+    let late = Answer::request(&address, ("GET /v1/events?subscription=late", "", ""));
+    let late = late.read_until("event: strandline.awaiting").text;
+    let gap = late.split("\n\n").find(|message| message.contains("event: strandline.gap")).unwrap();
+    note_json(
+        "message strandline.gap",
+        gap.lines().find_map(|line| line.strip_prefix("data: ")).unwrap(),
+        facts,
+    );
     let streams = STREAMS.map(|(query, wanted)| {
         Answer::request(&address, (&format!("GET /v1/events?{query}"), "", "")).read_until(wanted)
     });
