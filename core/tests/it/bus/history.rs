@@ -239,6 +239,18 @@ fn lost_events_give_one_gap_to_a_subscriber_that_had_not_reached_them() {
 }
 
 #[test]
+fn a_loss_does_not_replace_a_gap_with_dropped_events() {
+    let mut bus = acknowledged(2);
+    bus.publish(3);
+    bus.config.1.replay_events_max = 2;
+    let mut bus = reopen(bus.close_and_restart(), OLD, None);
+    bus.subscribe(billing());
+    bus.trim(4);
+    let mut bus = reopen_after_loss(bus.close_and_restart());
+    assert_eq!(bus.first_seen(billing()), gap(3, 5, Some(3), GapReason::TooMany));
+}
+
+#[test]
 fn a_node_that_gets_lost_events_back_keeps_only_the_gaps_of_those_who_had_reached_them() {
     for (reached, has_gap) in [(2, false), (7, true)] {
         let mut bus =

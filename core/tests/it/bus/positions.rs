@@ -184,6 +184,15 @@ fn a_gap_counts_the_events_of_a_new_filter_unless_they_were_dropped() {
 }
 
 #[test]
+fn a_subscription_stays_live_since_the_same_time_if_another_connection_takes_over() {
+    let (mut harness, _) = connected(0, 0);
+    let since = harness.named("a").since;
+    harness.wait(1_000);
+    harness.subscribe(request());
+    assert_eq!(harness.named("a").since, since);
+}
+
+#[test]
 fn a_stated_position_is_not_awaited_and_a_forced_one_counts_as_delivered() {
     let (mut harness, connection) = connected(0, 4);
     harness
