@@ -147,9 +147,13 @@ impl Restore {
         let (stated_end, newest_connection) = (self.events_end(), self.first_connection(wall));
         let mut names: BTreeMap<Box<str>, SubscriptionId> = BTreeMap::new();
         let mut subscriptions = BTreeMap::new();
-        let mut recorded_bytes = 0;
-        for (id, recorded) in self.subscriptions {
-            names.insert(recorded.name.clone(), id);
+        let (mut recorded_bytes, mut records) = (0, VecDeque::new());
+        for (id, recorded) in self.subscriptions.into_iter().rev() {
+            if *names.entry(recorded.name.clone()).or_insert(id) != id {
+                // A newer subscription has the name, so the record of this removal is lost.
+                records.push_back(Record::Removed(id));
+                continue;
+            }
             let mut subscription = Subscription::restored(recorded, RecordId::default());
             let is_before = |place| self.complete_at.get(&id).is_some_and(|at| *at < place);
             // A copy branches the events too, and has lost nothing.
@@ -168,6 +172,7 @@ impl Restore {
         }
         // The end of the lost history would look like a new loss at each opening.
         let new_end = self.reused_from.map(|_| stated_end.min(events.durable_end()));
+        records.extend(new_end.map(Record::EventsEnd));
         let mut bus = EventBus {
             config,
             history: self.history,
@@ -178,7 +183,7 @@ impl Restore {
             next_id: self.next_id.max(1),
             newest_connection,
             ages: Ages::new(now, events.durable_end(), config.retention.age_ms_max),
-            records: VecDeque::from_iter(new_end.map(Record::EventsEnd)),
+            records,
             urgent: true,
             record_by: None,
             requested: RecordId::default(),

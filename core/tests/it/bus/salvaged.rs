@@ -86,6 +86,36 @@ fn dropping_a_lost_event_gives_every_filter_a_gap() {
     }
 }
 
+#[test]
+fn a_subscription_whose_removal_is_lost_does_not_return_beside_its_successor() {
+    let (harness, now) = (salvaged_bus(), Monotonic::default());
+    let (view, mut records) = (harness.events.view(), Vec::new());
+    // Opens the bus, makes a change, and returns the positions.
+    let mut open = |mut loses_first: bool, change: &dyn Fn(&mut EventBus)| {
+        let mut restore = Restore::new();
+        for (record, seq) in records.iter().map(Vec::as_slice).zip(0..) {
+            restore.add_record(Seq::new(seq), record).unwrap();
+        }
+        let mut bus = restore.start(settings().1, now, wall(0), view);
+        change(&mut bus);
+        while let Some(BusRequest::Record { payload, .. }) = bus.poll_request(now) {
+            records.push(if std::mem::take(&mut loses_first) { Vec::new() } else { payload.to_vec() });
+        }
+        Vec::from_iter(bus.statuses(view).map(|status| status.acknowledged.get()))
+    };
+    let add = |bus: &mut EventBus, after| {
+        bus.add_subscription(wall(0), &SubscribeRequest::durable("a"), Seq::new(after), view).unwrap();
+    };
+    assert_eq!(open(false, &|bus| add(bus, 8)), [8]);
+    open(true, &|bus| {
+        assert!(bus.remove("a"));
+        add(bus, 1);
+    });
+    assert_eq!(open(false, &|_| ()), [1]);
+    open(false, &|bus| assert!(bus.remove("a")));
+    assert_eq!(open(false, &|_| ()), [0; 0]);
+}
+
 /// Returns a number below its argument.
 type Pick<'a> = &'a mut dyn FnMut(u8) -> u8;
 
