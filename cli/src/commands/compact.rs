@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
-use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBusError, Retention, SubscriptionStatus, TrimLimits};
+use strandline::bus::{BusSettings, EVENT_JOURNAL, EventBusError, Retention, TrimLimits};
 use strandline::tools::split_at;
 use strandline::{Config, Directory, EventJournal, OpenError, random_seed, timestamp};
 use strandline_core::directory::Accepts;
@@ -248,15 +248,17 @@ impl Document {
         let (dropped, retained) =
             (before.events.first().until(first), first.until(before.events.written_end()));
         flags.warn_if_covered(&before.events, first);
-        let losses =
-            before.statuses().iter().filter_map(|status| loss(status, &before.events, first)).collect();
+        let losses = before.bus.losses(first, &before.events).into_iter().filter_map(|loss| {
+            let name = before.bus.status(loss.subscription, &before.events)?.name?.into();
+            Some(LossDescription { name, events: loss.events })
+        });
         Ok(Self {
             dry_run: flags.dry_run,
             first: first.get(),
             dropped,
             events: Change { before: dropped + retained, after: Some(retained) },
             bytes,
-            losses,
+            losses: losses.collect(),
             newest_segment: flags.excess(&before.events, first),
         })
     }
@@ -321,10 +323,4 @@ impl Change {
         let Self { before, after } = self;
         after.map_or_else(|| format!("{before} before"), |after| format!("{before} before, {after} after"))
     }
-}
-
-fn loss(status: &SubscriptionStatus, events: &View<EventFraming>, first: Seq) -> Option<LossDescription> {
-    let lost = events.possible_matches(&status.filter, status.pins?, first).at_most();
-    let name = status.name.as_deref()?.to_string();
-    (lost > 0).then_some(LossDescription { name, events: lost })
 }

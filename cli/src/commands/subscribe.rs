@@ -48,7 +48,7 @@ pub(crate) struct Flags {
     /// Fetch all missed events that are retained, however many they are
     ///
     /// With --durable, the server stores the new position only after the last of these events, or at --limit.
-    /// If the command ends in another way, the next run repeats them.
+    /// If the command ends in another way, or inside a past_end gap, the next run repeats them.
     #[arg(long)]
     fetch_missed: bool,
     #[command(flatten)]

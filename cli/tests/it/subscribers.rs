@@ -261,6 +261,8 @@ fn a_dry_run_reports_what_compact_drops_and_changes_nothing() {
         place.run("stat", &["--journal", "event-journal", "--json"]).json()[0]["journals"][0]["first"],
         first
     );
+    let more = place.run("compact", &["--through", "60", "--dry-run", "--json"]).succeeds().json().remove(0);
+    assert_eq!(more["losses"], json!([{"name": "context", "events": 60 - dropped}]), "it can fetch its gap");
     let removed = "That also removes its gap, 1 to 60 (60, expired), without";
     place.run("ack", &["context", "60"]).fails(2, &[removed]);
     let skipped = place.run("ack", &["context", "60", "--force"]).succeeds().json().remove(0);
@@ -269,6 +271,21 @@ fn a_dry_run_reports_what_compact_drops_and_changes_nothing() {
     // The bus is now small enough, so a second run drops nothing.
     let again = place.run("compact", &["--max-size", "4MiB"]);
     assert!(again.succeeds().text().starts_with("dropped  0 events;"), "{again:?}");
+}
+
+#[test]
+fn both_ways_past_a_loss_warn_only_if_it_affects_the_subscriptions() {
+    for (journal, warns) in [("subscriptions-", true), ("event-journal-", false)] {
+        let place = Place::new();
+        bus(&place, 10).close().unwrap();
+        for name in place.files().into_keys().filter(|name| name.starts_with(journal)) {
+            std::fs::remove_file(place.path(&name)).unwrap();
+        }
+        let salvaged = place.run("salvage", &["--to", place.sibling("new").to_str().unwrap()]);
+        for ran in [salvaged, place.run("accept-loss", &[])] {
+            assert_eq!(ran.err.contains("a lost subscription starts again"), warns, "{ran:?}");
+        }
+    }
 }
 
 #[test]

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use super::position::Passed;
 use super::subscription::{Subscription, SubscriptionId};
-use super::{BusRequest, EventBus, Record, RecordId, Unrecorded};
+use super::{BusRequest, EventBus, GapReason, Record, RecordId, Unrecorded};
 use crate::{EventFraming, Monotonic, RecordFraming, SegmentView, Seq, Timestamp, View};
 
 pub(in crate::bus) use ages::Ages;
@@ -68,8 +68,11 @@ impl EventBus {
     #[must_use]
     pub fn losses(&self, to: Seq, events: &View<EventFraming>) -> Vec<Loss> {
         let loss = |subscription: &Subscription| {
-            // A subscriber can still fetch the retained events of its gap.
-            let unacknowledged = subscription.resume_from.get().max(events.first());
+            // A subscriber can still fetch the retained events of its gap. If numbers were reused, they can be
+            // before its position.
+            let reused = subscription.gap.filter(|gap| gap.reason == GapReason::PastEnd);
+            let unacknowledged =
+                reused.map_or(subscription.resume_from.get(), |gap| gap.from).max(events.first());
             let from = subscription.needs_from().map_or(unacknowledged, |from| from.min(unacknowledged));
             let lost = events.possible_matches(&subscription.filter, from, to).at_most();
             (lost > 0).then_some(Loss { subscription: subscription.id, events: lost })

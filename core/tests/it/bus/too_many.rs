@@ -67,6 +67,8 @@ fn the_retained_events_of_a_gap_count_as_losses() {
     harness.bus.trim_to(Seq::new(11), wall(harness.now), harness.events.view());
     harness.run();
     assert_eq!((lost(&harness, 11), lost(&harness, 16)), (vec![], vec![5]));
+    let ahead = harness.subscribe(SubscribeRequest::durable("ahead").after(99));
+    assert_eq!(lost(&harness, 16), [5, 5], "{:?}", harness.receive(ahead));
 }
 
 #[test]
