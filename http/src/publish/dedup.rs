@@ -1,7 +1,7 @@
 //! Publishes each event once. If a new event has the source and the id of a retained event, it is not stored.
 //! Its publisher then gets the number of the retained event.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -42,6 +42,8 @@ struct Known {
     /// The events that are not durable yet.
     pending: HashMap<Identity, Pending>,
     by_identity: HashMap<Identity, Seq>,
+    /// The later copies of events that the journal has more than once. Each counts once the earlier ones are gone.
+    copies: BTreeSet<(Identity, Seq)>,
     /// The durable events in the order of their numbers, so that the oldest are removed first.
     durable: VecDeque<(Seq, Identity)>,
 }
@@ -313,17 +315,18 @@ impl Known {
     /// Returns the number of an event of a request, if it is durable. `first` is the oldest retained event.
     fn number(&self, identity: &Identity, sought: &Sought, first: Seq) -> Option<Seq> {
         let older = sought.found(identity).filter(|seq| *seq >= first);
-        older.or_else(|| self.by_identity.get(identity).copied())
+        let copy =
+            || self.copies.range((*identity, Seq::ZERO)..=(*identity, Seq::LAST)).next().map(|(_, seq)| *seq);
+        older.or_else(|| self.by_identity.get(identity).copied()).or_else(copy)
     }
 
     /// Adds an event that is already durable.
     fn add(&mut self, event: &Event<'_>) {
         let Some(identity) = event_identity(event.payload) else { return };
-        // If an old journal contains an event twice, the first one counts.
-        if let std::collections::hash_map::Entry::Vacant(entry) = self.by_identity.entry(identity) {
-            entry.insert(event.seq);
-            self.durable.push_back((event.seq, identity));
+        if *self.by_identity.entry(identity).or_insert(event.seq) != event.seq {
+            self.copies.insert((identity, event.seq));
         }
+        self.durable.push_back((event.seq, identity));
     }
 
     fn settle(&mut self, identity: Identity, stored: Option<Seq>) -> Pending {
@@ -348,6 +351,7 @@ impl Known {
         let [start, end] =
             [events.start, events.end].map(|end| self.durable.partition_point(|(seq, _)| *seq < end));
         for (seq, identity) in self.durable.drain(start..end) {
+            self.copies.remove(&(identity, seq));
             if self.by_identity.get(&identity) == Some(&seq) {
                 self.by_identity.remove(&identity);
             }

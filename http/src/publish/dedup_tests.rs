@@ -77,6 +77,22 @@ async fn the_repetition_of_a_batch_in_flight_gets_its_numbers() {
 }
 
 #[tokio::test]
+async fn a_repetition_gets_the_oldest_retained_copy() {
+    let (mut bus, event) = (Bus::new(), events(&[1]));
+    for _ in 2..=4 {
+        bus.1.publish(event[0].draft.as_draft()).unwrap();
+    }
+    bus.0 = Published::read_back(&bus.1).await.unwrap();
+    for first in 2..=5 {
+        bus.1.trim_to(Seq::new(first)).unwrap();
+        let mut progress = Progress::new(&bus.0);
+        assert!(bus.publish(&event, &mut progress).is_none());
+        assert_eq!(Vec::from_iter(progress.outcomes().await), [Ok((Seq::new(first), first == 5))]);
+    }
+    assert!(bus.0.lock().copies.is_empty());
+}
+
+#[tokio::test]
 async fn a_batch_does_not_inherit_the_conflict_of_another_with_the_same_ids() {
     let bus = Bus::new();
     let stale = bus.submit(&[1, 2], 0);
