@@ -131,6 +131,16 @@ pub(super) enum Step {
     DamageSideFile(u64),
 }
 
+/// A subscriber asks for a gap whose record is held back. Random steps almost never get there.
+const UNRECORDED_GAP: [Step; 6] = [
+    Step::Subscribe { who: 0, says: None },
+    Step::Publish(9),
+    Step::HoldRecords(true),
+    Step::Subscribe { who: 0, says: None },
+    Step::Receive { who: 0 },
+    Step::HoldRecords(false),
+];
+
 /// A scenario of the event bus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BusScenario {
@@ -170,6 +180,9 @@ impl BusScenario {
         let mut steps: Vec<_> = (0..len).map(|_| step(&mut choice)).collect();
         for _ in (0..len / 4).filter(|_| has_side_files) {
             steps.insert(choice.random_range(len / 3..=steps.len()), Step::DamageSideFile(choice.random()));
+        }
+        if seed % 32 == 6 {
+            steps.splice(..0, UNRECORDED_GAP);
         }
         Self { seed, limits, steps }
     }

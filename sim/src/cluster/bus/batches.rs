@@ -239,14 +239,17 @@ impl BusWorld<'_> {
             && let Some(member) = &mut node.member
         {
             let token = order.publish(member, order.encode_payloads(&payloads, WALL));
-            self.waiting.insert((node.instance, token), Waiting::Misuse);
+            self.waiting.insert(
+                (node.instance, token),
+                Waiting::Misuse { after: order.condition.map(|(_, after)| after) },
+            );
         }
         // No retained event has this source, and the node cannot know that of the last dropped one.
         if let Some((after, member)) = node.first().get().checked_sub(2).zip(node.member.as_mut()) {
             let order =
                 Order { source: "/unused", len: Some(1), condition: Some((Covers::Source, after)), ..order };
             let token = order.publish(member, order.encode(&format!("y{publisher},{number}"), WALL));
-            self.waiting.insert((node.instance, token), Waiting::Misuse);
+            self.waiting.insert((node.instance, token), Waiting::Misuse { after: Some(after) });
         }
     }
 
@@ -254,13 +257,16 @@ impl BusWorld<'_> {
     pub(super) fn refuse(&mut self, node: usize, token: Token, refused: &BatchRefused) -> Result<(), String> {
         let node = &self.nodes[node];
         match (self.waiting.remove(&(node.instance, token)), refused) {
-            (Some(Waiting::Misuse), BatchRefused::Duplicate(1)) => self.outcomes.duplicates += 1,
-            (Some(Waiting::Misuse), BatchRefused::Unmet(Unmet::Unknown { through }))
-                if through.next() == node.first() =>
-            {
+            (Some(Waiting::Misuse { after: None }), BatchRefused::Duplicate(1)) => {
+                self.outcomes.duplicates += 1;
+            }
+            (
+                Some(Waiting::Misuse { after: Some(after) }),
+                BatchRefused::Unmet(Unmet::Unknown { through }),
+            ) if after < through.get() && through.next() == node.first() => {
                 self.outcomes.undecided += 1;
             }
-            (Some(Waiting::Misuse), BatchRefused::Unmet(Unmet::PastEnd { .. })) => {
+            (Some(Waiting::Misuse { after: Some(PAST_END) }), BatchRefused::Unmet(Unmet::PastEnd { .. })) => {
                 self.outcomes.past_end += 1;
             }
             (

@@ -64,7 +64,7 @@ impl Subscriber {
 #[derive(Clone, Copy)]
 pub(super) enum Waiting {
     Publisher { publisher: usize, number: u64, order: Order },
-    Misuse,
+    Misuse { after: Option<u64> },
     Connection { subscriber: usize, connection: u64 },
     Acknowledgement { subscriber: usize, sequence: u64 },
     Reader { event: u64 },
@@ -76,7 +76,9 @@ impl BusWorld<'_> {
     pub(super) fn answer(&mut self, node: usize, token: Token, outcome: Option<u64>) -> Result<(), String> {
         match (self.waiting.remove(&(self.nodes[node].instance, token)), outcome) {
             (Some(Waiting::Reader { event }), _) => return self.check_known(node, event),
-            (Some(Waiting::Misuse), _) => return Err("C10: a batch that must be refused got a number".into()),
+            (Some(Waiting::Misuse { .. }), _) => {
+                return Err("C10: a batch that must be refused got a number".into());
+            }
             (Some(Waiting::Publisher { publisher, number, .. }), Some(event)) => {
                 self.send(Event::Published { publisher, number, event });
             }
