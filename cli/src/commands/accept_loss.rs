@@ -7,25 +7,19 @@ use clap::Args;
 use strandline::bus::SUBSCRIPTIONS;
 use strandline::tools::accept_faults;
 use strandline::{Config, Directory, OpenError, random_seed, timestamp};
+use strandline_core::RecoveryError;
 use strandline_core::directory::Fault;
-use strandline_core::{JournalName, RecoveryError};
 
 use super::salvage::{journals_of, open_disk};
-use crate::outcome::{Failure, Outcome, is_denied, warn};
+use crate::outcome::{Failure, Outcome, is_denied};
 use crate::output::terminal::stdout;
 
 /// The step that replaces the events of a session.
 pub(super) const REBUILD: &str =
     "move the files events-*.seg away and open the session with `rebuild_events`";
 
-/// Says what subscribers must do if one of the `journals`, which have lost records, has their positions.
-pub(super) fn warn_of_lost_subscriptions<'a>(mut journals: impl Iterator<Item = &'a JournalName>) {
-    if journals.any(|name| name.as_str() == SUBSCRIPTIONS) {
-        warn(format_args!(
-            "a lost subscription starts again with the next event and without a gap, and a removed one can return; check `strandline subscriptions`, and let such a subscriber state its position, as with `sub --after`"
-        ));
-    }
-}
+/// The step after a loss of subscription records.
+pub(super) const RESUBSCRIBE: &str = "check `strandline subscriptions`; a lost one starts again with the next event and no gap, and a removed one can return, so let such a subscriber state its position, as with `sub --after`";
 
 /// Continue a directory without the files that it has lost.
 ///
@@ -53,12 +47,14 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     for fault in &faults {
         writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
     }
-    warn_of_lost_subscriptions(faults.iter().map(|fault| &fault.journal));
     if faults.iter().any(Fault::outdates_events) {
         writeln!(
             out,
             "next: {REBUILD}; it does not open with events of lost commands, which `doctor` cannot see"
         )?;
+    }
+    if faults.iter().any(|fault| fault.journal.as_str() == SUBSCRIPTIONS) {
+        writeln!(out, "next: {RESUBSCRIBE}")?;
     }
     if faults.is_empty() {
         writeln!(out, "no loss to accept; `strandline doctor` also looks for corrupt records")?;

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde::Serialize;
+use strandline::bus::SUBSCRIPTIONS;
 use strandline::tools::{Destination, SalvageNote, SalvageSource, known_journals};
 use strandline::{BackupError, Config, Disk, open_to_read, random_seed, timestamp};
 use strandline_core::copy::SalvageSummary;
-use strandline_core::directory::{Fault, Missing, describe_records};
+use strandline_core::directory::{Missing, describe_records};
 use strandline_core::{CorrectedBit, JournalName};
 
-use super::accept_loss::warn_of_lost_subscriptions;
+use super::accept_loss::RESUBSCRIBE;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::terminal::print_json;
@@ -114,15 +115,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     drop(progress);
     let (mut faults, of_source) = (copied.map_err(|error| not_copied(error, &flags.to))?, source.missing());
     faults.retain(|fault| !of_source.contains(&fault.clone().into()));
-    warn_of_lost_subscriptions(missing.iter().chain(&of_source).filter_map(|missing| match missing {
-        Missing::Fault(Fault { journal, .. }) | Missing::Lost(journal, _) | Missing::Unknown(journal) => {
-            Some(journal)
-        }
-        _ => None,
-    }));
     let outcome = Outcome::lacking(None, missing)
         .and(Outcome::lacking(Some(&flags.directory), of_source))
         .and(Outcome::lacking(Some(&flags.to), faults));
+    if summaries.iter().any(|(name, summary)| name.as_str() == SUBSCRIPTIONS && !summary.is_complete()) {
+        warn(format_args!("next: {RESUBSCRIBE}"));
+    }
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
     let printed = summaries.iter().try_for_each(|(name, summary)| print_json(&Summary::new(name, summary)));
     outcome.once_printed(printed)

@@ -195,6 +195,7 @@ fn a_salvaged_bus_opens_after_the_loss_of_any_single_subscription_record() {
         let to = format!("new-{at}");
         let ran = salvage(&place, &to);
         lost += ran.json()[1]["lost"].as_u64().unwrap();
+        assert!(ran.json()[1]["lost"] == 0 || ran.err.contains("state its position"), "{ran:?}");
         let bus = EventBus::open(place.sibling(&to)).unwrap();
         let mut late = bus.subscribe(SubscribeRequest::durable("late").after(0)).unwrap();
         let (events, _) = receive(&mut late);
