@@ -305,7 +305,7 @@ impl<F: Framing> Journal<F> {
 
     /// Writes all accepted records and a mark that proves them durable, removes preallocated space, and
     /// syncs. After that, the journal can be opened again. Its other handles can still read, but no longer
-    /// append.
+    /// append. On a full disk, it omits a mark that does not fit; the records are durable without it.
     ///
     /// # Errors
     /// Returns [`Poisoned`] if the journal stopped after a failure. The journal is closed in this case too.
