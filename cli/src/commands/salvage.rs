@@ -115,10 +115,15 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     drop(progress);
     let (mut faults, of_source) = (copied.map_err(|error| not_copied(error, &flags.to))?, source.missing());
     faults.retain(|fault| !of_source.contains(&fault.clone().into()));
+    let lacks_subscriptions =
+        summaries.iter().any(|(name, summary)| name.as_str() == SUBSCRIPTIONS && !summary.is_complete())
+            || of_source
+                .iter()
+                .any(|lack| matches!(lack, Missing::Fault(fault) if fault.journal.as_str() == SUBSCRIPTIONS));
     let outcome = Outcome::lacking(None, missing)
         .and(Outcome::lacking(Some(&flags.directory), of_source))
         .and(Outcome::lacking(Some(&flags.to), faults));
-    if summaries.iter().any(|(name, summary)| name.as_str() == SUBSCRIPTIONS && !summary.is_complete()) {
+    if lacks_subscriptions {
         warn(format_args!("next: {RESUBSCRIBE}"));
     }
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));

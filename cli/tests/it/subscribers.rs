@@ -274,13 +274,15 @@ fn a_dry_run_reports_what_compact_drops_and_changes_nothing() {
 }
 
 #[test]
-fn accepting_a_loss_of_subscriptions_names_the_next_step() {
+fn continuing_without_subscriptions_names_the_next_step() {
     for (journal, warns) in [("subscriptions-", true), ("event-journal-", false)] {
         let place = Place::new();
         bus(&place, 10).close().unwrap();
         for name in place.files().into_keys().filter(|name| name.starts_with(journal)) {
             std::fs::remove_file(place.path(&name)).unwrap();
         }
+        let ran = place.run("salvage", &["--to", place.sibling("new").to_str().unwrap()]);
+        assert_eq!(ran.err.contains("state its position"), warns, "{ran:?}");
         let ran = place.run("accept-loss", &[]);
         assert_eq!(ran.succeeds().text().contains("state its position"), warns, "{ran:?}");
     }
