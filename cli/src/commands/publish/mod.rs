@@ -42,8 +42,9 @@ const LAST_WAIT: Duration = Duration::from_millis(700);
 /// If you run `pub` again with the same input, the server recognises CloudEvents by their id and source, and
 /// does not publish them twice; "known" then counts them. Other lines are new events in every run.
 ///
-/// At the end, one line reports what was published: {"first":..,"last":..,"count":..}. If `pub` stops early,
-/// standard error reports how many events were published, and the first line that was not published.
+/// At the end, one line reports what was published: {"first":..,"last":..,"count":..}, with the numbers of the
+/// first and the last event of the input. If `pub` stops early, standard error reports how many events were
+/// published, and the first line that was not published.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]

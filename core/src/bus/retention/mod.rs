@@ -48,6 +48,7 @@ pub struct Loss {
     /// The subscription.
     pub subscription: SubscriptionId,
     /// How many of the dropped events are not acknowledged, and match the subscription's filter or are lost.
+    /// All events of a gap that is still due count as not acknowledged.
     pub events: u64,
 }
 
