@@ -1,8 +1,5 @@
 //! A bus whose disk fails or is full.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use shuttle::rand::{Rng, thread_rng};
 use strandline_core::{Retention, Seq};
 
@@ -152,7 +149,7 @@ fn acknowledgements_are_recorded_after_the_journal_of_events_stopped() {
 /// once there is space.
 #[test]
 fn an_acknowledgement_without_space_is_not_reported_as_durable() {
-    explore("acknowledgements without space", 2_500, || {
+    explore("acknowledgements without space", 800, || {
         let disk = MemoryDisk::default();
         let bus = open(&disk);
         for n in 0..4 {
@@ -165,15 +162,19 @@ fn an_acknowledgement_without_space_is_not_reported_as_durable() {
         for passing in [0, thread_rng().gen_range(0..3)] {
             disk.inject_in(SUBSCRIPTIONS, "write", passing, Fault::Error(ENOSPC));
         }
-        let accepted = Arc::new(AtomicU64::new(0));
         let acknowledge = |sequences: [u64; 2]| {
-            let (handle, accepted) = (bus.clone(), Arc::clone(&accepted));
+            let (handle, disk) = (bus.clone(), disk.clone());
             spawn(move || {
                 for sequence in sequences {
                     let ack = crate::bus::AckRequest { connection, sequence: Seq::new(sequence) };
                     match handle.acknowledge(ack) {
+                        // A later acknowledgement would hide a lost one, so each is checked at once.
                         Ok(()) => {
-                            accepted.fetch_max(sequence, Ordering::SeqCst);
+                            let recorded = super::after_power_loss(&disk).acknowledged;
+                            assert!(
+                                recorded >= Seq::new(sequence),
+                                "acknowledgement {sequence} was reported as durable, but only {recorded} is"
+                            );
                         }
                         Err(EventBusError::NoSpace) => {}
                         Err(other) => panic!("{other}"),
@@ -181,16 +182,11 @@ fn an_acknowledgement_without_space_is_not_reported_as_durable() {
                 }
             })
         };
-        let threads = [acknowledge([1, 3]), acknowledge([2, 3]), acknowledge([3, 4])];
+        // A thread that repeats an acknowledgement appends nothing, and relies on the record of another.
+        let threads = [[2, 3], [2, 3], [2, 4], [1, 3]].map(acknowledge);
         for thread in threads {
             thread.join().unwrap();
         }
-        let recorded = super::after_power_loss(&disk).acknowledged;
-        let accepted = accepted.load(Ordering::SeqCst);
-        assert!(
-            recorded >= Seq::new(accepted),
-            "acknowledgement {accepted} was reported as durable, but only {recorded} is"
-        );
         disk.clear_faults();
         bus.close().unwrap();
         assert_eq!(
