@@ -265,7 +265,7 @@ impl Opening {
             self.fresh.map_or((view, report), |first| (View::empty(first), Report::empty(first)));
         view.set_trimmed(self.manifest.trimmed);
         // The manifest alone proves nothing: it has the same origin after an accepted loss or a partial import.
-        view.set_origin(config.first_seq.unwrap_or(F::FIRST_SEQ).min(self.manifest.origin));
+        view.set_origin(config.first_seq.unwrap_or(F::FIRST_SEQ).min(self.manifest.origin.max(F::FIRST_SEQ)));
         let unnumbered = self.manifest.unaccepted.iter().filter(|lost| lost.is_empty());
         view.unaccepted = unnumbered.map(|lost| lost.start).collect();
         report.first = view.first();

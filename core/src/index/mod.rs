@@ -206,7 +206,7 @@ impl<F: Framing> View<F> {
     }
 
     pub(crate) fn set_origin(&mut self, origin: Seq) {
-        self.origin = origin.max(F::FIRST_SEQ);
+        self.origin = origin;
     }
 
     /// Sets the number before which all records were trimmed. Only durable records can have been trimmed.

@@ -253,3 +253,15 @@ fn a_condition_covers_event_0() {
         [true, false]
     );
 }
+
+#[test]
+fn a_trimmed_event_0_counts_as_unknown() {
+    let config = Config { first_seq: Some(Seq::ZERO), ..Default::default() };
+    let (journal, _) = EventJournal::open_with(&Directory::in_memory(), "names", config).unwrap();
+    let claim = EventDraft::new("claimed", "source", b"");
+    journal.append(claim).unwrap();
+    journal.trim_to(Seq::new(1)).unwrap();
+    let appended = journal.append_if(&Condition::unchanged(Filter::all(), Seq::ZERO), &[claim]);
+    assert!(appended.unwrap_err().to_string().contains("events up to 0 were trimmed"));
+    assert!(matches!(journal.select(Filter::all()).next(), Some(Err(ReadError::Trimmed { .. }))));
+}

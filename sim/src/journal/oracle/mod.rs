@@ -134,9 +134,10 @@ impl Oracle {
             .collect()
     }
 
-    /// Returns whether a journal that begins at `first` has trimmed a record after the number `after`.
+    /// Returns whether a journal that begins at `first` has trimmed a record after the number `after`. 0 stands for any.
     pub(crate) fn has_trimmed_after(&self, after: Seq, first: Seq) -> bool {
-        after.next().get().max(self.base) < first.get()
+        let from = if after == Seq::ZERO { after } else { after.next() };
+        from.get().max(self.base) < first.get()
     }
 
     /// Notes that the journal announced everything before `end` as durable, and with it every commit up to
