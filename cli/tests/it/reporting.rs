@@ -110,7 +110,11 @@ fn a_salvage_reports_a_journal_that_has_no_file_left() {
     for name in place.files().into_keys().filter(|name| name.starts_with("subscriptions")) {
         fs::remove_file(place.path(&name)).unwrap();
     }
-    place.run("salvage", &to(&place.sibling("new"))).fails(1, &["journal `subscriptions`"]);
+    let ran = place.run("salvage", &to(&place.sibling("new")));
+    let lines: Vec<_> = ran.err.lines().collect();
+    assert_eq!((ran.code, lines.len()), (1, 2), "{ran:?}");
+    assert!(lines[0].starts_with("strandline: ") && lines[0].contains("journal `subscriptions`"), "{ran:?}");
+    assert!(lines[1].starts_with("strandline: next: check `strandline subscriptions`"), "{ran:?}");
 }
 
 #[test]
