@@ -77,8 +77,8 @@ pub struct Config {
     pub version: u8,
     /// The first sequence number of a new journal. `None` for the default of the framing: 0 for records, 1
     /// for events. Set it each time you open the journal. Otherwise, selections take the earlier numbers for
-    /// trimmed events. Do not start events with 0: a condition cannot state that event 0 was read, so that event
-    /// conflicts with it until a later one exists.
+    /// trimmed events, or overlook a trimmed event 0. Do not start events with 0: a condition cannot state that
+    /// event 0 was read, so that event conflicts with it until a later one exists.
     pub first_seq: Option<Seq>,
     /// When an append is acknowledged. Default [`SyncPolicy::Always`].
     pub sync: SyncPolicy,
