@@ -69,6 +69,12 @@ impl Subscription {
         self.resume_from.0.max(self.gap.map_or(Seq::ZERO, |gap| gap.end))
     }
 
+    /// Returns the first event that may match and is not in the count of the gap. A report covers acknowledged
+    /// events too, such as those that the subscriber has requested again.
+    pub(super) fn uncounted_from(&self) -> Seq {
+        self.gap.map(|gap| gap.end).filter(|end| *end <= self.acknowledged).unwrap_or(self.after_gap())
+    }
+
     /// Returns whether a subscriber that has processed all events up to `last` needs none of this gap.
     pub(super) fn has_passed(&self, gap: RecordedGap, last: Seq) -> bool {
         last.next() >= if self.unmatched.end == gap.end { self.unmatched.start } else { gap.end }
@@ -90,7 +96,8 @@ impl Subscription {
         (events, wall): (&View<EventFraming>, Timestamp),
     ) {
         let empty = RecordedGap { from, end: from, count: Some(0), reason: GapReason::Expired };
-        self.gap = Some(self.gap.unwrap_or(empty).grown(to, needed.exact()));
+        let added = events.possible_matches(&self.filter, from.min(self.uncounted_from()), to);
+        self.gap = Some(self.gap.unwrap_or(empty).grown(to, added.exact()));
         self.touch(Unrecorded::Everything);
         let start = match events.last_possible_match(&self.filter, from, to) {
             Some(last) => last.next(),
@@ -105,7 +112,7 @@ impl Subscription {
             let next = from.max(connection.cursor.next_seq());
             let unseen = events.possible_matches(&self.filter, next, to);
             // The next report of an unconfirmed gap repeats all of it.
-            let (from, more) = if is_receiving { (next, unseen) } else { (from, needed) };
+            let (from, more) = if is_receiving { (next, unseen) } else { (from, added) };
             if more.any() {
                 let before =
                     connection.undelivered.unwrap_or(Undelivered { from, lost: Some(0), reported: None });

@@ -332,9 +332,11 @@ impl Subscription {
         *all_bytes -= self.record_bytes();
         (self.filter, self.unmatched) = (Arc::new(filter), Seq::ZERO..Seq::ZERO);
         *all_bytes += self.record_bytes();
-        let end = self.after_gap();
+        let resume_from = self.resume_from.get();
         if let Some(gap) = self.gap.as_mut().filter(|gap| gap.count.is_some()) {
-            gap.count = events.possible_matches(&self.filter, gap.from, end).exact();
+            // Only the old filter was known not to match the events between the gap and the position.
+            let count = events.possible_matches(&self.filter, gap.from, gap.end).exact();
+            gap.count = count.filter(|_| resume_from <= gap.end);
         }
         self.given.note_new_filter();
         self.touch(Unrecorded::Everything);

@@ -318,7 +318,7 @@ impl Subscription {
     /// acknowledgements, delivery stops until the subscriber acknowledges this gap.
     pub(super) fn report_gap(&mut self, view: &View<EventFraming>) -> Option<SubscriptionGap> {
         let (end, gap) = (view.durable_end(), self.gap?);
-        let more = view.possible_matches(&self.filter, self.after_gap(), end).exact();
+        let more = view.possible_matches(&self.filter, self.uncounted_from(), end).exact();
         let connection = self.connection.as_mut()?;
         let Undelivered { from, lost: count, .. } = connection.undelivered?;
         let report = RecordedGap { from, count, ..gap }.report(end, more);

@@ -183,6 +183,69 @@ fn a_gap_counts_the_events_of_a_new_filter_unless_they_were_dropped() {
     }
 }
 
+/// Returns a bus with eight events, whose subscriber has acknowledged five and then requested all of them again.
+fn started_over() -> (Harness, ConnectionId) {
+    let (mut harness, connection) = connected(5, 0);
+    harness.acknowledge(connection, 5).unwrap();
+    let connection = harness.subscribe(request().after(0));
+    harness.publish(3);
+    (harness, connection)
+}
+
+#[test]
+fn a_gap_counts_the_acknowledged_events_that_were_requested_again() {
+    // A second drop of only acknowledged events is not recorded, so their number is unknown.
+    let exact = [&[3][..], &[5], &[6], &[3, 7]].map(|drops| (drops, Some(8)));
+    for (drops, count) in exact.into_iter().chain([(&[3, 4][..], None), (&[3, 4, 7], None)]) {
+        let (mut harness, connection) = started_over();
+        drops.iter().for_each(|to| harness.trim(*to));
+        let expected = gap(1, 8, count, Expired);
+        assert_eq!(Seen::Gap(harness.named("a").gap.unwrap()), expected, "{drops:?}");
+        assert_eq!(harness.receive(connection)[0], expected, "{drops:?}");
+        assert_eq!(harness.first_seen(request()), expected, "{drops:?}");
+    }
+}
+
+#[test]
+fn a_new_filter_has_no_count_of_a_gap_that_ends_before_the_position() {
+    for (to, count) in [(3, None), (6, Some(8))] {
+        let (mut harness, _) = started_over();
+        // The drop waits for its record, so the events are still there.
+        harness.records_flow = false;
+        harness.trim(to);
+        harness.subscribe(SubscribeRequest::durable("a"));
+        assert_eq!(Seen::Gap(harness.named("a").gap.unwrap()), gap(1, 8, count, Expired), "{to}");
+    }
+}
+
+#[test]
+fn a_restart_adds_no_dropped_events_to_a_gap_that_ends_before_the_position() {
+    let (mut harness, connection) = connected(5, 0);
+    harness.acknowledge(connection, 5).unwrap();
+    let connection = harness.subscribe(reporting().after(0));
+    harness.trim(3);
+    assert_eq!(harness.receive(connection)[0], gap(1, 5, Some(5), Expired));
+    harness.publish_as("other", "type", 30);
+    harness.publish(1);
+    harness.trim(36);
+    let mut harness = harness.restart();
+    assert!(harness.events.view().first().get() > 6);
+    assert_eq!(harness.first_seen(reporting().after(5)), Seen::Event(36));
+}
+
+#[test]
+fn a_gap_has_no_wrong_count_after_an_acknowledgement_past_its_end() {
+    for (to, count) in [(3, Some(8)), (5, None), (8, Some(8))] {
+        let (mut harness, _) = connected(5, 3);
+        harness.trim(3);
+        let connection = harness.subscribe(reporting());
+        harness.acknowledge(connection, 5).unwrap();
+        assert_eq!(harness.receive(connection)[0], gap(1, 8, Some(8), Expired));
+        harness.trim(to);
+        assert_eq!(harness.first_seen(request()), gap(1, 8, count, Expired), "{to}");
+    }
+}
+
 #[test]
 fn a_subscription_stays_live_since_the_same_time_if_another_connection_takes_over() {
     let (mut harness, _) = connected(0, 0);
