@@ -1,7 +1,7 @@
 //! The promises that the bus made before a crash, and the checks that compare them with what is left.
 
 use strandline_core::EventDraft;
-use strandline_core::bus::{ConnectionId, GapReason, SubscribeRequest};
+use strandline_core::bus::{ConnectionId, GapReason, SubscribeRequest, SubscriptionGap};
 
 use super::machine::{Given, Machine};
 use super::scenario::{NAMES, filter, payload, source, wants};
@@ -151,6 +151,12 @@ impl Check<'_> {
         }
         if known.gap.is_some() && !has_gap {
             return Err(format!("B4: the unacknowledged gap of {name} is missing"));
+        }
+        // If the subscriber has acknowledged some events of the gap, the others may fit into a replay.
+        let is_shorter =
+            |gap: SubscriptionGap| gap.reason == GapReason::TooMany && gap.from.get() <= acknowledged;
+        if self.machine.status(name).and_then(|status| status.gap).is_some_and(is_shorter) {
+            known.gap = None;
         }
         let request = SubscribeRequest::durable(name).filter(filter(who));
         let connection = self.machine.subscribe(request).map_err(|Stopped(why)| why)?;

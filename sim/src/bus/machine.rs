@@ -12,7 +12,7 @@ use strandline::tools::{Identities, LimitsFrom, OpenedBus, Recorder, Records, op
 use strandline::{AppendError, Disk};
 use strandline_core::bus::{
     AckRequest, BusConfig, ConnectionId, Delivery, EventBus, RecordId, RetentionPlan, SubscribeRequest,
-    SubscriptionGap, TrimLimits, Urgency,
+    SubscriptionGap, SubscriptionStatus, TrimLimits, Urgency,
 };
 use strandline_core::directory::Budget;
 use strandline_core::{
@@ -307,10 +307,13 @@ impl Machine {
         self.bus.is_recorded(connection.subscription)
     }
 
+    pub(super) fn status(&self, name: &str) -> Option<SubscriptionStatus> {
+        self.bus.status(self.bus.find(name)?, self.events.journal.view())
+    }
+
     /// Returns the acknowledged position of a durable subscription, and whether it has a gap.
     pub(super) fn acknowledged(&self, name: &str) -> Option<(u64, bool)> {
-        let status = self.bus.status(self.bus.find(name)?, self.events.journal.view())?;
-        Some((status.acknowledged.get(), status.gap.is_some()))
+        self.status(name).map(|status| (status.acknowledged.get(), status.gap.is_some()))
     }
 
     /// Returns the size of the segments of events and the room of their side files, in bytes.

@@ -26,7 +26,7 @@ struct Subscriber {
     older: Option<ConnectionId>,
     /// The last event that it received, or the end of the last gap.
     position: u64,
-    /// The end of the last gap that the current connection received.
+    /// The end of the last gap that the current connection received, until the gap is acknowledged.
     gap: Option<u64>,
 }
 
@@ -251,7 +251,9 @@ impl ScenarioRun<'_> {
     }
 
     fn subscribe(&mut self, who: usize, says: Option<u64>) -> Result<(), Stopped> {
+        // While a trim waits for its records, only the bus knows which event is the oldest retained one.
         let says = says.map(|says| says.min(self.machine.end() - 1));
+        let says = says.filter(|says| *says > 0 || !self.machine.bus.is_trimming());
         let request =
             SubscribeRequest { last_sequence: says.map(seq), ..SubscribeRequest::durable(NAMES[who]) };
         // A request with 0 asks for all retained events.
@@ -325,10 +327,57 @@ impl ScenarioRun<'_> {
         if durable {
             self.promises.promise(BusPromise::Acknowledged { who, sequence: acknowledged });
         }
-        if gap {
-            // The gap may have grown. The bus then reports all of it again.
+        let reported = &mut self.subscribers[who].gap;
+        *reported = reported.filter(|_| gap);
+        if reported.is_some_and(|end| sequence >= end) {
+            // The gap has grown. The bus then reports all of it again.
             self.promises.promise(BusPromise::GapReported { who, resume_after: self.machine.end() - 1 });
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Options;
+    use crate::bus::explore_bus;
+
+    const SUBSCRIBE: Step = Step::Subscribe { who: 0, says: None };
+    const RECEIVE: Step = Step::Receive { who: 0 };
+    const ACKNOWLEDGE: Step = Step::Acknowledge { who: 0, back: 0 };
+    const HOLD: Step = Step::HoldRecords(true);
+
+    /// The bus replays at most seven events.
+    fn explore(steps: &[Step]) -> Result<(), String> {
+        let mut scenario = BusScenario { steps: steps.to_vec(), ..BusScenario::from_seed(1000, false) };
+        scenario.limits.bus.replay_events_max = 7;
+        let options = Options { deeper_every: 0, random_subsets: 0, ..Options::smoke() };
+        explore_bus(&scenario, options).map(drop).map_err(|broken| broken.detail)
+    }
+
+    #[test]
+    fn a_crash_may_erase_a_gap_that_was_neither_recorded_nor_reported() {
+        assert_eq!(explore(&[SUBSCRIBE, HOLD, Step::Publish(9), SUBSCRIBE, ACKNOWLEDGE]), Ok(()));
+    }
+
+    #[test]
+    fn a_refused_acknowledgement_does_not_move_the_end_of_a_gap() {
+        let (gap, refused) =
+            ([SUBSCRIBE, Step::Publish(9), SUBSCRIBE, RECEIVE], Step::Acknowledge { who: 0, back: 1 });
+        assert_eq!(explore(&[&gap[..], &[Step::Publish(1), refused, ACKNOWLEDGE]].concat()), Ok(()));
+    }
+
+    #[test]
+    fn a_subscriber_may_start_over_while_a_trim_waits_for_its_record() {
+        let over = Step::Subscribe { who: 0, says: Some(0) };
+        assert_eq!(explore(&[SUBSCRIBE, HOLD, Step::Publish(40), over, Step::HoldRecords(false)]), Ok(()));
+    }
+
+    #[test]
+    fn a_replay_may_replace_a_gap_of_mostly_acknowledged_events() {
+        let again = Step::Subscribe { who: 0, says: Some(1) };
+        let steps = [SUBSCRIBE, Step::Publish(9), RECEIVE, ACKNOWLEDGE, Step::Publish(1), again, RECEIVE];
+        assert_eq!(explore(&steps), Ok(()));
     }
 }
