@@ -149,7 +149,7 @@ years() {
     local module=long_running_session
     # One after the other, because they measure times.
     tests --exact $module::a_killed_session_opens_from_its_snapshot_and_its_whole_history_can_be_checked
-    tests --exact $module::compare_names_the_first_command_after_which_two_versions_differ
+    tests --ignored --exact $module::compare_names_the_first_command_after_which_two_versions_differ
     tests --ignored --exact $module::answers_stay_fast_while_a_large_snapshot_is_made
 }
 
