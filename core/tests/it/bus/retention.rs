@@ -96,6 +96,24 @@ fn events_are_dropped_only_after_their_loss_is_recorded() {
 }
 
 #[test]
+fn a_subscriber_that_starts_over_during_a_pending_trim_starts_after_it() {
+    let mut harness = Harness::new(tight());
+    away(&mut harness, "context");
+    harness.records_flow = false;
+    while !harness.bus.is_trimming() {
+        harness.publish(1);
+    }
+    let late = harness.subscribe(SubscribeRequest::durable("late").after(0));
+    assert_eq!(first(&harness), 1);
+    harness.records_flow = true;
+    harness.run();
+    let (oldest, newest) = (first(&harness), harness.events.next_seq().get() - 1);
+    assert!(oldest > 1);
+    assert_eq!(harness.named("late").acknowledged.get(), oldest - 1);
+    assert_eq!(harness.receive(late), events_then(oldest..=newest, Seen::Awaiting(newest)));
+}
+
+#[test]
 fn events_that_do_not_match_the_filter_are_neither_pinned_nor_lost() {
     let mut harness = Harness::new(tight());
     let rare = SubscribeRequest::durable("rare").filter(Filter::all().event_type("rare"));
