@@ -15,8 +15,8 @@
 #   tests/deep/run.sh large     a journal of 20 GiB that opens without reading all of it (GIB)
 #   tests/deep/run.sh soak      half an hour of 50 clients that stall, reconnect or restart (SECONDS_LONG, CLIENTS)
 #   tests/deep/run.sh full      full file systems of a few MiB; needs root and mount
-#   tests/deep/run.sh years     a session of ten million commands, a snapshot of 300 MiB, and two versions of an engine
-#                               (COMMANDS); needs 2 GB of disk and of memory
+#   tests/deep/run.sh years     a session of ten million commands, and two versions of an engine (COMMANDS); needs 2 GB
+#                               of disk
 #   tests/deep/run.sh cluster   half an hour of three nodes and three NATS servers that are killed and frozen
 #                               (SECONDS_LONG, CHAOS_SEED); needs nats-server on the PATH, or in NATS_SERVER
 #   tests/deep/run.sh replay    the replay check of ten million events (REPLAY_EVENTS); needs 2.5 GB of disk
@@ -150,7 +150,6 @@ years() {
     # One after the other, because they measure times.
     tests --exact $module::a_killed_session_opens_from_its_snapshot_and_its_whole_history_can_be_checked
     tests --ignored --exact $module::compare_names_the_first_command_after_which_two_versions_differ
-    tests --ignored --exact $module::answers_stay_fast_while_a_large_snapshot_is_made
 }
 
 # Runs a test, and prints a table row with the lines that the test itself printed.

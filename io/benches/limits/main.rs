@@ -147,6 +147,12 @@ const WORKLOADS: &[Workload] = &[
         aim: Aim::Figure(900.0),
         run: sessions::checked,
     },
+    Workload {
+        name: "S3 the slowest answer while snapshots of 300 MiB are made; raw: without snapshots",
+        unit: "answers/s",
+        aim: Aim::Ratio(0.33),
+        run: sessions::beside_snapshots,
+    },
 ];
 
 /// The goal of B2 and B3: at most 20 microseconds for each search or replay.

@@ -21,7 +21,7 @@ const PRODUCERS: usize = 4;
 /// The number of unanswered commands of each producer.
 const IN_FLIGHT: usize = 64;
 
-/// An engine that emits each command as an event.
+/// An engine that emits each command as an event. Its snapshots have 300 MiB.
 struct Echo;
 
 impl Engine for Echo {
@@ -34,6 +34,15 @@ impl Engine for Echo {
 
     fn apply(&mut self, _: Seq, command: &[u8], events: &mut Events) {
         events.push(command);
+    }
+
+    fn save(&self, emit: &mut dyn FnMut(&[u8])) {
+        let piece = vec![0x5a; 32 << 10];
+        (0..300 * 32).for_each(|_| emit(&piece));
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), Infallible> {
+        Ok(())
     }
 }
 
@@ -60,6 +69,36 @@ pub(crate) fn checked(root: &Path, sizes: &Sizes) -> Figures {
     // Half of the bytes are events, and the others are commands.
     let half = megabytes(bytes / 2);
     Figures { ours: per_second(half, ours), raw: per_second(half, raw) }
+}
+
+/// Measures the slowest answer during three snapshots, and among as many answers without snapshots.
+pub(crate) fn beside_snapshots(root: &Path, _: &Sizes) -> Figures {
+    let (ours, count) = slowest_answer(root, Some(100), |session, _| {
+        let snapshots = session.snapshots();
+        assert_eq!(snapshots.failed, None);
+        snapshots.newest >= Some(Seq::new(300))
+    });
+    let (raw, _) = slowest_answer(root, None, |_, answered| answered == count);
+    Figures { ours: per_second(1, ours), raw: per_second(1, raw) }
+}
+
+/// Submits commands one by one until `is_done`. Returns the longest time of an answer, and their number.
+fn slowest_answer(
+    root: &Path,
+    snapshot_every: Option<u64>,
+    is_done: impl Fn(&Session<Echo>, u64) -> bool,
+) -> (Duration, u64) {
+    let (path, mut slowest, mut count) = (root.join("session"), Duration::ZERO, 0);
+    let settings = SessionSettings { snapshot_every, ..SessionSettings::default() };
+    let session = done(Session::create_new(&done(Directory::open(&path)), b"", settings));
+    while !is_done(&session, count) {
+        let started = Instant::now();
+        done(done(session.submit(&COMMAND)).wait());
+        (slowest, count) = (slowest.max(started.elapsed()), count + 1);
+    }
+    done(session.close());
+    done(fs::remove_dir_all(path));
+    (slowest, count)
 }
 
 /// Returns the time until all commands are answered.

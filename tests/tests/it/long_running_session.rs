@@ -2,15 +2,18 @@
 //! trimmed segments. `tests/deep/run.sh years` runs these tests with ten million commands, and prints the
 //! times.
 
+use std::convert::Infallible;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use strandline::session::{
     EventDigest, FIRST_EVENT, Session, SessionSettings, open_with_archive, replay_check_on,
 };
 use strandline::{Config, Directory, Engine, Events, Seq};
+use strandline_testkit::wait_until;
 use strandline_tests::accounts::{Accounts, Transfer};
 
 use crate::snapshots::wait_for_snapshots;
@@ -115,39 +118,46 @@ fn a_killed_session_opens_from_its_snapshot_and_its_whole_history_can_be_checked
     }
 }
 
-/// Submits commands one by one, until `is_done` returns true for the number of answered commands. Returns the
-/// longest time until an answer, and the number of commands.
-fn slowest_answer(session: &Session<Engine1>, mut is_done: impl FnMut(u64) -> bool) -> (Duration, u64) {
-    let (mut slowest, mut count) = (Duration::ZERO, 0);
-    while !is_done(count) {
-        count += 1;
-        let begun = Instant::now();
-        session.submit(&Transfer::numbered(count).encode()).unwrap().wait().unwrap();
-        slowest = slowest.max(begun.elapsed());
-    }
-    (slowest, count)
-}
-
 #[test]
-#[ignore = "measures times with a state of 300 MiB: tests/deep/run.sh years"]
-fn answers_stay_fast_while_a_large_snapshot_is_made() {
-    let setup = (300 << 20) / 8;
-    let open = |snapshot_every| {
-        let root = tempfile::tempdir().unwrap();
-        let directory = Directory::open(root.path()).unwrap();
-        let settings = SessionSettings { snapshot_every, ..SessionSettings::default() };
-        let session = Session::<Engine1>::create_new(&directory, setup.to_string().as_bytes(), settings);
-        (root, session.unwrap())
-    };
-    let (_root, session) = open(Some(100));
-    let (with, count) = slowest_answer(&session, |_| session.snapshots().newest >= Some(Seq::new(300)));
+fn commands_are_answered_while_a_snapshot_is_half_made() {
+    static IS_SAVING: AtomicBool = AtomicBool::new(false);
+    static IS_ANSWERED: AtomicBool = AtomicBool::new(false);
+    struct Stalls;
+    impl Engine for Stalls {
+        const ID: &'static str = "stalls/1";
+        type Error = Infallible;
+
+        fn start(_: &[u8]) -> Result<Self, Infallible> {
+            Ok(Self)
+        }
+
+        fn apply(&mut self, _: Seq, command: &[u8], events: &mut Events) {
+            events.push(command);
+        }
+
+        fn save(&self, emit: &mut dyn FnMut(&[u8])) {
+            emit(b"first half");
+            IS_SAVING.store(true, Ordering::SeqCst);
+            wait_until("the commands are answered", || IS_ANSWERED.load(Ordering::SeqCst));
+            emit(b"second half");
+        }
+
+        fn restore(&mut self, _: &[u8]) -> Result<(), Infallible> {
+            Ok(())
+        }
+    }
+
+    let root = tempfile::tempdir().unwrap();
+    let settings = SessionSettings { snapshot_every: Some(5), ..SessionSettings::default() };
+    let session =
+        Session::<Stalls>::create_new(&Directory::open(root.path()).unwrap(), b"", settings).unwrap();
+    let answer = |count| (0..count).for_each(|_| drop(session.submit(b"command").unwrap().wait().unwrap()));
+    answer(5);
+    wait_until("a snapshot has begun", || IS_SAVING.load(Ordering::SeqCst));
+    answer(20);
+    assert_eq!(session.snapshots().failed, None);
+    IS_ANSWERED.store(true, Ordering::SeqCst);
     session.close().unwrap();
-    let (_root, session) = open(None);
-    let (without, _) = slowest_answer(&session, |done| done == count);
-    println!(
-        "slowest of {count} answers while snapshots of 300 MiB are made: {with:?}, without: {without:?}"
-    );
-    assert!(with <= without * 3, "more than three times as slow");
 }
 
 /// Compares two versions of the engine. Returns the exit code and the output.
