@@ -149,7 +149,7 @@ const WORKLOADS: &[Workload] = &[
     },
     Workload {
         name: "S3 the slowest answer while snapshots of 300 MiB are made; raw: without snapshots",
-        unit: "answers/s",
+        unit: "a minute / its time",
         aim: Aim::Ratio(0.33),
         run: sessions::beside_snapshots,
     },

@@ -79,7 +79,7 @@ pub(crate) fn beside_snapshots(root: &Path, _: &Sizes) -> Figures {
         snapshots.newest >= Some(Seq::new(300))
     });
     let (raw, _) = slowest_answer(root, None, |_, answered| answered == count);
-    Figures { ours: per_second(1, ours), raw: per_second(1, raw) }
+    Figures { ours: per_second(60, ours), raw: per_second(60, raw) }
 }
 
 /// Submits commands one by one until `is_done`. Returns the longest time of an answer, and their number.
