@@ -41,7 +41,7 @@ pub fn rows() -> Vec<Row> {
         ("decide, 8 threads", "appends/s", true, |filled, facts| decide(filled, facts, 8)),
     ];
     let mut rows = Vec::new();
-    for (size, events) in [("100k", 100_000), ("1M", 1_000_000), ("10M", 10_000_000)] {
+    for (size, events) in [("100k", 100_000), ("10M", 10_000_000)] {
         let facts = Rc::new(std::cell::LazyCell::new(move || facts(events)));
         for by_tag in [false, true] {
             let stores = [Kind::Strandline, Kind::Tephra, Kind::Sqlite];

@@ -40,7 +40,7 @@ fn main() -> Result<()> {
     for row in rows {
         let result = report::Summary::new(&row, &row.run()?);
         println!("{result}");
-        // The entities have their own table, and too many rows for the chart.
+        // The entities have too many rows for the chart.
         results.extend((!row.name.contains("events by")).then_some(result));
     }
     chart.map_or(Ok(()), |file| Ok(std::fs::write(file, report::chart(&results))?))
