@@ -52,12 +52,11 @@ fn noise(len: usize) -> Vec<u8> {
 }
 
 /// Returns the commands per second that the session answers. Each one has `len` bytes.
-fn session(servers: &Servers, round: usize, len: usize) -> f64 {
+fn session(servers: &Servers, name: &str, len: usize) -> f64 {
     let directories = ["a", "b", "c"].map(|node| (node, TempDir::new().unwrap()));
     let sessions = directories.each_ref().map(|(node, directory)| {
         let settings = NatsSettings { monitors: servers.monitors(), ..NatsSettings::default() };
-        let name = format!("session{round}-{len}");
-        let cluster = connect(&servers.addresses(), connect_options(), (&name, node), settings).unwrap();
+        let cluster = connect(&servers.addresses(), connect_options(), (name, node), settings).unwrap();
         let directory = Directory::open(directory.path()).unwrap();
         // Large commits are faster without preallocated files.
         let journal = || Config { preallocate_bytes: 0, ..Config::default() };
@@ -84,12 +83,15 @@ fn session(servers: &Servers, round: usize, len: usize) -> f64 {
     f64::from(answered) / began.elapsed().as_secs_f64()
 }
 
+async fn context(servers: &Servers) -> jetstream::Context {
+    let addresses = servers.addresses();
+    jetstream::new(connect_options().connect(&addresses.split(',').collect::<Vec<_>>()[..]).await.unwrap())
+}
+
 /// Returns the bytes per second that the stream stores in messages of `len` bytes, with `window` of them in
 /// flight.
 async fn stream(servers: &Servers, name: &str, len: usize, window: usize) -> f64 {
-    let addresses = servers.addresses();
-    let client = connect_options().connect(&addresses.split(',').collect::<Vec<_>>()[..]).await.unwrap();
-    let context = jetstream::new(client);
+    let context = context(servers).await;
     let config = jetstream::stream::Config { name: name.into(), num_replicas: 3, ..Default::default() };
     context.create_stream(config).await.unwrap();
     let (payload, mut answers, mut stored) = (bytes::Bytes::from(noise(len)), VecDeque::new(), 0_u32);
@@ -121,7 +123,10 @@ fn main() {
         let mut rounds = Vec::new();
         for round in 0..ROUNDS {
             // The session waits until the servers have elected their leaders.
-            let session = session(&servers, round, len);
+            let name = format!("session{round}-{len}");
+            let session = session(&servers, &name, len);
+            // A log reserves a part of the servers' space, so each later one would get a lower limit.
+            runtime.block_on(async { context(&servers).await.delete_stream(name).await.unwrap() });
             let stored = [(len, 2_000), (64 << 10, 8), (900 << 10, 8)].map(|(message, window)| {
                 let name = format!("alone{round}-{len}-{message}");
                 runtime.block_on(stream(&servers, &name, message, window)) / len as f64
