@@ -41,8 +41,9 @@ pub(crate) struct Flags {
     /// event if no position is stored
     ///
     /// If you missed more events than the server replays, you get a gap. With --fetch-missed, you get all of
-    /// them that are still retained. If SEQ is before the acknowledged position, events are repeated, but
-    /// only in this run.
+    /// them that are still retained. If SEQ is before the acknowledged position, events are repeated in
+    /// this run. If that causes a gap, later runs get it too. 0 discards a waiting gap, and reports no dropped
+    /// events.
     #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
     /// Fetch all missed events that are retained, however many they are

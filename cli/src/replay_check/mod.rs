@@ -90,7 +90,7 @@ pub struct Flags {
     #[arg(long)]
     new_state_format: bool,
     /// Check nothing, and withdraw the newest snapshot of a stopped session, so that it allows no trim and
-    /// the next start applies all commands
+    /// the next start applies all commands, unless some are already trimmed
     #[arg(long, conflicts_with_all = ["states", "state", "restore_every", "json", "archive"])]
     withdraw_snapshot: bool,
 }
