@@ -13,7 +13,7 @@ use nkeys::KeyPair;
 use serde_json::{Value, json};
 use strandline::EventDraft;
 use strandline::bus::EventBus;
-use strandline_testkit::{PATIENCE, Servers, need, wait_until};
+use strandline_testkit::{Servers, need, wait_until};
 use tempfile::TempDir;
 
 use crate::flags::{directory, expect};
@@ -35,7 +35,7 @@ fn wait_for_log(root: &TempDir, part: &str) -> String {
     log()
 }
 
-fn publish(root: &TempDir) {
+pub(crate) fn publish(root: &TempDir) {
     EventBus::open(root.path().join("bus")).unwrap().publish(EventDraft::new("t", "/s", b"1")).unwrap();
 }
 
@@ -208,60 +208,4 @@ fn a_node_warns_unless_its_server_needs_a_secret_or_a_certificate() {
         drop(servers);
         assert_eq!(wait_for_log(&root, "connect again").contains("needs no login"), flags.is_empty());
     }
-}
-
-#[tokio::test]
-async fn a_relay_passes_removed_messages_after_a_restore_only_if_the_stream_names_its_history() {
-    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), directory());
-    let to = servers.addresses();
-    let client =
-        async_nats::ConnectOptions::new().request_timeout(Some(PATIENCE)).connect(&to).await.unwrap();
-    let api = async |subject: &str, body: Value| {
-        let answer = client.request(format!("$JS.API.STREAM.{subject}"), body.to_string().into()).await;
-        let answer: Value = serde_json::from_slice(&answer.unwrap().payload).unwrap();
-        assert!(answer["error"].is_null(), "{answer}");
-        answer
-    };
-    let relay = |journal: &str, stream: &str, code, part: &str| {
-        expect(
-            &root,
-            &format!("relay {journal} --stream {stream} --replicas 1 --once --to {to}"),
-            code,
-            part,
-        );
-    };
-    expect(&root, "backup bus --to copy", 0, "");
-    publish(&root);
-    relay("bus", "old", 0, "from event 1 on");
-    api("PURGE.old", json!({})).await;
-    (3..=5).for_each(|_| publish(&root));
-    fs::rename(root.path().join("bus"), root.path().join("original")).unwrap();
-    expect(&root, "restore copy --to bus", 0, "");
-    (2..=3).for_each(|_| publish(&root));
-    relay("bus", "old", 1, "reused the numbers from 2 on, and 1 messages or events up to 2 are removed");
-
-    // A stream that began after the restore gets the name, and keeps its settings.
-    let config = json!({ "name": "new", "retention": "workqueue", "max_msgs": 9, "metadata": { "a": "b" } });
-    let created = api("CREATE.new", config).await;
-    relay("bus", "new", 0, "from event 1 on");
-    api("PURGE.new", json!({})).await;
-    relay("original", "new", 1, "another copy of this one, and its message 3 is removed");
-    relay("bus", "new", 0, "from event 4 on");
-    let mut new = api("INFO.new", json!({})).await;
-    let history = new["config"]["metadata"].as_object_mut().unwrap().remove("strandline.history").unwrap();
-    assert_eq!(new["config"], created["config"]);
-
-    // The numbers before the start of a stream were not removed.
-    api("CREATE.later", json!({ "name": "later", "first_seq": 3 })).await;
-    relay("bus", "later", 0, "from event 3 on");
-
-    // The refusal outlasts a trim and copies nothing, and its advice works.
-    expect(&root, "compact bus --through 2", 0, "");
-    relay("bus", "old", 1, &format!("strandline.history={}", history.as_str().unwrap()));
-    let mut old = api("INFO.old", json!({})).await;
-    assert_eq!(old["state"]["last_seq"], 2);
-    old["config"]["metadata"]["strandline.history"] = history;
-    api("UPDATE.old", old["config"].take()).await;
-    relay("bus", "old", 0, "from event 3 on");
-    assert_eq!(api("INFO.old", json!({})).await["state"]["last_seq"], 3);
 }

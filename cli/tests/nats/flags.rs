@@ -62,8 +62,12 @@ async fn a_user_with_a_password_needs_only_the_subjects_of_the_guide() {
         client.publish(&event).await.unwrap();
     }
     expect(&root, &format!("cluster trim bus --keep 100 --servers {login}"), 0, "running nodes: a");
-    for next in ["event 1 on", "event 112 on"] {
-        expect(&root, &format!("relay bus --stream orders --once --to {login}"), 0, next);
+    for next in [1, 112] {
+        let line = format!("relay bus --stream orders --once --to {login}");
+        let output = strandline(&[]).args(line.split(' ')).current_dir(&root).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && said.contains(&format!("event {next} on")), "{said}");
+        assert!(!said.contains("UPDATE") && !said.contains("hush"), "{said}");
     }
     expect(&root, &format!("cluster status other --servers {login}"), 1, "Permissions Violation");
     expect(&root, &format!("cluster status bus --json --servers {login}"), 0, r#""max_bytes":8388608"#);

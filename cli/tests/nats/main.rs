@@ -4,6 +4,7 @@
 mod connecting;
 mod flags;
 mod procedures;
+mod relaying;
 mod status;
 
 use std::convert::Infallible;

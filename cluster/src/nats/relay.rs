@@ -64,11 +64,27 @@ impl Relay {
         (name, replicas): (&str, usize),
         first: Seq,
     ) -> Result<Self, NatsError> {
+        Self::open_in(servers, options, (name, replicas), first, None).await
+    }
+
+    /// Like [`open`](Self::open), but a new stream names this history. That needs no right to update it.
+    ///
+    /// # Errors
+    /// Returns the errors of [`open`](Self::open).
+    #[doc(hidden)]
+    pub async fn open_in(
+        servers: &str,
+        options: ConnectOptions,
+        (name, replicas): (&str, usize),
+        first: Seq,
+        history: Option<HistoryId>,
+    ) -> Result<Self, NatsError> {
         let api = StreamApi::connect(&Addresses::parse(servers)?, options, name).await?;
         let config = stream::Config {
             name: name.to_owned(),
             num_replicas: replicas,
             first_sequence: (first > Seq::new(1)).then_some(first.get()),
+            metadata: history.iter().map(|history| (HISTORY.into(), history.to_string())).collect(),
             ..stream::Config::default()
         };
         let info = match create::find(&api).await? {

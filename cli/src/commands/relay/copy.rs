@@ -3,7 +3,7 @@
 use async_nats::HeaderMap;
 use bytes::Bytes;
 use strandline::session::{EVENTS, INPUT};
-use strandline::tools::faults_after;
+use strandline::tools::{faults_after, read_membership};
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
@@ -21,6 +21,8 @@ use crate::output::records::{Printable, rfc3339};
 const BATCH: usize = 1_000;
 /// The number of payload bytes after which a batch is copied.
 const BATCH_BYTES: usize = 8 << 20;
+/// The number of the newest messages that are compared with a node of a cluster.
+const COMPARED_FOR_NODE: u64 = 1_000;
 /// The header with the history of the journal from which a message was copied.
 const HISTORY: &str = "Strandline-History";
 /// The header with the tags of an event. The payload of a CloudEvent need not have them.
@@ -69,12 +71,12 @@ impl<'a, F: Printable> Copier<'a, F> {
                 source.name()
             )));
         }
-        let histories = source.manifest().unwrap_or_default().history;
-        let history = histories.current();
+        let history = source.manifest().unwrap_or_default().history.current();
         let found = source.inspect_end::<F>()?;
         let (end, outcome) = (found.report.end, Outcome::lacking(None, faults_after(&found)));
         let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
-        let relay = runtime.block_on(Relay::open(&flags.to, flags.nats.login(&flags.to)?, target, first))?;
+        let login = flags.nats.login(&flags.to)?;
+        let relay = runtime.block_on(Relay::open_in(&flags.to, login, target, first, history))?;
         let (next, last) = (relay.next(), runtime.block_on(relay.last())?);
         let problem = match last {
             _ if next < first => "some events were removed before they were copied; copy to a new stream",
@@ -82,16 +84,16 @@ impl<'a, F: Printable> Copier<'a, F> {
             last if next > first && last.is_some() && read_payload::<F>(source, next.previous())? != last => {
                 "its last event differs from the one in the journal; choose the stream of this journal"
             }
-            _ if differs_since_branch::<F>(source, &runtime, &relay)? => {
-                "the journal has reused some of its numbers, as after a restore; copy to a new stream"
+            _ if differs::<F>(source, &runtime, &relay)? => {
+                "the journal has reused some of its numbers, as after a restore, or is another one; copy to a new stream"
             }
             _ => {
-                let needs_name = histories.branch_points().next().is_some() || relay.history().is_some();
-                if let Some(history) = history.filter(|_| needs_name && relay.history() != history)
+                if let Some(history) = history.filter(|_| relay.history() != history)
                     && let Err(error) = runtime.block_on(relay.set_history(history))
                 {
                     warn(format_args!(
-                        "{error}; if the stream removes its last message, the relay restarts only if it has the metadata strandline.history={history}"
+                        "{error}; allow $JS.API.STREAM.UPDATE.{}, or give the stream the metadata strandline.history={history}, which identifies this journal once the messages are removed",
+                        flags.stream
                     ));
                 }
                 warn(format_args!("{}: copying to {} from event {next} on", source.name(), flags.stream));
@@ -160,65 +162,62 @@ impl<'a, F: Printable> Copier<'a, F> {
     }
 }
 
-/// Returns whether the stream has other events than the journal, among those that it got from an earlier
-/// history. Fails if one is removed on either side, because continuing could skip the event that has its number now.
-fn differs_since_branch<F: Printable>(
-    source: &Source,
-    runtime: &Runtime,
-    relay: &Relay,
-) -> Result<bool, Failure> {
-    let (last, history) = (
-        runtime.block_on(relay.event(relay.next().previous()))?,
-        source.manifest().unwrap_or_default().history,
-    );
-    if let Some((named, current)) = relay.history().zip(history.current())
-        && history.shared_end(named).is_none()
-        && last.is_none()
-        && relay.origin() < relay.next()
-    {
-        let why = format!(
-            "the stream has followed another journal or another copy of this one, and its message {} is removed",
-            relay.next().previous()
-        );
-        return Err(uncompared(source, &why, current));
+/// Returns whether the stream has other events than the journal, among those that no history proves equal. Fails
+/// if one is removed on either side, because continuing could skip the event that has its number now.
+fn differs<F: Printable>(source: &Source, runtime: &Runtime, relay: &Relay) -> Result<bool, Failure> {
+    let (next, history) = (relay.next(), source.manifest().unwrap_or_default().history);
+    let last = runtime.block_on(relay.event(next.previous()))?;
+    let names = [last.and_then(|last| last.headers.get(HISTORY)?.as_str().parse().ok()), relay.history()];
+    let shared = names.into_iter().filter_map(|id| history.shared_end(id?)).max();
+    let is_foreign = shared.is_none() && names != [None, None];
+    let branch = shared.or_else(|| history.branch_points().min()).unwrap_or(next);
+    // The events from the first number on are compared, and those from the second on must not be removed.
+    let (compared, required) = if !is_foreign {
+        (branch, branch)
+    } else if matches!(read_membership(source.disk()), Ok(Some(node)) if node.left_at.is_none()) {
+        // The nodes of a cluster have the same events, each in its own history.
+        (branch.min(Seq::new(next.get().saturating_sub(COMPARED_FOR_NODE))), branch.min(next.previous()))
+    } else {
+        (Seq::ZERO, Seq::ZERO)
+    };
+    let (compared, required) = (compared.max(relay.origin()), required.max(relay.origin()));
+    if compared >= next {
+        return Ok(false);
     }
-    let followed = last.and_then(|last| last.headers.get(HISTORY)?.as_str().parse().ok());
-    let shared = [followed, relay.history()].into_iter().filter_map(|id| history.shared_end(id?));
-    let branch = shared.max().or_else(|| history.branch_points().min());
-    let branch = branch.map(|branch| branch.max(relay.origin()));
-    let Some(branch) = branch.filter(|branch| *branch < relay.next()) else { return Ok(false) };
-    let (mut reader, mut removed) =
-        (source.read::<F>(Some(branch), None)?, relay.next().get() - branch.get());
-    while reader.next_seq() < relay.next() {
+    let (mut reader, mut removed) = (source.read::<F>(Some(compared), None)?, required.until(next));
+    while reader.next_seq() < next {
         let batch = match reader.next_batch() {
             ReadStep::Records(batch) => batch,
             ReadStep::Trimmed { .. } => continue,
             _ => break,
         };
-        for record in batch.records().filter(|record| F::seq(*record) < relay.next()) {
-            let copy = runtime.block_on(relay.event(F::seq(record)))?;
-            removed -= u64::from(copy.is_some());
-            if copy.is_some_and(|copy| copy.payload != F::payload(record)) {
+        for record in batch.records().filter(|record| F::seq(*record) < next) {
+            let Some(copy) = runtime.block_on(relay.event(F::seq(record)))? else { continue };
+            if copy.payload != F::payload(record) {
                 return Ok(true);
             }
+            removed -= u64::from(copy.number >= required);
         }
     }
-    if let Some(current) = history.current().filter(|_| removed > 0) {
-        let why = format!(
-            "a restore or a salvage has reused the numbers from {branch} on, and {removed} messages or events up to {} are removed",
-            relay.next().previous()
-        );
-        return Err(uncompared(source, &why, current));
+    if removed == 0 {
+        return Ok(false);
     }
-    Ok(false)
-}
-
-/// Refuses a stream that may have got other events than those of the history `current`.
-fn uncompared(source: &Source, why: &str, current: HistoryId) -> Failure {
-    Failure::problem(anyhow::anyhow!(
-        "{}: {why} and cannot be compared; copy to a new stream, or if this one has got the present events, give it the metadata strandline.history={current}",
-        source.name()
-    ))
+    let why = if is_foreign {
+        "the stream has followed another journal or another copy of this one".to_owned()
+    } else {
+        format!("a restore or a salvage has reused the numbers from {required} on")
+    };
+    let otherwise = history.current().map(|current| {
+        format!(
+            ", or if this one has got the present events, give it the metadata strandline.history={current}"
+        )
+    });
+    Err(Failure::problem(anyhow::anyhow!(
+        "{}: {why}, and {removed} messages or events up to {} are removed and cannot be compared; copy to a new stream{}",
+        source.name(),
+        next.previous(),
+        otherwise.unwrap_or_default()
+    )))
 }
 
 /// Returns the payload of one event, or `None` if it was removed.

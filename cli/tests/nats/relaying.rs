@@ -1,0 +1,134 @@
+//! A relay continues a stream only if that has got the events of its journal.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use strandline::bus::EventBus;
+use strandline::{Directory, EventDraft};
+use strandline_core::cluster::{ClusterAddress, Membership};
+use strandline_testkit::{PATIENCE, Servers, need};
+use tempfile::TempDir;
+
+use crate::connecting::publish;
+use crate::flags::{directory, expect};
+
+async fn api(servers: &Servers, subject: &str, body: Value) -> Value {
+    let options = async_nats::ConnectOptions::new().request_timeout(Some(PATIENCE));
+    let client = options.connect(servers.addresses()).await.unwrap();
+    let answer = client.request(format!("$JS.API.STREAM.{subject}"), body.to_string().into()).await;
+    let answer: Value = serde_json::from_slice(&answer.unwrap().payload).unwrap();
+    assert!(answer["error"].is_null(), "{answer}");
+    answer
+}
+
+#[track_caller]
+fn relay(servers: &Servers, root: &TempDir, (journal, stream): (&str, &str), code: i32, part: &str) {
+    let to = servers.addresses();
+    expect(root, &format!("relay {journal} --stream {stream} --replicas 1 --once --to {to}"), code, part);
+}
+
+/// Creates a bus with one event for each letter.
+fn record(root: &TempDir, name: &str, letters: &str) {
+    let bus = EventBus::open(root.path().join(name)).unwrap();
+    bus.publish_all(letters.as_bytes().chunks(1).map(|letter| EventDraft::new("t", "s", letter))).unwrap();
+    bus.close().unwrap();
+}
+
+#[tokio::test]
+async fn another_journal_continues_a_stream_only_if_all_events_are_equal() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    let ticks = ".".repeat(1_001);
+    for (name, first, last) in [("first", "A", ""), ("other", "B", "C"), ("equal", "A", "D")] {
+        record(&root, name, &format!("{first}{ticks}{last}"));
+    }
+    relay(&servers, &root, ("first", "s"), 0, "from event 1 on");
+    relay(&servers, &root, ("other", "s"), 1, "or is another one; copy to a new stream");
+
+    // The headers suffice, as in a stream of an older release.
+    let mut config = api(&servers, "INFO.s", json!({})).await["config"].take();
+    config["metadata"].as_object_mut().unwrap().remove("strandline.history").unwrap();
+    api(&servers, "UPDATE.s", config).await;
+    relay(&servers, &root, ("other", "s"), 1, "or is another one; copy to a new stream");
+    relay(&servers, &root, ("equal", "s"), 0, "from event 1003 on");
+}
+
+#[tokio::test]
+async fn another_journal_does_not_continue_a_stream_that_has_removed_messages() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    record(&root, "first", "AB.");
+    record(&root, "other", "CD.E");
+    api(&servers, "CREATE.queue", json!({ "name": "queue", "retention": "workqueue" })).await;
+    for stream in ["queue", "created"] {
+        relay(&servers, &root, ("first", stream), 0, "from event 1 on");
+        for (keep, removed) in [(1, 2), (0, 3)] {
+            api(&servers, &format!("PURGE.{stream}"), json!({ "keep": keep })).await;
+            let why =
+                format!("another copy of this one, and {removed} messages or events up to 3 are removed");
+            relay(&servers, &root, ("other", stream), 1, &why);
+        }
+        relay(&servers, &root, ("first", stream), 0, "from event 4 on");
+    }
+
+    // Without its manifest, a journal cannot prove that the stream has followed it.
+    fs::remove_file(root.path().join("other/event-journal.manifest")).unwrap();
+    relay(&servers, &root, ("other", "queue"), 1, "cannot be compared; copy to a new stream\n");
+}
+
+#[tokio::test]
+async fn another_node_continues_a_stream_if_the_newest_remaining_messages_are_equal() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    for (name, letters) in [("a", "AB."), ("b", "AB.E"), ("other", "AD.E")] {
+        record(&root, name, letters);
+        let (directory, address) =
+            (Directory::open(root.path().join(name)).unwrap(), ClusterAddress::default());
+        strandline::tools::write_membership(&**directory.disk(), &Membership::new(address)).unwrap();
+    }
+    relay(&servers, &root, ("a", "s"), 0, "from event 1 on");
+    api(&servers, "PURGE.s", json!({ "keep": 2 })).await;
+    relay(&servers, &root, ("other", "s"), 1, "or is another one; copy to a new stream");
+    relay(&servers, &root, ("b", "s"), 0, "from event 4 on");
+    api(&servers, "PURGE.s", json!({})).await;
+    relay(&servers, &root, ("other", "s"), 1, "1 messages or events up to 4 are removed");
+}
+
+#[tokio::test]
+async fn a_relay_passes_removed_messages_after_a_restore_only_if_the_stream_names_its_history() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), directory());
+    let api = async |subject: &str, body| api(&servers, subject, body).await;
+    let relay =
+        |journal: &str, stream: &str, code, part: &str| relay(&servers, &root, (journal, stream), code, part);
+    expect(&root, "backup bus --to copy", 0, "");
+    publish(&root);
+    relay("bus", "old", 0, "from event 1 on");
+    api("PURGE.old", json!({})).await;
+    (3..=5).for_each(|_| publish(&root));
+    fs::rename(root.path().join("bus"), root.path().join("original")).unwrap();
+    expect(&root, "restore copy --to bus", 0, "");
+    (2..=3).for_each(|_| publish(&root));
+    relay("bus", "old", 1, "reused the numbers from 2 on, and 1 messages or events up to 2 are removed");
+
+    // A stream that began after the restore gets the name, and keeps its settings.
+    let config = json!({ "name": "new", "retention": "workqueue", "max_msgs": 9, "metadata": { "a": "b" } });
+    let created = api("CREATE.new", config).await;
+    relay("bus", "new", 0, "from event 1 on");
+    api("PURGE.new", json!({})).await;
+    relay("original", "new", 1, "another copy of this one, and 3 messages or events up to 3 are removed");
+    relay("bus", "new", 0, "from event 4 on");
+    let mut new = api("INFO.new", json!({})).await;
+    let history = new["config"]["metadata"].as_object_mut().unwrap().remove("strandline.history").unwrap();
+    assert_eq!(new["config"], created["config"]);
+
+    // The numbers before the start of a stream were not removed.
+    api("CREATE.later", json!({ "name": "later", "first_seq": 3 })).await;
+    relay("bus", "later", 0, "from event 3 on");
+
+    // The refusal outlasts a trim and copies nothing, and its advice works.
+    expect(&root, "compact bus --through 2", 0, "");
+    relay("bus", "old", 1, &format!("strandline.history={}", history.as_str().unwrap()));
+    let mut old = api("INFO.old", json!({})).await;
+    assert_eq!(old["state"]["last_seq"], 2);
+    old["config"]["metadata"]["strandline.history"] = history;
+    api("UPDATE.old", old["config"].take()).await;
+    relay("bus", "old", 0, "from event 3 on");
+    assert_eq!(api("INFO.old", json!({})).await["state"]["last_seq"], 3);
+}
