@@ -186,8 +186,7 @@ fn a_relay_copies_each_event_once_and_continues_where_it_ended() {
     let refused = relay(&root.path().join("other"), &servers, "orders");
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
     assert!(
-        String::from_utf8_lossy(&refused.stderr)
-            .contains("its last event differs from the one in the journal"),
+        String::from_utf8_lossy(&refused.stderr).contains("its event 1 differs from the one in the journal"),
         "{refused:?}"
     );
 }

@@ -4,7 +4,8 @@ use std::fs;
 
 use serde_json::{Value, json};
 use strandline::bus::EventBus;
-use strandline::{Directory, EventDraft};
+use strandline::tools::write_membership;
+use strandline::{Directory, EventDraft, OwnedDraft, Seq};
 use strandline_core::cluster::{ClusterAddress, Membership};
 use strandline_testkit::{PATIENCE, Servers, need};
 use tempfile::TempDir;
@@ -21,13 +22,20 @@ async fn api(servers: &Servers, subject: &str, body: Value) -> Value {
     answer
 }
 
+/// Makes a stream like one that an older release has created.
+async fn remove_name(servers: &Servers, stream: &str) {
+    let mut config = api(servers, &format!("INFO.{stream}"), json!({})).await["config"].take();
+    config["metadata"].as_object_mut().unwrap().remove("strandline.history").unwrap();
+    api(servers, &format!("UPDATE.{stream}"), config).await;
+}
+
 #[track_caller]
 fn relay(servers: &Servers, root: &TempDir, (journal, stream): (&str, &str), code: i32, part: &str) {
     let to = servers.addresses();
     expect(root, &format!("relay {journal} --stream {stream} --replicas 1 --once --to {to}"), code, part);
 }
 
-/// Creates a bus with one event for each letter.
+/// Publishes one event for each letter.
 fn record(root: &TempDir, name: &str, letters: &str) {
     let bus = EventBus::open(root.path().join(name)).unwrap();
     bus.publish_all(letters.as_bytes().chunks(1).map(|letter| EventDraft::new("t", "s", letter))).unwrap();
@@ -42,13 +50,11 @@ async fn another_journal_continues_a_stream_only_if_all_events_are_equal() {
         record(&root, name, &format!("{first}{ticks}{last}"));
     }
     relay(&servers, &root, ("first", "s"), 0, "from event 1 on");
-    relay(&servers, &root, ("other", "s"), 1, "or is another one; copy to a new stream");
+    relay(&servers, &root, ("other", "s"), 1, "its event 1 differs");
 
-    // The headers suffice, as in a stream of an older release.
-    let mut config = api(&servers, "INFO.s", json!({})).await["config"].take();
-    config["metadata"].as_object_mut().unwrap().remove("strandline.history").unwrap();
-    api(&servers, "UPDATE.s", config).await;
-    relay(&servers, &root, ("other", "s"), 1, "or is another one; copy to a new stream");
+    // The headers suffice.
+    remove_name(&servers, "s").await;
+    relay(&servers, &root, ("other", "s"), 1, "its event 1 differs");
     relay(&servers, &root, ("equal", "s"), 0, "from event 1003 on");
 }
 
@@ -77,18 +83,71 @@ async fn another_journal_does_not_continue_a_stream_that_has_removed_messages() 
 #[tokio::test]
 async fn another_node_continues_a_stream_if_the_newest_remaining_messages_are_equal() {
     let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
-    for (name, letters) in [("a", "AB."), ("b", "AB.E"), ("other", "AD.E")] {
+    for (name, letters, left_at) in
+        [("a", "AB.", None), ("b", "AB.E", Some(3)), ("other", "AD.E", None), ("alone", "CB.E", Some(1))]
+    {
         record(&root, name, letters);
-        let (directory, address) =
-            (Directory::open(root.path().join(name)).unwrap(), ClusterAddress::default());
-        strandline::tools::write_membership(&**directory.disk(), &Membership::new(address)).unwrap();
+        let mut membership = Membership::new(ClusterAddress::default());
+        membership.left_at = left_at.map(Seq::new);
+        write_membership(&**Directory::open(root.path().join(name)).unwrap().disk(), &membership).unwrap();
     }
     relay(&servers, &root, ("a", "s"), 0, "from event 1 on");
     api(&servers, "PURGE.s", json!({ "keep": 2 })).await;
-    relay(&servers, &root, ("other", "s"), 1, "or is another one; copy to a new stream");
+    relay(&servers, &root, ("other", "s"), 1, "its event 2 differs");
+    relay(&servers, &root, ("alone", "s"), 1, "1 messages or events up to 3 are removed");
     relay(&servers, &root, ("b", "s"), 0, "from event 4 on");
     api(&servers, "PURGE.s", json!({})).await;
     relay(&servers, &root, ("other", "s"), 1, "1 messages or events up to 4 are removed");
+}
+
+#[test]
+fn an_equal_payload_with_another_type_source_or_tag_is_another_event() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    let event = |words: [&str; 3]| OwnedDraft::new(words[0], words[1], "{}").tag(words[2]);
+    for (name, words, code, part) in [
+        ("first", ["t", "s", "g"], 0, "from event 1 on"),
+        ("type", ["x", "s", "g"], 1, "its event 1 differs"),
+        ("source", ["t", "x", "g"], 1, "its event 1 differs"),
+        ("tag", ["t", "s", "x"], 1, "its event 1 differs"),
+        ("equal", ["t", "s", "g"], 0, "from event 2 on"),
+    ] {
+        EventBus::open(root.path().join(name))
+            .unwrap()
+            .events()
+            .append_tagged(None, &[event(words)])
+            .unwrap();
+        relay(&servers, &root, (name, "s"), code, part);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_names_no_history_is_compared_too() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    for (name, letters) in [("first", "A."), ("other", "B.C")] {
+        record(&root, name, letters);
+    }
+    fs::remove_file(root.path().join("first/event-journal.manifest")).unwrap();
+    relay(&servers, &root, ("first", "s"), 0, "from event 1 on");
+    relay(&servers, &root, ("other", "s"), 1, "its event 1 differs");
+}
+
+#[tokio::test]
+async fn without_the_right_to_update_a_relay_leaves_no_wrong_history_in_a_stream() {
+    let users = r#"no_auth_user: admin
+        authorization { users: [{ user: admin, password: a },
+            { user: app, password: hush, permissions: { publish: { deny: "$JS.API.STREAM.UPDATE.*" } } }] }
+    "#;
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[("", users)]), directory());
+    let restricted = |name| format!("{name} --nats-user app --nats-password-file secret");
+    relay(&servers, &root, (&restricted("bus"), "s"), 0, "from event 1 on");
+    strandline::restore_directory(root.path().join("bus"), root.path().join("copy"), None).unwrap();
+    record(&root, "copy", "A");
+    relay(&servers, &root, (&restricted("copy"), "s"), 2, "allow $JS.API.STREAM.UPDATE.s,");
+    assert_eq!(api(&servers, "INFO.s", json!({})).await["state"]["last_seq"], 1);
+
+    remove_name(&servers, "s").await;
+    relay(&servers, &root, (&restricted("copy"), "s"), 0, "allow $JS.API.STREAM.UPDATE.s,");
+    assert_eq!(api(&servers, "INFO.s", json!({})).await["state"]["last_seq"], 2);
 }
 
 #[tokio::test]
@@ -101,6 +160,7 @@ async fn a_relay_passes_removed_messages_after_a_restore_only_if_the_stream_name
     publish(&root);
     relay("bus", "old", 0, "from event 1 on");
     api("PURGE.old", json!({})).await;
+    remove_name(&servers, "old").await;
     (3..=5).for_each(|_| publish(&root));
     fs::rename(root.path().join("bus"), root.path().join("original")).unwrap();
     expect(&root, "restore copy --to bus", 0, "");

@@ -3,7 +3,7 @@
 use async_nats::HeaderMap;
 use bytes::Bytes;
 use strandline::session::{EVENTS, INPUT};
-use strandline::tools::{faults_after, read_membership};
+use strandline::tools::faults_after;
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
@@ -15,18 +15,16 @@ use crate::input::following::Following;
 use crate::input::server_flags::{log_connection_failures, runtime};
 use crate::input::source::Source;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Printable, rfc3339};
+use crate::output::records::{Printable, Tagged, rfc3339};
 
 /// The number of events that are copied at once.
 const BATCH: usize = 1_000;
 /// The number of payload bytes after which a batch is copied.
 const BATCH_BYTES: usize = 8 << 20;
-/// The number of the newest messages that are compared with a node of a cluster.
-const COMPARED_FOR_NODE: u64 = 1_000;
 /// The header with the history of the journal from which a message was copied.
-const HISTORY: &str = "Strandline-History";
+pub(super) const HISTORY: &str = "Strandline-History";
 /// The header with the tags of an event. The payload of a CloudEvent need not have them.
-const TAGS: &str = "ce-strandlinetags";
+pub(super) const TAGS: &str = "ce-strandlinetags";
 
 /// Copies events until the command is interrupted, or up to the last one with `--once`.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
@@ -43,10 +41,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 /// Copies the records of one journal.
-struct Copier<'a, F: Printable> {
-    source: &'a Source,
-    runtime: Runtime,
-    relay: Relay,
+pub(super) struct Copier<'a, F: Printable> {
+    pub(super) source: &'a Source,
+    pub(super) runtime: Runtime,
+    pub(super) relay: Relay,
     /// The history of the journal when it was compared with the stream.
     history: Option<HistoryId>,
     headers: fn(F::Record<'_>) -> HeaderMap,
@@ -71,39 +69,49 @@ impl<'a, F: Printable> Copier<'a, F> {
                 source.name()
             )));
         }
-        let history = source.manifest().unwrap_or_default().history.current();
+        let histories = source.manifest().unwrap_or_default().history;
+        let history = histories.current();
         let found = source.inspect_end::<F>()?;
         let (end, outcome) = (found.report.end, Outcome::lacking(None, faults_after(&found)));
         let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
         let login = flags.nats.login(&flags.to)?;
         let relay = runtime.block_on(Relay::open_in(&flags.to, login, target, first, history))?;
-        let (next, last) = (relay.next(), runtime.block_on(relay.last())?);
-        let problem = match last {
-            _ if next < first => "some events were removed before they were copied; copy to a new stream",
-            _ if next > end => "the journal ends before that; choose the stream of this journal",
-            last if next > first && last.is_some() && read_payload::<F>(source, next.previous())? != last => {
-                "its last event differs from the one in the journal; choose the stream of this journal"
-            }
-            _ if differs::<F>(source, &runtime, &relay)? => {
-                "the journal has reused some of its numbers, as after a restore, or is another one; copy to a new stream"
-            }
-            _ => {
-                if let Some(history) = history.filter(|_| relay.history() != history)
-                    && let Err(error) = runtime.block_on(relay.set_history(history))
-                {
-                    warn(format_args!(
-                        "{error}; allow $JS.API.STREAM.UPDATE.{}, or give the stream the metadata strandline.history={history}, which identifies this journal once the messages are removed",
-                        flags.stream
-                    ));
-                }
-                warn(format_args!("{}: copying to {} from event {next} on", source.name(), flags.stream));
-                return Ok(Self { source, runtime, relay, history, headers, outcome });
-            }
+        let (next, stream) = (relay.next(), &flags.stream);
+        let copier = Self { source, runtime, relay, history, headers, outcome };
+        let problem = if next < first {
+            "some events were removed before they were copied; copy to a new stream".to_owned()
+        } else if next > end {
+            "the journal ends before that; choose the stream of this journal".to_owned()
+        } else if let Some(number) = copier.first_difference(&histories)? {
+            format!(
+                "its event {number} differs from the one in the journal; choose the stream of this journal, or after a restore copy to a new stream"
+            )
+        } else {
+            copier.name_history(stream)?;
+            warn(format_args!("{}: copying to {stream} from event {next} on", source.name()));
+            return Ok(copier);
         };
-        let (name, stream) = (source.name(), &flags.stream);
         Err(Failure::problem(anyhow::anyhow!(
-            "{name}: stream {stream} continues with event {next}, but {problem}"
+            "{}: stream {stream} continues with event {next}, but {problem}",
+            source.name()
         )))
+    }
+
+    /// Stores the history of the journal in the stream. Fails if the stream would keep another one, whose journal
+    /// could then skip the events that are copied now.
+    fn name_history(&self, stream: &str) -> Result<(), Failure> {
+        let named = self.relay.history();
+        let Some(history) = self.history.filter(|history| named != Some(*history)) else { return Ok(()) };
+        if let Err(error) = self.runtime.block_on(self.relay.set_history(history)) {
+            let problem = anyhow::anyhow!(
+                "{error}; allow $JS.API.STREAM.UPDATE.{stream}, or give the stream the metadata strandline.history={history}, which identifies this journal once the messages are removed"
+            );
+            if named.is_some() {
+                return Err(Failure::cannot_run(problem));
+            }
+            warn(format_args!("{problem}"));
+        }
+        Ok(())
     }
 
     fn run(mut self, once: bool) -> Result<Outcome, Failure> {
@@ -138,19 +146,24 @@ impl<'a, F: Printable> Copier<'a, F> {
         Err(Failure::problem(anyhow::anyhow!("{}: {problem}", self.source.name())))
     }
 
+    /// Returns the message for a record.
+    pub(super) fn message(&self, (record, tags): Tagged<'_, F>) -> Result<RelayedEvent, Failure> {
+        let mut headers = (self.headers)(record);
+        if !tags.is_empty() {
+            let place = |error| Failure::problem(error).context(format!("event {}", F::seq(record)));
+            headers.insert(TAGS, encode(&encode_tags(&Vec::from_iter(tags)).map_err(place)?));
+        }
+        self.history.iter().for_each(|history| headers.insert(HISTORY, history.to_string()));
+        let payload = Bytes::copy_from_slice(F::payload(record));
+        Ok(RelayedEvent { number: F::seq(record), headers, payload })
+    }
+
     fn copy(&mut self, records: &Batch<F>) -> Result<(), Failure> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        let history = self.history.map(|history| history.to_string());
-        for (record, tags) in records.records().tagged() {
-            let payload = Bytes::copy_from_slice(F::payload(record));
-            bytes += payload.len();
-            let mut headers = (self.headers)(record);
-            if !tags.is_empty() {
-                let place = |error| Failure::problem(error).context(format!("event {}", F::seq(record)));
-                headers.insert(TAGS, encode(&encode_tags(&Vec::from_iter(tags)).map_err(place)?));
-            }
-            history.iter().for_each(|history| headers.insert(HISTORY, history.as_str()));
-            batch.push(RelayedEvent { number: F::seq(record), headers, payload });
+        for record in records.records().tagged() {
+            let message = self.message(record)?;
+            bytes += message.payload.len();
+            batch.push(message);
             if batch.len() == BATCH || bytes >= BATCH_BYTES {
                 self.runtime.block_on(self.relay.copy(&batch))?;
                 batch.clear();
@@ -160,72 +173,6 @@ impl<'a, F: Printable> Copier<'a, F> {
         self.runtime.block_on(self.relay.copy(&batch))?;
         Ok(())
     }
-}
-
-/// Returns whether the stream has other events than the journal, among those that no history proves equal. Fails
-/// if one is removed on either side, because continuing could skip the event that has its number now.
-fn differs<F: Printable>(source: &Source, runtime: &Runtime, relay: &Relay) -> Result<bool, Failure> {
-    let (next, history) = (relay.next(), source.manifest().unwrap_or_default().history);
-    let last = runtime.block_on(relay.event(next.previous()))?;
-    let names = [last.and_then(|last| last.headers.get(HISTORY)?.as_str().parse().ok()), relay.history()];
-    let shared = names.into_iter().filter_map(|id| history.shared_end(id?)).max();
-    let is_foreign = shared.is_none() && names != [None, None];
-    let branch = shared.or_else(|| history.branch_points().min()).unwrap_or(next);
-    // The events from the first number on are compared, and those from the second on must not be removed.
-    let (compared, required) = if !is_foreign {
-        (branch, branch)
-    } else if matches!(read_membership(source.disk()), Ok(Some(node)) if node.left_at.is_none()) {
-        // The nodes of a cluster have the same events, each in its own history.
-        (branch.min(Seq::new(next.get().saturating_sub(COMPARED_FOR_NODE))), branch.min(next.previous()))
-    } else {
-        (Seq::ZERO, Seq::ZERO)
-    };
-    let (compared, required) = (compared.max(relay.origin()), required.max(relay.origin()));
-    if compared >= next {
-        return Ok(false);
-    }
-    let (mut reader, mut removed) = (source.read::<F>(Some(compared), None)?, required.until(next));
-    while reader.next_seq() < next {
-        let batch = match reader.next_batch() {
-            ReadStep::Records(batch) => batch,
-            ReadStep::Trimmed { .. } => continue,
-            _ => break,
-        };
-        for record in batch.records().filter(|record| F::seq(*record) < next) {
-            let Some(copy) = runtime.block_on(relay.event(F::seq(record)))? else { continue };
-            if copy.payload != F::payload(record) {
-                return Ok(true);
-            }
-            removed -= u64::from(copy.number >= required);
-        }
-    }
-    if removed == 0 {
-        return Ok(false);
-    }
-    let why = if is_foreign {
-        "the stream has followed another journal or another copy of this one".to_owned()
-    } else {
-        format!("a restore or a salvage has reused the numbers from {required} on")
-    };
-    let otherwise = history.current().map(|current| {
-        format!(
-            ", or if this one has got the present events, give it the metadata strandline.history={current}"
-        )
-    });
-    Err(Failure::problem(anyhow::anyhow!(
-        "{}: {why}, and {removed} messages or events up to {} are removed and cannot be compared; copy to a new stream{}",
-        source.name(),
-        next.previous(),
-        otherwise.unwrap_or_default()
-    )))
-}
-
-/// Returns the payload of one event, or `None` if it was removed.
-fn read_payload<F: Printable>(source: &Source, number: Seq) -> Result<Option<Bytes>, Failure> {
-    let mut reader = source.read::<F>(Some(number), None)?;
-    let ReadStep::Records(batch) = reader.next_batch() else { return Ok(None) };
-    let mut records = batch.records().filter(|record| F::seq(*record) == number);
-    Ok(records.next().map(|record| Bytes::copy_from_slice(F::payload(record))))
 }
 
 /// Returns the headers of a message, as in the CloudEvents binding for NATS.

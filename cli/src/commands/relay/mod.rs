@@ -1,6 +1,8 @@
 //! `relay`: copies events into a stream of NATS JetStream.
 
 #[cfg(feature = "nats")]
+mod compare;
+#[cfg(feature = "nats")]
 mod copy;
 mod credentials;
 

@@ -1,0 +1,75 @@
+//! Checks that a stream has got the events of a journal.
+
+use strandline::ReadStep;
+use strandline::tools::read_membership;
+use strandline_cluster::nats::RelayedEvent;
+use strandline_core::{History, Seq};
+
+use super::copy::{Copier, HISTORY, TAGS};
+use crate::outcome::Failure;
+use crate::output::records::Printable;
+
+/// The number of the newest messages that are compared, if the stream names no history of the journal.
+const NEWEST: u64 = 1_000;
+
+impl<F: Printable> Copier<'_, F> {
+    /// Returns the first number at which the stream has another event than the journal. Fails if a doubted one is
+    /// removed on either side, because continuing could skip the event that has its number now.
+    pub(super) fn first_difference(&self, history: &History) -> Result<Option<Seq>, Failure> {
+        let (relay, next, last) = (&self.relay, self.relay.next(), self.relay.next().previous());
+        if next <= relay.origin() {
+            return Ok(None);
+        }
+        let message = self.runtime.block_on(relay.event(last))?;
+        let names = [message.and_then(|it| it.headers.get(HISTORY)?.as_str().parse().ok()), relay.history()];
+        let shared = names.into_iter().filter_map(|id| history.shared_end(id?)).max();
+        let is_foreign = shared.is_none() && names != [None, None];
+        let branch = shared.or_else(|| history.branch_points().min()).unwrap_or(next);
+        let doubted = match read_membership(self.source.disk()) {
+            _ if !is_foreign => branch,
+            // The nodes of a cluster have the same events, each in its own history.
+            Ok(Some(node)) => branch.min(node.left_at.unwrap_or(next)).min(last),
+            _ => Seq::ZERO,
+        };
+        let newest = if shared.is_some() { last } else { Seq::new(next.get().saturating_sub(NEWEST)) };
+        let (from, doubted) = (doubted.min(newest).max(relay.origin()), doubted.max(relay.origin()));
+
+        let (mut reader, mut removed) = (self.source.read::<F>(Some(from), None)?, doubted.until(next));
+        while reader.next_seq() < next {
+            let batch = match reader.next_batch() {
+                ReadStep::Records(batch) => batch,
+                ReadStep::Trimmed { .. } => continue,
+                _ => break,
+            };
+            for record in batch.records().tagged().take_while(|(record, _)| F::seq(*record) < next) {
+                let Some(copy) = self.runtime.block_on(relay.event(F::seq(record.0)))? else { continue };
+                if !is_copy_of(&copy, &self.message(record)?) {
+                    return Ok(Some(copy.number));
+                }
+                removed -= u64::from(copy.number >= doubted);
+            }
+        }
+        if removed == 0 {
+            return Ok(None);
+        }
+        let why = if is_foreign {
+            "the stream has followed another journal or another copy of this one".to_owned()
+        } else {
+            format!("a restore or a salvage has reused the numbers from {doubted} on")
+        };
+        let otherwise = history.current().map(|current| {
+            format!(", or if this one has got the present events, give it the metadata strandline.history={current}")
+        });
+        Err(Failure::problem(anyhow::anyhow!(
+            "{}: {why}, and {removed} messages or events up to {last} are removed and cannot be compared; copy to a new stream{}",
+            self.source.name(),
+            otherwise.unwrap_or_default()
+        )))
+    }
+}
+
+/// Ignores the time, because an event that is published again after a restore gets a new one.
+fn is_copy_of(copy: &RelayedEvent, event: &RelayedEvent) -> bool {
+    let is_equal = |name| copy.headers.get(name).is_none_or(|value| event.headers.get(name) == Some(value));
+    copy.payload == event.payload && ["ce-type", "ce-source", TAGS].into_iter().all(is_equal)
+}
