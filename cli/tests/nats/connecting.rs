@@ -22,14 +22,14 @@ use crate::{Process, strandline};
 const RELAY: &str = "relay bus --stream orders --replicas 1";
 const TLS_FILES: &str = "--tls-ca ca.pem --tls-cert own.pem --tls-key own.key";
 
-fn start(root: &TempDir, line: &str) -> Process {
+pub(crate) fn start(root: &TempDir, line: &str) -> Process {
     let (mut command, log) = (strandline(&[]), File::create(root.path().join("log")).unwrap());
     command.args(line.split_whitespace()).current_dir(root).stdin(Stdio::piped());
     Process(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
 }
 
 /// Returns the output of the started command, once it has `part`.
-fn wait_for_log(root: &TempDir, part: &str) -> String {
+pub(crate) fn wait_for_log(root: &TempDir, part: &str) -> String {
     let log = || fs::read_to_string(root.path().join("log")).unwrap();
     wait_until(&format!("the log has `{part}`"), || log().contains(part));
     log()
@@ -39,7 +39,7 @@ pub(crate) fn publish(root: &TempDir) {
     EventBus::open(root.path().join("bus")).unwrap().publish(EventDraft::new("t", "/s", b"1")).unwrap();
 }
 
-fn wait_for_copies(servers: &Servers, count: u64) {
+pub(crate) fn wait_for_copies(servers: &Servers, count: u64) {
     wait_until(&format!("{count} events are copied"), || {
         let mut monitor = TcpStream::connect(&servers.monitors()[0]).unwrap();
         monitor.write_all(b"GET /jsz HTTP/1.0\r\n\r\n").unwrap();

@@ -10,7 +10,7 @@ use strandline_core::cluster::{ClusterAddress, Membership};
 use strandline_testkit::{PATIENCE, Servers, need};
 use tempfile::TempDir;
 
-use crate::connecting::publish;
+use crate::connecting::{publish, start, wait_for_copies, wait_for_log};
 use crate::flags::{directory, expect};
 
 async fn api(servers: &Servers, subject: &str, body: Value) -> Value {
@@ -75,9 +75,9 @@ async fn another_journal_does_not_continue_a_stream_that_has_removed_messages() 
         relay(&servers, &root, ("first", stream), 0, "from event 4 on");
     }
 
-    // Without its manifest, a journal cannot prove that the stream has followed it.
+    // Without its manifest, a journal cannot put its own name into the stream.
     fs::remove_file(root.path().join("other/event-journal.manifest")).unwrap();
-    relay(&servers, &root, ("other", "queue"), 1, "cannot be compared; copy to a new stream\n");
+    relay(&servers, &root, ("other", "queue"), 1, "the journal has no manifest");
 }
 
 #[tokio::test]
@@ -118,6 +118,34 @@ fn an_equal_payload_with_another_type_source_or_tag_is_another_event() {
             .unwrap();
         relay(&servers, &root, (name, "s"), code, part);
     }
+}
+
+#[test]
+fn an_event_with_tags_differs_from_its_copy_without_them() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    record(&root, "plain", "A");
+    let tagged = [OwnedDraft::new("t", "s", "A").tag("g")];
+    EventBus::open(root.path().join("tagged")).unwrap().events().append_tagged(None, &tagged).unwrap();
+    relay(&servers, &root, ("plain", "s"), 0, "from event 1 on");
+    relay(&servers, &root, ("tagged", "s"), 1, "its event 1 differs");
+}
+
+#[tokio::test]
+async fn a_running_relay_names_the_history_that_a_writer_begins() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), directory());
+    expect(&root, "backup bus --to copy", 0, "");
+    expect(&root, "restore copy --to restored", 0, "");
+    let running =
+        start(&root, &format!("relay restored --stream s --replicas 1 --to {}", servers.addresses()));
+    wait_for_log(&root, "from event 1 on");
+    wait_for_copies(&servers, 1);
+    record(&root, "restored", "AB");
+    wait_for_copies(&servers, 3);
+    drop(running);
+    api(&servers, "PURGE.s", json!({})).await;
+    record(&root, "bus", "CDE");
+    relay(&servers, &root, ("bus", "s"), 1, "another copy of this one");
+    relay(&servers, &root, ("restored", "s"), 0, "from event 4 on");
 }
 
 #[tokio::test]

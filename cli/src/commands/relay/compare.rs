@@ -68,8 +68,12 @@ impl<F: Printable> Copier<'_, F> {
     }
 }
 
-/// Ignores the time, because an event that is published again after a restore gets a new one.
+/// Ignores the time, because an event that is published again after a restore gets a new one. A program can copy
+/// events without their type and source.
 fn is_copy_of(copy: &RelayedEvent, event: &RelayedEvent) -> bool {
     let is_equal = |name| copy.headers.get(name).is_none_or(|value| event.headers.get(name) == Some(value));
-    copy.payload == event.payload && ["ce-type", "ce-source", TAGS].into_iter().all(is_equal)
+    copy.payload == event.payload
+        && copy.headers.get(TAGS) == event.headers.get(TAGS)
+        && is_equal("ce-type")
+        && is_equal("ce-source")
 }

@@ -25,6 +25,7 @@ const BATCH_BYTES: usize = 8 << 20;
 pub(super) const HISTORY: &str = "Strandline-History";
 /// The header with the tags of an event. The payload of a CloudEvent need not have them.
 pub(super) const TAGS: &str = "ce-strandlinetags";
+const REPLACED: &str = "the journal was replaced; start again";
 
 /// Copies events until the command is interrupted, or up to the last one with `--once`.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
@@ -45,8 +46,11 @@ pub(super) struct Copier<'a, F: Printable> {
     pub(super) source: &'a Source,
     pub(super) runtime: Runtime,
     pub(super) relay: Relay,
-    /// The history of the journal when it was compared with the stream.
+    stream: &'a str,
+    /// The history of the journal to which the copied events belong.
     history: Option<HistoryId>,
+    /// The history that the stream names.
+    named: Option<HistoryId>,
     headers: fn(F::Record<'_>) -> HeaderMap,
     /// Whether the journal has a loss, which its copy then has too.
     outcome: Outcome,
@@ -55,7 +59,7 @@ pub(super) struct Copier<'a, F: Printable> {
 impl<'a, F: Printable> Copier<'a, F> {
     /// Opens the stream, and checks that it has the beginning of the same journal.
     fn open(
-        flags: &Flags,
+        flags: &'a Flags,
         source: &'a Source,
         headers: fn(F::Record<'_>) -> HeaderMap,
     ) -> Result<Self, Failure> {
@@ -76,18 +80,21 @@ impl<'a, F: Printable> Copier<'a, F> {
         let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
         let login = flags.nats.login(&flags.to)?;
         let relay = runtime.block_on(Relay::open_in(&flags.to, login, target, first, history))?;
-        let (next, stream) = (relay.next(), &flags.stream);
-        let copier = Self { source, runtime, relay, history, headers, outcome };
+        let (next, stream, named) = (relay.next(), &*flags.stream, relay.history());
+        let mut copier = Self { source, runtime, relay, stream, history, named, headers, outcome };
         let problem = if next < first {
             "some events were removed before they were copied; copy to a new stream".to_owned()
         } else if next > end {
             "the journal ends before that; choose the stream of this journal".to_owned()
+        } else if history.is_none() && named.is_some() {
+            "the journal has no manifest, which identifies it; open it for writing, and start again"
+                .to_owned()
         } else if let Some(number) = copier.first_difference(&histories)? {
             format!(
                 "its event {number} differs from the one in the journal; choose the stream of this journal, or after a restore copy to a new stream"
             )
         } else {
-            copier.name_history(stream)?;
+            copier.name_history()?;
             warn(format_args!("{}: copying to {stream} from event {next} on", source.name()));
             return Ok(copier);
         };
@@ -99,8 +106,8 @@ impl<'a, F: Printable> Copier<'a, F> {
 
     /// Stores the history of the journal in the stream. Fails if the stream would keep another one, whose journal
     /// could then skip the events that are copied now.
-    fn name_history(&self, stream: &str) -> Result<(), Failure> {
-        let named = self.relay.history();
+    fn name_history(&mut self) -> Result<(), Failure> {
+        let (stream, named) = (self.stream, self.named);
         let Some(history) = self.history.filter(|history| named != Some(*history)) else { return Ok(()) };
         if let Err(error) = self.runtime.block_on(self.relay.set_history(history)) {
             let problem = anyhow::anyhow!(
@@ -110,6 +117,8 @@ impl<'a, F: Printable> Copier<'a, F> {
                 return Err(Failure::cannot_run(problem));
             }
             warn(format_args!("{problem}"));
+        } else {
+            self.named = Some(history);
         }
         Ok(())
     }
@@ -119,7 +128,22 @@ impl<'a, F: Printable> Copier<'a, F> {
         let problem = loop {
             let next = following.next_seq();
             match following.next_batch(!once) {
-                Ok(ReadStep::Records(records)) => self.copy(&records)?,
+                Ok(ReadStep::Records(records)) => {
+                    // A restored journal begins its own history only when a writer opens it.
+                    let history = self.source.manifest().unwrap_or_default().history;
+                    if history.current().is_none() || history.current() == self.history {
+                        self.copy(&records)?;
+                        continue;
+                    }
+                    let shared = self.history.map(|old| history.shared_end(old).unwrap_or(F::FIRST_SEQ));
+                    if shared.is_some_and(|shared| shared < next) {
+                        break REPLACED.to_owned();
+                    }
+                    self.history = history.current();
+                    self.name_history()?;
+                    // These records may still be those of the old history.
+                    following = Following::start(self.source, next)?;
+                }
                 Ok(ReadStep::TimedOut | ReadStep::Closed) if once => return Ok(self.outcome),
                 Ok(ReadStep::TimedOut | ReadStep::Closed) => {}
                 Ok(ReadStep::Trimmed { first }) => {
@@ -138,7 +162,7 @@ impl<'a, F: Printable> Copier<'a, F> {
                 }
                 Ok(ReadStep::PastEnd { .. })
                 | Err(FollowError::Replaced { .. } | FollowError::Inspect(InspectError::NoJournal(_))) => {
-                    break "the journal was replaced; start again".to_owned();
+                    break REPLACED.to_owned();
                 }
                 Err(error) => return Err(self.source.failure(error)),
             }
