@@ -159,7 +159,9 @@ fn a_deleted_or_replaced_segment_stops_the_writer() {
             fs::write(root.path().join(&name), &bytes).unwrap();
         }
         assert_eq!(stopped(&journal).0, IoCause::FileRemoved);
-        assert_eq!(files(root.path()).remove(&name), replaces.then_some(bytes));
+        // A listing could show the removed file under another name, until the writer has closed it.
+        let found = fs::read(root.path().join(&name)).map_err(|error| error.kind());
+        assert_eq!(found, replaces.then_some(bytes).ok_or(std::io::ErrorKind::NotFound));
     }
 }
 

@@ -104,6 +104,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(strandline_wine, ignore = "Wine does not let a first batch replace a segment during a read")]
     fn a_backup_has_two_journals_as_they_were_at_one_moment() {
         for reads in 0..40 {
             let root = tempfile::tempdir().unwrap();
