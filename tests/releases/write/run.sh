@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Builds a release from the history, and lets it write tests/releases/data/RELEASE.
 #
-#   tests/releases/write/run.sh COMMIT      all but 249e39d need curl, nats-server and the ports 24001 to 24009
+#   tests/releases/write/run.sh COMMIT      all but 249e39d need curl, nats-server and the ports 24001 to 24009;
+#                                           from fcdb7779 on, also Python 3.11
 #   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
 set -euo pipefail
 release=$1
@@ -15,6 +16,7 @@ export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$work/target}
 PATH=$CARGO_TARGET_DIR/debug:$PATH
 
 has_batches() { git -C "$here" merge-base --is-ancestor 648618e7 "$release"; }
+has_tags() { git -C "$here" merge-base --is-ancestor fcdb7779 "$release"; }
 
 build() (
   mkdir -p "$work/source/cli/src/bin"
@@ -26,6 +28,12 @@ build() (
   else
     install -D "$here/25d379c.rs" examples/src/bin/write-release.rs
     if has_batches; then cp "$here"/{batches,indexed}.rs examples/src/bin; fi
+    if has_tags; then
+      cp "$here"/{positions,tagged}.rs examples/src/bin
+      python3 -m venv "$work/python"
+      CARGO_TARGET_DIR=$CARGO_TARGET_DIR/python MATURIN_PEP517_ARGS='--locked --profile dev' \
+        "$work/python/bin/pip" install -q -c python/tests/requirements.txt './python[eventsourcing]'
+    fi
     sed -i -e '/^tokio\./d' -e '/^\[dependencies]/a strandline-exchange.workspace = true\ntokio.workspace = true' \
       examples/Cargo.toml
     cargo build -q --package=strandline-{cli,examples,exchange,sim} --features strandline-cli/nats,strandline-examples/nats
@@ -51,6 +59,11 @@ events() {
   for n in $(seq "$1" "$2"); do
     printf '{"specversion":"1.0","id":"%s","source":"/shop","type":"t%s","data":{"n":%s}}\n' "$n" $((n % 2)) "$n"
   done
+}
+
+# Gives two tags to the events of the type t1, if the release has tags.
+tag() {
+  if has_tags; then sed 's/"type":"t1"/&,"strandlinetags":"odd room:Main~20Hall"/'; else cat; fi
 }
 
 # subscribe NAME COUNT [FLAG...]: acknowledges the first events.
@@ -88,9 +101,9 @@ END
   sleep 5
   start strandline serve node-bus --max-size 1MiB "${node[@]}"
   if has_batches; then
-    events 1 3 | strandline pub "$address"
+    events 1 3 | tag | strandline pub "$address"
     curl -fsS "$address/v1/events?atomic=true" -H 'Content-Type: application/cloudevents-batch+json' \
-      -d "[$(events 4 6 | paste -sd ,)]"
+      -d "[$(events 4 6 | tag | paste -sd ,)]"
   else
     events 1 6 | strandline pub "$address"
   fi
@@ -162,6 +175,30 @@ since_batches() {
   strandline-exchange replay-check session-withdrawn --withdraw-snapshot | grep withdrew
 }
 
+# lose END DIRECTORY: writes a bus that has continued without the segment at its `head` or its `tail`.
+lose() {
+  events 1 60 | strandline record "$2" --segment-size 4KiB
+  start strandline serve "$2" --max-size 1MiB
+  stop -TERM
+  rm "$(printf '%s\n' "$2"/event-journal-*.seg | "$1" -n 1)"
+  start strandline serve "$2"
+  events 61 62 | strandline pub "$address"
+  stop -TERM
+}
+
+# Writes tags with their index, manifests of version 2, positions, and the directories of the Python module.
+since_tags() {
+  tagged
+  lose head lost-oldest
+  lose tail lost-newest
+  for directory in bus restored-bus; do
+    # Opening would recover the killed bus.
+    cp -r "$directory" "$work"
+    positions "$work/$directory" >"$directory.positions"
+  done
+  PYTHONPATH=$here "$work/python/bin/python" -B -c 'import dog_school; dog_school.write()'
+}
+
 # Removes the end of the last record of both journals.
 tear() {
   for journal in event-journal records; do
@@ -175,10 +212,11 @@ cd "$work/data"
 write-release
 [ -n "$program" ] || others >/dev/null
 if [ -z "$program" ] && has_batches; then since_batches >/dev/null; fi
+if [ -z "$program" ] && has_tags; then since_tags >/dev/null; fi
 [ ! -d torn-batch ] || tear torn-batch
 for directory in */; do
   # `cat` fails on a torn tail, and on a lost event.
-  [[ $directory == @(torn-batch|salvaged)/ ]] || describe "${directory%/}" >"${directory%/}.txt"
+  [[ $directory == @(torn-batch|salvaged|lost-*)/ ]] || describe "${directory%/}" >"${directory%/}.txt"
 done
 find . -name .lock -delete
 find . -type f -printf '%P\n' | sort | xargs sha256sum >../SHA256SUMS
