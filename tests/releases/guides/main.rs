@@ -1,6 +1,6 @@
 //! Runs the program of a released guide that the first argument names, in the current directory.
 //!
-//! The programs of 25d379c and 648618e7 are unchanged. Those that both have are only in the folder of the first.
+//! The programs from 25d379c on are unchanged. Each is only in the folder of the first release that had it.
 //! Those of 249e39d have only the steps of `docs/upgrading-from-249e39d.md`.
 #![allow(deprecated, unused_variables, clippy::unwrap_used, reason = "released programs cannot be changed")]
 
@@ -75,6 +75,39 @@ fn main() -> Outcome {
         "old_journal" => guide!("249e39d/journal.rs"),
         "old_bus" => guide!("249e39d/bus.rs"),
         "old_session" => guide!("249e39d/session.rs"),
+        other => since_tags(other),
+    }
+}
+
+fn since_tags(name: &str) -> Outcome {
+    match name {
+        "decide" => guide!("fcdb7779/decide.rs", main().map_err(|error| error as _)),
+        "decide_once" => guide!("fcdb7779/decide_once.rs", main().map_err(|error| error as _)),
+        "saved_state" => guide!("fcdb7779/saved_state.rs"),
+        "read_model" => guide!("fcdb7779/read_model.rs", {
+            let saved = std::env::args().nth(2).unwrap_or_default().parse()?;
+            tokio::runtime::Runtime::new()?.block_on(follow(EventJournal::open("python-shop")?, saved))
+        }),
+        "session_restore" => guide!("fcdb7779/session_restore.rs", {
+            let mut restored = Counter { bytes: 0, commands: 0 };
+            Counter { bytes: 5, commands: 1 }.save(&mut |piece| restored.restore(piece).unwrap());
+            println!("{} {}", restored.bytes, restored.commands);
+            Ok(())
+        }),
+        "cluster_tags" => guide!("fcdb7779/cluster_tags.rs", {
+            let bus = crate::Cluster::alone()?.bus(strandline::bus::EventBus::open("bus")?)?;
+            let runtime = tokio::runtime::Runtime::new()?;
+            println!("{}", (0..32).filter(|_| runtime.block_on(join(&bus)).unwrap()).count());
+            Ok(())
+        }),
+        "cluster_token" => guide!(
+            "fcdb7779/cluster_token.rs",
+            {
+                std::fs::write("nats-token", "token")?;
+                run::<crate::Printer>()
+            },
+            use crate::redirected as strandline_cluster;
+        ),
         other => {
             Err(format!("there is no program {other:?}; tests/releases/guides/main.rs lists them").into())
         }
@@ -85,6 +118,8 @@ fn main() -> Outcome {
 fn not_redirected() -> Outcome {
     #[cfg(feature = "nats")]
     guide!("25d379c/cluster.rs", run::<crate::Printer>())?;
+    #[cfg(feature = "nats")]
+    guide!("fcdb7779/cluster_token.rs", run::<crate::Printer>())?;
     guide!("25d379c/client.rs")
 }
 
@@ -110,14 +145,22 @@ mod redirected {
 
         pub(crate) type NatsSettings = Option<()>;
 
-        pub(crate) const fn connect_options() -> Option<()> {
-            None
+        pub(crate) struct ConnectOptions;
+
+        impl ConnectOptions {
+            pub(crate) fn token(self, _: String) -> Self {
+                self
+            }
+        }
+
+        pub(crate) const fn connect_options() -> ConnectOptions {
+            ConnectOptions
         }
 
         /// Returns a cluster of one node.
         pub(crate) fn connect(
             _: &str,
-            _: Option<()>,
+            _: ConnectOptions,
             _: (&str, &str),
             _: NatsSettings,
         ) -> std::io::Result<Cluster<LocalLog, NoNetwork>> {

@@ -22,7 +22,7 @@ fn assert_continues<F: Framing>(directory: &Directory, name: &str, is_torn: bool
 
 #[test]
 fn journals_with_batches_continue_after_their_last_whole_batch() {
-    [WRITER_OF_BATCHES, "648618e7"].map(Place::with_data).iter().for_each(continue_journals);
+    [WRITER_OF_BATCHES, "648618e7", "fcdb7779"].map(Place::with_data).iter().for_each(continue_journals);
 }
 
 fn continue_journals(place: &Place) {
@@ -41,7 +41,10 @@ fn continue_journals(place: &Place) {
 
 #[test]
 fn a_copy_ends_only_between_stored_batches() {
-    [WRITER_OF_BATCHES, "648618e7"].map(Place::with_data).iter().for_each(restore_until_each_event);
+    [WRITER_OF_BATCHES, "648618e7", "fcdb7779"]
+        .map(Place::with_data)
+        .iter()
+        .for_each(restore_until_each_event);
 }
 
 fn restore_until_each_event(place: &Place) {

@@ -7,7 +7,7 @@ use std::fs;
 use serde_json::{Value, json};
 use strandline::bus::{EventBus, Filter};
 use strandline::session::SessionSettings;
-use strandline::{Directory, Engine, EventDraft, Events};
+use strandline::{Directory, Engine, EventDraft, Events, OwnedDraft, Query};
 use strandline_cluster::core::RecordId;
 use strandline_cluster::{Cluster, NoNetwork};
 use strandline_http::Backend;
@@ -51,6 +51,8 @@ fn a_replicated_session_continues_and_knows_its_clients() {
         ("6e8fa46", "b", "new"),
         ("648618e7", "a", "node-votes"),
         ("648618e7", "b", "new"),
+        ("fcdb7779", "a", "node-votes"),
+        ("fcdb7779", "b", "new"),
     ] {
         let place = Place::with_data(release);
         let (cluster, directory) =
@@ -74,6 +76,8 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
         ("6e8fa46", "b", "new"),
         ("648618e7", "a", "node-bus"),
         ("648618e7", "b", "new"),
+        ("fcdb7779", "a", "node-bus"),
+        ("fcdb7779", "b", "new"),
     ] {
         let place = Place::with_data(release);
         let expected = place.run("strandline cat node-bus");
@@ -92,21 +96,39 @@ async fn a_replicated_bus_continues_with_its_events_and_subscriptions() {
 
 #[tokio::test]
 async fn a_new_node_stores_the_batch_of_the_log_as_a_batch_and_recognises_it() {
-    let place = Place::with_data("648618e7");
-    let bus = join(&place, "b", "node-bus.log").bus(EventBus::open(place.path("new")).unwrap()).unwrap();
-    let stored = place.run("strandline cat node-bus --after 3 -o payload");
-    let batch = Vec::from_iter(stored.lines().map(|event| EventDraft::new("t", "/shop", event.as_bytes())));
-    assert_eq!(bus.publish_atomic(&batch).await.unwrap(), 4.into()..7.into());
-    let exported = json_lines(&place.run("strandline export new"));
-    assert_eq!(
-        Value::from_iter(exported.iter().map(|it| it["batch"].clone())),
-        json!([null, null, null, [1, 3], [2, 3], [3, 3]])
-    );
+    for release in ["648618e7", "fcdb7779"] {
+        let place = Place::with_data(release);
+        let bus = join(&place, "b", "node-bus.log").bus(EventBus::open(place.path("new")).unwrap()).unwrap();
+        let stored = place.run("strandline cat node-bus --after 3 -o payload");
+        let batch =
+            Vec::from_iter(stored.lines().map(|event| EventDraft::new("t", "/shop", event.as_bytes())));
+        assert_eq!(bus.publish_atomic(&batch).await.unwrap(), 4.into()..7.into());
+        let exported = json_lines(&place.run("strandline export new"));
+        assert_eq!(
+            Value::from_iter(exported.iter().map(|it| it["batch"].clone())),
+            json!([null, null, null, [1, 3], [2, 3], [3, 3]])
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_old_node_and_a_new_one_select_by_the_tags_of_the_log() {
+    for (node, directory) in [("a", "node-bus"), ("b", "new")] {
+        let place = Place::with_data("fcdb7779");
+        let bus =
+            join(&place, node, "node-bus.log").bus(EventBus::open(place.path(directory)).unwrap()).unwrap();
+        let published = bus.publish_tagged(None, &[OwnedDraft::new("t1", "/shop", "7").tag("odd")]);
+        tokio::time::timeout(PATIENCE, published).await.unwrap().unwrap();
+        for (tag, expected) in [("odd", &[1, 3, 5, 7][..]), ("room:Main Hall", &[1, 3, 5])] {
+            let found = bus.local().events().matching(Query::tagged(tag));
+            assert_eq!(Vec::from_iter(found.map(|event| event.unwrap().seq().get())), expected);
+        }
+    }
 }
 
 #[tokio::test]
 async fn a_node_that_ran_alone_knows_where_it_left_and_shares_its_removal() {
-    for release in ["6e8fa46", "648618e7"] {
+    for release in ["6e8fa46", "648618e7", "fcdb7779"] {
         let place = Place::with_data(release);
         let (cluster, alone) =
             (join(&place, "a", "node-bus.log"), EventBus::open(place.path("alone-bus")).unwrap());

@@ -8,7 +8,7 @@ use crate::place::{PATIENCE, Place};
 fn the_programs_of_the_guides_run_and_continue() {
     const FIRST: &str = "1 order.placed {\"id\":7}\n";
     const SECOND: &str = "2 order.placed {\"id\":7}\n";
-    let runs: [&[(&str, &[&str])]; 7] = [
+    let runs: [&[(&str, &[&str])]; 9] = [
         &[
             ("readme", &["event 1 is durable\n", FIRST]),
             ("journal", &[FIRST, SECOND]),
@@ -23,6 +23,8 @@ fn the_programs_of_the_guides_run_and_continue() {
         &[("cluster", &["buy 7\n"]), ("old_journal", &["0 events, sound\n", FIRST])],
         &[("cluster_repeat", &["buy 7\n"])],
         &[("transfer", &[]), ("in_memory", &[])],
+        &[("decide", &[]), ("decide_once", &[]), ("saved_state", &[]), ("session_restore", &["5 1\n"])],
+        &[("cluster_tags", &["30\n"]), ("cluster_token", &["buy 7\n"])],
     ];
     for programs in runs {
         let place = Place::new();
@@ -54,6 +56,15 @@ fn the_readers_of_the_guides_receive_each_event() {
     assert_eq!(follower.line().unwrap(), "2");
     let reader = place.start("guide reader_async");
     assert_eq!([reader.line().unwrap(), reader.line().unwrap()], ["1", "2"]);
+}
+
+#[test]
+fn the_read_model_of_the_guide_continues_after_a_position_that_python_saved() {
+    let place = Place::with_data("fcdb7779");
+    let saved = crate::positions::saved(&place, "python-shop");
+    let model = place.start(&format!("guide read_model {}", saved[1]));
+    assert_eq!(model.line().unwrap(), r#"ordered ["tea"]"#);
+    assert_eq!(model.line().unwrap(), format!("now at {}", saved[2]));
 }
 
 /// Waits until the subscriber in the directory `bus` has acknowledged event 1.

@@ -9,6 +9,7 @@ mod interface; // Commands, flags, routes, JSON members, SSE messages and metric
 mod manifests; // The stored manifests.
 mod names; // Deprecated Rust names.
 mod place; // Helpers: a copy of the data of a release, and programs that run in it.
+mod positions; // The saved positions.
 mod probe; // Helpers: describes the interface of the programs.
 mod side_files; // The stored indexes and ids.
 mod stored; // The directories that releases wrote.

@@ -9,7 +9,7 @@ use crate::place::{Place, files, json_lines};
 
 #[test]
 fn the_manifest_or_two_older_segments_reveal_that_the_newest_one_is_missing() {
-    for (release, has_two) in [("6e8fa46", false), ("648618e7", true)] {
+    for (release, has_two) in [("6e8fa46", false), ("648618e7", true), ("fcdb7779", true)] {
         let place = Place::with_data(release);
         let newest = files(&place.path("recorded")).into_iter().rfind(|file| file.ends_with(".seg")).unwrap();
         fs::remove_file(place.path("recorded").join(newest)).unwrap();
@@ -23,21 +23,51 @@ fn the_manifest_or_two_older_segments_reveal_that_the_newest_one_is_missing() {
 /// `restored-bus` is a copy of `bus` up to event 20, and has given the numbers 21 to 24 to other events.
 #[test]
 fn a_restored_bus_tells_its_history_from_that_of_the_original() {
-    let place = Place::with_data("648618e7");
-    let [original, restored] =
-        ["bus", "restored-bus"].map(|name| EventBus::open(place.path(name)).unwrap().history().unwrap());
-    assert_ne!(original, restored);
-    let bus = EventBus::open(place.path("restored-bus")).unwrap();
-    let shared = [(original, 20), (original, 21), (restored, 24)];
-    assert_eq!(shared.map(|(history, seq)| bus.shares_history(history, seq.into())), [true, false, true]);
+    for release in ["648618e7", "fcdb7779"] {
+        let place = Place::with_data(release);
+        let [original, restored] =
+            ["bus", "restored-bus"].map(|name| EventBus::open(place.path(name)).unwrap().history().unwrap());
+        assert_ne!(original, restored);
+        let bus = EventBus::open(place.path("restored-bus")).unwrap();
+        let shared = [(original, 20), (original, 21), (restored, 24)];
+        assert_eq!(shared.map(|(history, seq)| bus.shares_history(history, seq.into())), [true, false, true]);
+    }
 }
 
 #[test]
 fn a_salvaged_journal_still_reports_its_loss_and_continues() {
-    let place = Place::with_data("648618e7");
-    assert_eq!(json_lines(&place.feed("strandline record salvaged", "1\n"))[0]["first"], 61);
-    let events = json_lines(&place.run("strandline cat salvaged"));
-    let lost = events.iter().filter(|event| event["type"] == "strandline.lost");
-    assert_eq!(Vec::from_iter(lost.map(|event| &event["sequence"])), [&json!(1)]);
-    assert_eq!(events.len(), 61);
+    for release in ["648618e7", "fcdb7779"] {
+        let place = Place::with_data(release);
+        assert_eq!(json_lines(&place.feed("strandline record salvaged", "1\n"))[0]["first"], 61);
+        let events = json_lines(&place.run("strandline cat salvaged"));
+        let lost = events.iter().filter(|event| event["type"] == "strandline.lost");
+        assert_eq!(Vec::from_iter(lost.map(|event| &event["sequence"])), [&json!(1)]);
+        assert_eq!(events.len(), 61);
+    }
+}
+
+/// The segments of `lost-newest` have no hole, so only its manifest knows of the loss.
+#[test]
+fn a_manifest_of_version_2_keeps_a_loss_on_record_until_it_is_accepted() {
+    let place = Place::with_data("fcdb7779");
+    for (bus, kept, next, loss) in
+        [("lost-oldest", 4..=60, 63, " 1 to 3 "), ("lost-newest", 1..=50, 53, " 51 ")]
+    {
+        assert!(fs::read(place.path(bus).join("event-journal.manifest")).unwrap().starts_with(b"SLMF\x02"));
+        let (server, address) = place.serve(bus);
+        assert_eq!(
+            json_lines(&place.feed(&format!("strandline pub {address}"), "{\"n\":63}\n"))[0]["last"],
+            next
+        );
+        server.terminate();
+        assert_eq!(place.output(&format!("strandline verify {bus}"), "").status.code(), Some(1));
+        let accepted = place.run(&format!("strandline accept-loss {bus}"));
+        assert!(accepted.contains(loss), "{accepted}");
+        place.run(&format!("strandline verify {bus}"));
+        let events = json_lines(&place.run(&format!("strandline cat {bus} --journal event-journal")));
+        assert_eq!(
+            Vec::from_iter(events.iter().map(|it| it["data"]["n"].clone())),
+            Vec::from_iter(kept.chain(61..=63))
+        );
+    }
 }

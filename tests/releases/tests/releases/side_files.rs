@@ -55,6 +55,11 @@ fn with_new_index() -> Place {
     place
 }
 
+/// Returns an index of version 2 that this code has built, and one that a release has stored.
+fn with_usable_indexes() -> [Place; 2] {
+    [with_new_index(), Place::with_data("fcdb7779")]
+}
+
 #[test]
 fn an_index_of_version_1_is_not_trusted() {
     let place = Place::with_data("648618e7");
@@ -66,22 +71,24 @@ fn an_index_of_version_1_is_not_trusted() {
 fn a_server_recognises_every_event_and_writes_no_side_file_again() {
     let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
     for verify in ["all", "tail"] {
-        let place = with_new_index();
-        let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
-        files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
-        let events = place.run("strandline cat indexed-bus --journal event-journal -o payload") + "\"new\"\n";
-        assert_eq!(publish(&place, verify, &events), Vec::from_iter(1..=EVENTS + 1));
-        assert_eq!(
-            files().map(|file| file.metadata().unwrap().modified().unwrap()),
-            [long_ago; 2],
-            "{verify}"
-        );
+        for place in with_usable_indexes() {
+            let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
+            files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
+            let events =
+                place.run("strandline cat indexed-bus --journal event-journal -o payload") + "\"new\"\n";
+            assert_eq!(publish(&place, verify, &events), Vec::from_iter(1..=EVENTS + 1));
+            assert_eq!(
+                files().map(|file| file.metadata().unwrap().modified().unwrap()),
+                [long_ago; 2],
+                "{verify}"
+            );
+        }
     }
 }
 
 #[test]
 fn the_stored_index_selects_what_a_full_scan_selects() {
-    for place in [Place::with_data("648618e7"), with_new_index()] {
+    for place in [Place::with_data("648618e7"), with_new_index(), Place::with_data("fcdb7779")] {
         assert_selects_as_a_scan(&place);
     }
 }
@@ -103,18 +110,20 @@ fn assert_selects_as_a_scan(place: &Place) {
 
 #[test]
 fn only_the_stored_index_lets_a_bus_open_without_reading_its_segment() {
-    let place = with_new_index();
-    corrupt_event(&place);
-    open_unverified(&place).unwrap().close().unwrap();
-    side_file(&place, "index").set_len(0).unwrap();
-    assert!(open_unverified(&place).is_err());
+    for place in with_usable_indexes() {
+        corrupt_event(&place);
+        open_unverified(&place).unwrap().close().unwrap();
+        side_file(&place, "index").set_len(0).unwrap();
+        assert!(open_unverified(&place).is_err());
+    }
 }
 
 #[test]
 fn only_the_stored_ids_identify_an_event_that_cannot_be_read() {
-    let place = with_new_index();
-    let event = corrupt_event(&place);
-    assert_eq!(publish(&place, "tail", &event), [100]);
-    side_file(&place, "ids").set_len(0).unwrap();
-    assert_eq!(publish(&place, "tail", &event), [EVENTS + 1]);
+    for place in with_usable_indexes() {
+        let event = corrupt_event(&place);
+        assert_eq!(publish(&place, "tail", &event), [100]);
+        side_file(&place, "ids").set_len(0).unwrap();
+        assert_eq!(publish(&place, "tail", &event), [EVENTS + 1]);
+    }
 }

@@ -11,7 +11,7 @@ use strandline_exchange::Exchange;
 use crate::place::{Place, files, json_lines, source};
 
 /// The commits whose data is tested.
-const WRITERS: [&str; 4] = ["249e39d", "25d379c", "6e8fa46", "648618e7"];
+const WRITERS: [&str; 5] = ["249e39d", "25d379c", "6e8fa46", "648618e7", "fcdb7779"];
 /// The commit that wrote only the directories with atomic batches.
 pub(crate) const WRITER_OF_BATCHES: &str = "9a7a4a9";
 /// The commit that wrote only the directory with tags.
@@ -75,7 +75,7 @@ fn no_byte_that_a_release_wrote_has_changed() {
 #[test]
 fn every_directory_has_the_contents_that_its_release_read() {
     for (release, count) in
-        WRITERS.into_iter().zip([7, 11, 12, 17]).chain([(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1)])
+        WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain([(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1)])
     {
         let (place, directories) = (Place::with_data(release), directories(release));
         assert_eq!(directories.len(), count);
@@ -190,6 +190,8 @@ fn a_backup_is_updated_with_new_events() {
         ("6e8fa46", "bus"),
         ("648618e7", "version-2"),
         ("648618e7", "bus"),
+        ("fcdb7779", "version-2"),
+        ("fcdb7779", "bus"),
     ] {
         let place = Place::with_data(release);
         place.feed(&format!("strandline record {directory}"), "\"new\"\n");
@@ -211,16 +213,20 @@ fn continue_session(place: &Place, directory: &str, has_snapshot: bool) {
 fn a_session_continues_from_its_snapshot_as_from_its_whole_history() {
     let archive = " --archive session";
     let [whole, archived @ ..] =
-        [("249e39d", ""), ("25d379c", archive), ("648618e7", archive)].map(|(release, archive)| {
-            let place = Place::with_data(release);
-            continue_session(&place, "session", !archive.is_empty());
-            json_lines(&place.run(&format!("strandline replay-check session --json{archive}")))
-        });
+        [("249e39d", ""), ("25d379c", archive), ("648618e7", archive), ("fcdb7779", archive)].map(
+            |(release, archive)| {
+                let place = Place::with_data(release);
+                continue_session(&place, "session", !archive.is_empty());
+                json_lines(&place.run(&format!("strandline replay-check session --json{archive}")))
+            },
+        );
     assert_eq!((&whole[0]["verdict"], &whole[0]["commands"]), (&json!("same"), &json!(251)));
-    assert_eq!(archived, [whole.clone(), whole]);
+    assert_eq!(archived, [whole.clone(), whole.clone(), whole]);
 }
 
 #[test]
 fn a_session_does_not_use_its_withdrawn_snapshot() {
-    continue_session(&Place::with_data("648618e7"), "session-withdrawn", false);
+    for release in ["648618e7", "fcdb7779"] {
+        continue_session(&Place::with_data(release), "session-withdrawn", false);
+    }
 }

@@ -29,7 +29,7 @@ fn contents(place: &Place) -> Vec<(Vec<u8>, String)> {
 
 #[test]
 #[ignore = "needs the programs of the releases: .ci/release"]
-fn the_last_release_continues_a_journal_without_tags() {
+fn the_release_before_tags_continues_a_journal_without_tags() {
     let place = with_clients("648618e7");
     append(&place, 150, &[]);
     let (server, _) = place.serve("bus --max-size 1GiB");
@@ -52,7 +52,7 @@ fn the_last_release_continues_a_journal_without_tags() {
 
 #[test]
 #[ignore = "needs the programs of the releases: .ci/release"]
-fn the_last_release_refuses_tags_and_changes_no_file() {
+fn the_release_before_tags_refuses_tags_and_changes_no_file() {
     let place = with_clients("648618e7");
     append(&place, 1, &[]);
     EventBus::open(place.path("bus")).unwrap().close().unwrap();
@@ -80,17 +80,19 @@ fn older_releases_import_no_line_with_tags() {
 
 #[test]
 fn the_stored_index_finds_tags_without_reading_other_events() {
-    let place = Place::with_data(WRITER_OF_TAGS);
-    let segment = place.path("version-4/event-journal-00000000000000000001.seg");
-    let mut bytes = fs::read(&segment).unwrap();
-    let at = bytes.windows(9).position(|window| window == b"event 100").unwrap();
-    bytes[at] ^= 1;
-    fs::write(segment, bytes).unwrap();
+    for release in [WRITER_OF_TAGS, "fcdb7779"] {
+        let place = Place::with_data(release);
+        let segment = place.path("version-4/event-journal-00000000000000000001.seg");
+        let mut bytes = fs::read(&segment).unwrap();
+        let at = bytes.windows(9).position(|window| window == b"event 100").unwrap();
+        bytes[at] ^= 1;
+        fs::write(segment, bytes).unwrap();
 
-    let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
-    let directory = Directory::open(place.path("version-4")).unwrap();
-    let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
-    journal.append_tagged(None, &[OwnedDraft::new("t", "/s", "").tag("course:1")]).unwrap();
-    let found = journal.matching(Query::tagged("course:1")).map(|event| event.unwrap().seq().get());
-    assert_eq!(Vec::from_iter(found), Vec::from_iter((1..=211).filter(|n| n % 7 == 1 && n % 3 != 0)));
+        let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
+        let directory = Directory::open(place.path("version-4")).unwrap();
+        let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
+        journal.append_tagged(None, &[OwnedDraft::new("t", "/s", "").tag("course:1")]).unwrap();
+        let found = journal.matching(Query::tagged("course:1")).map(|event| event.unwrap().seq().get());
+        assert_eq!(Vec::from_iter(found), Vec::from_iter((1..=211).filter(|n| n % 7 == 1 && n % 3 != 0)));
+    }
 }

@@ -1,0 +1,127 @@
+"""The programs, the interface and the data of releases keep working. See tests/releases/README.md."""
+
+import importlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import interface
+import pytest
+from eventsourcing.dcb.api import DCBAppendCondition, DCBEvent, DCBQuery, DCBQueryItem
+from eventsourcing.persistence import IntegrityError, Notification, Tracking
+
+import strandline
+
+PINNED = Path(__file__).resolve().parents[2] / "tests/releases"
+
+
+@pytest.fixture(params=["fcdb7779"])
+def release(request):
+    return request.param
+
+
+@pytest.fixture
+def writer(release, tmp_path, monkeypatch):
+    """Enters a copy of the data of the release, and returns the program that wrote it."""
+    monkeypatch.chdir(shutil.copytree(PINNED / "data" / release, tmp_path / "data"))
+    monkeypatch.syspath_prepend(PINNED / "write")
+    return importlib.import_module("dog_school")
+
+
+@pytest.fixture
+def factory(writer):
+    factory = writer.other_recorders()
+    yield factory
+    factory.close()
+
+
+def test_the_interface_has_only_grown(release):
+    pinned = set((PINNED / f"interface/{release}-python.txt").read_text().splitlines())
+    found, names = interface.describe(), {fact.partition(":")[0] for fact in pinned}
+    gone = {fact for fact in pinned - found if ": requires " not in fact}
+    assert not gone, "these parts of a release are gone; offer them again"
+    required = {fact for fact in found - pinned if fact.partition(": requires ")[0] in names}
+    assert not required, "the release did not require these arguments; give them defaults"
+
+
+def test_the_programs_of_the_guides_print_what_they_state(release, tmp_path):
+    programs = sorted((PINNED / "guides" / release).glob("*.py"))
+    settings = {"PERSISTENCE_MODULE": "strandline.eventsourcing", "STRANDLINE_PATH": "data"}
+    assert programs
+    for program in programs:
+        (folder := tmp_path / program.stem).mkdir()
+        output = subprocess.check_output([sys.executable, program], cwd=folder, env=os.environ | settings)
+        assert output.decode().splitlines() == re.findall("# prints: (.*)", program.read_text()), program
+        assert list(folder.glob("*/*.manifest")), program
+
+
+@pytest.mark.usefixtures("writer")
+def test_saved_positions_resume():
+    first, _, last = Path("python-shop.positions").read_text().split()
+    tea, query = strandline.Event("ordered", "/shop", "more tea", tags="tea"), strandline.Query(tags="tea")
+    with strandline.open("python-shop") as journal:
+        with pytest.raises(strandline.Conflict):
+            journal.append(tea, strandline.Condition(query, first))
+        journal.append(tea, strandline.Condition(query, last))
+        assert [event.seq for event in journal.select(query, after=first)] == [3, 4]
+        assert [event.data for event in journal.follow(after=first, timeout=0)] == [b"milk", b"tea", b"more tea"]
+    with strandline.open("recorded") as other, pytest.raises(strandline.StalePosition):
+        other.select(after=first)
+
+
+def test_an_application_has_its_events_and_continues(writer):
+    fido, rex = map(writer.Dog.create_id, ["Fido", "Rex"])
+    with writer.DogSchool(writer.SETTINGS) as school:
+        found = [(it.id, it.originator_id, it.originator_version) for it in school.notification_log.select(1, 10)]
+        assert found == [(1, fido, 1), (2, fido, 2), (3, fido, 3), (4, rex, 1), (5, fido, 4)]
+        assert [event.trick for event in school.events.get(fido, gt=1)] == ["sit", "Männchen", "roll"]
+        outdated, dog = school.repository.get(fido, version=3), school.repository.get(fido)
+        outdated.teach("beg")
+        with pytest.raises(IntegrityError):
+            school.save(outdated)
+        dog.teach("fetch")
+        assert school.save(dog)[0].notification.id == 6
+    with writer.DogSchool(writer.SETTINGS) as school:
+        assert school.repository.get(fido).tricks == ["sit", "Männchen", "roll", "fetch"]
+
+
+def test_the_highest_snapshot_is_found_behind_a_later_one(writer):
+    fido = writer.Dog.create_id("Fido")
+    with writer.DogSchool(writer.SETTINGS) as school:
+        (highest,) = school.snapshots.get(fido, desc=True, limit=1)
+        assert (highest.originator_version, highest.state["tricks"]) == (3, ["sit", "Männchen"])
+        school.take_snapshot(fido)
+        assert [snapshot.originator_version for snapshot in school.snapshots.get(fido)] == [2, 3, 4]
+
+
+def test_a_follower_processes_only_what_it_has_not_tracked(writer):
+    with writer.DogSchool(writer.SETTINGS) as school, writer.Diplomas(writer.SETTINGS) as diplomas:
+        assert diplomas.recorder.max_tracking_id(school.name) == 4
+        diplomas.follow(school.name, school.notification_log)
+        diplomas.pull_and_process(school.name)
+        assert diplomas.recorder.max_tracking_id(school.name) == 5
+        issued = [diplomas.repository.get(it.originator_id) for it in diplomas.notification_log.select(1, 10)]
+        assert [diploma.trick for diploma in issued] == ["sit", "Männchen", "roll"]
+
+
+def test_a_binary_state_and_a_textual_id_are_unchanged(factory):
+    assert factory.application_recorder().select_notifications(1, 10) == [Notification("page", 1, "seen", b"\xff\0", 1)]
+
+
+def test_a_view_continues_after_its_tracking_record(factory):
+    recorder = factory.tracking_recorder()
+    with pytest.raises(IntegrityError):
+        recorder.insert_tracking(Tracking("DogSchool", 3))
+    recorder.insert_tracking(Tracking("DogSchool", 4))
+
+
+def test_dcb_events_keep_their_tags_and_decide_conditions(factory):
+    recorder, course = factory.dcb_recorder(), DCBQuery([DCBQueryItem(tags=["course:1"])])
+    joined = DCBEvent("joined", b'{"n": 1}', ["course:1", "dog:1"])
+    assert [it.event for it in recorder.read()] == [joined, DCBEvent("left", b"\xff", ["dog:1"])]
+    with pytest.raises(IntegrityError):
+        recorder.append([joined], DCBAppendCondition(course))
+    assert recorder.append([joined], DCBAppendCondition(course, after=1)) == 3

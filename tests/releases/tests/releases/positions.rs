@@ -1,0 +1,40 @@
+//! The text of a position that a release gave out still resumes, and only in its own history.
+
+use std::fs;
+
+use strandline::{EventDraft, EventJournal, Filter, Position, Query, ReadError};
+
+use crate::place::Place;
+
+/// Returns the positions that the release has printed for a directory.
+pub(crate) fn saved(place: &Place, directory: &str) -> Vec<Position> {
+    let text = fs::read_to_string(place.path(&format!("{directory}.positions"))).unwrap();
+    text.lines().map(|line| line.parse().unwrap()).collect()
+}
+
+#[test]
+fn a_selection_continues_after_each_saved_position() {
+    let place = Place::with_data("fcdb7779");
+    for directory in ["bus", "restored-bus"] {
+        let (journal, saved) = (EventJournal::open(place.path(directory)).unwrap(), saved(&place, directory));
+        journal.append(EventDraft::new("t", "/shop", b"new")).unwrap();
+        assert_eq!((saved[0], saved.len()), (Position::START, 15));
+        for (seq, position) in (11..).zip(&saved[1..]) {
+            let later = journal.matching(Query::of(Filter::all()).after(*position));
+            assert_eq!(Vec::from_iter(later.map(|it| it.unwrap().seq().get())), Vec::from_iter(seq + 1..=25));
+        }
+    }
+}
+
+#[test]
+fn a_restored_bus_refuses_only_the_positions_of_the_events_that_it_has_replaced() {
+    let place = Place::with_data("fcdb7779");
+    let restored = EventJournal::open(place.path("restored-bus")).unwrap();
+    for position in saved(&place, "bus") {
+        let resumed = restored.resume(position);
+        match position.seq().get() {
+            ..=20 => assert_eq!(resumed.unwrap(), position.seq()),
+            _ => assert!(matches!(resumed, Err(ReadError::OtherHistory { .. })), "{resumed:?}"),
+        }
+    }
+}
