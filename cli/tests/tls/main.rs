@@ -28,7 +28,7 @@ struct Site {
 
 /// Returns the configuration of the guide, with the ports and files of this test.
 fn configuration(port: u16, upstream: &str) -> String {
-    let guide = strandline_testkit::page("http/README.md");
+    let guide = strandline_testkit::page("docs/http-server.md");
     let mut text = guide.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap().to_string();
     let listen = format!("listen 127.0.0.1:{port}");
     for (shown, here) in [("listen 443", &*listen), ("127.0.0.1:7878", upstream), ("/etc/ssl/", "")] {
