@@ -19,7 +19,7 @@ pub(super) const REBUILD: &str =
     "move the files events-*.seg away and open the session with `rebuild_events`";
 
 /// The step after a loss of subscription records.
-pub(super) const RESUBSCRIBE: &str = "check `strandline subscriptions`; a lost one starts again with the next event and no gap, and a removed one can return, so let such a subscriber state its position, as with `sub --after`";
+pub(super) const RESUBSCRIBE: &str = "check `strandline subscriptions`; a removed subscription may have returned, and a lost subscription starts with the next event without reporting a gap. Let each affected subscriber state its position, for example with `sub --after`";
 
 /// Continue a directory without the files that it has lost.
 ///
@@ -50,7 +50,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if faults.iter().any(Fault::outdates_events) {
         writeln!(
             out,
-            "next: {REBUILD}; it does not open with events of lost commands, which `doctor` cannot see"
+            "next: {REBUILD}; the session does not open while it has events of lost commands, and `doctor` cannot detect these events"
         )?;
     }
     if faults.iter().any(|fault| fault.journal.as_str() == SUBSCRIPTIONS) {

@@ -35,15 +35,15 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// --through drops the events up to a number, also in the newest segment. It needs a bus that is stopped.
 ///
 /// Only whole files are removed. So the command splits a segment of more than 2 MiB, which needs a stopped bus
-/// and free space. If it cannot, and would remove no file, it drops nothing and names a request that frees
-/// space. A running bus always applies --max-age, and frees the space later.
+/// and free space. If the command can neither split nor delete a segment, it changes nothing, and prints a
+/// limit that would work, if there is one. A running bus always applies --max-age, and frees the space later.
 ///
 /// If `serve` has the bus open, the command sends the request to this server, which removes the files a
 /// little later. If another program has the bus open, the command fails.
 ///
 /// The command refuses a directory that has lost files, and so does --dry-run; run `doctor`. If only the
-/// oldest files are lost, it continues, and exits with 1. If it then drops an event, the next backup removes the
-/// copies of the lost events too.
+/// oldest files are lost, the command continues, and exits with 1. Once it has dropped an event, the lost events
+/// count as dropped too, so the next backup removes its copies of them.
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("bound").args(["max_size", "max_age", "through"]).required(true).multiple(true))]
 #[command(override_usage = "strandline compact [OPTIONS] <--max-size <SIZE>|--max-age <DURATION>> <DIR>
@@ -210,7 +210,7 @@ fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
     let after = OfflineBus::read_unjudged(&flags.directory)?;
     if after.events.first() < first {
         return Err(Failure::problem(anyhow::anyhow!(
-            "the disk is too full to store the drop, so the oldest retained event is {}; free a few kilobytes, and repeat the command",
+            "the disk is too full to record which events are dropped, so the oldest retained event is {}; free a few kilobytes, and repeat the command",
             after.events.first()
         )));
     }

@@ -34,7 +34,7 @@ pub(crate) struct Flags {
     server: ServerFlags,
     /// Name of a durable subscription; a new name starts with the next published event
     ///
-    /// The filter of this run replaces the stored one. If that gives up waiting events, `sub` warns.
+    /// The filter of this run replaces the stored filter. `sub` warns if waiting events no longer match.
     #[arg(long, value_name = "NAME")]
     durable: Option<String>,
     /// Start after this event; 0 for all retained events; the default is the stored position, or the newest

@@ -437,7 +437,7 @@ impl Subscriber {
                     serde_json::from_str(&message.data).map_err(bad)?;
                 if given_up > 0 {
                     tracing::warn!(
-                        "the new filter of the subscription gives up {given_up} waiting events; use another name for another filter"
+                        "{given_up} waiting events do not match the new filter of the subscription, and will not be delivered; use a separate subscription for each filter"
                     );
                 }
                 if let (Some(connection), Some(subscription)) =

@@ -23,7 +23,7 @@ pub enum BatchError {
     /// An event has the source and the `id` of a retained event, or of an earlier one in the batch. The batch
     /// as a whole is not a repetition.
     #[error(
-        "event {index} of the batch, counted from 0, has the source and id of an earlier event in this batch or in the bus, and the batch is not a repetition; give each new event its own id"
+        "event {index} of the batch, counted from 0, has the source and id of an earlier event in this batch or in the bus, and the request is not a retry of a stored batch; give each new event its own id"
     )]
     Duplicate {
         /// The position of the event in the batch, counted from 0.
@@ -142,7 +142,7 @@ fn scope(parameters: &Parameters, events: &[Incoming]) -> Result<Query, Problem>
         (0, true) if !events.iter().any(Incoming::has_tags) => events.iter().map(Incoming::source).collect(),
         (0, true) => {
             return Err(Problem::bad(
-                "`unchanged_after` alone checks the sources of the events, and not their tags; name what you have read in `unchanged_tag`, `unchanged_query` or `unchanged_source`",
+                "`unchanged_after` alone checks the sources of the events, and not their tags; state which events to check with `unchanged_tag`, `unchanged_query` or `unchanged_source`",
             ));
         }
         (1, true) => return query::tagged(Filter::all(), parameters, "unchanged_tag"),

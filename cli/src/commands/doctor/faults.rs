@@ -27,7 +27,7 @@ impl Diagnosis {
             }
             FaultKind::Manifest(ManifestError::Missing) => (
                 Manifest::file_name(journal),
-                "the segments were written with a manifest, or end like no complete backup",
+                "the segments show that they had a manifest, or they do not end as a complete backup does",
             ),
             FaultKind::Unaccepted(_) => {
                 (Manifest::file_name(journal), "the program that opened the journal has noted this")
@@ -76,10 +76,10 @@ impl Diagnosis {
             FaultKind::NewestMissing(lost) => {
                 format!("all records from {} on; new records may reuse their numbers", lost.start)
             }
-            FaultKind::Manifest(_) => "no record, but the identity, the stored `keeps_old` and the numbers of commands that a salvage has replaced".to_string(),
+            FaultKind::Manifest(_) => "no record; it loses only the journal's identity, stored settings such as `keeps_old`, and the list of commands that a salvage has replaced".to_string(),
             _ => lost
                 .as_ref()
-                .map_or("the replaced records; the foreign ones stay".to_string(), describe_records),
+                .map_or("the replaced records; those of the other journal stay".to_string(), describe_records),
         };
         let lacks_commands = all.iter().any(|fault| fault.journal.as_str() == INPUT);
         let lacks_setup = all

@@ -124,7 +124,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     document.journals.iter_mut().for_each(|diagnosis| diagnosis.ways_out.sort_by_key(WayOut::rank));
     if !is_sound && StdDisk::open(&flags.directory).and_then(|disk| disk.is_locked()).unwrap_or(false) {
         warn(format_args!(
-            "{place}: a program has the directory open for writing; stop it before you take a way out"
+            "{place}: a program has the directory open for writing; stop it before you repair the directory"
         ));
     }
     let outcome = if is_sound { Outcome::Sound } else { Outcome::Problem };

@@ -70,7 +70,7 @@ fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
             !matches!(found.report.verdict, Verdict::Refused(_)) && found.view.with_trimmed().first() <= first
         })
     };
-    let loses = "no command and no event, but the snapshots; skipped commands need `skip` again";
+    let loses = "the snapshots, but no command and no event; skipped commands need `skip` again";
     let (action, loses) = if !is_intact(INPUT) {
         return None;
     } else if !is_whole(INPUT, Seq::ZERO) {
@@ -81,7 +81,7 @@ fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
     } else {
         (
             "move the files state* and events-* away, rename any *.seg.old to *.seg, and open the session with `rebuild_events`",
-            "no command, but the snapshots; the engine makes all events again, and skipped commands need `skip` again",
+            "the snapshots, but no command; the engine makes all events again, and skipped commands need `skip` again",
         )
     };
     Some(WayOut { action: action.to_string(), loses: loses.to_string() })

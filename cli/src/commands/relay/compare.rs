@@ -58,7 +58,7 @@ impl<F: Printable> Copier<'_, F> {
             format!("a restore or a salvage has reused the numbers from {doubted} on")
         };
         let otherwise = history.current().map(|current| {
-            format!(", or if this one has got the present events, give it the metadata strandline.history={current}")
+            format!(", or if you are sure that this stream has this journal's events, give the stream the metadata strandline.history={current}")
         });
         Err(Failure::problem(anyhow::anyhow!(
             "{}: {why}, and {removed} messages or events up to {last} are removed and cannot be compared; copy to a new stream{}",
