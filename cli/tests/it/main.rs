@@ -14,6 +14,7 @@ mod forms; // The forms of input, files as arguments, and the advice to continue
 mod hostile; // A server under attack: its memory stays small, and other clients are served.
 mod http; // A bus over HTTP: `serve`, `pub` and `sub`.
 mod input; // Bad input: each kind gets one clear error message.
+mod links; // The links between Markdown pages.
 mod losses;
 mod moving; // The commands `export` and `import`, and the selection by time.
 mod newer_format; // A segment of a newer format version.
@@ -29,11 +30,15 @@ mod reporting; // A loss stays on record, and each result that it affects report
 mod round_trip; // Recorded events are read back byte for byte.
 mod running; // Commands that change a bus while its server runs.
 mod salvage; // The command `salvage`: all valid records survive, and lost ones keep their numbers.
+#[cfg(unix)]
+mod shell; // Helpers that run the commands of a page.
 mod soak; // A long run of a server with many clients.
 #[cfg(unix)]
-mod start; // The commands of `docs/start.md`.
+mod start; // The commands of `docs/start.md` and `docs/operations.md`.
 mod subscribers; // The commands `subscriptions`, `ack` and `compact`.
 mod tags; // Tags are printed, selected and copied.
 mod text; // The text of users stays text.
 mod times; // Times in flags and in imported lines.
+#[cfg(target_os = "linux")]
+mod troubleshooting; // The messages and repairs of `docs/troubleshooting.md`.
 mod upper_case; // Files whose names are in upper case.

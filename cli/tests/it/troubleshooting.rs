@@ -1,0 +1,94 @@
+//! Provokes each fault of `docs/troubleshooting.md`, and compares the messages and repairs with the page.
+
+use std::iter;
+
+use strandline_testkit::{ReservedPort, page};
+
+use crate::shell::{ADDRESS, Shell, fits, steps};
+
+/// Creates the journal and the backup with which each entry starts, and defines the functions of [`FAULTS`].
+const SETUP: &str = r#"
+    oldest=orders/event-journal-00000000000000000001.seg
+    newest() { ls orders/*.seg | tail -n 1; }
+    add() { seq -f '{"id":%g}' "$1" | strandline record orders "${@:2}"; }
+    large() { printf '"%01000d"\n' $(seq 3000) > large.jsonl; }
+    grow() { large && strandline record orders large.jsonl; }
+    serve() { exec 3< <(strandline serve orders --listen $address); read -r <&3; }
+    my-producer() {
+        echo 1
+        until [ "$(strandline cat orders --durable | wc -l)" = 101 ]; do sleep 0.05; done
+        rm $oldest
+        echo 2
+    }
+    echo '{"id":101}' > new.jsonl
+    add 100 && strandline backup orders --to backup
+"#;
+
+/// The heading of each entry, and the script that runs before each of its code blocks.
+const FAULTS: &[(&str, &[&str])] = &[
+    ("If a journal is corrupt", &[r#"LC_ALL=C sed -i 's/"id":42/"id":XX/' $oldest"#, ":", ":", ":"]),
+    (
+        "If files are missing",
+        &[
+            "add 200 --segment-size 4KiB && strandline backup orders --to backup && rm $oldest",
+            ":",
+            "rm $(newest)",
+        ],
+    ),
+    ("If a program stops with a disk error", &[":"]),
+    ("If a subscriber gets a gap", &["add 1000 && serve", "kill $! && { wait $! || true; }"]),
+    ("If a manifest is corrupt", &["echo other bytes > orders/event-journal.manifest", ":"]),
+    ("If a check reports a torn write", &["printf 'half a record' >> $oldest", ":"]),
+    ("If the disk is full", &["grow && ulimit -S -f 4000", "ulimit -S -f hard"]),
+    ("If `compact` drops nothing", &["grow && ulimit -S -f 2"]),
+    ("If a bus is above its size limit", &["grow", ":"]),
+    ("If the directory is locked", &["serve", ":"]),
+    ("If a backup is refused", &["rm -r orders && strandline restore backup --to orders --until 50", ":"]),
+    ("If a copy was interrupted", &["! (ulimit -f 1; strandline restore backup --to orders.new)", ":"]),
+];
+
+/// Joins lines with single spaces between their words, because the page wraps long messages.
+fn unwrapped(lines: &[impl AsRef<str>]) -> String {
+    lines.iter().flat_map(|line| line.as_ref().split_whitespace()).collect::<Vec<_>>().join(" ")
+}
+
+/// Runs the code blocks of an entry in a new directory, and returns their output.
+fn check_entry(entry: &str, scripts: &[&str]) -> String {
+    let (directory, port) = (tempfile::tempdir().unwrap(), ReservedPort::take());
+    let entry = entry.replace(ADDRESS, &port.to_string());
+    let blocks: Vec<_> = entry.split("```").skip(1).step_by(2).collect();
+    assert_eq!(blocks.len(), scripts.len(), "each code block needs a script: {entry}");
+    let mut shell = Shell::start(directory.path());
+    shell.run(&format!("address={port}; {{ {SETUP} }} > /dev/null"), &[]);
+    let mut output = Vec::new();
+    for (index, (block, script)) in iter::zip(blocks, scripts).enumerate() {
+        shell.run(&format!("{{ {script}; }} > /dev/null"), &[]);
+        for (command, shown) in steps(&format!("```{block}```")) {
+            let is_background = command.ends_with('&');
+            let typed = if is_background { command.to_string() } else { format!("{{ {command}; }} 2>&1") };
+            let (has_failed, printed) = shell.enter(&typed, shown.len());
+            let (shown, printed) = (unwrapped(&shown), unwrapped(&printed));
+            assert!(fits(&shown, &printed), "`{command}` printed\n{printed}\nbut the page shows\n{shown}");
+            assert!(index > 0 || is_background || has_failed, "`{command}` succeeded despite the fault");
+            output.push(printed);
+        }
+    }
+    output.join("\n")
+}
+
+#[test]
+fn each_fault_prints_the_quoted_message_and_its_repair_works() {
+    let page = page("docs/troubleshooting.md");
+    let parts: Vec<_> = page.split("\n## ").collect();
+    let (overview, entries) = parts.split_first().unwrap();
+    assert_eq!(entries.len(), FAULTS.len(), "each entry needs a fault");
+    for (entry, (heading, scripts)) in iter::zip(entries, FAULTS) {
+        assert!(entry.starts_with(&format!("{heading}\n\n```")), "expected `{heading}` and a message");
+        let output = check_entry(entry, scripts);
+        let link = format!("(#{})", crate::links::anchor(heading));
+        let row = overview.lines().find(|row| row.contains(&link)).expect("the table lists every entry");
+        for quote in row.split('|').nth(1).unwrap().split('`').skip(1).step_by(2) {
+            assert!(output.contains(quote), "the table quotes `{quote}`, but the output is\n{output}");
+        }
+    }
+}
