@@ -119,8 +119,9 @@ pub struct Config {
     /// segments.
     pub keeps_old: bool,
     /// Whether to index the events when the journal opens, and to keep the index of each full segment in a side
-    /// file. With [`Verify::Tail`], the journal then opens without reading old events. Default `false`: the first
-    /// selection or condition builds the index in memory, and the journal gets no such files.
+    /// file. With [`Verify::Tail`], the journal then opens without reading old events. Default `false`: the journal
+    /// gets no such files. If it has tags and verifies all events, it is still indexed while it opens. Otherwise, the
+    /// first selection or condition builds the index.
     pub index_events: bool,
     /// The maximum size of all segment files in bytes, including preallocated zeros. At the limit, the
     /// journal refuses records as on a full disk until old segments are removed. If a mark does not fit, the

@@ -81,7 +81,7 @@ pub enum ReadError {
     },
     /// A selection reaches events that the journal no longer has. Any of them may have matched.
     #[error(
-        "the events before {first} were trimmed, so the selection may be incomplete; start from a saved state with `after`, or call `skip_trimmed`"
+        "the events before {first} were trimmed, so the selection may be incomplete; start from a saved state with `start_from` or `after`, or call `skip_trimmed` on a selection"
     )]
     Trimmed {
         /// The oldest retained event.

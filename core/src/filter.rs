@@ -15,7 +15,7 @@ use crate::Event;
 /// assert!(windows.selects(1, "compositor", "window.opened"));
 /// assert!(!windows.selects(1, "audio", "window.opened"));
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Filter {
     domains: BTreeSet<u8>,
     sources: BTreeSet<Box<str>>,

@@ -87,6 +87,8 @@ mod config;
 #[doc(hidden)]
 pub mod copy;
 mod cursor;
+#[doc(hidden)]
+pub mod decide;
 mod deprecated;
 #[doc(hidden)]
 pub mod directory;

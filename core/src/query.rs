@@ -17,13 +17,13 @@ use crate::{Event, Filter, Position, Tags};
 /// let joined = Query::of(Filter::all().event_type("joined")).tag("student:s7");
 /// let query = Query::tagged("course:c1").or(joined);
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Query {
     first: Item,
     others: Vec<Item>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Item {
     filter: Filter,
     tags: Vec<Box<str>>,
@@ -73,9 +73,7 @@ impl Query {
     #[doc(hidden)]
     #[must_use]
     pub fn selects(&self, domain: u8, source: &str, event_type: &str, tags: Tags<'_>) -> bool {
-        self.items().any(|(filter, wanted)| {
-            filter.selects(domain, source, event_type) && wanted.iter().all(|tag| tags.contains(tag))
-        })
+        Wanted::from(self).selects(domain, source, event_type, tags)
     }
 
     /// Iterates over the filter and the tags of each item.
@@ -140,6 +138,17 @@ pub(crate) struct Wanted<'a> {
 }
 
 impl<'a> Wanted<'a> {
+    pub(crate) fn selects(self, domain: u8, source: &str, event_type: &str, tags: Tags<'_>) -> bool {
+        self.items().any(|(filter, wanted)| {
+            filter.selects(domain, source, event_type) && wanted.iter().all(|tag| tags.contains(tag))
+        })
+    }
+
+    /// Iterates over the items, each as a query of its own.
+    pub(crate) fn each(self) -> impl Iterator<Item = Self> {
+        self.items().map(|first| Self { first, others: &[] })
+    }
+
     pub(crate) fn items(self) -> impl Iterator<Item = (&'a Filter, &'a [Box<str>])> {
         core::iter::once(self.first).chain(self.others.iter().map(|item| (&item.filter, &item.tags[..])))
     }

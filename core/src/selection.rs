@@ -85,13 +85,27 @@ struct Planned {
     bytes: Range<u64>,
     /// `None` until the event is read.
     frame: Option<Bytes>,
+    /// Whether the buffer of the frame may contain events that do not match.
+    is_sparse: bool,
 }
 
 impl Planned {
     fn new(found: &Extent<'_>, view: &View<EventFraming>) -> Self {
         let Extent { seq, segment, offset } = *found;
         let frame = view.frame_in_memory(seq);
-        Self { seq, segment: segment.id(), layout: segment.layout(), bytes: offset..found.end(), frame }
+        Self {
+            seq,
+            segment: segment.id(),
+            layout: segment.layout(),
+            bytes: offset..found.end(),
+            frame,
+            is_sparse: true,
+        }
+    }
+
+    /// Returns the frame, if it is read. A caller that keeps it must not keep the events of other entities in memory.
+    fn hand_out(&mut self) -> Option<Bytes> {
+        self.frame.take().map(|frame| if self.is_sparse { Bytes::copy_from_slice(&frame) } else { frame })
     }
 
     /// Verifies the event and stores its frame. `bytes` begin at the offset `base`, before the event.
@@ -134,6 +148,12 @@ impl SelectionCursor {
             ahead: 0,
             failed: None,
         }
+    }
+
+    /// Selects in a range of written events, which need not be durable.
+    pub(crate) fn written(query: Query, range: Range<Seq>, view: &View<EventFraming>) -> Self {
+        assert!(range.end <= view.written_end(), "only written events are in the files");
+        Self { unplanned: range, ..Self::new(query, view) }
     }
 
     /// The number before the journal's durable end when the selection was made.
@@ -190,10 +210,10 @@ impl SelectionCursor {
         }
     }
 
-    /// Returns the next event at one end, or what is needed to get it.
-    pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
+    /// Completes the last plan, and returns whether the next event at this end needs another one.
+    pub fn needs_plan(&mut self, end: SelectionEnd) -> bool {
         if self.failed.is_some() || self.unchecked.is_some() || !self.unaccepted.is_empty() {
-            return SelectionStep::Plan;
+            return true;
         }
         if let Some((end, range, sealed)) = self.deferred.take() {
             if end == SelectionEnd::Oldest && self.plan_events.is_none() {
@@ -201,15 +221,25 @@ impl SelectionCursor {
             }
             self.search(end, range, &sealed);
         }
-        let is_planned = self.unplanned.is_empty();
-        let (own, other) = self.plans(end);
-        if own.is_empty() && !is_planned {
+        !self.unplanned.is_empty() && self.plans(end).0.is_empty()
+    }
+
+    /// Whether an event was found, and not returned yet.
+    #[must_use]
+    pub fn has_planned(&self) -> bool {
+        !self.oldest.is_empty() || !self.newest.is_empty()
+    }
+
+    /// Returns the next event at one end, or what is needed to get it.
+    pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
+        if self.needs_plan(end) {
             return SelectionStep::Plan;
         }
+        let (own, other) = self.plans(end);
         if own.is_empty() {
             own.extend(other.drain(..).rev());
         }
-        if let Some(frame) = own.front_mut().and_then(|next| next.frame.take()) {
+        if let Some(frame) = own.front_mut().and_then(Planned::hand_out) {
             own.pop_front();
             self.ahead = self.ahead.saturating_add(1);
             return SelectionStep::Event(frame);
@@ -234,8 +264,11 @@ impl SelectionCursor {
 
     /// Takes the result of a [`SelectionStep::Read`] at this end. If it failed, the next plan returns the error.
     pub fn handle_read(&mut self, end: SelectionEnd, answer: Result<Bytes, IoFailure>) {
-        let Some((ReadRequest { segment, offset, .. }, count)) = self.next_read(end) else { return };
-        let mut events = self.plans(end).0.iter_mut().take(count);
+        let Some((ReadRequest { segment, offset, len }, count)) = self.next_read(end) else { return };
+        let (own, _) = self.plans(end);
+        let wanted: u64 = own.iter().take(count).map(|it| it.bytes.end - it.bytes.start).sum();
+        own.iter_mut().take(count).for_each(|it| it.is_sparse = wanted < len as u64);
+        let mut events = own.iter_mut().take(count);
         let Some(first) = events.next() else { return };
         let expected = first.seq;
         let read = answer.map_err(|failure| ReadError::Failed { segment, offset, expected, failure });

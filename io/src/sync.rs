@@ -41,6 +41,11 @@ mod native {
 #[cfg(not(strandline_shuttle))]
 pub(crate) use native::{Condvar, Instant, Mutex, MutexGuard, atomic, thread};
 
+#[cfg(not(strandline_shuttle))]
+pub(crate) use std::thread_local;
+
+#[cfg(strandline_shuttle)]
+pub(crate) use shuttle::thread_local;
 #[cfg(strandline_shuttle)]
 mod model;
 #[cfg(strandline_shuttle)]

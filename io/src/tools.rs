@@ -9,6 +9,8 @@ pub use crate::bus::recording::{Recorder, Records};
 pub use crate::bus::retention_thread::other_bytes;
 pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::sparse::SparseBytes;
+pub use crate::journal::decide::folded::{decide_on, read_state};
+pub use crate::journal::decide::host::{Host, Locked, Wait};
 pub use crate::journal::side_files::{RunningJournal, Unshared, store_index};
 pub use crate::platform::codes;
 pub use crate::session::opening::{BlockingJournal, SessionJournals, restore_engine};

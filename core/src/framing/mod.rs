@@ -458,14 +458,18 @@ pub(crate) fn bounds_in<F: Framing>(layout: Layout, bytes: &[u8]) -> Bounds {
 
 /// Iterates over verified frames. Returns each record with the position and the bytes of its frame.
 pub(crate) fn records_in<F: Framing>(frames: &[u8]) -> impl Iterator<Item = (usize, &[u8], F::Record<'_>)> {
+    frames_in::<F>(frames).filter_map(|(at, frame)| Some((at, frame, F::decode(frame)?)))
+}
+
+/// Iterates over the positions and bytes of verified records and marks.
+pub(crate) fn frames_in<F: Framing>(frames: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut next = 0;
-    let all = core::iter::from_fn(move || {
+    core::iter::from_fn(move || {
         let (at, rest) = (next, frames.get(next..)?);
         let Bounds::Len(len) = F::bounds(rest) else { return None };
         next += len;
         Some((at, rest.get(..len)?))
-    });
-    all.filter_map(|(at, frame)| Some((at, frame, F::decode(frame)?)))
+    })
 }
 
 /// Returns every offset at which a mark may begin, with the bytes of the possible mark. Only the first four

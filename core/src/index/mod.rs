@@ -473,6 +473,11 @@ impl Tail {
         }
     }
 
+    /// Whether the record `seq` and all later ones are here.
+    pub(crate) fn has(&self, seq: Seq) -> bool {
+        self.commits.front().is_some_and(|oldest| oldest.first <= seq)
+    }
+
     /// Returns the commit that contains `seq`.
     pub(crate) fn find(&self, seq: Seq) -> Option<&TailCommit> {
         let position = self.commits.partition_point(|commit| commit.end <= seq);

@@ -1,10 +1,9 @@
 //! Decides whether the journal accepts a record, an atomic batch, or events with a condition.
 
-use super::commit::Phase;
 use super::{Accepted, AppendError, Journal};
-use crate::framing::{BATCH_VERSION, TAGS_VERSION, records_in};
+use crate::framing::{BATCH_VERSION, TAGS_VERSION};
 use crate::{
-    CommitId, Condition, ConditionError, DraftError, Drafts, EventDraft, EventFraming, Framing, LOST_TYPE,
+    CommitId, Condition, ConditionError, DraftError, Drafts, EventDraft, EventFraming, Framing,
     PAYLOAD_BYTES_MAX, Query, Seq, Timestamp, Unmet, untagged,
 };
 
@@ -178,28 +177,18 @@ impl Journal<EventFraming> {
         Some(self.written_commit)
     }
 
+    /// Works like [`sync_matches`](Self::sync_matches) for the events that are not written yet.
+    #[doc(hidden)]
+    pub fn sync_unwritten_matches(&mut self, query: &Query) -> Option<CommitId> {
+        let (last, _) = self.unwritten_matches(query.into(), Seq::ZERO).flatten().last()?;
+        let commit = Some(self.commit_of(last));
+        self.sync_after = self.sync_after.max(commit);
+        commit
+    }
+
     /// Returns an event that contradicts the condition, but is not written yet and so not in the index.
     fn unwritten_conflict(&self, condition: &Condition) -> Result<Option<(Seq, CommitId)>, Unmet> {
-        let in_flight = match &self.phase {
-            Phase::Writing(_, commit) => Some(commit),
-            // The commit may be written again.
-            Phase::RollbackPending(unwritten) | Phase::RollingBack { unwritten, .. } => {
-                Some(&unwritten.commit)
-            }
-            _ => None,
-        };
-        let in_flight = in_flight.map(|commit| (commit.commit, &commit.frames[..]));
-        let queued = self.queue.iter().map(|commit| (commit.id, commit.records::<EventFraming>()));
-        for (commit, frames) in in_flight.into_iter().chain(queued) {
-            for (_, frame, event) in records_in::<EventFraming>(frames) {
-                if event.event_type == LOST_TYPE {
-                    return Err(Unmet::Unknown { through: event.seq });
-                }
-                if condition.query().matches(&event, EventFraming::tags(frame)) {
-                    return Ok(Some((event.seq, commit)));
-                }
-            }
-        }
-        Ok(None)
+        let first = self.unwritten_matches(condition.query().into(), Seq::ZERO).next().transpose();
+        Ok(first.map_err(|through| Unmet::Unknown { through })?.map(|(seq, _)| (seq, self.commit_of(seq))))
     }
 }

@@ -262,6 +262,15 @@ pub(super) struct InFlight {
     pub(super) last_mark: Option<Mark>,
 }
 
+impl InFlight {
+    /// The frames of the records, without the marks.
+    pub(super) fn records(&self) -> &[u8] {
+        let start = self.points.first().and_then(|(_, at)| usize::try_from(*at).ok());
+        let records = start.and_then(|start| self.frames.get(start..start + self.record_bytes));
+        records.expect("the first point of a commit is its first record")
+    }
+}
+
 /// A commit that ran out of space.
 pub(super) struct Unwritten {
     pub(super) commit: InFlight,

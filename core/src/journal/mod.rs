@@ -11,6 +11,8 @@ mod rollback;
 mod rotate;
 mod segments;
 mod side_files;
+mod states;
+mod unwritten;
 
 use alloc::collections::VecDeque;
 
@@ -64,6 +66,8 @@ pub struct Journal<F: Framing> {
     /// or no file descriptor for the next segment, which must exist first. The journal tries again after the
     /// next commit or removal.
     rotation_refused: bool,
+    /// The number of rollbacks since the journal was opened.
+    rollbacks: u64,
     closing: bool,
     poison: Option<Poison>,
     /// A time that no written event exceeds. `None` before the first event. Marks state this time, so that
@@ -100,6 +104,7 @@ impl<F: Framing> Journal<F> {
             written_commit: CommitId::default(),
             sync_after: None,
             rotation_refused: false,
+            rollbacks: 0,
             closing: false,
             poison: None,
             latest,

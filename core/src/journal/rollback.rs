@@ -83,6 +83,7 @@ impl<F: Framing> Journal<F> {
         assert!(rollback.commit > self.written_commit, "a written commit is never rolled back");
         // A requested sync now covers only written commits, because the others were rolled back.
         self.sync_after = self.sync_after.map(|after| after.min(self.written_commit));
+        self.rollbacks += 1;
         self.timers.activity();
         self.outputs.push_back(Output::RolledBack {
             from: rollback.first,

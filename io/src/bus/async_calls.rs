@@ -6,12 +6,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use strandline_core::{Condition, EventDraft, HistoryId, OwnedDraft, Scope, Seq};
+use strandline_core::{Condition, EventDraft, HistoryId, Seq};
 
 use super::{
     AckRequest, EventBus, EventBusError, Inner, SubscribeRequest, Subscriber, SubscriptionId, Urgency,
 };
-use crate::journal::decide::Loaded;
 use crate::journal::error::AppendError;
 
 impl EventBus {
@@ -44,19 +43,6 @@ impl EventBus {
         events: &[EventDraft<'_>],
     ) -> Result<Range<Seq>, AppendError> {
         self.inner.events.append_if_async(condition, events).await
-    }
-
-    /// Works like [`decide`](Self::decide) without blocking the thread. If the future is dropped, the rule's events
-    /// may still be published.
-    ///
-    /// # Errors
-    /// Returns the errors of [`decide`](Self::decide).
-    pub async fn decide_async<E: From<AppendError>>(
-        &self,
-        query: impl Into<Scope>,
-        rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
-    ) -> Result<Range<Seq>, E> {
-        self.inner.events.decide_async(query, rule).await
     }
 
     /// Works like [`subscribe`](Self::subscribe) without blocking the thread. Dropping the future after its

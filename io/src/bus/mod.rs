@@ -44,6 +44,7 @@
 //! [`strandline_core::bus`] decides everything else.
 
 mod async_calls;
+mod decide;
 mod error;
 mod history;
 pub(crate) mod identities;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use strandline_core::directory::{BusLimits, LimitsFrom, SizeRules};
-use strandline_core::{JournalName, Report};
+use strandline_core::{JournalName, Report, Retention};
 
 use super::opening::{OpenedBus, open_bus};
 use super::recording::Records;
@@ -76,6 +77,10 @@ impl EventBus {
         let (events, report) =
             Journal::start(events, events_lease, &budget.events_config(&settings.events), None)?;
         let config = budget.config;
+        let (own, default) = (config.retention, Retention::default());
+        let drops_by_default =
+            own.bytes_max == default.bytes_max || own.compact_above == default.compact_above;
+        events.shared().drops_by_default.store(drops_by_default, Ordering::Relaxed);
         let mut core = events.with_view(|view| restore.start(config, events.monotonic(), timestamp(), view));
         if settings.may_drop_at_open {
             core.allow_retention();

@@ -2,11 +2,10 @@
 
 use std::ops::Range;
 
-use strandline_core::{Condition, EventDraft, EventFraming, OwnedDraft, Scope, Seq};
+use strandline_core::{Condition, EventDraft, EventFraming, Seq};
 
 use super::EventBus;
 use crate::journal::append_all::AppendAllError;
-use crate::journal::decide::Loaded;
 use crate::journal::error::AppendError;
 use crate::journal::ticket::Ticket;
 
@@ -62,19 +61,6 @@ impl EventBus {
         events: &[EventDraft<'_>],
     ) -> Result<Range<Seq>, AppendError> {
         self.inner.events.append_if(condition, events)
-    }
-
-    /// Loads events, and publishes those of a rule, like [`EventJournal::decide`](crate::EventJournal::decide). Open
-    /// the bus with [`keep_all`](super::BusSettings::keep_all), because a decision fails on dropped events.
-    ///
-    /// # Errors
-    /// Returns the errors of that call.
-    pub fn decide<E: From<AppendError>>(
-        &self,
-        query: impl Into<Scope>,
-        rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
-    ) -> Result<Range<Seq>, E> {
-        self.inner.events.decide(query, rule)
     }
 
     /// Works like [`publish_atomic`](Self::publish_atomic) without waiting. The ticket has the number of the

@@ -90,7 +90,7 @@ impl EventJournal {
     }
 
     /// Appends events that can have tags as one [atomic batch](Self::append_atomic). With a condition, it works
-    /// like [`append_if`](Self::append_if). Most programs call [`decide`](Self::decide) instead.
+    /// like [`append_if`](Self::append_if). Most programs call [`decide_on`](Self::decide_on) instead.
     ///
     /// The first tag changes the journal to format version 4, which releases without tags refuse to open.
     ///
@@ -178,9 +178,7 @@ impl State<EventFraming> {
             Err(ConditionError::Pending { seq, commit }) => {
                 Ok(Pending::conflict(seq, self.watch(Watch::Durable(commit))))
             }
-            Err(ConditionError::Unmet(unmet)) => Err(unmet.into()),
-            Err(ConditionError::Append(error)) => Err(error.into()),
-            Err(other) => unreachable!("the core of this release has no other error: {other}"),
+            Err(error) => Err(AppendError::of_condition(error)),
         }
     }
 }

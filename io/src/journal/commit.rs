@@ -177,14 +177,14 @@ pub(crate) struct Commits {
 }
 
 impl Commits {
-    /// Returns the state of a commit that has just accepted a record.
+    /// Returns the state of a commit that has accepted a record, and has not ended.
     pub(crate) fn get_or_insert(&mut self, id: CommitId) -> &Arc<SharedOutcome> {
-        let known = self.open.back().is_some_and(|(newest, _)| *newest == id);
-        if !known {
+        let at = self.open.iter().rposition(|(known, _)| *known == id).unwrap_or(self.open.len());
+        if at == self.open.len() {
+            debug_assert!(self.newest_id() < Some(id), "only the newest commit can be unknown");
             self.open.push_back((id, SharedOutcome::new()));
         }
-        let newest = self.open.len() - 1;
-        &self.open[newest].1
+        &self.open[at].1
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -333,6 +333,7 @@ impl<F: Framing> Shared<F> {
         let now = self.clock.monotonic();
         let Ok(core) = state.core() else { return LeaderStep::Stop };
         core.tick(now);
+        state.deciders.tick(now, wakes);
         let oldest = state.commits.oldest().map(Arc::as_ptr);
         loop {
             let done = match until {

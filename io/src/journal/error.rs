@@ -1,6 +1,7 @@
 //! The errors of operations on an open journal.
 
-use strandline_core::{DraftError, ReadError, Seq, Unmet};
+use strandline_core::decide::Defeats;
+use strandline_core::{ConditionError, DraftError, ReadError, Seq, Unmet};
 
 use crate::poisoned::Poisoned;
 
@@ -73,6 +74,17 @@ pub enum AppendError {
     Unsupported,
 }
 
+impl AppendError {
+    pub(crate) fn of_condition(error: ConditionError) -> Self {
+        match error {
+            ConditionError::Pending { seq, .. } => Self::Conflict { seq },
+            ConditionError::Unmet(unmet) => unmet.into(),
+            ConditionError::Append(error) => error.into(),
+            other => unreachable!("the core of this release has no other error: {other}"),
+        }
+    }
+}
+
 impl From<Unmet> for AppendError {
     fn from(unmet: Unmet) -> Self {
         match unmet {
@@ -92,6 +104,36 @@ impl From<strandline_core::AppendError> for AppendError {
             strandline_core::AppendError::Closed => Self::Closed,
         }
     }
+}
+
+/// The error of [`decide_on`](crate::EventJournal::decide_on) and [`read_state`](crate::EventJournal::read_state).
+/// No event was appended, except perhaps after [`AppendError::Poisoned`].
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DecideError {
+    /// The events of the rule could not be stored, or the journal is poisoned.
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    /// A state needs events that are trimmed, lost or unreadable, or its saved position does not fit the journal.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// A fold has returned an error.
+    #[error(
+        "the fold failed on event {seq}: {error}; let the fold handle this event, or use a query that leaves it out"
+    )]
+    #[non_exhaustive]
+    Fold {
+        /// The number of the event.
+        seq: Seq,
+        /// The error of the fold.
+        error: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// Writers that take no turns, such as plain appends, have changed a state during each attempt.
+    #[error(
+        "other writers changed the state during {} attempts in a row, so nothing was appended; try again, make the rule and the fold faster, or let those writers use `decide_on` with the same state",
+        Defeats::MAX
+    )]
+    Contended,
 }
 
 /// The error of a flush.

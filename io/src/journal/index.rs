@@ -29,8 +29,7 @@ impl EventJournal {
     /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
     pub(super) async fn ensure_index_async(&self) -> Result<(), AppendError> {
         if self.needs_index()? {
-            let shared = Arc::clone(self.shared());
-            self.shared().workers.run_in_turn(move || shared.ensure_index()).await?;
+            self.shared().ensure_index_on_worker().await?;
         }
         Ok(())
     }
@@ -51,6 +50,14 @@ impl Shared<EventFraming> {
             self.build(builder)?;
         }
         Ok(())
+    }
+
+    pub(super) async fn ensure_index_on_worker(self: &Arc<Self>) -> Result<(), ReadError> {
+        if self.try_lock().map_err(|_| forked(Seq::ZERO))?.view().is_indexed() {
+            return Ok(());
+        }
+        let shared = Arc::clone(self);
+        self.workers.run_in_turn(move || shared.ensure_index()).await
     }
 
     /// Returns the builder of the next segment, or `None` if all are indexed. Waits while another thread has one.

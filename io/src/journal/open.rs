@@ -4,17 +4,39 @@ use std::path::Path;
 use std::sync::Arc;
 
 use strandline_core::directory::{Accepts, Intent};
-use strandline_core::{Config, Framing, JournalName, Report};
+use strandline_core::{Config, Framing, JournalName, Layout, Report, Verify};
 
 use crate::clock::seeded;
+use crate::disk::whole_file::read_whole;
 use crate::journal::housekeeping::Housekeeping;
 use crate::journal::shared::Shared;
 use crate::journal::side_files::{STORED_ABOVE, adopt_side_files};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::store::files::directory::{Directory, Lease};
+use crate::store::files::listing::files_of;
 use crate::store::open::error::OpenError;
 use crate::store::open::{Opened, open_journal};
 use crate::threads::standby::{FOR_JOURNALS, Standby};
+
+/// When a journal indexes its events while it opens.
+#[derive(PartialEq, Eq)]
+enum Indexes {
+    /// With [`Config::index_events`]. This is for tools that only append or trim.
+    IfConfigured,
+    /// Also if it has tags. The program will query them, and building the index then would read all events again.
+    IfTagged,
+}
+
+/// Whether the newest segment has the format for tags. Errors are left to the opening.
+fn has_tags<F: Framing>(directory: &Directory, name: &JournalName) -> bool {
+    let newest_layout = || {
+        let newest = *files_of(&**directory.disk(), name).ok()?.listing.files().last()?;
+        let head =
+            read_whole(&**directory.disk(), &name.segment_file(newest.id), F::MARK_LEN as u64).ok()??;
+        Some(F::layout(u8::try_from(F::stated_version(&head)?).ok()?))
+    };
+    F::layout(F::VERSION_MAX).has_tags() && newest_layout().is_some_and(Layout::has_tags)
+}
 
 impl EventJournal {
     /// Opens the journal `event-journal` in the directory `path` with the default settings, or creates it.
@@ -25,8 +47,8 @@ impl EventJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Ok(Self::open_as_stored(&Directory::open(path)?, EVENT_JOURNAL, Config::default(), Accepts::Nothing)?
-            .0)
+        let (directory, intent) = (Directory::open(path)?, Intent::new(Accepts::Nothing, true));
+        Ok(Self::open_for(&directory, EVENT_JOURNAL, Config::default(), intent, Indexes::IfTagged)?.0)
     }
 }
 
@@ -58,7 +80,7 @@ impl<F: Framing> Journal<F> {
     /// Panics if `config` asks for a format version other than 1 to 3, or for a first sequence number that no
     /// record can have.
     pub fn open_with(directory: &Directory, name: &str, config: Config) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::default())
+        Self::open_for(directory, name, config, Intent::default(), Indexes::IfTagged)
     }
 
     /// Works like [`open_with`](Self::open_with), but keeps trimmed segments if the journal did so before.
@@ -69,7 +91,7 @@ impl<F: Framing> Journal<F> {
         config: Config,
         accepts: Accepts,
     ) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::new(accepts, true))
+        Self::open_for(directory, name, config, Intent::new(accepts, true), Indexes::IfConfigured)
     }
 
     /// Opens a journal of a session.
@@ -78,7 +100,7 @@ impl<F: Framing> Journal<F> {
         name: &str,
         config: Config,
     ) -> Result<(Self, Report), OpenError> {
-        Self::open_for(directory, name, config, Intent::of_session())
+        Self::open_for(directory, name, config, Intent::of_session(), Indexes::IfConfigured)
     }
 
     fn open_for(
@@ -86,10 +108,17 @@ impl<F: Framing> Journal<F> {
         name: &str,
         config: Config,
         intent: Intent,
+        indexes: Indexes,
     ) -> Result<(Self, Report), OpenError> {
         let (name, config) = (JournalName::parse(name)?, seeded(config));
         let lease = directory.lease(&name)?;
-        let mut opened = open_journal(directory.disk(), &name, config.clone(), intent)?;
+        // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
+        let index_events = config.index_events
+            || indexes == Indexes::IfTagged
+                && config.verify == Verify::All
+                && has_tags::<F>(directory, &name);
+        let mut opened =
+            open_journal(directory.disk(), &name, Config { index_events, ..config.clone() }, intent)?;
         let above = if config.index_events { STORED_ABOVE } else { u64::MAX };
         if config.index_events {
             adopt_side_files(&mut opened, above);

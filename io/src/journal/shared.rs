@@ -2,9 +2,11 @@
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
+use strandline_core::decide::Turns;
 use strandline_core::{
     CommitId, Config, Drafts, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq,
     Timestamp, View,
@@ -12,6 +14,7 @@ use strandline_core::{
 
 use crate::clock::Clock;
 use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
+use crate::journal::decide::running::Deciders;
 use crate::journal::error::AppendError;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
 use crate::journal::ticket::Pending;
@@ -54,6 +57,10 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) side_files_above: Option<u64>,
     /// Held by the thread that packs and stores indexes.
     pub(crate) tending: Mutex<()>,
+    /// Distinguishes this journal from all others that the process has opened.
+    pub(crate) id: u64,
+    /// Whether the journal belongs to a bus with a default limit, and no decision has warned about that yet.
+    pub(crate) drops_by_default: AtomicBool,
 }
 
 /// A function to call if a journal stops after a failure.
@@ -101,6 +108,7 @@ pub(crate) struct State<F: Framing> {
     /// The number of rollbacks. The engine thread of a session compares this number to notice a rollback.
     pub(crate) rollbacks: u64,
     pub(crate) retention: RetentionWork,
+    pub(crate) deciders: Deciders,
 }
 
 /// The reasons to wake the retention thread of a bus, which drops old events. Journals outside of a bus have
@@ -171,6 +179,13 @@ pub(crate) struct Wakes {
     wakers: Vec<Waker>,
 }
 
+impl Wakes {
+    pub(crate) fn settle(&mut self, waiters: Arc<SharedOutcome>, outcome: Outcome) {
+        waiters.settle(outcome);
+        self.commits.push(waiters);
+    }
+}
+
 impl<F: Framing> Shared<F> {
     pub(crate) fn new(
         (core, performer, history): (Core<F>, Performer, History),
@@ -178,6 +193,7 @@ impl<F: Framing> Shared<F> {
         (config, side_files_above): (&Config, Option<u64>),
         housekeeping: Housekeeping<F>,
     ) -> Self {
+        static OPENED: AtomicU64 = AtomicU64::new(0);
         let counted = CommitCounter::from(core.view().written_end());
         let last_ends = LastEnds::default();
         last_ends.note(core.view());
@@ -206,6 +222,7 @@ impl<F: Framing> Shared<F> {
             notifications: 0,
             rollbacks: 0,
             retention: RetentionWork::default(),
+            deciders: Deciders::default(),
         };
         Self {
             performer,
@@ -224,6 +241,8 @@ impl<F: Framing> Shared<F> {
             history,
             side_files_above,
             tending: Mutex::new(()),
+            id: OPENED.fetch_add(1, Ordering::Relaxed),
+            drops_by_default: AtomicBool::new(false),
         }
     }
 
@@ -326,6 +345,11 @@ impl<F: Framing> State<F> {
         }
     }
 
+    /// Returns the state machines that a decision needs, unless the journal is poisoned.
+    pub(crate) fn core_and_turns(&mut self) -> Result<(&mut Core<F>, &mut Turns), Poisoned> {
+        self.poisoned().map_or(Ok((&mut self.core, &mut self.deciders.turns)), Err)
+    }
+
     /// Appends a record to the core, but only with the `expected` number.
     pub(crate) fn append_if_next(
         &mut self,
@@ -357,7 +381,7 @@ impl<F: Framing> State<F> {
         Ok((accepted.seq, self.note_accepted(accepted.commit)))
     }
 
-    /// Returns the outcome of a commit that has just accepted a record.
+    /// Returns the outcome of a commit that has accepted a record, and has not ended.
     pub(crate) fn note_accepted(&mut self, commit: CommitId) -> &Arc<SharedOutcome> {
         self.dirty = true;
         self.commits.get_or_insert(commit)
@@ -395,7 +419,8 @@ impl<F: Framing> State<F> {
 
     /// Returns the time at which the core needs its next tick.
     pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
-        if self.abandoned.is_some() { None } else { self.core.next_deadline() }
+        let core = if self.abandoned.is_some() { None } else { self.core.next_deadline() };
+        core.into_iter().chain(self.deciders.turns.next_deadline()).min()
     }
 
     /// Whether a task waits for a commit. Unlike a thread, a task cannot lead.
@@ -491,15 +516,13 @@ impl<F: Framing> State<F> {
 
     fn settle_up_to(&mut self, commit: CommitId, outcome: &Outcome, wakes: &mut Wakes) {
         while let Some(state) = self.commits.pop_up_to(commit) {
-            state.settle(outcome.clone());
-            wakes.commits.push(state);
+            wakes.settle(state, outcome.clone());
         }
     }
 
     fn settle_watches(&mut self, is_reached: impl Fn(&Watch) -> bool, outcome: &Outcome, wakes: &mut Wakes) {
         for (_, state) in self.watches.extract_if(.., |(watch, _)| is_reached(watch)) {
-            state.settle(outcome.clone());
-            wakes.commits.push(state);
+            wakes.settle(state, outcome.clone());
         }
     }
 
@@ -507,8 +530,7 @@ impl<F: Framing> State<F> {
         let watching = self.watches.drain(..).map(|(_, state)| state);
         let committing = std::iter::from_fn(|| self.commits.pop());
         for state in watching.chain(committing) {
-            state.settle(Outcome::Poisoned(poisoned));
-            wakes.commits.push(state);
+            wakes.settle(state, Outcome::Poisoned(poisoned));
         }
         self.note_progress(wakes);
     }
@@ -524,6 +546,9 @@ impl<F: Framing> State<F> {
         let end = self.view().durable_end();
         if self.retention.take_due(end) || self.is_over() {
             self.request_retention(wakes);
+        }
+        if self.is_over() {
+            self.deciders.close(wakes);
         }
         self.wake_readers(wakes);
     }

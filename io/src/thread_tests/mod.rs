@@ -16,6 +16,7 @@ mod memory_disk;
 mod retiring;
 mod session;
 mod tasks;
+mod turns;
 mod waiters;
 
 use std::collections::BTreeMap;

@@ -266,3 +266,20 @@ fn a_replay_check_of_a_longer_session_takes_no_more_memory() {
     assert!(long < short + short / 50, "{short} bytes for {RECORDS} events, {long} for ten times as many");
     assert!(allocations < 10 * FEW, "{allocations} allocations for {} events", 10 * RECORDS);
 }
+
+#[test]
+fn loaded_events_keep_no_events_of_other_entities() {
+    let _counting = Counting::start();
+    // The events come from the files, or from the commits in memory.
+    for tail_bytes_max in [0, 8 << 20] {
+        let before = HeapStats::get().curr_bytes;
+        let config = Config { tail_bytes_max, ..quiet() };
+        let (journal, _) = EventJournal::open_with(&Directory::in_memory(), "a", config).unwrap();
+        let draft = |n| EventDraft::new("t", if n % 6 == 0 { "own" } else { "other" }, &[7; 1_000]);
+        journal.append_all((0..3_000).map(draft)).unwrap();
+        let events: Vec<_> = journal.select(strandline::Filter::all().source("own")).flatten().collect();
+        drop(journal);
+        let held = HeapStats::get().curr_bytes - before;
+        assert!(events.len() == 500 && held < 750_000, "{} events keep {held} bytes", events.len());
+    }
+}

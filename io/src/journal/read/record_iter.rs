@@ -16,7 +16,7 @@ use crate::journal::read::open_journal::OpenJournalFiles;
 /// An event that does not borrow from the journal. Its bytes are reference-counted, so a clone is cheap.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OwnedEvent {
-    pub(super) frame: Bytes,
+    pub(crate) frame: Bytes,
 }
 
 impl OwnedEvent {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::iter::FusedIterator;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use strandline_core::{
     EventFraming, Filter, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep, Seq,
 };
@@ -14,6 +15,9 @@ use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::shared::Shared;
 use crate::store::files::read_files::LastFile;
 use crate::threads::fork::empty_view;
+
+/// A fold gets its events in parts of about this size.
+const PART_BYTES: usize = 256 * 1024;
 
 /// An iterator over the events that match a filter, oldest first. [`Journal::select`] and
 /// [`Journal::matching`] create it.
@@ -141,6 +145,33 @@ impl Selection {
     #[must_use]
     pub fn position(&self) -> Position {
         self.cursor.position(&self.shared.history)
+    }
+
+    /// Runs a cursor on a journal that has an index.
+    pub(crate) const fn indexed(shared: Arc<Shared<EventFraming>>, cursor: SelectionCursor) -> Self {
+        Self { shared, cursor, file: None, is_indexed: true, failed: None }
+    }
+
+    /// Returns whether any event is left. This reads no file.
+    pub(crate) fn has_events(&mut self) -> Result<bool, ReadError> {
+        while self.cursor.needs_plan(SelectionEnd::Oldest) {
+            self.plan(SelectionEnd::Oldest)?;
+        }
+        Ok(self.cursor.has_planned())
+    }
+
+    /// Returns the frames of the first events, and whether these are all.
+    pub(crate) fn first_frames(self) -> Result<(Vec<Bytes>, bool), ReadError> {
+        let (mut frames, mut bytes) = (Vec::new(), 0);
+        for event in self {
+            let frame = event?.frame;
+            bytes += frame.len();
+            frames.push(frame);
+            if bytes >= PART_BYTES {
+                return Ok((frames, false));
+            }
+        }
+        Ok((frames, true))
     }
 
     fn plan(&mut self, end: SelectionEnd) -> Result<(), ReadError> {

@@ -265,3 +265,20 @@ fn a_trimmed_event_0_counts_as_unknown() {
     assert!(appended.unwrap_err().to_string().contains("events up to 0 were trimmed"));
     assert!(matches!(journal.select(Filter::all()).next(), Some(Err(ReadError::Trimmed { .. }))));
 }
+
+#[test]
+fn a_journal_with_tags_is_indexed_by_the_read_that_opens_it() {
+    let disk = TestDisk::new();
+    open(&disk, config()).append_all(drafts(10_000, 10)).unwrap();
+    let journal = open(&disk, config());
+    assert!(!journal.view().is_indexed(), "a journal without tags may never need an index");
+    journal.append_tagged(None, &[crate::OwnedDraft::new("t", "c", "").tag("x")]).unwrap();
+    drop(journal);
+    let ((directory, take_reads), files) = (counting(&disk), disk.names());
+    let (journal, _) = EventJournal::open_with(&directory, "a", config()).unwrap();
+    assert_eq!(journal.matching(crate::Query::tagged("x")).count(), 1);
+    assert!(take_reads().1 < 11_000 * EVENT_BYTES);
+    drop(journal);
+    assert_eq!(disk.names(), files, "the journal gets no side files");
+    assert!(!open(&disk, Config { verify: Verify::Tail, ..config() }).view().is_indexed());
+}

@@ -1,0 +1,89 @@
+//! The bookkeeping of decisions: which events a folded state contains, and whose turn it is.
+//!
+//! A state may contain events that the journal has accepted but not synced. Three rules make that safe, and the
+//! methods of [`Journal`](crate::Journal) that take a [`Seen`] apply them:
+//!
+//! 1. The journal accepts the events of a decision only if its states still contain all matching events.
+//! 2. A rollback invalidates each state that may contain a discarded event.
+//! 3. Any other answer waits until the newest event in its states is acknowledged.
+//!
+//! [`Turns`] only prevent wasted attempts. No result depends on them.
+
+mod turns;
+#[cfg(test)]
+mod turns_tests;
+
+pub use turns::{Caller, CallerId, Turns};
+
+use crate::{CommitId, Position, Seq};
+
+/// Describes which events a folded state contains: all matches of its query from `start` to `end`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seen {
+    /// The position of the initial value.
+    pub(crate) start: Position,
+    /// The exclusive end of the searched events.
+    pub(crate) end: Seq,
+    /// The exclusive end of the folded events.
+    pub(crate) matched_end: Seq,
+    /// The events before this number were written when they were searched, so no rollback affects them.
+    pub(crate) written_end: Seq,
+    /// The number of rollbacks before the search.
+    pub(crate) rollbacks: u64,
+}
+
+impl Seen {
+    /// Describes an initial value that covers the events up to `start`.
+    #[must_use]
+    pub fn after(start: Position) -> Self {
+        // The first event can have the number 0.
+        let end = if start.seq() == Seq::ZERO { Seq::ZERO } else { start.seq().next() };
+        Self { start, end, matched_end: Seq::ZERO, written_end: end, rollbacks: 0 }
+    }
+
+    /// Notes that all matches before `end` were read from the files. `last` is the last new one.
+    pub fn note_read(&mut self, last: Option<Seq>, end: Seq) {
+        self.matched_end = last.map_or(self.matched_end, Seq::next);
+        (self.end, self.written_end) = (self.end.max(end), self.written_end.max(end));
+    }
+
+    /// Whether this state is a better start for the next decision than another state of the same query.
+    #[must_use]
+    pub fn is_ahead_of(&self, other: &Self) -> bool {
+        (self.rollbacks, self.end) >= (other.rollbacks, other.end)
+    }
+
+    /// Of two states from the same moment, returns the one with the newest event.
+    #[must_use]
+    pub fn newest(self, other: Self) -> Self {
+        if other.matched_end >= self.matched_end { other } else { self }
+    }
+}
+
+/// When a caller may return an answer that has appended nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Confirmation {
+    /// The commit to wait for, if any. If it is rolled back, the caller must decide again.
+    pub commit: Option<CommitId>,
+    /// The position of the state. It is valid once the state's events are durable.
+    pub position: Position,
+}
+
+/// Counts how often other writers have defeated a decision.
+#[derive(Debug, Default)]
+pub struct Defeats {
+    count: u32,
+    commit: CommitId,
+}
+
+impl Defeats {
+    /// The number of defeats after which a decision fails.
+    pub const MAX: u32 = 32;
+
+    /// Notes a defeat while `commit` is the newest one, and returns whether to try again. Each commit counts once,
+    /// because a short burst of appends can defeat a fast rule many times.
+    pub fn note(&mut self, commit: CommitId) -> bool {
+        self.count += u32::from(core::mem::replace(&mut self.commit, commit) != commit);
+        self.count < Self::MAX
+    }
+}

@@ -1,0 +1,140 @@
+//! Keeps folded states current, and decides when an answer that depends on them may be given.
+//! [`crate::decide`] has the rules.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Accepted, AppendError, Journal};
+use crate::decide::{Caller, Confirmation, Seen};
+use crate::query::Wanted;
+use crate::{
+    Drafts, EventFraming, History, Position, Query, ReadError, SelectionCursor, Seq, SyncPolicy, Timestamp,
+};
+
+#[doc(hidden)]
+impl Journal<EventFraming> {
+    /// Checks a state, and returns the events that it is still known to contain. `None` if the caller must start
+    /// again from the initial value.
+    ///
+    /// # Errors
+    /// Fails if the state could not be computed from its initial value now. So a cache never changes a result.
+    pub fn check_state(&self, seen: Seen, history: &History) -> Result<Option<Seen>, ReadError> {
+        let (view, position) = (&self.view, seen.start);
+        history.resume(position, view.durable_end().previous())?;
+        if position == Position::new(Seq::ZERO, None) {
+            return Err(ReadError::OtherHistory { position });
+        }
+        if let Some(&from) = view.unaccepted.iter().min() {
+            return Err(ReadError::Unaccepted { from });
+        }
+        if Seen::after(position).end.max(view.origin()) < view.first() {
+            return Err(ReadError::Trimmed { first: view.first() });
+        }
+        Ok(self.after_rollbacks(seen))
+    }
+
+    /// Whether all events that a state may lack are in memory.
+    #[must_use]
+    pub fn is_recent(&self, seen: Seen) -> bool {
+        let is_in_memory = |seen: Seen| seen.end >= self.view.written_end() || self.view.tail().has(seen.end);
+        self.view.is_indexed() && self.after_rollbacks(seen).is_some_and(is_in_memory)
+    }
+
+    /// Selects the written events before `end` that a [checked](Self::check_state) state lacks.
+    #[must_use]
+    pub fn select_unseen(&self, query: &Query, seen: Seen, end: Seq) -> SelectionCursor {
+        SelectionCursor::written(query.clone(), seen.end..end, &self.view)
+    }
+
+    /// Adds the accepted events that a [checked](Self::check_state) state lacks to `frames`, and describes the state
+    /// after them. Returns `None` if some must be [read from the files](Self::select_unseen) first.
+    ///
+    /// # Errors
+    /// Fails if one of these events is lost.
+    pub fn unseen(
+        &self,
+        query: &Query,
+        seen: Seen,
+        frames: &mut Vec<Bytes>,
+    ) -> Result<Option<Seen>, ReadError> {
+        assert_eq!(seen.rollbacks, self.rollbacks, "a state is checked before it is extended");
+        let (written_end, mut matched_end) = (self.view.written_end(), seen.matched_end);
+        if seen.end < written_end {
+            if self.view.first_lost(seen.end, written_end).is_some() {
+                return Ok(None);
+            }
+            for seq in self.view.matching(query, seen.end, written_end) {
+                let Some(frame) = self.view.frame_in_memory(seq) else { return Ok(None) };
+                frames.push(Bytes::copy_from_slice(&frame));
+                matched_end = seq.next();
+            }
+        }
+        for found in self.unwritten_matches(query.into(), seen.end) {
+            let (seq, frame) = found.map_err(|lost| ReadError::Lost { from: lost, to: lost })?;
+            frames.push(Bytes::copy_from_slice(frame));
+            matched_end = seq.next();
+        }
+        Ok(Some(Seen { end: self.next, matched_end, written_end, ..seen }))
+    }
+
+    /// Accepts an atomic batch if each state still contains exactly the accepted events that match its query.
+    /// Otherwise returns `None`, and the caller must decide again.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append`](Self::append).
+    pub fn append_decided<'a, 'q>(
+        &mut self,
+        now: Timestamp,
+        mut states: impl Iterator<Item = (&'q Query, Seen)>,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Option<Accepted>, AppendError> {
+        let is_current = |(query, seen): (&Query, Seen)| {
+            self.after_rollbacks(seen).is_some_and(|seen| !self.may_match(query.into(), seen.end))
+        };
+        states.all(is_current).then(|| self.append_tagged(now, drafts)).transpose()
+    }
+
+    /// Returns when the events of a state will be acknowledged. With `is_saved`, they must be durable under any sync
+    /// policy, and the journal requests that. `None` if a rollback has invalidated the state.
+    pub fn confirm(&mut self, seen: Seen, history: &History, is_saved: bool) -> Option<Confirmation> {
+        let Seen { end, matched_end, .. } = self.after_rollbacks(seen)?;
+        let needs_sync = is_saved || self.config.sync == SyncPolicy::Always;
+        let safe_end = if needs_sync { self.view.durable_end() } else { self.view.written_end() };
+        let commit = (matched_end > safe_end).then(|| self.commit_of(matched_end.previous()));
+        if is_saved {
+            self.sync_after = self.sync_after.max(commit);
+        }
+        let last = end.min(self.view.durable_end()).max(matched_end).previous();
+        // The number 0 stands for the start, so no position can state that only the event 0 was folded.
+        let history = history.current().filter(|_| last > Seq::ZERO || matched_end == Seq::ZERO);
+        Some(Confirmation { commit, position: Position::new(last, history) })
+    }
+
+    /// Lets a caller take turns for each entity of a query that has changed after the event `after`.
+    pub fn add_contested(&self, caller: &mut Caller, query: &Query, after: Seq) {
+        let contested = Wanted::from(query).each().filter(|item| self.may_match(*item, after.next()));
+        contested.for_each(|item| caller.add_item(item));
+    }
+
+    /// A rollback discards only unwritten events. So a state without such events stays valid up to the written ones.
+    fn after_rollbacks(&self, mut seen: Seen) -> Option<Seen> {
+        if seen.rollbacks != self.rollbacks {
+            if seen.matched_end > seen.written_end {
+                return None;
+            }
+            (seen.end, seen.rollbacks) = (seen.written_end, self.rollbacks);
+        }
+        Some(Seen { end: seen.end.max(self.view.origin()), ..seen })
+    }
+
+    /// Whether an accepted event from `from` on matches, or is trimmed or lost.
+    fn may_match(&self, wanted: Wanted<'_>, from: Seq) -> bool {
+        let (view, end) = (&self.view, self.view.written_end());
+        let is_written =
+            || view.first_lost(from, end).is_some() || view.matches(wanted, from, end).next().is_some();
+        from < view.first()
+            || from < end && is_written()
+            || self.unwritten_matches(wanted, from).next().is_some()
+    }
+}

@@ -1,0 +1,200 @@
+//! The steps of a decision on folded states. [`strandline_core::decide`] has the rules that make them safe.
+
+use std::ops::Range;
+
+use strandline_core::decide::{Defeats, Seen};
+use strandline_core::{EventFraming, Framing as _, OwnedDraft, Position, Seq};
+
+use super::host::{Host, Turn, Wait, perform};
+use super::member::Member;
+use super::sets::StateSet;
+use super::states::State;
+use crate::journal::atomic::batch_range;
+use crate::journal::error::{AppendError, DecideError};
+
+/// Runs [`EventJournal::decide_on`](crate::EventJournal::decide_on) on any host.
+///
+/// # Errors
+/// Returns the errors of that call.
+pub async fn decide_on<T: StateSet, E: From<DecideError>>(
+    host: &impl Host,
+    states: T,
+    mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
+) -> Result<Range<Seq>, E> {
+    let (mut decision, shape) = Decision::new(host, states);
+    loop {
+        let updated = decision.update().await.map_err(E::from);
+        let answer = updated.and_then(|()| rule(T::values(&shape, &mut decision.members.iter())));
+        decision.release();
+        let unstored = match answer {
+            Ok(drafts) if !drafts.is_empty() => match decision.append(&drafts).await? {
+                Offer::Stored(last) => return Ok(batch_range(last, drafts.len())),
+                Offer::Refused(error) => Some(Err(DecideError::Append(error).into())),
+                Offer::Outdated => None,
+            },
+            answer => Some(answer.map(drop)),
+        };
+        if let Some(answer) = unstored
+            && let Some(position) = decision.confirm(false).await?
+        {
+            return answer.map(|()| batch_range(position.seq(), 0));
+        }
+        decision.note_defeat()?;
+    }
+}
+
+/// Runs [`EventJournal::read_state`](crate::EventJournal::read_state) on any host.
+///
+/// # Errors
+/// Returns the errors of that call.
+pub async fn read_state<S: Clone + Send + Sync + 'static>(
+    host: &impl Host,
+    state: State<S>,
+) -> Result<(S, Position), DecideError> {
+    let (mut decision, ()) = Decision::new(host, state);
+    loop {
+        let value = decision.update().await.map(|()| decision.members[0].value::<S>().clone());
+        decision.release();
+        if let Some(position) = decision.confirm(true).await? {
+            return Ok((value?, position));
+        }
+        decision.note_defeat()?;
+    }
+}
+
+/// The journal's answer to the events of a rule.
+enum Offer {
+    /// The events are acknowledged, and the last one has this number.
+    Stored(Seq),
+    /// The events are invalid, or the journal is closed.
+    Refused(AppendError),
+    /// A state has changed since the rule has seen it.
+    Outdated,
+}
+
+struct Decision<'a, H: Host> {
+    members: Vec<Member>,
+    turn: Turn<'a, H>,
+    /// The state with the newest event on which the answer of this attempt depends.
+    basis: Seen,
+    defeats: Defeats,
+}
+
+impl<'a, H: Host> Decision<'a, H> {
+    fn new<T: StateSet>(host: &'a H, states: T) -> (Self, T::Shape) {
+        let (mut members, mut turn) = (Vec::new(), Turn::new(host));
+        let shape = states.flatten(host.id(), &mut members);
+        members.iter().for_each(|member| turn.caller.add(member.state.query()));
+        (Self { members, turn, basis: Seen::after(Position::START), defeats: Defeats::default() }, shape)
+    }
+
+    /// Takes the turns, and brings all states to the same moment.
+    async fn update(&mut self) -> Result<(), DecideError> {
+        self.basis = Seen::after(Position::START);
+        if self.members.len() > 1 {
+            self.preload().await?;
+        }
+        loop {
+            let members = &mut self.members;
+            self.turn.perform(|journal, _| members.iter_mut().try_for_each(|it| it.look(journal))).await?.0?;
+            if !self.members.iter().any(|member| member.is_behind) {
+                self.basis = self.members.iter().map(|member| member.seen).fold(self.basis, Seen::newest);
+                return self.members.iter_mut().try_for_each(Member::fold);
+            }
+            self.release();
+            if self.members.iter().any(|member| member.is_behind && member.is_loaded) {
+                self.note_defeat()?;
+            }
+            for member in &mut self.members {
+                load(&mut self.turn, member, &mut self.basis).await?;
+            }
+        }
+    }
+
+    /// Loads each state with only its own turn, so that a busy entity does not wait while another one is read.
+    async fn preload(&mut self) -> Result<(), DecideError> {
+        let host = self.turn.host;
+        host.lock(|journal| {
+            self.members.iter_mut().for_each(|it| it.is_behind = !journal.core.is_recent(it.state.cached()));
+        })?;
+        for member in &mut self.members {
+            if member.is_behind {
+                let mut turn = Turn::new(host);
+                turn.caller.add(member.state.query());
+                load(&mut turn, member, &mut self.basis).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn release(&mut self) {
+        self.members.iter_mut().for_each(|member| member.state.release());
+    }
+
+    /// Offers the events, ends the turn, and waits for their acknowledgement.
+    async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Offer, DecideError> {
+        let host = self.turn.host;
+        loop {
+            let offer = self.turn.perform(|journal, caller| {
+                let states = self.members.iter().map(|member| (member.state.query(), member.seen));
+                let parts = drafts.iter().map(OwnedDraft::parts);
+                let result =
+                    journal.core.append_decided(host.timestamp(), states, parts).map_err(AppendError::from);
+                journal.wait = result.ok().flatten().map(|accepted| Wait::Acknowledged(accepted.commit));
+                match result {
+                    Err(AppendError::Full { .. }) => journal.wait_for_room(),
+                    _ => journal.turns.leave(caller, journal.now),
+                }
+                result
+            });
+            return Ok(match offer.await? {
+                (Err(AppendError::Full { .. }), _) => continue,
+                (Err(error), _) => Offer::Refused(error),
+                (Ok(None), _) => Offer::Outdated,
+                (Ok(Some(accepted)), waited) => waited.map(|()| Offer::Stored(accepted.seq))?,
+            });
+        }
+    }
+
+    /// Ends the turn, and waits until an answer without new events may be given. Returns `None` after a rollback.
+    async fn confirm(&mut self, is_saved: bool) -> Result<Option<Position>, DecideError> {
+        let confirm = perform(self.turn.host, |journal| {
+            journal.turns.leave(&mut self.turn.caller, journal.now);
+            let confirmation = journal.core.confirm(self.basis, journal.history, is_saved)?;
+            journal.wait = confirmation.commit.map(if is_saved { Wait::Durable } else { Wait::Acknowledged });
+            Some(confirmation.position)
+        });
+        let (position, waited) = confirm.await?;
+        Ok(position.filter(|_| waited.is_ok()))
+    }
+
+    fn note_defeat(&mut self) -> Result<(), DecideError> {
+        let (may_retry, _) = self.turn.host.lock(|journal| self.defeats.note(journal.core.last_commit()))?;
+        if may_retry { Ok(()) } else { Err(DecideError::Contended) }
+    }
+}
+
+/// If a state is behind, folds the events that are written now. Each part is cached at once, and renews the turn. So
+/// other callers do not repeat the work, even if this one is cancelled.
+async fn load(
+    turn: &mut Turn<'_, impl Host>,
+    member: &mut Member,
+    basis: &mut Seen,
+) -> Result<(), DecideError> {
+    let mut goal = None;
+    while member.is_behind {
+        let select = turn.perform(|journal, _| {
+            let end = *goal.get_or_insert(journal.core.view().written_end());
+            member.seen = member.state.fetch(journal)?;
+            Ok::<_, DecideError>((journal.core.select_unseen(member.state.query(), member.seen, end), end))
+        });
+        let (cursor, end) = select.await?.0?;
+        let (frames, is_complete) = turn.host.read(cursor).await?;
+        let last = frames.last().and_then(|frame| EventFraming::stated_seq(frame));
+        member.seen.note_read(last, if is_complete { end } else { last.map_or(Seq::ZERO, Seq::next) });
+        (member.unseen, member.is_behind, member.is_loaded) = (frames, !is_complete, true);
+        member.fold().inspect_err(|_| *basis = member.seen)?;
+        member.state.release();
+    }
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! The access to a journal that a decision needs.
+
+use bytes::Bytes;
+use strandline_core::decide::{Caller, CallerId, Turns};
+use strandline_core::{
+    CommitId, EventFraming, History, Journal as Core, Monotonic, ReadError, SelectionCursor, Timestamp,
+};
+
+use crate::journal::error::AppendError;
+
+/// A journal on which decisions run.
+pub trait Host {
+    /// A [`Wait`] that has begun.
+    type Waiting;
+
+    /// Returns a number that no other journal of the process has, not even this one after it is reopened.
+    fn id(&self) -> u64;
+
+    /// Returns the time for new events.
+    fn timestamp(&self) -> Timestamp;
+
+    /// Whether this caller waits for its turns.
+    fn takes_turns(&self) -> bool;
+
+    /// Runs `step` under the journal's lock, and begins the wait that it requests under that same lock.
+    ///
+    /// # Errors
+    /// Fails if the journal is poisoned.
+    fn lock<R>(
+        &self,
+        step: impl FnOnce(&mut Locked<'_>) -> R,
+    ) -> Result<(R, Option<Self::Waiting>), AppendError>;
+
+    /// Completes a wait. Fails if its commit was rolled back, or the journal is poisoned.
+    fn wait(&self, waiting: Self::Waiting) -> impl Future<Output = Result<(), AppendError>>;
+
+    /// Returns the frames of the first events of a selection, and whether these are all. Builds a missing index.
+    fn read(&self, cursor: SelectionCursor) -> impl Future<Output = Result<(Vec<Bytes>, bool), ReadError>>;
+}
+
+/// A locked journal.
+pub struct Locked<'a> {
+    /// The state machine of the journal.
+    pub core: &'a mut Core<EventFraming>,
+    /// The turns of the journal.
+    pub turns: &'a mut Turns,
+    /// The history of the journal.
+    pub history: &'a History,
+    /// The current time.
+    pub now: Monotonic,
+    /// The wait that the step requests.
+    pub wait: Option<Wait>,
+}
+
+impl Locked<'_> {
+    /// Waits for the oldest unwritten commit, after [`AppendError::Full`].
+    pub(super) fn wait_for_room(&mut self) {
+        self.wait = Some(Wait::Acknowledged(self.core.commit_of(self.core.view().written_end())));
+    }
+}
+
+/// The event for which a decision waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// The turns wake this caller.
+    Turn(CallerId),
+    /// This commit is written or durable, as the sync policy requires.
+    Acknowledged(CommitId),
+    /// This commit is durable.
+    Durable(CommitId),
+}
+
+/// Runs a step and its wait. Returns the result of the step, and the error of a rollback.
+pub(super) async fn perform<R>(
+    host: &impl Host,
+    step: impl FnOnce(&mut Locked<'_>) -> R,
+) -> Result<(R, Result<(), AppendError>), AppendError> {
+    let (result, waiting) = host.lock(step)?;
+    let Some(waiting) = waiting else { return Ok((result, Ok(()))) };
+    match host.wait(waiting).await {
+        Err(poisoned @ AppendError::Poisoned(_)) => Err(poisoned),
+        waited => Ok((result, waited)),
+    }
+}
+
+/// The turn of one caller. Dropping it lets the next caller in, also after a panic or a cancellation.
+pub(super) struct Turn<'a, H: Host> {
+    pub(super) host: &'a H,
+    pub(super) caller: Caller,
+}
+
+impl<'a, H: Host> Turn<'a, H> {
+    pub(super) fn new(host: &'a H) -> Self {
+        Self { host, caller: Caller::default() }
+    }
+
+    /// Waits for the turn unless the caller still has it, and then works like [`perform`].
+    pub(super) async fn perform<R>(
+        &mut self,
+        mut step: impl FnMut(&mut Locked<'_>, &mut Caller) -> R,
+    ) -> Result<(R, Result<(), AppendError>), AppendError> {
+        let takes_turns = self.host.takes_turns();
+        loop {
+            let attempt = perform(self.host, |journal| {
+                if takes_turns && let Err(id) = journal.turns.take(&mut self.caller, journal.now) {
+                    journal.wait = Some(Wait::Turn(id));
+                    return None;
+                }
+                Some(step(journal, &mut self.caller))
+            });
+            if let (Some(result), waited) = attempt.await? {
+                return Ok((result, waited));
+            }
+        }
+    }
+}
+
+impl<H: Host> Drop for Turn<'_, H> {
+    fn drop(&mut self) {
+        if self.caller.has_asked() {
+            // A poisoned journal has no turns.
+            let _ = self.host.lock(|journal| journal.turns.leave(&mut self.caller, journal.now));
+        }
+    }
+}

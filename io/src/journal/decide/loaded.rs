@@ -1,0 +1,136 @@
+//! Loads events, lets a rule decide, and appends its events unless the loaded ones have changed.
+
+use std::ops::{Deref, Range};
+
+use strandline_core::{Condition, ConditionError, OwnedDraft, Position, Query, Scope, Seq};
+
+use super::host::{Host as _, Turn, Wait};
+use super::running::{Running, Waits, as_rule};
+use crate::journal::EventJournal;
+use crate::journal::atomic::batch_range;
+use crate::journal::error::AppendError;
+use crate::journal::read::record_iter::OwnedEvent;
+
+/// The events on which a rule [decides](EventJournal::decide), oldest first. It dereferences to a slice.
+#[derive(Clone, Debug)]
+pub struct Loaded {
+    events: Vec<OwnedEvent>,
+    position: Position,
+}
+
+impl Loaded {
+    /// Returns the position up to which no matching event is missing. Save it with a state that you compute from
+    /// these events, and pass it to [`Query::after`]. It does not cover the events that the rule appends.
+    #[must_use]
+    pub const fn position(&self) -> Position {
+        self.position
+    }
+}
+
+impl Deref for Loaded {
+    type Target = [OwnedEvent];
+
+    fn deref(&self) -> &[OwnedEvent] {
+        &self.events
+    }
+}
+
+impl<'a> IntoIterator for &'a Loaded {
+    type Item = &'a OwnedEvent;
+    type IntoIter = std::slice::Iter<'a, OwnedEvent>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.events.iter()
+    }
+}
+
+/// Runs [`EventJournal::decide`].
+///
+/// It sees only durable events, so its turn can last for a whole sync. Therefore its first attempt needs a turn only
+/// for the moment of the append, and it never takes the turn of an entity that no writer changes.
+pub(super) async fn decide<E: From<AppendError>>(
+    (journal, waits): (&EventJournal, Waits),
+    scope: Scope,
+    mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
+) -> Result<Range<Seq>, E> {
+    let (host, (query, after)) = (Running::new(journal, waits)?, scope.into_parts());
+    let loaded = Loaded { events: Vec::new(), position: after.unwrap_or(Position::START) };
+    let mut decision = Decision { turn: Turn::new(&host), query, loaded };
+    loop {
+        decision.load().await?;
+        let (new, last_seen) = (as_rule(|| rule(&decision.loaded))?, decision.loaded.position.seq());
+        if new.is_empty() {
+            return Ok(batch_range(last_seen, 0));
+        }
+        match decision.append(&new).await {
+            // No condition can state that the event 0 was read, so a conflict with that event would repeat for ever.
+            Err(AppendError::Conflict { seq }) if seq > last_seen => {}
+            appended => return Ok(batch_range(appended?, new.len())),
+        }
+    }
+}
+
+/// The state of a decision between its attempts.
+struct Decision<'a> {
+    turn: Turn<'a, Running<'a>>,
+    query: Query,
+    loaded: Loaded,
+}
+
+impl Decision<'_> {
+    /// Adds the events that are not loaded yet.
+    async fn load(&mut self) -> Result<(), AppendError> {
+        let sync = self.turn.perform(|journal, caller| {
+            // The previous turn has ended before its events were written.
+            let unwritten = caller.has_asked().then(|| journal.core.sync_unwritten_matches(&self.query));
+            let commit = unwritten.flatten().or_else(|| journal.core.sync_matches(&self.query));
+            journal.wait = commit.map(Wait::Durable);
+        });
+        sync.await?.1?;
+        let Running { journal, waits } = *self.turn.host;
+        if waits == Waits::AsTask {
+            journal.ensure_index_async().await?;
+        }
+        let selection = journal.matching(self.query.clone().after(self.loaded.position));
+        self.loaded.position = selection.position();
+        self.loaded.events.append(&mut match waits {
+            Waits::AsThread => selection.collect::<Result<_, _>>()?,
+            Waits::AsTask => journal.collect_async(selection).await?,
+        });
+        Ok(())
+    }
+
+    /// Offers the events, ends the turn, and waits for the outcome. Returns the last number.
+    async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Seq, AppendError> {
+        let (host, last_seen) = (self.turn.host, self.loaded.position.seq());
+        let condition = Condition::unmatched(self.query.clone(), last_seen);
+        let condition = host.journal.search_sealed(Some(&condition))?.unwrap_or(condition);
+        self.turn.caller.add_changed(&self.query, drafts);
+        loop {
+            let offer = self.turn.perform(|journal, caller| {
+                let parts = drafts.iter().map(OwnedDraft::parts);
+                let (result, wait) = match journal.core.append_tagged_if(host.timestamp(), &condition, parts)
+                {
+                    Ok(accepted) => (Ok(accepted.seq), Some(Wait::Acknowledged(accepted.commit))),
+                    Err(error @ ConditionError::Pending { commit, .. }) => {
+                        (Err(AppendError::of_condition(error)), Some(Wait::Durable(commit)))
+                    }
+                    Err(error) => (Err(AppendError::of_condition(error)), None),
+                };
+                journal.wait = wait;
+                match result {
+                    Err(AppendError::Full { .. }) => journal.wait_for_room(),
+                    _ => journal.turns.leave(caller, journal.now),
+                }
+                if let Err(AppendError::Conflict { .. }) = result {
+                    journal.core.add_contested(caller, &self.query, last_seen);
+                }
+                result
+            });
+            match offer.await? {
+                (Err(AppendError::Full { .. }), _) => {}
+                (result, waited) => return waited.and(result),
+            }
+        }
+    }
+}

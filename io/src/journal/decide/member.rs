@@ -1,0 +1,123 @@
+//! One state during a decision. Its type is erased, so that states of different types form one list.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use strandline_core::decide::Seen;
+use strandline_core::{Position, Query, ReadError};
+
+use super::cache::Slot;
+use super::host::Locked;
+use super::states::{Kind, State};
+use crate::journal::error::DecideError;
+use crate::journal::read::record_iter::OwnedEvent;
+
+/// One state during a decision.
+#[allow(unreachable_pub, reason = "a type that no program can name seals `StateSet`")]
+pub struct Member {
+    pub(super) state: Box<dyn AnyState>,
+    /// The events that the value contains once `unseen` is folded.
+    pub(super) seen: Seen,
+    pub(super) unseen: Vec<Bytes>,
+    /// Whether the state has to read from the files.
+    pub(super) is_behind: bool,
+    /// Whether it has done so in this decision.
+    pub(super) is_loaded: bool,
+}
+
+impl Member {
+    pub(super) fn new<S: Clone + Send + Sync + 'static>(state: State<S>, journal: u64) -> Self {
+        let ((slot, kind), seen) = (state.into_slot(journal), Seen::after(Position::START));
+        let state = Box::new(Typed { slot, kind, value: None });
+        Self { state, seen, unseen: Vec::new(), is_behind: false, is_loaded: false }
+    }
+
+    /// Fetches the value, and the events that it lacks if they are in memory.
+    pub(super) fn look(&mut self, journal: &Locked<'_>) -> Result<(), ReadError> {
+        let seen = self.state.fetch(journal)?;
+        self.unseen.clear();
+        // A long search must not happen under the lock.
+        let current = match self.is_loaded || journal.core.is_recent(seen) {
+            true => journal.core.unseen(self.state.query(), seen, &mut self.unseen)?,
+            false => None,
+        };
+        (self.seen, self.is_behind) = (current.unwrap_or(seen), current.is_none());
+        Ok(())
+    }
+
+    pub(super) fn fold(&mut self) -> Result<(), DecideError> {
+        self.state.fold(std::mem::take(&mut self.unseen), self.seen)
+    }
+
+    pub(super) fn value<S: 'static>(&self) -> &S {
+        self.state
+            .value()
+            .and_then(<dyn Any>::downcast_ref)
+            .expect("a rule gets folded states in their order")
+    }
+}
+
+pub(super) trait AnyState: Send + Sync {
+    fn query(&self) -> &Query;
+
+    /// Returns the events that the cached value contains, or will contain after a running fold.
+    fn cached(&self) -> Seen;
+
+    /// Takes a reference to the newest valid value.
+    fn fetch(&mut self, journal: &Locked<'_>) -> Result<Seen, ReadError>;
+
+    /// Applies events to the fetched value, and caches the result.
+    fn fold(&mut self, frames: Vec<Bytes>, seen: Seen) -> Result<(), DecideError>;
+
+    fn value(&self) -> Option<&dyn Any>;
+
+    /// Drops the fetched value. While it exists, the next fold of another caller needs a clone.
+    fn release(&mut self);
+}
+
+struct Typed<S> {
+    slot: Arc<Slot<S>>,
+    kind: Arc<Kind<S>>,
+    value: Option<Arc<S>>,
+}
+
+impl<S: Clone + Send + Sync + 'static> AnyState for Typed<S> {
+    fn query(&self) -> &Query {
+        &self.slot.key.query
+    }
+
+    fn cached(&self) -> Seen {
+        self.slot.seen()
+    }
+
+    fn fetch(&mut self, journal: &Locked<'_>) -> Result<Seen, ReadError> {
+        debug_assert!(self.value.is_none(), "no value is dropped under the journal's lock");
+        let (value, seen) = self.slot.fetch(|seen| journal.core.check_state(seen, journal.history))?;
+        self.value = Some(value);
+        Ok(seen)
+    }
+
+    fn fold(&mut self, frames: Vec<Bytes>, seen: Seen) -> Result<(), DecideError> {
+        let value = self.value.as_mut().expect("a state is fetched before it is folded");
+        if !frames.is_empty() {
+            // If the fold fails or panics, the cache does not keep the half-changed value.
+            self.slot.release(value);
+            let value = Arc::make_mut(value);
+            for event in frames.into_iter().map(|frame| OwnedEvent { frame }) {
+                (self.kind.fold)(value, &event)
+                    .map_err(|error| DecideError::Fold { seq: event.seq(), error })?;
+            }
+        }
+        self.slot.store(value, seen);
+        Ok(())
+    }
+
+    fn value(&self) -> Option<&dyn Any> {
+        self.value.as_deref().map(|value| value as _)
+    }
+
+    fn release(&mut self) {
+        self.value = None;
+    }
+}

@@ -1,0 +1,184 @@
+//! The [`Host`] of a thread or a task on an open journal.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use strandline_core::decide::{CallerId, Turns};
+use strandline_core::{EventFraming, Monotonic, ReadError, SelectionCursor, Seq, Timestamp};
+
+use super::host::{Host, Locked, Wait};
+use crate::journal::EventJournal;
+use crate::journal::commit::{Outcome, SharedOutcome};
+use crate::journal::error::AppendError;
+use crate::journal::read::selection::Selection;
+use crate::journal::shared::{Parked, State, Wakes, Watch};
+use crate::journal::ticket::{Pending, Ticket};
+
+crate::sync::thread_local! {
+    static IS_IN_RULE: Cell<bool> = Cell::default();
+}
+
+/// Runs a rule. Decisions inside it take no turns, because they could be waiting for this rule.
+pub(super) fn as_rule<R>(rule: impl FnOnce() -> R) -> R {
+    struct Restore(bool);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            IS_IN_RULE.with(|flag| flag.set(self.0));
+        }
+    }
+    let _restore = Restore(IS_IN_RULE.with(|flag| flag.replace(true)));
+    rule()
+}
+
+/// Runs a decision whose host blocks.
+pub(super) fn finish<R>(decision: impl Future<Output = R>) -> R {
+    match pin!(decision).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("the host of a thread blocks instead of yielding"),
+    }
+}
+
+/// The turns of a journal, and the threads and tasks that wait for them.
+#[derive(Default)]
+pub(crate) struct Deciders {
+    pub(crate) turns: Turns,
+    waiting: BTreeMap<CallerId, Arc<SharedOutcome>>,
+}
+
+impl Deciders {
+    pub(crate) fn tick(&mut self, now: Monotonic, wakes: &mut Wakes) {
+        self.turns.tick(now);
+        self.wake(wakes);
+    }
+
+    pub(crate) fn close(&mut self, wakes: &mut Wakes) {
+        self.turns.close();
+        self.wake(wakes);
+    }
+
+    fn wake(&mut self, wakes: &mut Wakes) {
+        while let Some(id) = self.turns.poll_woken() {
+            self.waiting.remove(&id).into_iter().for_each(|it| wakes.settle(it, Outcome::Acknowledged));
+        }
+    }
+}
+
+/// How a caller waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Waits {
+    AsThread,
+    AsTask,
+}
+
+pub(super) struct Running<'a> {
+    pub(super) journal: &'a EventJournal,
+    pub(super) waits: Waits,
+}
+
+impl<'a> Running<'a> {
+    pub(super) fn new(journal: &'a EventJournal, waits: Waits) -> Result<Self, AppendError> {
+        let shared = journal.shared();
+        shared.process.check()?;
+        if shared.drops_by_default.load(Ordering::Relaxed)
+            && shared.drops_by_default.swap(false, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                "{}: this bus drops old events by default, and decisions will fail once it has dropped any; open it with `BusSettings::keep_all()`",
+                journal.name()
+            );
+        }
+        Ok(Self { journal, waits })
+    }
+
+    pub(super) async fn ensure_index(&self) -> Result<(), ReadError> {
+        match self.waits {
+            Waits::AsThread => self.journal.shared().ensure_index(),
+            Waits::AsTask => self.journal.shared().ensure_index_on_worker().await,
+        }
+    }
+
+    fn begin(&self, state: &mut State<EventFraming>, wait: Wait) -> Arc<SharedOutcome> {
+        match wait {
+            Wait::Acknowledged(commit) => Arc::clone(state.note_accepted(commit)),
+            Wait::Durable(commit) => state.watch(Watch::Durable(commit)),
+            Wait::Turn(id) => {
+                // The leader, or else the housekeeping thread, lets turns expire.
+                let sleeps_too_long = match state.parked {
+                    Parked::Until(at) => state.deciders.turns.next_deadline() < Some(at),
+                    parked => parked == Parked::Forever,
+                };
+                if sleeps_too_long && !state.leading {
+                    self.journal.shared().wake_housekeeping(state);
+                }
+                Arc::clone(state.deciders.waiting.entry(id).or_insert_with(SharedOutcome::new))
+            }
+        }
+    }
+}
+
+impl Host for Running<'_> {
+    type Waiting = (Wait, Arc<SharedOutcome>);
+
+    fn id(&self) -> u64 {
+        self.journal.shared().id
+    }
+
+    fn timestamp(&self) -> Timestamp {
+        crate::clock::timestamp()
+    }
+
+    fn takes_turns(&self) -> bool {
+        !IS_IN_RULE.with(Cell::get)
+    }
+
+    fn lock<R>(
+        &self,
+        step: impl FnOnce(&mut Locked<'_>) -> R,
+    ) -> Result<(R, Option<Self::Waiting>), AppendError> {
+        let (shared, mut wakes) = (self.journal.shared(), Wakes::default());
+        let now = shared.clock.monotonic();
+        let mut state = shared.try_lock()?;
+        let (core, turns) = state.core_and_turns()?;
+        let mut locked = Locked { core, turns, history: &shared.history, now, wait: None };
+        let result = step(&mut locked);
+        let waiting = locked.wait.map(|wait| (wait, self.begin(&mut state, wait)));
+        state.deciders.wake(&mut wakes);
+        drop(state);
+        shared.wake(&mut wakes);
+        Ok((result, waiting))
+    }
+
+    async fn wait(&self, (wait, outcome): Self::Waiting) -> Result<(), AppendError> {
+        let shared = self.journal.shared();
+        match (wait, self.waits) {
+            (Wait::Turn(_), Waits::AsThread) => shared.process.check().map(|()| _ = outcome.park())?,
+            (Wait::Turn(_), Waits::AsTask) => {
+                let poll = |waker: &Waker| {
+                    outcome.register(&shared.process, waker).map_or(Poll::Pending, Poll::Ready)
+                };
+                std::future::poll_fn(|context| poll(context.waker())).await;
+            }
+            (_, Waits::AsThread) => _ = shared.wait(shared.try_lock()?, &outcome).into_result(Seq::ZERO)?,
+            (_, Waits::AsTask) => {
+                _ = Ticket::new(Arc::clone(shared), Pending::stored(Seq::ZERO, outcome)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read(&self, cursor: SelectionCursor) -> Result<(Vec<Bytes>, bool), ReadError> {
+        self.ensure_index().await?;
+        let shared = self.journal.shared();
+        let mut selection = Selection::indexed(Arc::clone(shared), cursor);
+        // Most requests and new entities have no events, and need no worker.
+        if self.waits == Waits::AsTask && selection.has_events()? {
+            return shared.workers.run(move || selection.first_frames()).await;
+        }
+        selection.first_frames()
+    }
+}
