@@ -6,6 +6,7 @@
 
 mod accounts;
 mod appends;
+mod busy;
 mod entities;
 mod floor;
 mod growth;
@@ -28,7 +29,7 @@ fn main() -> Result<()> {
         [] => (None, ""),
         _ => bail!("the arguments are [--chart FILE] [WORD], or --growth"),
     };
-    let mut rows = [appends::rows(), accounts::rows(), entities::rows(), network::rows()]
+    let mut rows = [appends::rows(), accounts::rows(), busy::rows(), entities::rows(), network::rows()]
         .into_iter()
         .flatten()
         .collect::<Vec<_>>();
@@ -40,8 +41,8 @@ fn main() -> Result<()> {
     for row in rows {
         let result = report::Summary::new(&row, &row.run()?);
         println!("{result}");
-        // The entities have too many rows for the chart.
-        results.extend((!row.name.contains("events by")).then_some(result));
+        // The entities and decisions have too many rows for the chart.
+        results.extend((!row.name.contains("events by") && row.unit != "decisions/s").then_some(result));
     }
     chart.map_or(Ok(()), |file| Ok(std::fs::write(file, report::chart(&results))?))
 }
