@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use strandline::core::LOST_TYPE;
 use strandline::{
-    AppendError, Config, Directory, Event, EventJournal, Filter, Loaded, OpenError, OwnedDraft, OwnedEvent,
-    Query, Seq,
+    Config, DecideError, Directory, Event, EventJournal, Filter, OpenError, OwnedDraft, Query, Seq, State,
+    States,
 };
 
 /// An event of an account. The source of the event is the name of the account.
@@ -27,7 +27,7 @@ pub(crate) enum BankError {
     #[error("event {0} is not a posting: {1}")]
     Foreign(Seq, serde_json::Error),
     #[error(transparent)]
-    Append(#[from] AppendError),
+    Journal(#[from] DecideError),
 }
 
 impl Posting {
@@ -49,54 +49,80 @@ impl Posting {
     }
 }
 
-/// Returns the balance of an account after these events.
-pub(crate) fn balance(events: &[OwnedEvent], account: &str) -> Result<i64, BankError> {
-    let mut own = events.iter().filter(|event| event.source() == account).peekable();
-    own.peek().ok_or_else(|| BankError::Unknown(account.into()))?;
-    own.map(|event| Posting::change(&event.as_event())).sum()
+/// A request to move money.
+pub(crate) struct Transfer<'a> {
+    /// The id of the request. A retry has the same one.
+    pub(crate) request: &'a str,
+    pub(crate) from: &'a str,
+    pub(crate) to: &'a str,
+    pub(crate) amount: u32,
+    pub(crate) memo: &'a str,
 }
 
-/// Clones use the same journal.
+/// Clones use the same journal and the same caches.
 #[derive(Clone)]
 pub(crate) struct Bank {
     pub(crate) journal: EventJournal,
+    /// The balance of each account. `None` until the account is opened.
+    balances: States<Option<i64>>,
+    /// The number of the credit of each request. `None` until the request is stored.
+    credits: States<Option<Seq>>,
 }
 
 impl Bank {
     /// Opens the journal. This blocks, so call it before the runtime has other work.
     pub(crate) fn open(directory: &Directory, config: Config) -> Result<Self, OpenError> {
-        let (journal, _) =
-            EventJournal::open_with(directory, "event-journal", Config { index_events: true, ..config })?;
-        Ok(Self { journal })
+        let (journal, _) = EventJournal::open_with(directory, "event-journal", config)?;
+        let balances = States::new(10_000, None, |balance, event| {
+            *balance.get_or_insert(0) += Posting::change(&event.as_event())?;
+            Ok(())
+        });
+        // Few requests are retried, so they need no cache.
+        let credits = States::new(0, None, |credit, event| {
+            *credit = Some(event.seq());
+            Ok(())
+        });
+        Ok(Self { journal, balances, credits })
+    }
+
+    pub(crate) fn balance(&self, account: &str) -> State<Option<i64>> {
+        self.balances.of(Filter::all().source(account))
     }
 
     /// Opens an account, unless it exists.
     pub(crate) async fn open_account(&self, name: &str, balance: i64) -> Result<(), BankError> {
-        let opened = || Posting::Opened { balance }.draft("account.opened", name);
-        let rule = |events: &Loaded| Ok(if events.is_empty() { vec![opened()] } else { vec![] });
-        self.journal.decide_async(Filter::all().source(name), rule).await.map(drop)
+        let stored = self.journal.decide_on_async(self.balance(name), |existing| match existing {
+            Some(_) => Ok(vec![]),
+            None => Ok(vec![Posting::Opened { balance }.draft("account.opened", name)]),
+        });
+        stored.await.map(drop)
     }
 
-    /// Moves money, and never overdraws `from`. Returns the number of the credit, which is then durable.
-    pub(crate) async fn transfer(
-        &self,
-        from: &str,
-        to: &str,
-        amount: u32,
-        memo: &str,
-    ) -> Result<Seq, BankError> {
-        // Of the account that receives, only the existence matters. So its other transfers cause no conflict.
-        let exists = Filter::all().source(to).event_type("account.opened");
-        let stored = self.journal.decide_async(Query::of(exists).or(Filter::all().source(from)), |events| {
-            balance(events, to)?;
-            if balance(events, from)? < i64::from(amount) {
-                return Err(BankError::TooLittle(from.into()));
+    /// Moves money once for each request, and never overdraws an account. Returns the number of the credit, which is
+    /// then durable.
+    pub(crate) async fn transfer(&self, transfer: Transfer<'_>) -> Result<Seq, BankError> {
+        let Transfer { request, from, to, amount, memo } = transfer;
+        let states = (self.credits.of(Query::tagged(request)), self.balance(from), self.balance(to));
+        // The last call of the rule is the one that counts.
+        let mut earlier = None;
+        let stored = self.journal.decide_on_async(states, |(credit, payer, payee)| {
+            earlier = *credit;
+            match (credit, payer, payee) {
+                (Some(_), _, _) => Ok(vec![]),
+                (_, None, _) => Err(BankError::Unknown(from.into())),
+                (_, _, None) => Err(BankError::Unknown(to.into())),
+                (_, Some(balance), _) if *balance < i64::from(amount) => {
+                    Err(BankError::TooLittle(from.into()))
+                }
+                _ => Ok(vec![
+                    Posting::Debited { amount, memo: memo.into() }.draft("account.debited", from),
+                    Posting::Credited { amount, memo: memo.into() }
+                        .draft("account.credited", to)
+                        .tag(request),
+                ]),
             }
-            Ok(vec![
-                Posting::Debited { amount, memo: memo.into() }.draft("account.debited", from),
-                Posting::Credited { amount, memo: memo.into() }.draft("account.credited", to),
-            ])
         });
-        Ok(stored.await?.end.previous())
+        let stored = stored.await?;
+        Ok(earlier.unwrap_or(stored.end.previous()))
     }
 }

@@ -6,15 +6,16 @@ use strandline_sim::{Application, Options, Promises, explore_application};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-use crate::bank::{Bank, BankError, balance};
+use crate::bank::{Bank, BankError, Transfer};
 
 fn block_on<T>(work: impl Future<Output = T>) -> T {
     Builder::new_current_thread().build().expect("a runtime").block_on(work)
 }
 
 fn balances(bank: &Bank) -> Result<(i64, i64), BankError> {
-    let events: Vec<_> = bank.journal.events(..).collect::<Result<_, _>>().expect("the journal is sound");
-    Ok((balance(&events, "ann")?, balance(&events, "bob")?))
+    let balance =
+        |name: &str| bank.journal.read_state(bank.balance(name))?.0.ok_or(BankError::Unknown(name.into()));
+    Ok((balance("ann")?, balance("bob")?))
 }
 
 /// Opens two accounts and moves money between them.
@@ -31,7 +32,9 @@ impl Application for Transfers {
             bank.open_account("ann", 100).await?;
             bank.open_account("bob", 0).await?;
             for (from, to, amount) in [("ann", "bob", 70), ("bob", "ann", 20)] {
-                promises.promise(bank.transfer(from, to, amount, "rent").await?);
+                promises.promise(
+                    bank.transfer(Transfer { request: from, from, to, amount, memo: "rent" }).await?,
+                );
             }
             Ok::<_, BankError>(())
         })
@@ -69,14 +72,22 @@ async fn eight_writers_never_overdraw_one_account() -> anyhow::Result<()> {
     let bank = Bank::open(&Directory::in_memory(), Config::default())?;
     bank.open_account("ann", 100).await?;
     bank.open_account("bob", 0).await?;
-    let drain = |bank: Bank| async move {
+    let drain = |bank: Bank, mut request: String| async move {
         loop {
-            if let Err(error) = bank.transfer("ann", "bob", 3, "").await {
+            request.push('+');
+            let request = &request;
+            if let Err(error) =
+                bank.transfer(Transfer { request, from: "ann", to: "bob", amount: 3, memo: "" }).await
+            {
                 return error;
             }
         }
     };
-    let errors = (0..8).map(|_| drain(bank.clone())).collect::<JoinSet<_>>().join_all().await;
+    let errors = (0..8)
+        .map(|writer| drain(bank.clone(), format!("{writer}")))
+        .collect::<JoinSet<_>>()
+        .join_all()
+        .await;
     assert!(errors.iter().all(|error| matches!(error, BankError::TooLittle(_))), "{errors:?}");
     assert_eq!(balances(&bank)?, (1, 99));
     Ok(bank.journal.close_async().await?)

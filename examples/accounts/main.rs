@@ -1,5 +1,6 @@
 //! An account service on tokio. Eight tasks move money between eight accounts until the transfers are done or
-//! you press Ctrl-C. Kill it at any time: the sum of all balances stays 8,000.
+//! you press Ctrl-C. Kill it at any time: the sum of all balances stays 8,000. If you start it again with
+//! the same `--job`, it retries all requests, and charges none twice.
 //!
 //! ```sh
 //! cargo run --release -p strandline-examples --bin accounts -- ./accounts --transfers 1000
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use balances::Balances;
-use bank::{Bank, BankError};
+use bank::{Bank, BankError, Transfer};
 
 const ACCOUNTS: u32 = 8;
 const OPENING_BALANCE: i64 = 1_000;
@@ -34,6 +35,18 @@ struct Flags {
     /// Length of the memo of each transfer
     #[arg(long, default_value_t = 0)]
     memo_bytes: usize,
+    /// Use 64 tasks, and involve the first account in every transfer
+    #[arg(long)]
+    busy: bool,
+    /// Name in the id of each request [default: a new name]
+    #[arg(long, default_value_t = format!("{:x}", strandline::random_seed()), hide_default_value = true)]
+    job: String,
+}
+
+impl Flags {
+    const fn writers(&self) -> u32 {
+        if self.busy { 64 } else { 8 }
+    }
 }
 
 fn account(number: u32) -> String {
@@ -67,7 +80,7 @@ async fn serve(bank: &Bank, flags: &Flags) -> anyhow::Result<()> {
     }
     let mut writers = JoinSet::new();
     let all_done = async {
-        for writer in 0..ACCOUNTS {
+        for writer in 0..flags.writers() {
             writers.spawn(write(bank.clone(), flags.clone(), writer));
         }
         while let Some(done) = writers.join_next().await {
@@ -85,13 +98,22 @@ async fn serve(bank: &Bank, flags: &Flags) -> anyhow::Result<()> {
     result
 }
 
-/// Makes every eighth transfer, and prints the number of each durable one.
+/// Makes this writer's share of the transfers, and prints the number of each durable one.
 async fn write(bank: Bank, flags: Flags, writer: u32) -> anyhow::Result<()> {
     let memo = "m".repeat(flags.memo_bytes);
-    for number in (writer..flags.transfers).step_by(ACCOUNTS as usize) {
+    for number in (writer..flags.transfers).step_by(flags.writers() as usize) {
         let mixed = number.wrapping_mul(0x9e37_79b9);
-        match bank.transfer(&account(mixed >> 29), &account(mixed >> 20), 1 + mixed % 400, &memo).await {
-            Ok(credit) => writeln!(io::stdout(), r#"{{"stored":{credit}}}"#)?,
+        let mut accounts = [mixed >> 29, mixed >> 20];
+        if flags.busy {
+            accounts[(mixed >> 12) as usize % 2] = 0;
+        }
+        let ([from, to], request) = (&accounts.map(account), &format!("request:{}:{number}", flags.job));
+        match bank.transfer(Transfer { request, from, to, amount: 1 + mixed % 400, memo: &memo }).await {
+            Ok(credit) => writeln!(
+                io::stdout(),
+                "{}",
+                serde_json::json!({ "stored": credit.get(), "request": request })
+            )?,
             Err(BankError::TooLittle(_)) => {}
             Err(error) => return Err(error.into()),
         }

@@ -2,13 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Lines};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use strandline::{EventFraming, JournalName, ReadStep, ReadUpTo, ScanOptions, Seq, Verdict, inspect};
+use strandline::{
+    Event, EventFraming, EventJournal, JournalName, ReadStep, ReadUpTo, ScanOptions, Seq, Verdict, inspect,
+};
 
 fn start(directory: &Path, flags: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_accounts"));
@@ -21,21 +24,24 @@ fn json(line: std::io::Result<String>) -> Value {
     serde_json::from_str(&line.unwrap()).unwrap()
 }
 
+/// Returns by how much an event changes the balance of its account.
+fn change(event: &Event<'_>) -> i64 {
+    let digits = event
+        .payload
+        .iter()
+        .skip_while(|byte| !byte.is_ascii_digit())
+        .take_while(|byte| byte.is_ascii_digit());
+    let amount = digits.fold(0, |amount, digit| amount * 10 + i64::from(digit - b'0'));
+    if event.event_type == "account.debited" { -amount } else { amount }
+}
+
 /// Returns the sum of all balances, the last event, and whether the files end with a torn write.
 fn audit(directory: &Path) -> (i64, u64, bool) {
     let name = JournalName::parse("event-journal").unwrap();
     let found = inspect::<EventFraming>(directory, &name, ScanOptions::default()).unwrap();
     let (mut reader, mut sum) = (found.reader(Seq::new(1), ReadUpTo::Written), 0);
     while let ReadStep::Records(batch) = reader.next_batch().unwrap() {
-        for event in batch.records() {
-            let digits = event
-                .payload
-                .iter()
-                .skip_while(|byte| !byte.is_ascii_digit())
-                .take_while(|byte| byte.is_ascii_digit());
-            let amount = digits.fold(0, |amount, digit| amount * 10 + i64::from(digit - b'0'));
-            sum += if event.event_type == "account.debited" { -amount } else { amount };
-        }
+        sum += batch.records().map(|event| change(&event)).sum::<i64>();
     }
     (sum, found.report.end.previous().get(), matches!(found.report.verdict, Verdict::TornTail(_)))
 }
@@ -101,4 +107,39 @@ fn a_shortened_segment_is_reported() {
     let refused = run();
     let log = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success() && log.contains("were durable"), "{log}");
+}
+
+/// Each start repeats all requests of the killed ones.
+#[test]
+fn retried_requests_on_a_busy_account_are_charged_once_and_overdraw_nothing() {
+    let (directory, mut answers) = (tempfile::tempdir().unwrap(), BTreeMap::new());
+    for kill in 1..=10 {
+        let (mut child, lines) = start(directory.path(), &["--busy", "--job", "j", "--transfers", "1000000"]);
+        let goal = answers.len() + 100 + 17 * kill;
+        for line in lines.map(json) {
+            let stored = line["stored"].as_u64().unwrap();
+            let first = *answers.entry(line["request"].as_str().unwrap().to_owned()).or_insert(stored);
+            assert_eq!(stored, first, "a retry gets the same answer: {line}");
+            if answers.len() == goal {
+                child.kill().unwrap();
+            }
+        }
+        assert!(!child.wait().unwrap().success() && answers.len() >= goal);
+    }
+    let (mut balances, mut credits) = (BTreeMap::<String, i64>::new(), BTreeMap::new());
+    for event in EventJournal::open(directory.path()).unwrap().events(..).map(Result::unwrap) {
+        let balance = balances.entry(event.source().into()).or_default();
+        *balance += change(&event.as_event());
+        assert!(*balance >= 0, "{event:?} overdraws its account");
+        for request in event.tags() {
+            assert_eq!(
+                credits.insert(request.to_owned(), event.seq().get()),
+                None,
+                "{request} is charged twice"
+            );
+        }
+    }
+    assert!(answers.iter().all(|(request, stored)| credits.get(request) == Some(stored)));
+    assert_eq!(balances.values().sum::<i64>(), 8_000);
+    println!("{} transfers, {} of them answered", credits.len(), answers.len());
 }
