@@ -11,6 +11,7 @@ use progress::Progress;
 
 use crate::bus::{BusScenario, explore_bus};
 use crate::cluster::{ClusterScenario, ClusterStatistics, run_cluster};
+use crate::decisions::explore_decisions;
 #[cfg(feature = "network")]
 use crate::network::{BrokenNetwork, NetworkScenario, NetworkStatistics, run_network};
 use crate::operator::{OperatorScenario, explore_operator};
@@ -85,12 +86,23 @@ pub struct Workloads {
     #[arg(long, alias = "copy", conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster"])]
     #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
     operator: bool,
+    /// Simulate callers that decide on folded states, together with a plain appender
+    #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "operator"])]
+    #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
+    decisions: bool,
 }
 
 impl Workloads {
     /// Runs the chosen workload like [`run`], or else the one that `flags` choose.
     #[must_use]
     pub fn run(&self, flags: &Flags) -> ExitCode {
+        if self.decisions {
+            return run_reported(flags, |flags, trace| {
+                run_all(flags, ("--decisions", BrokenPromise::check), Statistics::add, |seed| {
+                    explore_decisions((seed, flags.smoke), flags.options(), trace)
+                })
+            });
+        }
         if !self.operator {
             return run(flags);
         }

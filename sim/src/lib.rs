@@ -30,6 +30,7 @@ struct Readme;
 pub mod bus;
 pub mod cluster;
 pub mod command;
+mod decisions;
 mod deprecated;
 pub mod disk;
 mod journal;

@@ -15,3 +15,14 @@ fn the_program_prints_the_same_trace_for_the_same_seed() {
     assert_eq!(ran(&["--seed", "2", "--smoke"]).1, trace, "the same seed gives the same trace");
     assert_eq!(ran(&["--seed", "0", "--smoke", "--canary"]).0, Some(1), "a disk that never syncs is caught");
 }
+
+#[test]
+fn decisions_follow_from_their_events_and_equal_seeds_give_equal_traces() {
+    let run = || {
+        let flags = ["--decisions", "--seeds", "0..4", "--smoke"];
+        let output = Command::new(env!("CARGO_BIN_EXE_strandline-sim")).args(flags).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        output.stdout
+    };
+    assert_eq!(run(), run());
+}

@@ -1,0 +1,97 @@
+//! Runs `decide_on` and `read_state` of several callers, with a plain appender, full disks, failed syncs and
+//! cancellations, and crashes them at every step.
+//!
+//! A state is a digest of the unique ids of its events. So a missing, doubled or discarded event changes it.
+//!
+//! | invariant | meaning |
+//! |---|---|
+//! | F1 | each stored decision has seen exactly the events before it |
+//! | F2 | each other answer has seen the states of one moment, no earlier than its call, and a crash keeps that moment |
+//! | F3 | an acknowledged decision is stored under its numbers, and a failed one is not stored |
+//! | F4 | every call ends without an unexpected error, and leaves no turn behind |
+
+mod answers;
+mod callers;
+mod machine;
+
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use strandline_core::{Config, SyncPolicy, Timestamp};
+
+use crate::disk::SimDisk;
+use crate::journal::explorer::guarded;
+use crate::{Application, Broken, BrokenPromise, Options, Promises, Statistics, Trace, explore_application};
+use answers::{Answer, check_answers};
+use callers::Callers;
+use machine::Machine;
+
+struct Scenario {
+    seed: u64,
+    steps: usize,
+    config: Config,
+}
+
+/// Explores the run of one seed.
+pub(crate) fn explore_decisions(
+    (seed, is_smoke): (u64, bool),
+    options: Options,
+    trace: &mut Trace,
+) -> Result<Statistics, BrokenPromise> {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    let config = Config {
+        sync: pick(
+            &mut random,
+            &[SyncPolicy::Always, SyncPolicy::Always, SyncPolicy::Never, SyncPolicy::Interval { ms: 90 }],
+        ),
+        segment_bytes: pick(&mut random, &[1_200, 1 << 20]),
+        commit_bytes_max: pick(&mut random, &[150, 1 << 20]),
+        pending_bytes_max: pick(&mut random, &[250, 1 << 20, 1 << 20]),
+        tail_bytes_max: pick(&mut random, &[0, 400, 1 << 20]),
+        preallocate_bytes: pick(&mut random, &[0, 0, 256]),
+        block_bytes: 64,
+        index_events: true,
+        ..Config::new(seed | 1, Timestamp::from_millis(1))
+    };
+    trace.line(&format!("seed {seed}: {config:?}"));
+    let scenario = Scenario { seed: random.random(), steps: if is_smoke { 150 } else { 200 }, config };
+    // The simulation of the journal crashes recoveries.
+    let explored = guarded(|| Ok(explore_application(&scenario, 64, Options { deeper_every: 0, ..options })));
+    let statistics = explored.map_err(|Broken { detail, .. }| BrokenPromise {
+        promised: 0,
+        crashes: Vec::new(),
+        detail,
+    })??;
+    trace.line(&statistics.to_string());
+    Ok(statistics)
+}
+
+fn pick<T: Copy>(random: &mut ChaCha8Rng, choices: &[T]) -> T {
+    choices[random.random_range(0..choices.len())]
+}
+
+impl Application for Scenario {
+    type Promise = Answer;
+
+    fn run(&self, disk: SimDisk, promises: &mut Promises<Answer>) {
+        let mut random = ChaCha8Rng::seed_from_u64(self.seed);
+        let (callers, mut answers) = (Callers::new(&mut random), Vec::new());
+        // The caches and the saved states outlive the first journal.
+        for life in 0..2 {
+            let machine = Machine::open(&disk, &self.config, life, random.random());
+            callers.run(&machine, self.steps, &mut |answer| {
+                if self.config.sync == SyncPolicy::Always || answer.is_always_durable() {
+                    promises.promise(answer.clone());
+                }
+                answers.push(answer);
+            });
+            // Under any sync policy, all answers survive the end of the process.
+            self.check(SimDisk::from_state(disk.state()), &answers)
+                .unwrap_or_else(|broken| panic!("{broken}"));
+        }
+    }
+
+    fn check(&self, disk: SimDisk, promised: &[Answer]) -> Result<(), String> {
+        disk.set_capacity(None);
+        check_answers(&disk, &self.config, promised)
+    }
+}
