@@ -36,7 +36,7 @@
 //! | to | use |
 //! |---|---|
 //! | open or create | [`EventJournal::open`], [`RecordJournal::open`], [`Journal::open_with`] |
-//! | load, decide and append | [`Journal::decide`] |
+//! | decide on states, and append | [`States`], [`Journal::decide_on`] |
 //! | write | [`Journal::append`], [`Journal::append_all`], [`Journal::append_nowait`] and its [`Ticket`] |
 //! | write all events or none | [`Journal::append_atomic`], and [`Journal::append_tagged`] with tags or a [`Condition`] |
 //! | load an entity | [`Journal::select`], [`Journal::matching`] |

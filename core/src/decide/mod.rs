@@ -53,6 +53,12 @@ impl Seen {
         (self.rollbacks, self.end) >= (other.rollbacks, other.end)
     }
 
+    /// Whether the state contains all matches before `end`.
+    #[must_use]
+    pub fn reaches(&self, end: Seq) -> bool {
+        self.end >= end
+    }
+
     /// Of two states from the same moment, returns the one with the newest event.
     #[must_use]
     pub fn newest(self, other: Self) -> Self {
@@ -74,16 +80,37 @@ pub struct Confirmation {
 pub struct Defeats {
     count: u32,
     commit: CommitId,
+    /// The further defeats during this commit.
+    repeats: u32,
+}
+
+/// When a defeated decision runs again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retry {
+    /// At once.
+    Now,
+    /// After the next commit, so that the caller does not spin while the disk is stalled.
+    AfterCommit,
+    /// The decision fails.
+    Never,
 }
 
 impl Defeats {
     /// The number of defeats after which a decision fails.
     pub const MAX: u32 = 32;
 
-    /// Notes a defeat while `commit` is the newest one, and returns whether to try again. Each commit counts once,
-    /// because a short burst of appends can defeat a fast rule many times.
-    pub fn note(&mut self, commit: CommitId) -> bool {
-        self.count += u32::from(core::mem::replace(&mut self.commit, commit) != commit);
-        self.count < Self::MAX
+    /// Notes a defeat while `commit` is the newest one. Each commit counts once, because a short burst of appends can
+    /// defeat a fast rule many times.
+    pub fn note(&mut self, commit: CommitId) -> Retry {
+        if commit == self.commit {
+            self.repeats = self.repeats.saturating_add(1);
+        } else {
+            *self = Self { count: self.count + 1, commit, repeats: 0 };
+        }
+        match (self.count, self.repeats) {
+            (Self::MAX.., _) => Retry::Never,
+            (_, 16..) => Retry::AfterCommit,
+            _ => Retry::Now,
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Lets callers that decide on the same entity take turns.
 //!
-//! A caller takes the turns of all its entities at once, and holds none while it waits. So callers never wait in a
-//! cycle. A turn expires, so a caller that blocks or is never polled again only delays the others.
+//! A caller takes the turns of all its entities at once. While it waits, it holds up only callers that came later,
+//! so callers never wait in a cycle. A turn expires, so a caller that blocks or is never polled again only delays
+//! the others.
 
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -18,9 +19,12 @@ use crate::{Monotonic, OwnedDraft, Query};
 const TURN_MS: RangeInclusive<u64> = 50..=5_000;
 /// A running caller may overtake one that has waited less than this. Strict order would cost each decision a
 /// switch between threads.
-const PATIENCE_MS: u64 = 2;
-/// The interval at which turns are checked for expiry, and the time for which a turn is kept for a woken caller.
+const PATIENCE_MS: u64 = 10;
+/// The interval at which turns are checked for expiry.
 const TICK_MS: u64 = 10;
+/// A turn is kept for a woken caller for one tick. That time doubles whenever the caller comes too late, as a task on
+/// a busy executor does, up to this many times.
+const MISSES_MAX: u32 = 7;
 
 /// Identifies a caller. Callers with a lower id have asked earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,17 +35,33 @@ pub struct CallerId(u64);
 pub struct Caller {
     /// The hashes of the entities. A collision only makes callers wait.
     entities: Vec<u64>,
+    /// The tags and sources of the events that the caller is about to append.
+    changed: Vec<u64>,
     /// The id, and when the caller first asked. `None` after the caller has left.
     asked: Option<(CallerId, Monotonic)>,
     /// The start of the current step. `None` while the caller waits.
     running_since: Option<Monotonic>,
     slowest_step_ms: u64,
+    misses: u32,
 }
 
 impl Caller {
+    /// Returns a caller that loads a state. It takes turns only with others that load the same query.
+    #[must_use]
+    pub fn loading(query: &Query) -> Self {
+        Self { entities: [hash(query)].into(), ..Self::default() }
+    }
+
     /// Adds the entities of a query.
     pub fn add(&mut self, query: &Query) {
-        Wanted::from(query).each().for_each(|item| self.add_item(item));
+        self.add_items(query.into());
+    }
+
+    /// Announces an append. If another caller is deciding on a tag or a source of these events, this caller will need
+    /// that turn too.
+    pub fn will_append(&mut self, drafts: &[OwnedDraft]) {
+        self.changed =
+            drafts.iter().flat_map(|it| it.tags().iter().chain([it.as_draft().source])).map(hash).collect();
     }
 
     /// Adds the entities of a query that these events change.
@@ -49,20 +69,16 @@ impl Caller {
         for item in Wanted::from(query).each() {
             let mut parts = drafts.iter().map(OwnedDraft::parts);
             if parts.any(|(it, tags)| item.selects(it.domain, it.source, it.event_type, tags)) {
-                self.add_item(item);
+                self.add_items(item);
             }
         }
     }
 
     /// An entity is named by the tags of an item, or else by a source. So queries for different types of its events
     /// share a turn.
-    pub(crate) fn add_item(&mut self, item: Wanted<'_>) {
-        for (filter, tags) in item.items() {
-            let mut add = |entity| {
-                if let Err(at) = self.entities.binary_search(&entity) {
-                    self.entities.insert(at, entity);
-                }
-            };
+    pub(crate) fn add_items(&mut self, wanted: Wanted<'_>) {
+        for (filter, tags) in wanted.items() {
+            let mut add = |entity| insert(&mut self.entities, entity);
             match (tags.len(), filter.sources().len()) {
                 (0, 0) => add(hash(filter)),
                 (0, _) => filter.sources().map(hash).for_each(add),
@@ -75,6 +91,12 @@ impl Caller {
     #[must_use]
     pub const fn has_asked(&self) -> bool {
         self.asked.is_some()
+    }
+}
+
+fn insert(sorted: &mut Vec<u64>, entity: u64) {
+    if let Err(at) = sorted.binary_search(&entity) {
+        sorted.insert(at, entity);
     }
 }
 
@@ -108,6 +130,8 @@ struct Waiter {
     entities: Vec<u64>,
     since: Monotonic,
     woken_at: Option<Monotonic>,
+    /// For how long the turn is kept for the caller after it is woken.
+    grace_ms: u64,
 }
 
 impl Turns {
@@ -119,7 +143,11 @@ impl Turns {
         if let Some(since) = caller.running_since.replace(now) {
             caller.slowest_step_ms =
                 caller.slowest_step_ms.max(now.as_millis().saturating_sub(since.as_millis()));
+        } else if caller.asked.is_some_and(|(id, _)| !self.waiters.contains_key(&id)) {
+            caller.misses = MISSES_MAX.min(caller.misses + 1);
         }
+        let wanted = caller.changed.iter().filter(|entity| self.lines.contains_key(entity));
+        wanted.for_each(|entity| insert(&mut caller.entities, *entity));
         if caller.entities.is_empty() || self.is_closed {
             return Ok(());
         }
@@ -142,7 +170,15 @@ impl Turns {
             self.next_tick = now.after(TICK_MS);
         }
         caller.running_since = None;
-        self.waiters.insert(id, Waiter { entities: caller.entities.clone(), since, woken_at: None });
+        self.waiters.insert(
+            id,
+            Waiter {
+                entities: caller.entities.clone(),
+                since,
+                woken_at: None,
+                grace_ms: TICK_MS << caller.misses,
+            },
+        );
         for entity in &caller.entities {
             let line = self.lines.entry(*entity).or_default();
             line.holder.take_if(|(holder, _)| *holder == id);
@@ -154,8 +190,10 @@ impl Turns {
 
     /// Ends the turns or the wait of a caller. If it asks again, it comes after all others.
     pub fn leave(&mut self, caller: &mut Caller, now: Monotonic) {
+        caller.running_since = None;
+        caller.changed.clear();
         let Some((id, _)) = caller.asked.take() else { return };
-        // Whoever has stored a waker for this wait must release it.
+        // The adapter must release the waker of this wait.
         if self.waiters.remove(&id).is_some_and(|waiter| waiter.woken_at.is_none()) {
             self.woken.push(id);
         }
@@ -172,7 +210,7 @@ impl Turns {
         for (entity, id) in firsts.collect::<Vec<_>>() {
             match self.waiters.entry(id) {
                 Entry::Occupied(absent)
-                    if absent.get().woken_at.is_some_and(|at| at.after(TICK_MS) <= now) =>
+                    if absent.get().woken_at.is_some_and(|at| at.after(absent.get().grace_ms) <= now) =>
                 {
                     let absent = absent.remove();
                     self.remove(id, &absent.entities, now);

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Caller, CallerId, Defeats, Turns};
+use super::{Caller, CallerId, Defeats, Retry, Turns};
 use crate::{CommitId, Filter, Monotonic, OwnedDraft, Query};
 
 const fn at(ms: u64) -> Monotonic {
@@ -30,13 +30,13 @@ fn a_waiting_caller_is_overtaken_only_briefly() {
     let (mut turns, [mut first, mut second]) = (Turns::default(), ["a"; 2].map(caller));
     turns.take(&mut first, at(0)).unwrap();
     let waiting = turns.take(&mut second, at(0)).unwrap_err();
-    turns.leave(&mut first, at(1));
-    assert_eq!((woken(&mut turns), turns.take(&mut first, at(1))), ([waiting].into(), Ok(())));
-    turns.leave(&mut first, at(2));
-    assert!(turns.take(&mut first, at(2)).is_err() && turns.take(&mut second, at(2)).is_ok());
-    turns.leave(&mut first, at(2));
+    turns.leave(&mut first, at(9));
+    assert_eq!((woken(&mut turns), turns.take(&mut first, at(9))), ([waiting].into(), Ok(())));
+    turns.leave(&mut first, at(10));
+    assert!(turns.take(&mut first, at(10)).is_err() && turns.take(&mut second, at(10)).is_ok());
+    turns.leave(&mut first, at(10));
     assert!(!turns.is_idle() && turns.next_deadline().is_none());
-    turns.leave(&mut second, at(2));
+    turns.leave(&mut second, at(10));
     assert!(turns.is_idle());
 }
 
@@ -45,10 +45,10 @@ fn a_caller_is_woken_when_all_its_entities_are_free() {
     let (mut turns, [mut a, mut b, mut both]) = (Turns::default(), ["a", "b", "b a a"].map(caller));
     assert_eq!([turns.take(&mut a, at(0)), turns.take(&mut b, at(0))], [Ok(()); 2]);
     let waiting = turns.take(&mut both, at(0)).unwrap_err();
-    turns.leave(&mut a, at(5));
-    assert!(turns.take(&mut a, at(5)).is_err() && woken(&mut turns).is_empty());
-    turns.leave(&mut b, at(5));
-    assert_eq!((woken(&mut turns), turns.take(&mut both, at(5))), ([waiting].into(), Ok(())));
+    turns.leave(&mut a, at(15));
+    assert!(turns.take(&mut a, at(15)).is_err() && woken(&mut turns).is_empty());
+    turns.leave(&mut b, at(15));
+    assert_eq!((woken(&mut turns), turns.take(&mut both, at(15))), ([waiting].into(), Ok(())));
 }
 
 #[test]
@@ -78,6 +78,7 @@ fn an_absent_caller_is_passed_over_but_keeps_its_place() {
     assert!(turns.take(&mut third, at(20)).is_ok() && turns.take(&mut absent, at(21)).is_err());
     turns.leave(&mut third, at(22));
     assert_eq!(woken(&mut turns), [absent_id]);
+    assert_eq!([32, 42].map(|ms| woken_at(&mut turns, ms).len()), [0, 1], "it gets twice the time now");
 }
 
 #[test]
@@ -101,11 +102,14 @@ fn queries_compete_if_they_name_the_same_entity() {
         (tagged("a").tag("c"), tagged("a").tag("b"), false),
         (Filter::all().source("x").source("y").into(), typed().source("x").into(), true),
         (typed().into(), typed().into(), true),
+        (tagged("b"), tagged("a"), true),
+        (Filter::all().source("x").into(), tagged("other"), true),
         (tagged("unchanged"), tagged("a").or(tagged("unchanged")), false),
     ] {
         let (mut turns, mut holder, mut writer) = (Turns::default(), Caller::default(), Caller::default());
         holder.add(&held);
         writer.add_changed(&query, &change);
+        writer.will_append(&change);
         turns.take(&mut holder, at(0)).unwrap();
         assert_eq!(turns.take(&mut writer, at(0)).is_err(), competes, "{held:?} and {query:?}");
     }
@@ -115,5 +119,7 @@ fn queries_compete_if_they_name_the_same_entity() {
 fn the_defeats_during_one_commit_count_once() {
     let mut defeats = Defeats::default();
     let commits = core::iter::successors(Some(CommitId::default().next()), |commit| Some(commit.next()));
-    assert_eq!(commits.take(99).take_while(|commit| (0..50).all(|_| defeats.note(*commit))).count(), 31);
+    let retries: Vec<_> = commits.take(32).map(|commit| [(); 17].map(|()| defeats.note(commit))).collect();
+    let expected = core::array::from_fn(|n| if n < 16 { Retry::Now } else { Retry::AfterCommit });
+    assert_eq!(retries.split_last(), Some((&[Retry::Never; 17], &[expected; 31][..])));
 }

@@ -47,19 +47,15 @@ impl Journal<EventFraming> {
         SelectionCursor::written(query.clone(), seen.end..end, &self.view)
     }
 
-    /// Adds the accepted events that a [checked](Self::check_state) state lacks to `frames`, and describes the state
+    /// Returns the accepted events that a [checked](Self::check_state) state lacks, and describes the state
     /// after them. Returns `None` if some must be [read from the files](Self::select_unseen) first.
     ///
     /// # Errors
     /// Fails if one of these events is lost.
-    pub fn unseen(
-        &self,
-        query: &Query,
-        seen: Seen,
-        frames: &mut Vec<Bytes>,
-    ) -> Result<Option<Seen>, ReadError> {
+    pub fn unseen(&self, query: &Query, seen: Seen) -> Result<Option<(Vec<Bytes>, Seen)>, ReadError> {
         assert_eq!(seen.rollbacks, self.rollbacks, "a state is checked before it is extended");
         let (written_end, mut matched_end) = (self.view.written_end(), seen.matched_end);
+        let mut frames = Vec::new();
         if seen.end < written_end {
             if self.view.first_lost(seen.end, written_end).is_some() {
                 return Ok(None);
@@ -75,7 +71,7 @@ impl Journal<EventFraming> {
             frames.push(Bytes::copy_from_slice(frame));
             matched_end = seq.next();
         }
-        Ok(Some(Seen { end: self.next, matched_end, written_end, ..seen }))
+        Ok(Some((frames, Seen { end: self.next, matched_end, written_end, ..seen })))
     }
 
     /// Accepts an atomic batch if each state still contains exactly the accepted events that match its query.
@@ -114,7 +110,7 @@ impl Journal<EventFraming> {
     /// Lets a caller take turns for each entity of a query that has changed after the event `after`.
     pub fn add_contested(&self, caller: &mut Caller, query: &Query, after: Seq) {
         let contested = Wanted::from(query).each().filter(|item| self.may_match(*item, after.next()));
-        contested.for_each(|item| caller.add_item(item));
+        contested.for_each(|item| caller.add_items(item));
     }
 
     /// A rollback discards only unwritten events. So a state without such events stays valid up to the written ones.

@@ -17,6 +17,12 @@ pub(super) struct Key {
     pub(super) start: Option<Position>,
 }
 
+impl Key {
+    fn initial(&self) -> Seen {
+        Seen::after(self.start.unwrap_or(Position::START))
+    }
+}
+
 /// The place of one state. A decision keeps its slots, even if the cache drops them meanwhile.
 pub(super) struct Slot<S> {
     pub(super) key: Arc<Key>,
@@ -28,7 +34,7 @@ pub(super) struct Slot<S> {
 
 impl<S> Slot<S> {
     pub(super) fn new(key: Arc<Key>, initial: Arc<S>) -> Arc<Self> {
-        let seen = Seen::after(key.start.unwrap_or(Position::START));
+        let seen = key.initial();
         Arc::new(Self { key, initial, newest: Mutex::new((None, seen)) })
     }
 
@@ -46,13 +52,31 @@ impl<S> Slot<S> {
         {
             return Ok((Arc::clone(value), seen));
         }
-        let seen = check(Seen::after(self.key.start.unwrap_or(Position::START)))?;
+        let seen = check(self.key.initial())?;
         Ok((Arc::clone(&self.initial), seen.expect("no rollback affects an initial value")))
     }
 
-    /// Releases the slot's reference to a value, so that the caller can change it without a clone.
-    pub(super) fn release(&self, value: &Arc<S>) {
+    /// Changes a fetched value. The slot releases its own reference first, which saves a clone. So it never keeps a
+    /// half-changed value, and starts again if `change` fails or panics.
+    pub(super) fn change<E>(
+        &self,
+        value: &mut Arc<S>,
+        change: impl FnOnce(&mut S) -> Result<(), E>,
+    ) -> Result<(), E>
+    where
+        S: Clone,
+    {
+        struct Reset<'a, S>(&'a Slot<S>);
+        impl<S> Drop for Reset<'_, S> {
+            fn drop(&mut self) {
+                if let (None, seen) = &mut *self.0.newest.locked() {
+                    *seen = self.0.key.initial();
+                }
+            }
+        }
         self.newest.locked().0.take_if(|own| Arc::ptr_eq(own, value));
+        let reset = Reset(self);
+        change(Arc::make_mut(value)).map(|()| std::mem::forget(reset))
     }
 
     pub(super) fn store(&self, value: &Arc<S>, seen: Seen) {
@@ -86,7 +110,12 @@ impl<S> Cache<S> {
         if let Some((replaced, _)) = self.slots.insert(Arc::clone(&slot.key), (Arc::clone(slot), false)) {
             return Some(replaced);
         }
+        let evicted = self.evict(capacity);
         self.oldest_first.push_back(Arc::clone(&slot.key));
+        evicted
+    }
+
+    fn evict(&mut self, capacity: usize) -> Option<Arc<Slot<S>>> {
         while self.slots.len() > capacity {
             let oldest = self.oldest_first.pop_front()?;
             if !std::mem::take(&mut self.slots.get_mut(&oldest)?.1) {

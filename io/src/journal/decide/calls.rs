@@ -54,7 +54,8 @@ impl EventJournal {
     }
 
     /// Works like [`decide_on`](Self::decide_on) without blocking the thread. The folds and the rule run in the task.
-    /// If the future is dropped, the rule's events may still be stored, but only all of them.
+    /// If the future is dropped, the rule's events may still be stored, but only all of them. To spawn the future on
+    /// several threads, the error must be `Send`.
     ///
     /// # Errors
     /// Returns the errors of [`decide_on`](Self::decide_on).

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use strandline_core::decide::{Defeats, Seen};
+use strandline_core::decide::{Caller, Defeats, Retry, Seen};
 use strandline_core::{EventFraming, Framing as _, OwnedDraft, Position, Seq};
 
 use super::host::{Host, Turn, Wait, perform};
@@ -23,7 +23,7 @@ pub async fn decide_on<T: StateSet, E: From<DecideError>>(
 ) -> Result<Range<Seq>, E> {
     let (mut decision, shape) = Decision::new(host, states);
     loop {
-        let updated = decision.update().await.map_err(E::from);
+        let updated = decision.update(Needs::Accepted).await.map_err(E::from);
         let answer = updated.and_then(|()| rule(T::values(&shape, &mut decision.members.iter())));
         decision.release();
         let unstored = match answer {
@@ -39,7 +39,7 @@ pub async fn decide_on<T: StateSet, E: From<DecideError>>(
         {
             return answer.map(|()| batch_range(position.seq(), 0));
         }
-        decision.note_defeat()?;
+        decision.note_defeat().await?;
     }
 }
 
@@ -53,13 +53,25 @@ pub async fn read_state<S: Clone + Send + Sync + 'static>(
 ) -> Result<(S, Position), DecideError> {
     let (mut decision, ()) = Decision::new(host, state);
     loop {
-        let value = decision.update().await.map(|()| decision.members[0].value::<S>().clone());
+        let value = decision.update(Needs::Written).await.map(|()| decision.members[0].value::<S>().clone());
         decision.release();
-        if let Some(position) = decision.confirm(true).await? {
+        // A request to sync an unwritten event would postpone the syncs that other callers wait for.
+        if decision.confirm(false).await?.is_some()
+            && let Some(position) = decision.confirm(true).await?
+        {
             return Ok((value?, position));
         }
-        decision.note_defeat()?;
+        decision.note_defeat().await?;
     }
+}
+
+/// The events that a state must contain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Needs {
+    /// All accepted events, so that the journal accepts those of the rule.
+    Accepted,
+    /// Those that were written before the call. So no writer can defeat a read.
+    Written,
 }
 
 /// The journal's answer to the events of a rule.
@@ -89,42 +101,43 @@ impl<'a, H: Host> Decision<'a, H> {
     }
 
     /// Takes the turns, and brings all states to the same moment.
-    async fn update(&mut self) -> Result<(), DecideError> {
+    async fn update(&mut self, needs: Needs) -> Result<(), DecideError> {
         self.basis = Seen::after(Position::START);
-        if self.members.len() > 1 {
-            self.preload().await?;
-        }
+        let enough = Some(self.preload().await?).filter(|_| needs == Needs::Written);
         loop {
-            let members = &mut self.members;
-            self.turn.perform(|journal, _| members.iter_mut().try_for_each(|it| it.look(journal))).await?.0?;
+            let look = self
+                .turn
+                .perform(|journal, _| self.members.iter_mut().try_for_each(|it| it.look(journal, enough)));
+            look.await?.0?;
             if !self.members.iter().any(|member| member.is_behind) {
                 self.basis = self.members.iter().map(|member| member.seen).fold(self.basis, Seen::newest);
                 return self.members.iter_mut().try_for_each(Member::fold);
             }
+            // New events have already left the memory. The caller keeps its turn, or that would happen again.
             self.release();
-            if self.members.iter().any(|member| member.is_behind && member.is_loaded) {
-                self.note_defeat()?;
-            }
+            self.note_defeat().await?;
             for member in &mut self.members {
                 load(&mut self.turn, member, &mut self.basis).await?;
             }
         }
     }
 
-    /// Loads each state with only its own turn, so that a busy entity does not wait while another one is read.
-    async fn preload(&mut self) -> Result<(), DecideError> {
+    /// Loads states before the turn, so that no other decision waits for these reads. Returns the written end.
+    async fn preload(&mut self) -> Result<Seq, DecideError> {
         let host = self.turn.host;
-        host.lock(|journal| {
-            self.members.iter_mut().for_each(|it| it.is_behind = !journal.core.is_recent(it.state.cached()));
+        let (written_end, _) = host.lock(|journal| {
+            self.members.iter_mut().for_each(|member| member.check_cache(journal));
+            journal.core.view().written_end()
         })?;
         for member in &mut self.members {
-            if member.is_behind {
-                let mut turn = Turn::new(host);
-                turn.caller.add(member.state.query());
-                load(&mut turn, member, &mut self.basis).await?;
+            let mut turn = Turn::new(host);
+            if member.is_behind && member.is_shared {
+                turn.caller = Caller::loading(member.state.query());
+                turn.perform(|journal, _| member.check_cache(journal)).await?.1?;
             }
+            load(&mut turn, member, &mut self.basis).await?;
         }
-        Ok(())
+        Ok(written_end)
     }
 
     fn release(&mut self) {
@@ -134,6 +147,7 @@ impl<'a, H: Host> Decision<'a, H> {
     /// Offers the events, ends the turn, and waits for their acknowledgement.
     async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Offer, DecideError> {
         let host = self.turn.host;
+        self.turn.caller.will_append(drafts);
         loop {
             let offer = self.turn.perform(|journal, caller| {
                 let states = self.members.iter().map(|member| (member.state.query(), member.seen));
@@ -142,7 +156,7 @@ impl<'a, H: Host> Decision<'a, H> {
                     journal.core.append_decided(host.timestamp(), states, parts).map_err(AppendError::from);
                 journal.wait = result.ok().flatten().map(|accepted| Wait::Acknowledged(accepted.commit));
                 match result {
-                    Err(AppendError::Full { .. }) => journal.wait_for_room(),
+                    Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
                     _ => journal.turns.leave(caller, journal.now),
                 }
                 result
@@ -168,9 +182,16 @@ impl<'a, H: Host> Decision<'a, H> {
         Ok(position.filter(|_| waited.is_ok()))
     }
 
-    fn note_defeat(&mut self) -> Result<(), DecideError> {
-        let (may_retry, _) = self.turn.host.lock(|journal| self.defeats.note(journal.core.last_commit()))?;
-        if may_retry { Ok(()) } else { Err(DecideError::Contended) }
+    async fn note_defeat(&mut self) -> Result<(), DecideError> {
+        let note = perform(self.turn.host, |journal| {
+            match self.defeats.note(journal.core.last_commit()) {
+                Retry::Now => {}
+                Retry::AfterCommit => journal.wait_for_next_commit(),
+                Retry::Never => return Err(DecideError::Contended),
+            }
+            Ok(())
+        });
+        note.await?.0
     }
 }
 
@@ -192,7 +213,7 @@ async fn load(
         let (frames, is_complete) = turn.host.read(cursor).await?;
         let last = frames.last().and_then(|frame| EventFraming::stated_seq(frame));
         member.seen.note_read(last, if is_complete { end } else { last.map_or(Seq::ZERO, Seq::next) });
-        (member.unseen, member.is_behind, member.is_loaded) = (frames, !is_complete, true);
+        (member.unseen, member.is_behind) = (frames, !is_complete);
         member.fold().inspect_err(|_| *basis = member.seen)?;
         member.state.release();
     }

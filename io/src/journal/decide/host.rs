@@ -53,9 +53,10 @@ pub struct Locked<'a> {
 }
 
 impl Locked<'_> {
-    /// Waits for the oldest unwritten commit, after [`AppendError::Full`].
-    pub(super) fn wait_for_room(&mut self) {
-        self.wait = Some(Wait::Acknowledged(self.core.commit_of(self.core.view().written_end())));
+    /// Waits for the oldest unwritten commit, if there is one.
+    pub(super) fn wait_for_next_commit(&mut self) {
+        let next = self.core.view().written_end();
+        self.wait = (next < self.core.next_seq()).then(|| Wait::Acknowledged(self.core.commit_of(next)));
     }
 }
 

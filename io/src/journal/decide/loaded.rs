@@ -2,9 +2,10 @@
 
 use std::ops::{Deref, Range};
 
+use strandline_core::decide::Caller;
 use strandline_core::{Condition, ConditionError, OwnedDraft, Position, Query, Scope, Seq};
 
-use super::host::{Host as _, Turn, Wait};
+use super::host::{Host as _, Locked, Turn, Wait};
 use super::running::{Running, Waits, as_rule};
 use crate::journal::EventJournal;
 use crate::journal::atomic::batch_range;
@@ -80,13 +81,14 @@ struct Decision<'a> {
 impl Decision<'_> {
     /// Adds the events that are not loaded yet.
     async fn load(&mut self) -> Result<(), AppendError> {
-        let sync = self.turn.perform(|journal, caller| {
+        let sync = |journal: &mut Locked<'_>, caller: &mut Caller| {
             // The previous turn has ended before its events were written.
             let unwritten = caller.has_asked().then(|| journal.core.sync_unwritten_matches(&self.query));
             let commit = unwritten.flatten().or_else(|| journal.core.sync_matches(&self.query));
             journal.wait = commit.map(Wait::Durable);
-        });
-        sync.await?.1?;
+        };
+        // The rollback of other writers is no failure of this one.
+        while self.turn.perform(sync).await?.1.is_err() {}
         let Running { journal, waits } = *self.turn.host;
         if waits == Waits::AsTask {
             journal.ensure_index_async().await?;
@@ -106,6 +108,7 @@ impl Decision<'_> {
         let condition = Condition::unmatched(self.query.clone(), last_seen);
         let condition = host.journal.search_sealed(Some(&condition))?.unwrap_or(condition);
         self.turn.caller.add_changed(&self.query, drafts);
+        self.turn.caller.will_append(drafts);
         loop {
             let offer = self.turn.perform(|journal, caller| {
                 let parts = drafts.iter().map(OwnedDraft::parts);
@@ -119,7 +122,7 @@ impl Decision<'_> {
                 };
                 journal.wait = wait;
                 match result {
-                    Err(AppendError::Full { .. }) => journal.wait_for_room(),
+                    Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
                     _ => journal.turns.leave(caller, journal.now),
                 }
                 if let Err(AppendError::Conflict { .. }) = result {

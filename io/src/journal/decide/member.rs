@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::decide::Seen;
-use strandline_core::{Position, Query, ReadError};
+use strandline_core::{Position, Query, ReadError, Seq};
 
 use super::cache::Slot;
 use super::host::Locked;
@@ -22,27 +22,29 @@ pub struct Member {
     pub(super) unseen: Vec<Bytes>,
     /// Whether the state has to read from the files.
     pub(super) is_behind: bool,
-    /// Whether it has done so in this decision.
-    pub(super) is_loaded: bool,
+    /// Whether other callers can find the state in a cache.
+    pub(super) is_shared: bool,
 }
 
 impl Member {
     pub(super) fn new<S: Clone + Send + Sync + 'static>(state: State<S>, journal: u64) -> Self {
         let ((slot, kind), seen) = (state.into_slot(journal), Seen::after(Position::START));
+        let is_shared = kind.capacity > 0;
         let state = Box::new(Typed { slot, kind, value: None });
-        Self { state, seen, unseen: Vec::new(), is_behind: false, is_loaded: false }
+        Self { state, seen, unseen: Vec::new(), is_behind: false, is_shared }
     }
 
-    /// Fetches the value, and the events that it lacks if they are in memory.
-    pub(super) fn look(&mut self, journal: &Locked<'_>) -> Result<(), ReadError> {
+    pub(super) fn check_cache(&mut self, journal: &Locked<'_>) {
+        self.is_behind = !journal.core.is_recent(self.state.cached());
+    }
+
+    /// Fetches the value, and the events that it lacks if they are in memory. Otherwise the state is behind, unless
+    /// it reaches the number `enough`.
+    pub(super) fn look(&mut self, journal: &Locked<'_>, enough: Option<Seq>) -> Result<(), ReadError> {
         let seen = self.state.fetch(journal)?;
-        self.unseen.clear();
-        // A long search must not happen under the lock.
-        let current = match self.is_loaded || journal.core.is_recent(seen) {
-            true => journal.core.unseen(self.state.query(), seen, &mut self.unseen)?,
-            false => None,
-        };
-        (self.seen, self.is_behind) = (current.unwrap_or(seen), current.is_none());
+        let current = journal.core.unseen(self.state.query(), seen)?;
+        self.is_behind = current.is_none() && !enough.is_some_and(|end| seen.reaches(end));
+        (self.unseen, self.seen) = current.unwrap_or((Vec::new(), seen));
         Ok(())
     }
 
@@ -101,13 +103,12 @@ impl<S: Clone + Send + Sync + 'static> AnyState for Typed<S> {
     fn fold(&mut self, frames: Vec<Bytes>, seen: Seen) -> Result<(), DecideError> {
         let value = self.value.as_mut().expect("a state is fetched before it is folded");
         if !frames.is_empty() {
-            // If the fold fails or panics, the cache does not keep the half-changed value.
-            self.slot.release(value);
-            let value = Arc::make_mut(value);
-            for event in frames.into_iter().map(|frame| OwnedEvent { frame }) {
-                (self.kind.fold)(value, &event)
-                    .map_err(|error| DecideError::Fold { seq: event.seq(), error })?;
-            }
+            self.slot.change(value, |value| {
+                frames.into_iter().map(|frame| OwnedEvent { frame }).try_for_each(|event| {
+                    (self.kind.fold)(value, &event)
+                        .map_err(|error| DecideError::Fold { seq: event.seq(), error })
+                })
+            })?;
         }
         self.slot.store(value, seen);
         Ok(())

@@ -158,10 +158,13 @@ impl Host for Running<'_> {
         match (wait, self.waits) {
             (Wait::Turn(_), Waits::AsThread) => shared.process.check().map(|()| _ = outcome.park())?,
             (Wait::Turn(_), Waits::AsTask) => {
-                let poll = |waker: &Waker| {
-                    outcome.register(&shared.process, waker).map_or(Poll::Pending, Poll::Ready)
-                };
-                std::future::poll_fn(|context| poll(context.waker())).await;
+                let woken = std::future::poll_fn(|context| {
+                    shared.process.check()?;
+                    outcome
+                        .register(&shared.process, context.waker())
+                        .map_or(Poll::Pending, |_| Poll::Ready(Ok(())))
+                });
+                return woken.await;
             }
             (_, Waits::AsThread) => _ = shared.wait(shared.try_lock()?, &outcome).into_result(Seq::ZERO)?,
             (_, Waits::AsTask) => {

@@ -24,7 +24,7 @@ pub struct States<S> {
 pub(super) struct Kind<S> {
     pub(super) fold: Box<Fold<S>>,
     initial: Arc<S>,
-    capacity: usize,
+    pub(super) capacity: usize,
     cache: Mutex<Cache<S>>,
 }
 
@@ -69,7 +69,7 @@ struct Saved<S> {
 impl<S> State<S> {
     /// Starts from a value that [`read_state`](crate::EventJournal::read_state) has returned, and folds only the
     /// events after its position. Earlier events may be trimmed. Calls with an equal value and position share a
-    /// cached state.
+    /// cached state, so `==` must compare everything that the fold or a rule uses.
     ///
     /// With [`Position::START`], this gives one entity its own initial value.
     pub fn start_from(self, value: S, position: Position) -> Self

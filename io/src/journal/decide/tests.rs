@@ -276,6 +276,19 @@ fn a_blocked_rule_and_a_forgotten_task_only_delay_other_callers() {
 }
 
 #[test]
+fn a_load_holds_no_turn_of_its_entity_and_no_writer_defeats_a_read() {
+    let (_disk, journal) = open(Config { tail_bytes_max: 0, ..config() });
+    let writer = journal.clone();
+    let states = States::new(0, 0, move |count, _| {
+        assert!(writer.shared().lock().deciders.turns.is_idle());
+        add(&writer, "a");
+        *count += 1;
+        Ok(())
+    });
+    assert_eq!(journal.read_state(states.of(Query::tagged("a"))).unwrap().0, 1);
+}
+
+#[test]
 fn decide_holds_a_turn_only_after_a_conflict() {
     let ((_disk, journal), mut has_turn) = (open(config()), Vec::new());
     let stored = journal.decide(Query::tagged("a"), |events| {
