@@ -18,7 +18,7 @@ for file in "$@"; do only+=(--re "^$file:"); done
 out=$target/mutants
 rm -rf "$out/copy" "$out/report"
 mkdir -p "$out/copy"
-git ls-files -z Cargo.toml Cargo.lock core | xargs -0 tar -c | tar -x -C "$out/copy"
+git ls-files -z Cargo.toml Cargo.lock core | tar -c --null -T - | tar -x -C "$out/copy"
 cd "$out/copy"
 # Otherwise, the tool would take the copy for ignored files of the outer repository.
 git init -q "$out"

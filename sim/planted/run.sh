@@ -20,7 +20,7 @@ flock "$lock"
 rm -rf "$work/copy"
 mkdir "$work/copy"
 # Without new modification times, cargo could reuse the bug of an earlier run.
-git ls-files -z | xargs -0 tar -c | tar -x -m -C "$work/copy"
+git ls-files -z | tar -c --null -T - | tar -x -m -C "$work/copy"
 cd "$work/copy"
 # Inside another repository, `git apply` would skip the patches.
 git init -q
