@@ -2,7 +2,7 @@
 //! server-sent events. The server stores each event once, even if a client sends it again. If a subscriber
 //! misses events, the server reports them as a gap.
 //!
-//! `strandline serve` runs this server. `http/README.md` lists the routes.
+//! `strandline serve` runs this server. `docs/http-reference.md` lists the routes.
 //!
 //! ```
 //! use strandline::bus::EventBus;
