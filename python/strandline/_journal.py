@@ -12,7 +12,7 @@ from typing import NoReturn, final
 from . import _arguments as check
 from ._errors import Conflict
 from ._reading import Follower, Selection
-from ._store import Cursor, Store, in_thread
+from ._store import Cursor, Scope, Store, in_thread
 from ._values import Condition, Event, Query, Texts
 
 Events = Event | Iterable[Event]
@@ -54,7 +54,7 @@ class Journal:
         if condition is None:
             return self._store.append(drafts, None)
         check.instance("condition", condition, Condition)
-        return self._store.append(drafts, (condition.query._items, *check.start(condition.after)))
+        return self._store.append(drafts, Scope(condition.query._items, *check.start(condition.after)))
 
     def select(
         self,
@@ -104,7 +104,7 @@ class Journal:
         With a `timeout`, the loop ends when no event has come for that many seconds.
         """
         self._store.check_open()
-        cursor = Cursor(self._store, (_query(query, source, type, tags)._items, *check.start(after)))
+        cursor = Cursor(self._store, Scope(_query(query, source, type, tags)._items, *check.start(after)))
         return Follower(cursor, math.inf if timeout is None else check.seconds("timeout", timeout))
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:

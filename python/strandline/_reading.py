@@ -28,13 +28,13 @@ class Selection(Sequence[StoredEvent]):
         self, store: Store, query: Query, after: int | str, before: int | None, limit: int | None, backwards: bool
     ) -> None:
         self._store, self._query, self._limit, self._backwards = store, query, limit, backwards
-        self._scope: Scope = (query._items, *check.start(after))
+        self._scope = Scope(query._items, *check.start(after))
         self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards)
         self._events: list[StoredEvent] | None = None
         _, _, end, self.position = self._first
         if limit is not None and not backwards and len(self) == limit:
             end = self[-1].seq if limit else 0
-        self.position = position_of(max(end, self._scope[1]), self.position)
+        self.position = position_of(max(end, self._scope.after), self.position)
 
     def unchanged(self) -> Condition:
         """Returns the condition that no matching event came after the selection."""
@@ -53,7 +53,7 @@ class Selection(Sequence[StoredEvent]):
             yield stored(row, self.position)
 
     def __bool__(self) -> bool:
-        return bool(self._first[0])
+        return bool(self._first.rows)
 
     def __len__(self) -> int:
         return len(self._load())
@@ -113,7 +113,7 @@ class Follower:
     def _next(self, end: type[Exception]) -> StoredEvent:
         if self._is_closed or self._cursor.store.is_closed or not self._cursor.rows:
             raise end
-        return stored(self._cursor.rows.popleft(), str(self._cursor.scope[2]))
+        return stored(self._cursor.rows.popleft(), str(self._cursor.scope.position))
 
     def __next__(self) -> StoredEvent:
         if not self._cursor.rows:
@@ -126,6 +126,6 @@ class Follower:
         cursor = self._cursor
         with self._alone():
             for waits in self._attempts():
-                if not waits or await cursor.store.has_news(cursor.scope[1]):
+                if not waits or await cursor.store.has_news(cursor.scope.after):
                     cursor.take(await in_thread(lambda: cursor.store.page(cursor.scope)))
         return self._next(StopAsyncIteration)

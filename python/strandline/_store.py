@@ -9,7 +9,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from ._errors import Closed, Error
 from ._link import Link, cancellation
@@ -17,18 +17,33 @@ from ._native import Request
 
 # Sources, types, tags, domain.
 Item = tuple[Sequence[str], Sequence[str], Sequence[str], int | None]
-# A query, the number after which it applies, and a position that the journal must still have.
-Scope = tuple[Sequence[Item], int, str | None]
 # Type, source, payload, tags, domain.
 Draft = tuple[str, str, bytes, Sequence[str], int]
 # Number, type, source, payload, tags, milliseconds.
 Row = tuple[int, str, str, bytes, list[str], int]
-# Events, whether more may follow, and the number and the position at which the whole selection ends.
-Page = tuple[list[Row], bool, int, str]
 
 T = TypeVar("T")
 
 PAGE = 1000
+
+
+class Scope(NamedTuple):
+    """The events that a read or a condition covers."""
+
+    query: Sequence[Item]
+    after: int = 0
+    # A position that the journal must still have.
+    position: str | None = None
+
+
+class Page(NamedTuple):
+    """The first events of a selection."""
+
+    rows: list[Row]
+    has_more: bool
+    # The number and the position at which the whole selection ends.
+    end: int
+    position: str
 
 
 async def in_thread(call: Callable[[], T]) -> T:
@@ -77,8 +92,7 @@ class Store:
     ) -> Page:
         self.check_open()
         request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, waits)
-        page: Page = self.link.call(request, self._timeout)
-        return page
+        return Page._make(self.link.call(request, self._timeout))
 
     def rows(self, scope: Scope, first: Page, backwards: bool = False) -> Iterator[Row]:
         """Yields the events of a page, and then the rest of its selection, in growing pages."""
@@ -86,16 +100,16 @@ class Store:
         yield from rows
         while has_more and rows:
             start, before = (after, rows[-1][0]) if backwards else (rows[-1][0], end + 1)
-            rows, has_more, _, _ = self.page((query, start, known), 4 * len(rows), before, backwards)
+            rows, has_more, _, _ = self.page(Scope(query, start, known), 4 * len(rows), before, backwards)
             yield from rows
 
     def last(self) -> int:
         """Returns the number of the last event."""
-        return self.page(((), 0, None), 0)[2]
+        return self.page(Scope(()), 0).end
 
     def _wait(self, last: int) -> bool:
         try:
-            return self.page(((), last, None), 0, waits=True)[2] > last
+            return self.page(Scope((), last), 0, waits=True).end > last
         except Error:
             # Each follower that still waits gets the error from its own read.
             return True
@@ -119,12 +133,12 @@ class Cursor:
 
     def take(self, page: Page) -> None:
         rows, has_more, end, known = page
-        after = rows[-1][0] if has_more else max(end, self.scope[1])
-        self.rows, self.scope = deque(rows), (self.scope[0], after, position_of(after, known))
+        after = rows[-1][0] if has_more else max(end, self.scope.after)
+        self.rows, self.scope = deque(rows), Scope(self.scope.query, after, position_of(after, known))
 
     def fill(self, waits: bool = True) -> None:
         # A wait in Rust would stop all greenlets of an owner.
-        if waits and "gevent.monkey" in sys.modules and self.store.last() == self.scope[1]:
+        if waits and "gevent.monkey" in sys.modules and self.store.last() == self.scope.after:
             time.sleep(0.02)
         else:
             self.take(self.store.page(self.scope, waits=waits))

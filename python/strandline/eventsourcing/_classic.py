@@ -82,7 +82,7 @@ class _Versioned(Recorder):
                 payload = pack(event.state, version, highest[key], isinstance(event.originator_id, UUID))
                 drafts.append((event.topic, key[0], payload, (), key[1]))
             try:
-                numbers = self._store.append(drafts, (query, end, position))
+                numbers = self._store.append(drafts, Scope(query, end, position))
             except (Conflict, StalePosition):
                 guess = None
                 continue
@@ -92,7 +92,7 @@ class _Versioned(Recorder):
 
     def _check(self, key: Key, new: set[int], highest: dict[Key, int]) -> tuple[int, str]:
         """Refuses versions that are taken, and notes the highest one. Returns up to where that holds."""
-        scope: Scope = ([_item(key)], 0, None)
+        scope = Scope([_item(key)])
         first, lowest = self._store.page(scope, 1, None, True), min(new)
         for row in self._store.rows(scope, first, True):
             _, version, ceiling, _ = unpack(row[0], row[3])
@@ -106,7 +106,7 @@ class _Versioned(Recorder):
         return first[2:]
 
     def _newest(self, item: Item) -> Row | None:
-        rows = self._store.page(([item], 0, None), 1, None, True)[0]
+        rows = self._store.page(Scope([item]), 1, None, True).rows
         return rows[0] if rows else None
 
 
@@ -131,15 +131,15 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
         if limit is not None and check.number("limit", limit) == 0:
             return []
         key = str(originator_id), EVENTS
-        scope: Scope = ([_item(key)], 0, None)
+        scope = Scope([_item(key)])
         newest = limit if desc else None
         first = self._store.page(scope, newest or (PAGE if gt is None else 16), None, True)
         floor, top = -math.inf if gt is None else gt, math.inf if lte is None else lte
         found: list[tuple[int, str, bytes]] = []
         for row in self._store.rows(scope, first, True):
             state, version, ceiling, _ = unpack(row[0], row[3])
-            if row is first[0][0]:
-                self._remember(key, ceiling, first[2], first[3])
+            if row is first.rows[0]:
+                self._remember(key, ceiling, first.end, first.position)
             if floor < version <= top:
                 (heapq.heapreplace if len(found) == newest else heapq.heappush)(found, (version, row[1], state))
                 if len(found) == newest:

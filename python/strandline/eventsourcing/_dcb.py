@@ -9,7 +9,7 @@ from eventsourcing.dcb import api as dcb
 from eventsourcing.persistence import ProgrammingError
 
 from .._native import pack, unpack
-from .._store import Item, Row
+from .._store import Item, Row, Scope
 from ._recorder import Feed, Recorder, clamped, translated
 
 
@@ -30,7 +30,7 @@ class DCBRecorder(Recorder, dcb.DCBRecorder):
     def append(self, events: Sequence[dcb.DCBEvent], condition: dcb.DCBAppendCondition | None = None) -> int:
         if not events:
             raise ProgrammingError("events is empty; append at least one event")
-        scope = (_items(condition.fail_if_events_match), clamped(condition.after), None) if condition else None
+        scope = Scope(_items(condition.fail_if_events_match), clamped(condition.after)) if condition else None
         return self._store.append([(event.type, "/", pack(event.data), event.tags, 1) for event in events], scope)[-1]
 
     @translated

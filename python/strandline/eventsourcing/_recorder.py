@@ -14,7 +14,7 @@ from eventsourcing import persistence as es
 from .. import _arguments as check
 from .. import _errors as errors
 from .._journal import Journal
-from .._store import PAGE, Cursor, Item, Row, Store
+from .._store import PAGE, Cursor, Item, Row, Scope, Store
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -57,13 +57,13 @@ class Recorder:
         self, query: Sequence[Item], after: int | None, limit: int | None, before: int | None = None
     ) -> tuple[Iterator[Row], int]:
         """Also returns the number up to which the journal was searched."""
-        scope = query, clamped(after), None
+        scope = Scope(query, clamped(after))
         limit = None if limit is None else check.number("limit", limit)
         try:
             first = self._store.page(scope, PAGE if limit is None else limit, before)
         except errors.StalePosition:
-            return iter(()), min(self._store.last(), scope[1])
-        return islice(self._store.rows(scope, first), limit), first[2]
+            return iter(()), min(self._store.last(), scope.after)
+        return islice(self._store.rows(scope, first), limit), first.end
 
 
 class Feed:
@@ -78,7 +78,7 @@ class Feed:
                 last,
                 self._after,
             )
-        self._cursor = Cursor(store, (query, min(self._after, last), None))
+        self._cursor = Cursor(store, Scope(query, min(self._after, last)))
 
     def next(self, is_stopped: Callable[[], bool]) -> Row:
         try:
