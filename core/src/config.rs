@@ -126,6 +126,10 @@ pub struct Config {
     /// The maximum size of all segment files in bytes, including preallocated zeros. At the limit, the
     /// journal refuses records as on a full disk until old segments are removed. If a mark does not fit, the
     /// journal continues without it. Default no limit.
+    ///
+    /// A trim frees only whole segments. So if the limit is below twice [`segment_bytes`](Self::segment_bytes), the library
+    /// uses segments of a quarter of the limit. While a journal replaces its last, completely trimmed segment, it can
+    /// exceed the limit by the header of the new one.
     pub segments_bytes_max: u64,
     /// Whether records that exceed `segments_bytes_max` wait until old records are trimmed. The journal
     /// refuses them only if the program calls [`Journal::refuse_waiting`](crate::Journal::refuse_waiting).

@@ -34,7 +34,7 @@ impl<F: Framing> Journal<F> {
             self.start_sync();
         } else if !self.queue.is_empty() {
             self.advance_queue();
-        } else if self.trim_needs_new_segment() {
+        } else if self.trim_needs_new_segment() && !self.rotation_refused {
             self.advance_trim();
         } else if self.closing {
             self.start_close();
@@ -144,8 +144,9 @@ impl<F: Framing> Journal<F> {
             Room::Enough if rotates => return self.start_seal(),
             Room::Enough => {}
             Room::AfterRemoval => return,
-            Room::None if self.rotates_to_shrink() => return self.start_seal(),
-            Room::None if self.config.waits_for_room => return,
+            Room::None if self.trim_needs_new_segment() => return self.start_seal(),
+            // A closing journal takes no more trims.
+            Room::None if self.config.waits_for_room && !self.closing => return,
             Room::None => {
                 self.roll_back_queue(Shortage::Space);
                 return;

@@ -21,27 +21,18 @@ impl<F: Framing> Journal<F> {
 
     /// Whether the last segment contains only trimmed records, so that it can be removed after a rotation.
     /// After the last sequence number, no rotation is possible, because the next segment would have no name.
+    ///
+    /// This rotation ignores `segments_bytes_max`, because the old segment can be removed only afterwards.
     pub(super) fn trim_needs_new_segment(&self) -> bool {
         let is_trimmed = |last: &SegmentView| !last.is_empty() && self.view.first() >= last.end();
-        self.view.last().is_some_and(is_trimmed)
-            && self.view.written_end() <= Seq::LAST
-            && !self.rotation_refused
+        self.view.last().is_some_and(is_trimmed) && self.view.written_end() <= Seq::LAST
     }
 
-    /// Whether the last segment contains only trimmed records, and the journal exceeds `segments_bytes_max`.
-    /// This can happen if the limit was lowered. The next segment must then be created despite the limit,
-    /// because the old one can be removed only afterwards.
-    pub(super) fn rotates_to_shrink(&self) -> bool {
-        self.trim_needs_new_segment() && self.view.bytes() > self.config.segments_bytes_max
-    }
-
-    /// Rotates a segment that contains only trimmed records, if there is room for the next segment.
+    /// Rotates a segment that contains only trimmed records, unless a running removal will make room first.
     pub(super) fn advance_trim(&mut self) {
         match self.room_for(0, true) {
-            Room::Enough => self.start_seal(),
+            Room::Enough | Room::None => self.start_seal(),
             Room::AfterRemoval => {}
-            Room::None if self.rotates_to_shrink() => self.start_seal(),
-            Room::None => self.rotation_refused = true,
         }
     }
 

@@ -236,7 +236,7 @@ impl<F: Framing> Journal<F> {
             return false;
         };
         let bytes = next.records::<F>().len() as u64;
-        self.room_for(bytes, self.needs_new_segment(bytes)) == Room::None && !self.rotates_to_shrink()
+        self.room_for(bytes, self.needs_new_segment(bytes)) == Room::None && !self.trim_needs_new_segment()
     }
 
     /// Returns the size in bytes of a new segment for the commit that [waits for a trim](Self::needs_trim),

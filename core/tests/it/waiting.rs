@@ -212,13 +212,12 @@ fn an_append_replaces_a_trimmed_segment_that_is_larger_than_the_limit() {
 }
 
 #[test]
-fn a_trimmed_segment_is_kept_if_the_next_segment_has_no_space() {
+fn a_trimmed_segment_is_replaced_although_the_next_header_exceeds_the_limit() {
     let mut disk = Disk::default();
     let limit = u64::try_from(FIRST + 116 + 40).unwrap();
     let mut journal = reopened(&mut disk, limit);
-    let before = disk.log.len();
     journal.trim_to(Seq::new(2));
     assert!(matches!(drain(&mut journal, &mut disk)[..], [Output::Trimmed { .. }]));
-    let created = disk.log[before..].iter().any(|effect| matches!(effect, Effect::Create { .. }));
-    assert!(!created && disk.files.len() == 1, "there is no space for the header of the next segment");
+    assert_eq!(disk.files.keys().map(|id| id.0).collect::<Vec<_>>(), [Seq::new(2)]);
+    assert!(fits(&mut journal, &mut disk, 10));
 }

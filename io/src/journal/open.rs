@@ -110,7 +110,11 @@ impl<F: Framing> Journal<F> {
         intent: Intent,
         indexes: Indexes,
     ) -> Result<(Self, Report), OpenError> {
-        let (name, config) = (JournalName::parse(name)?, seeded(config));
+        let (name, mut config) = (JournalName::parse(name)?, seeded(config));
+        if config.segments_bytes_max / 2 < config.segment_bytes {
+            // A trim frees only whole segments, so with fewer than two it would have to remove most records.
+            config.segment_bytes = config.segments_bytes_max / 4;
+        }
         let lease = directory.lease(&name)?;
         // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
         let index_events = config.index_events

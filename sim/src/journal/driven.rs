@@ -60,7 +60,9 @@ impl<F: Framing> Driven<F> {
     /// Closes the journal and performs its remaining effects.
     pub(crate) fn close(&mut self) -> Result<(), Stopped> {
         self.journal.close();
-        while self.step()?.is_some() {}
+        while !matches!(self.step()?.ok_or_else(|| stopped("the close does not end"))?, Some(Output::Closed))
+        {
+        }
         self.performer.note_closed(self.journal.view()).map_err(stopped)
     }
 

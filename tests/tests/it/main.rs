@@ -18,4 +18,5 @@ mod replaced_directory;
 mod restored;
 mod session_claims;
 mod session_repairs;
+mod size_limit;
 mod snapshots;

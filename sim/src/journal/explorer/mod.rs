@@ -16,6 +16,7 @@ mod damage;
 mod exhaustive;
 mod machine;
 mod opening;
+mod progress;
 mod reading;
 mod running;
 mod shrink;
@@ -138,6 +139,10 @@ fn explore_as<F: SimFraming>(
 ) -> Result<Statistics, Box<Violation>> {
     let mut crashes = Crashes::<F>::new(settings, options, shared_buffer());
     run_script(&mut crashes, script, 0, trace)?;
+    guarded(|| progress::check_progress::<F>(settings)).map_err(|broken| {
+        let (settings, script, operation) = (settings.clone(), script.clone(), script.operations.len());
+        Box::new(Violation { settings, script, operation, crashes: Vec::new(), broken })
+    })?;
     Ok(crashes.statistics)
 }
 
