@@ -26,6 +26,9 @@ const TICK_MS: u64 = 10;
 /// a busy executor does, up to this many times.
 const MISSES_MAX: u32 = 7;
 
+/// The entity of a query without a tag, a source or a type.
+const EVERYTHING: u64 = 0;
+
 /// Identifies a caller. Callers with a lower id have asked earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallerId(u64);
@@ -35,8 +38,10 @@ pub struct CallerId(u64);
 pub struct Caller {
     /// The hashes of the entities. A collision only makes callers wait.
     entities: Vec<u64>,
-    /// The tags and sources of the events that the caller is about to append.
+    /// The entities of the events that the caller is about to append.
     changed: Vec<u64>,
+    /// The entities that the caller needs only to append to them.
+    joined: Vec<u64>,
     /// The id, and when the caller first asked. `None` after the caller has left.
     asked: Option<(CallerId, Monotonic)>,
     /// The start of the current step. `None` while the caller waits.
@@ -57,11 +62,16 @@ impl Caller {
         self.add_items(query.into());
     }
 
-    /// Announces an append. If another caller is deciding on a tag or a source of these events, this caller will need
-    /// that turn too.
+    /// Announces an append. If another caller is deciding on an entity of these events, this caller will need that
+    /// turn too.
     pub fn will_append(&mut self, drafts: &[OwnedDraft]) {
-        self.changed =
-            drafts.iter().flat_map(|it| it.tags().iter().chain([it.as_draft().source])).map(hash).collect();
+        self.changed.reserve(8 * drafts.len());
+        self.changed.push(EVERYTHING);
+        for (draft, tags) in drafts.iter().map(OwnedDraft::parts) {
+            let all_tags =
+                tags.iter().map(hash).inspect(|tag| self.changed.push(*tag)).fold(0, u64::wrapping_add);
+            self.changed.extend([all_tags, hash(draft.source), hash(draft.event_type)]);
+        }
     }
 
     /// Adds the entities of a query that these events change.
@@ -74,13 +84,14 @@ impl Caller {
         }
     }
 
-    /// An entity is named by the tags of an item, or else by a source. So queries for different types of its events
-    /// share a turn.
+    /// An entity is named by the tags of an item, or else by a source, or else by a type. So queries for different
+    /// types of one tag share a turn.
     pub(crate) fn add_items(&mut self, wanted: Wanted<'_>) {
         for (filter, tags) in wanted.items() {
             let mut add = |entity| insert(&mut self.entities, entity);
             match (tags.len(), filter.sources().len()) {
-                (0, 0) => add(hash(filter)),
+                (0, 0) if filter.event_types().len() == 0 => add(EVERYTHING),
+                (0, 0) => filter.event_types().map(hash).for_each(add),
                 (0, _) => filter.sources().map(hash).for_each(add),
                 _ => add(tags.iter().map(hash).fold(0, u64::wrapping_add)),
             }
@@ -122,6 +133,8 @@ pub struct Turns {
 struct Line {
     /// The caller that has the turn, and when the turn expires.
     holder: Option<(CallerId, Monotonic)>,
+    /// Whether the last holder has decided on the entity. Callers that only append must not keep each other in line.
+    is_read: bool,
     waiting: BTreeSet<CallerId>,
 }
 
@@ -146,8 +159,12 @@ impl Turns {
         } else if caller.asked.is_some_and(|(id, _)| !self.waiters.contains_key(&id)) {
             caller.misses = MISSES_MAX.min(caller.misses + 1);
         }
-        let wanted = caller.changed.iter().filter(|entity| self.lines.contains_key(entity));
-        wanted.for_each(|entity| insert(&mut caller.entities, *entity));
+        for entity in &caller.changed {
+            if self.lines.get(entity).is_some_and(|line| line.is_read) && !caller.entities.contains(entity) {
+                insert(&mut caller.entities, *entity);
+                caller.joined.push(*entity);
+            }
+        }
         if caller.entities.is_empty() || self.is_closed {
             return Ok(());
         }
@@ -161,7 +178,7 @@ impl Turns {
             self.waiters.remove(&id);
             for entity in &caller.entities {
                 let line = self.lines.entry(*entity).or_default();
-                line.holder = Some((id, expiry));
+                (line.holder, line.is_read) = (Some((id, expiry)), !caller.joined.contains(entity));
                 line.waiting.remove(&id);
             }
             return Ok(());

@@ -101,7 +101,10 @@ fn queries_compete_if_they_name_the_same_entity() {
         (tagged("a").tag("b"), tagged("b").tag("a"), true),
         (tagged("a").tag("c"), tagged("a").tag("b"), false),
         (Filter::all().source("x").source("y").into(), typed().source("x").into(), true),
-        (typed().into(), typed().into(), true),
+        (typed().into(), tagged("other"), true),
+        (Filter::all().into(), tagged("other"), true),
+        (Filter::all().event_type("u").into(), typed().into(), false),
+        (tagged("a").tag("b"), tagged("other"), true),
         (tagged("b"), tagged("a"), true),
         (Filter::all().source("x").into(), tagged("other"), true),
         (tagged("unchanged"), tagged("a").or(tagged("unchanged")), false),
@@ -113,6 +116,18 @@ fn queries_compete_if_they_name_the_same_entity() {
         turns.take(&mut holder, at(0)).unwrap();
         assert_eq!(turns.take(&mut writer, at(0)).is_err(), competes, "{held:?} and {query:?}");
     }
+}
+
+#[test]
+fn callers_that_only_append_to_an_entity_do_not_wait_for_each_other() {
+    let (mut turns, [mut reader, mut first, mut second]) = (Turns::default(), ["all", "a", "b"].map(caller));
+    [&mut first, &mut second]
+        .into_iter()
+        .for_each(|it| it.will_append(&[OwnedDraft::new("t", "s", "").tag("all")]));
+    turns.take(&mut reader, at(0)).unwrap();
+    turns.take(&mut first, at(0)).unwrap_err();
+    turns.leave(&mut reader, at(0));
+    assert_eq!([turns.take(&mut first, at(0)), turns.take(&mut second, at(0))], [Ok(()); 2]);
 }
 
 #[test]
