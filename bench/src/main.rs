@@ -8,6 +8,7 @@ mod accounts;
 mod appends;
 mod busy;
 mod entities;
+mod feeds;
 mod floor;
 mod growth;
 mod network;
@@ -29,10 +30,11 @@ fn main() -> Result<()> {
         [] => (None, ""),
         _ => bail!("the arguments are [--chart FILE] [WORD], or --growth"),
     };
-    let mut rows = [appends::rows(), accounts::rows(), busy::rows(), entities::rows(), network::rows()]
-        .into_iter()
-        .flatten()
-        .collect::<Vec<_>>();
+    let mut rows =
+        [appends::rows(), accounts::rows(), busy::rows(), feeds::rows(), entities::rows(), network::rows()]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>();
     rows.retain(|row| row.name.contains(word));
     ensure!(!rows.is_empty(), "no row has {word:?} in its name");
     println!("{}", report::HEAD);

@@ -1,6 +1,6 @@
 //! The condition of an append: optimistic concurrency for the events that match a query.
 
-use crate::{AppendError, CommitId, EventFraming, Filter, Query, ReadError, Seq, View};
+use crate::{AppendError, CommitId, EventFraming, Filter, OPEN_END, Query, ReadError, Seq, Trims, View};
 
 /// The condition that no event which matches a filter or a query came after a number.
 ///
@@ -126,7 +126,8 @@ impl Condition {
     #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
         let (from, end) = (self.first().max(events.origin()), events.written_end());
-        if let Some(&from) = events.unaccepted.iter().min() {
+        if let Err(ReadError::Unaccepted { from }) = events.check_files(Seq::ZERO..OPEN_END, Trims::Reported)
+        {
             return Err(Unmet::Unaccepted { from });
         }
         if self.after > end.previous() {
@@ -142,7 +143,9 @@ impl Condition {
             debug_assert!(seq >= self.first(), "an event that the writer has seen is no conflict");
             return Err(Unmet::Conflict { seq });
         }
-        let known_from = events.last_lost(from, end).map_or(events.first(), |lost| lost.end);
-        if known_from > from { Err(Unmet::Unknown { through: known_from.previous() }) } else { Ok(()) }
+        events
+            .unknown(from..end)
+            .last()
+            .map_or(Ok(()), |gone| Err(Unmet::Unknown { through: gone.end.previous() }))
     }
 }

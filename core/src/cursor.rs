@@ -81,7 +81,7 @@ pub enum ReadError {
     },
     /// A selection reaches events that the journal no longer has. Any of them may have matched.
     #[error(
-        "the events before {first} were trimmed, so the selection may be incomplete; start from a saved state with `start_from` or `after`, or call `skip_trimmed` on a selection"
+        "the events before {first} were trimmed, so the selection may be incomplete; start from a saved state that covers them (`start_from` or `after`), or call `skip_trimmed` on a selection"
     )]
     Trimmed {
         /// The oldest retained event.
@@ -90,7 +90,7 @@ pub enum ReadError {
     /// A selection reaches events that a salvage could not recover, or that were unreadable when the index was
     /// built. Any of them may have matched.
     #[error(
-        "events {from} to {to} are lost or corrupt, so the selection may be incomplete; run `strandline verify` and restore a backup, or leave them out with `after` or `before`"
+        "events {from} to {to} are lost or corrupt, so the selection may be incomplete; run `strandline doctor` and restore a backup, or continue without them after `strandline accept-loss`"
     )]
     Lost {
         /// The first of these events.

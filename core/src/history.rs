@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::str::FromStr;
 
-use crate::{ReadError, Seq};
+use crate::{Framing, ReadError, Seq};
 
 /// The name of one history of a journal. As text, it has 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +55,11 @@ impl Position {
     #[must_use]
     pub const fn seq(self) -> Seq {
         self.seq
+    }
+
+    /// The first number that the position does not cover. The first event can have the number 0.
+    pub(crate) fn end(self) -> Seq {
+        if self.seq == Seq::ZERO { Seq::ZERO } else { self.seq.next() }
     }
 
     pub(crate) const fn history(self) -> HistoryId {
@@ -119,6 +124,39 @@ impl History {
         Position::new(seq, self.current().filter(|_| seq <= last))
     }
 
+    /// Decides for every reader whether a position still fits: no number up to `last` was reused since the history
+    /// `followed`. The number 0 stands for the start. An earlier event that a salvage has lost does not matter, because
+    /// the reader has already processed it.
+    #[must_use]
+    pub fn fits(&self, followed: HistoryId, last: Seq) -> bool {
+        last == Seq::ZERO || self.shares(followed, last)
+    }
+
+    /// Works like [`fits`](Self::fits) for a reader that continues with the record `next`. That is exact even if the
+    /// first record has the number 0.
+    #[must_use]
+    pub fn fits_before<F: Framing>(&self, followed: HistoryId, next: Seq) -> bool {
+        next <= F::FIRST_SEQ || self.shares(followed, next.previous())
+    }
+
+    fn shares(&self, followed: HistoryId, last: Seq) -> bool {
+        Some(last) < self.shared_end(followed)
+    }
+
+    /// Returns the position of a reader that has all events before `end`, in a journal that began with `origin`. No
+    /// position can state that only the event 0 was read, so [`first_after`](Self::first_after) refuses that one.
+    pub(crate) fn position_before(&self, end: Seq, origin: Seq) -> Position {
+        Position::new(end.previous(), self.current().filter(|_| (origin.get(), end.get()) != (0, 1)))
+    }
+
+    /// Works like [`resume`](Self::resume), but returns the first number that the position does not cover.
+    pub(crate) fn first_after(&self, position: Position, last: Seq) -> Result<Seq, ReadError> {
+        if position == Position::new(Seq::ZERO, None) {
+            return Err(ReadError::OtherHistory { position });
+        }
+        self.resume(position, last).map(|_| position.end())
+    }
+
     /// Returns the number of a position, if the events up to it are still the same. `last` is the last durable
     /// event.
     ///
@@ -126,7 +164,7 @@ impl History {
     /// Returns [`ReadError::OtherHistory`] or [`ReadError::PastEnd`] if they are not.
     pub fn resume(&self, position: Position, last: Seq) -> Result<Seq, ReadError> {
         let Position { seq: after, history } = position;
-        if after > Seq::ZERO && Some(after) >= self.shared_end(history) {
+        if !self.fits(history, after) {
             return Err(ReadError::OtherHistory { position });
         }
         if after > last { Err(ReadError::PastEnd { after, last }) } else { Ok(after) }

@@ -94,6 +94,8 @@ mod deprecated;
 pub mod directory;
 mod effect;
 mod failure;
+#[doc(hidden)]
+pub mod feed;
 mod files;
 mod filter;
 #[doc(hidden)]
@@ -141,6 +143,8 @@ pub use history::History;
 pub use history::{HistoryId, InvalidHistory, InvalidPosition, Position};
 #[doc(hidden)]
 pub use index::IndexBuilder;
+#[doc(hidden)]
+pub use index::missing::{OPEN_END, Trims};
 pub use index::{EventPlace, SegmentView, View};
 pub use journal::{Accepted, AppendError, BackupPlan, Journal, Output, Poison};
 pub use query::{Query, Scope};

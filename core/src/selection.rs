@@ -6,15 +6,16 @@
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::Bytes;
 
 use crate::framing::{Frame, Front, front};
+use crate::index::missing::Absence;
 use crate::index::{Extent, ReadSpan};
 use crate::{
-    EventFraming, History, IoFailure, Layout, Position, Query, ReadError, ReadRequest, SegmentId, Seq, View,
+    EventFraming, History, IoFailure, Layout, OPEN_END, Position, Query, ReadError, ReadRequest, SegmentId,
+    Seq, Trims, View,
 };
 
 /// The number of events in the first plan. Each later plan has four times as many, up to the maximum. The first
@@ -55,11 +56,11 @@ pub struct SelectionCursor {
     last: Seq,
     /// The caller's start, until it is compared with the end of the journal.
     unchecked: Option<Seq>,
-    /// The places of lost events whose numbers were reused, as far as the selection covers them.
-    unaccepted: Vec<Seq>,
+    /// The numbers that the selection covers, until they are checked for lost files.
+    covered: Option<Range<Seq>>,
     /// The numbers between the two plans.
     unplanned: Range<Seq>,
-    skips_trimmed: bool,
+    trims: Trims,
     has_failed: bool,
     /// The planned events at the oldest end, ascending.
     oldest: VecDeque<Planned>,
@@ -136,9 +137,10 @@ impl SelectionCursor {
             last_seen: view.durable_end().previous(),
             last: view.durable_end().previous(),
             unchecked: None,
-            unaccepted: view.unaccepted.clone(),
+            covered: Some(Seq::ZERO..OPEN_END)
+                .filter(|_| !view.unaccepted.is_empty() || view.trimmed() < view.first()),
             unplanned: view.origin()..view.durable_end(),
-            skips_trimmed: false,
+            trims: Trims::Reported,
             has_failed: false,
             oldest: VecDeque::new(),
             newest: VecDeque::new(),
@@ -150,10 +152,10 @@ impl SelectionCursor {
         }
     }
 
-    /// Selects in a range of written events, which need not be durable.
+    /// Selects in a range of written events, which need not be durable. The caller has checked it for lost files.
     pub(crate) fn written(query: Query, range: Range<Seq>, view: &View<EventFraming>) -> Self {
         assert!(range.end <= view.written_end(), "only written events are in the files");
-        Self { unplanned: range, ..Self::new(query, view) }
+        Self { unplanned: range, covered: None, ..Self::new(query, view) }
     }
 
     /// The number before the journal's durable end when the selection was made.
@@ -172,7 +174,7 @@ impl SelectionCursor {
     pub fn after(&mut self, seq: Seq) {
         self.unplanned.start = self.unplanned.start.max(seq.next());
         self.unchecked = self.unchecked.max(Some(seq).filter(|seq| *seq > self.last_seen));
-        self.unaccepted.retain(|lost| *lost > seq);
+        self.covered.iter_mut().for_each(|covered| covered.start = covered.start.max(seq.next()));
         self.retain(|planned| planned > seq);
     }
 
@@ -180,20 +182,24 @@ impl SelectionCursor {
     pub fn before(&mut self, seq: Seq) {
         self.unplanned.end = self.unplanned.end.min(seq);
         self.last = self.last.min(seq.previous());
-        self.unaccepted.retain(|lost| *lost < seq);
+        self.covered.iter_mut().for_each(|covered| covered.end = covered.end.min(seq));
         self.retain(|planned| planned < seq);
     }
 
     /// Leaves out trimmed events, instead of failing.
     pub const fn skip_trimmed(&mut self) {
-        self.skips_trimmed = true;
+        self.trims = Trims::Skipped;
     }
 
     /// Ends the selection after an error.
     pub fn abandon(&mut self) {
         (self.unplanned, self.unchecked, self.failed) = (Seq::ZERO..Seq::ZERO, None, None);
-        (self.has_failed, self.unaccepted) = (true, Vec::new());
+        (self.has_failed, self.covered) = (true, None);
         self.retain(|_| false);
+    }
+
+    pub(crate) const fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
     fn retain(&mut self, keeps: impl Fn(Seq) -> bool) {
@@ -212,7 +218,7 @@ impl SelectionCursor {
 
     /// Completes the last plan, and returns whether the next event at this end needs another one.
     pub fn needs_plan(&mut self, end: SelectionEnd) -> bool {
-        if self.failed.is_some() || self.unchecked.is_some() || !self.unaccepted.is_empty() {
+        if self.failed.is_some() || self.unchecked.is_some() || self.covered.is_some() {
             return true;
         }
         if let Some((end, range, sealed)) = self.deferred.take() {
@@ -297,16 +303,14 @@ impl SelectionCursor {
 
     fn try_plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
         let (first, last) = (view.first(), view.durable_end().previous());
-        if let Some(&from) = self.unaccepted.iter().min() {
-            return Err(ReadError::Unaccepted { from });
-        }
+        self.covered.take().map_or(Ok(()), |covered| view.check_files(covered, self.trims))?;
         // A start after `last_seen` is valid if another thread has seen that event since.
         if let Some(after) = self.unchecked.take() {
             return if after > last { Err(ReadError::PastEnd { after, last }) } else { Ok(()) };
         }
         match self.failed.take() {
             Some((seq, error)) if seq >= first => return Err(error),
-            Some(_) if !self.skips_trimmed => return Err(ReadError::Trimmed { first }),
+            Some(_) if self.trims == Trims::Reported => return Err(ReadError::Trimmed { first }),
             Some(_) => {
                 self.retain(|planned| planned >= first);
                 return Ok(());
@@ -318,16 +322,14 @@ impl SelectionCursor {
         if from >= to || !self.plans(end).0.is_empty() {
             return Ok(());
         }
-        let is_next = end == SelectionEnd::Oldest || to <= first;
-        if from < first && is_next {
-            self.unplanned.start = first;
-            return if self.skips_trimmed { Ok(()) } else { Err(ReadError::Trimmed { first }) };
+        let (mut start, mut stop, is_back) = (from, to, end == SelectionEnd::Newest);
+        if let Some(Absence { events, error }) = view.absence(from..to, end, self.trims) {
+            (start, stop) = if is_back { (events.end, to) } else { (from, events.start) };
+            if start >= stop {
+                self.unplanned = if is_back { from..events.start } else { events.end..to };
+                return error.map_or(Ok(()), Err);
+            }
         }
-        let (lost, sound) = sound_range(end, from.max(first)..to, view);
-        if let Some(lost) = lost.filter(|_| sound.is_empty()) {
-            return Err(ReadError::Lost { from: lost.start, to: lost.end.previous() });
-        }
-        let (start, stop, is_back) = (sound.start, sound.end, end == SelectionEnd::Newest);
         let sealed = view.shared_sealed();
         let border = sealed.map_or(start, |sealed| sealed.written_end().clamp(start, stop));
         match sealed.filter(|_| if is_back { border == stop } else { border > start }) {
@@ -366,22 +368,4 @@ impl SelectionCursor {
         );
         self.plan_events = Some((4 * count).min(PLAN_EVENTS.end));
     }
-}
-
-/// Returns the lost events that are nearest to one end of `range`, and the numbers between them and that end.
-fn sound_range(
-    end: SelectionEnd,
-    range: Range<Seq>,
-    view: &View<EventFraming>,
-) -> (Option<Range<Seq>>, Range<Seq>) {
-    let lost = match end {
-        SelectionEnd::Oldest => view.first_lost(range.start, range.end),
-        SelectionEnd::Newest => view.last_lost(range.start, range.end),
-    };
-    let sound = match (&lost, end) {
-        (None, _) => range,
-        (Some(lost), SelectionEnd::Oldest) => range.start..lost.start,
-        (Some(lost), SelectionEnd::Newest) => lost.end..range.end,
-    };
-    (lost, sound)
 }

@@ -1,7 +1,6 @@
 //! The write side: accounts whose only state is their events.
 
 use serde::{Deserialize, Serialize};
-use strandline::core::LOST_TYPE;
 use strandline::{
     Config, DecideError, Directory, Event, EventJournal, Filter, OpenError, OwnedDraft, Query, Seq, State,
     States,
@@ -22,8 +21,6 @@ pub(crate) enum BankError {
     Unknown(String),
     #[error("{0} has too little money")]
     TooLittle(String),
-    #[error("event {0} is lost, so the balances are unknown; restore a backup")]
-    Lost(Seq),
     #[error("event {0} is not a posting: {1}")]
     Foreign(Seq, serde_json::Error),
     #[error(transparent)]
@@ -33,9 +30,6 @@ pub(crate) enum BankError {
 impl Posting {
     /// Returns by how much an event changes the balance of its account.
     pub(crate) fn change(event: &Event<'_>) -> Result<i64, BankError> {
-        if event.event_type == LOST_TYPE {
-            return Err(BankError::Lost(event.seq));
-        }
         let posting = serde_json::from_slice(event.payload);
         Ok(match posting.map_err(|error| BankError::Foreign(event.seq, error))? {
             Self::Opened { balance } => balance,

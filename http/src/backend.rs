@@ -2,14 +2,13 @@
 
 use std::future::Future;
 use std::ops::{ControlFlow, Range};
-use std::time::Duration;
 
 use axum::http::StatusCode;
 use strandline::bus::{
     self, AckRequest, EVENT_JOURNAL, EventBus, EventBusError, EventQuery, Found, Received, RetentionPlan,
     SubscribeRequest, SubscriptionId, SubscriptionStatus, TrimLimits, TrimReason,
 };
-use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, ReadStep, ReadUpTo, Ticket};
+use strandline::{AppendError, CommitCounts, EventDraft, EventFraming, Poisoned, Ticket};
 use strandline_core::bus::ConnectionStatus;
 use strandline_core::cluster::Health;
 use strandline_core::{Condition, DraftError, Event, HistoryId, OwnedDraft, Query, ReadError, Seq, Tags};
@@ -436,15 +435,9 @@ impl Backend for EventBus {
         mut state: R,
         each: fn(&mut R, &Event<'_>),
     ) -> Result<R, ReadError> {
-        let mut reader = self.events().reader(self.events().first(), ReadUpTo::Durable);
+        let mut events = self.events().events(..).surviving();
         blocking(move || {
-            loop {
-                match reader.next_batch(Some(Duration::ZERO))? {
-                    ReadStep::Records(batch) => batch.records().for_each(|event| each(&mut state, &event)),
-                    ReadStep::Trimmed { .. } => {}
-                    _ => return Ok(state),
-                }
-            }
+            events.try_for_each(|event| event.map(|it| each(&mut state, &it.as_event()))).map(|()| state)
         })
         .await
     }

@@ -40,6 +40,7 @@
 //! | write | [`Journal::append`], [`Journal::append_all`], [`Journal::append_nowait`] and its [`Ticket`] |
 //! | write all events or none | [`Journal::append_atomic`], and [`Journal::append_tagged`] with tags or a [`Condition`] |
 //! | load an entity | [`Journal::select`], [`Journal::matching`] |
+//! | keep a read model up to date | [`Journal::follow`] and its [`Feed`] |
 //! | do the same in a task | [`Journal::append_async`] and the other calls that end in `_async` |
 //! | sync, trim old records, close | [`Journal::flush`], [`Journal::trim_to`], [`Journal::close`] |
 //! | change settings | the fields of [`Config`] |
@@ -99,6 +100,7 @@ pub use journal::decide::loaded::Loaded;
 pub use journal::decide::sets::StateSet;
 pub use journal::decide::states::{State, States};
 pub use journal::error::{AppendError, DecideError, FlushError};
+pub use journal::read::feed::Feed;
 pub use journal::read::reader::Reader;
 pub use journal::read::record_iter::{OwnedEvent, RecordIter};
 pub use journal::read::selection::Selection;

@@ -11,6 +11,9 @@ struct Journal;
 #[doc = include_str!("../../docs/event-sourcing.md")]
 struct EventSourcing;
 
+#[doc = include_str!("../../docs/decisions.md")]
+struct Decisions;
+
 #[doc = include_str!("../../docs/event-bus.md")]
 struct EventBus;
 

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use strandline::bus::SUBSCRIPTIONS;
-use strandline::tools::accept_faults;
+use strandline::tools::{accept_faults, accept_lost_events};
 use strandline::{Config, Directory, OpenError, random_seed, timestamp};
 use strandline_core::RecoveryError;
-use strandline_core::directory::Fault;
+use strandline_core::directory::{Fault, describe_records};
 
 use super::salvage::{journals_of, open_disk};
 use crate::outcome::{Failure, Outcome, is_denied};
@@ -21,12 +21,20 @@ pub(super) const REBUILD: &str =
 /// The step after a loss of subscription records.
 pub(super) const RESUBSCRIBE: &str = "check `strandline subscriptions`; a removed subscription may have returned, and a lost subscription starts with the next event without reporting a gap. Let each affected subscriber state its position, for example with `sub --after`";
 
-/// Continue a directory without the files that it has lost.
+/// The consequence of accepting lost events.
+pub(super) const RISK: &str = "queries and decisions treat the lost events as if they had never happened, so a unique name can become free, a balance can be wrong, and a retried request can be executed twice";
+
+/// Continue a directory without lost files, or without the events that a salvage has lost.
 ///
 /// Run `doctor` first, which shows the losses, and stop the writer. The command deletes no record.
 /// Afterwards, the directory is sound and opens. If its newest records are lost, new records may get their
 /// numbers, and durable subscribers that knew these numbers get a gap. A backup that still has lost records
 /// is never overwritten. A session that has lost its newest commands must also rebuild its events.
+///
+/// After a salvage has lost events, queries and decisions fail until you run this command. They then treat
+/// these events as if they had never happened. So a unique name can become free, a balance can be wrong, and
+/// a retried request can be executed twice. You cannot undo this. Subscribers still get their gap.
+/// Lost oldest files count as trimmed afterwards, so decisions then need a saved state.
 ///
 /// Prints one line for each loss that it has accepted. It refuses corrupt records, and records that are
 /// missing between two segments; use `salvage` for those.
@@ -39,10 +47,11 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     // Checks first whether there is a journal, because taking the lock would create a missing directory.
-    journals_of(&*open_disk(&flags.directory)?, &flags.directory)?;
+    let journals = journals_of(&*open_disk(&flags.directory)?, &flags.directory)?;
     let directory = Directory::open(&flags.directory)?;
-    let faults = accept_faults(directory.disk(), &Config::new(random_seed(), timestamp()))
-        .map_err(|error| explain(error).context(flags.directory.display().to_string()))?;
+    let config = Config::new(random_seed(), timestamp());
+    let failure = |error| explain(error).context(flags.directory.display().to_string());
+    let faults = accept_faults(directory.disk(), &config).map_err(failure)?;
     let mut out = stdout();
     for fault in &faults {
         writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
@@ -56,7 +65,16 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if faults.iter().any(|fault| fault.journal.as_str() == SUBSCRIPTIONS) {
         writeln!(out, "next: {RESUBSCRIBE}")?;
     }
-    if faults.is_empty() {
+    let mut has_lost_events = false;
+    for journal in &journals {
+        for lost in accept_lost_events(directory.disk(), journal, &config).map_err(failure)? {
+            writeln!(out, "accepted: {journal}: a salvage has lost {}", describe_records(&lost))?;
+            has_lost_events = true;
+        }
+    }
+    if has_lost_events {
+        writeln!(out, "risk: {RISK}; append corrections if you know what was lost")?;
+    } else if faults.is_empty() {
         writeln!(out, "no loss to accept; `strandline doctor` also looks for corrupt records")?;
     }
     Ok(Outcome::Sound)

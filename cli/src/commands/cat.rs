@@ -81,12 +81,14 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     let times = flags.time.check()?;
     let from = flags.after.map(|after| Seq::new(after).next());
     // The proof comes first, because a rollback can replace a record until then.
-    let durable_end = flags.durable.then(|| source.durable_end::<F>()).transpose()?;
+    let unproven = flags.durable.then(|| source.await_proof::<F>()).transpose()?;
+    let durable_end = unproven.as_ref().map(|unproven| unproven.start);
     // The marks would skip lost events, whose true time is unknown.
     let may_skip = source.manifest().is_none_or(|manifest| !manifest.is_salvaged);
     let mut reader = source.read::<F>(from, times.since.filter(|_| may_skip))?;
     let (mut left, mut has_read, mut outcome) = (flags.limit.unwrap_or(u64::MAX), false, Outcome::Sound);
-    let mut selector = Selector::new(query, times);
+    let mut selector = Selector::new(query, times, source.manifest());
+    let mut covered = Seq::ZERO;
     while left > 0 {
         let next = reader.next_seq();
         match reader.next_batch() {
@@ -96,6 +98,7 @@ pub(crate) fn print_range<F: Printable, W: Write>(
                 while let Some((frame, record)) =
                     all.next_frame().filter(|(_, it)| left > 0 && is_wanted(*it))
                 {
+                    covered = F::seq(record).next();
                     let (links, record) = (F::links(frame), (record, F::tags(frame)));
                     let is_selected = selector.selects::<F>(record);
                     is_whole &= is_selected && links.previous != records.is_empty();
@@ -121,8 +124,10 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     out.flush()?;
     let outcome = outcome.and(selector.finish());
     if left == 0 {
-        return Ok(outcome);
+        return Ok(outcome.and(source.lost_files(&(from.unwrap_or_default()..covered))));
     }
+    let unproven = unproven.unwrap_or_default();
+    let outcome = outcome.and(source.left_out(unproven.start.max(from.unwrap_or_default())..unproven.end));
     let inspection = source.finish(reader)?;
     let end = inspection.report.end;
     let verdict = report_verdict(source, &inspection);

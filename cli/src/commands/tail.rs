@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::io::Write;
 
 use clap::Args;
+use strandline::tools::faults_after;
 use strandline::{FollowError, InspectError, Inspection, ReadStep, VerifyingReader};
 use strandline_core::{EventFraming, FramingKind, ReadUpTo, RecordFraming, Report, Seq, Verdict};
 
 use crate::input::filter_flags::{Selection, SelectionFlags, Times, selects_all};
 use crate::input::following::Following;
-use crate::outcome::{Failure, Outcome};
+use crate::outcome::{Failure, Outcome, warn};
 use crate::output::records::{Printable, Selector, Tagged, is_lost, is_match, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
@@ -70,6 +71,7 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
     if !flags.follow || (matches!(last.report.verdict, Verdict::Refused(_)) && !last.in_flight) {
         return Ok(printed.and(report_verdict(source, &last)));
     }
+    faults_after(&last).iter().for_each(|fault| warn(format_args!("{fault}")));
     print_new_records::<F>(selection, Following::start(source, end)?, &mut out)
 }
 
@@ -126,7 +128,7 @@ fn print_new_records<F: Printable>(
     mut following: Following<'_, F>,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
-    let mut selector = Selector::new(query, Times::default());
+    let mut selector = Selector::new(query, Times::default(), source.manifest());
     let reason = loop {
         let next = following.next_seq();
         match following.next_batch(true) {
@@ -173,7 +175,7 @@ fn print_last<F: Printable>(
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
     let (mut has_read, mut outcome, mut selector) =
-        (false, Outcome::Sound, Selector::new(query, Times::default()));
+        (false, Outcome::Sound, Selector::new(query, Times::default(), source.manifest()));
     while reader.next_seq() < end {
         let next = reader.next_seq();
         match reader.next_batch() {

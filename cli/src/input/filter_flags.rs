@@ -78,7 +78,7 @@ pub(crate) struct RangeFlags {
     /// Maximum number of records; the default is all
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
-    /// Only records that the files prove durable
+    /// Only records that the files prove durable; exit code 1 if others still lack that proof after a second
     #[arg(long)]
     pub(crate) durable: bool,
     #[command(flatten)]

@@ -22,6 +22,7 @@ impl<'a, F: Framing> Following<'a, F> {
     pub(crate) fn start(source: &'a Source, from: Seq) -> Result<Self, Failure> {
         let mut follower = source.follow(from)?;
         follower.trust_unmarked();
+        follower.pass_losses();
         Ok(Self { source, follower, reported: None })
     }
 

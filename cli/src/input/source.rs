@@ -1,8 +1,10 @@
 //! Finds the journal or file that the arguments name, and inspects it.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
 use strandline::tools::{faults_of, list, manifest_of};
@@ -13,8 +15,8 @@ use strandline::{
 use strandline_core::directory::{Fault, Manifest, Missing};
 use strandline_core::side::SideFile;
 use strandline_core::{
-    Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, ReadError, ReadUpTo, RecoveryPolicy,
-    ScanOptions, SegmentId, Seq, Timestamp, Verdict,
+    Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, OPEN_END, ReadError, ReadUpTo,
+    RecoveryPolicy, ScanOptions, SegmentId, Seq, Timestamp, Verdict,
 };
 
 use crate::outcome::{Failure, Outcome, is_denied, warn};
@@ -289,9 +291,36 @@ impl Source {
         self.finish(self.read(Some(Seq::LAST), None)?)
     }
 
-    /// Returns the end (exclusive) of the records that a mark, a later segment or the manifest proves durable.
-    pub(crate) fn durable_end<F: Framing>(&self) -> Result<Seq, Failure> {
-        Ok(self.inspect_end::<F>()?.report.proven_end.max(self.manifest().unwrap_or_default().end))
+    /// Waits briefly for a running writer to prove the records that are written now. Returns those that no mark, no
+    /// later segment and no manifest proves durable after that.
+    pub(crate) fn await_proof<F: Framing>(&self) -> Result<Range<Seq>, Failure> {
+        let mut unproven = Seq::ZERO..OPEN_END;
+        for pause_ms in [0, 60, 240, 700] {
+            std::thread::sleep(Duration::from_millis(pause_ms));
+            let report = self.inspect_end::<F>()?.report;
+            unproven =
+                report.proven_end.max(self.manifest().unwrap_or_default().end)..unproven.end.min(report.end);
+            if unproven.is_empty() {
+                break;
+            }
+        }
+        Ok(unproven)
+    }
+
+    /// Reports the lost files that the manifest has on record among these numbers.
+    pub(crate) fn lost_files(&self, range: &Range<Seq>) -> Outcome {
+        self.manifest().unwrap_or_default().check_files(range).map_or_else(
+            |lost| {
+                warn(format_args!("{}: {lost}", self.name()));
+                Outcome::Problem
+            },
+            |()| Outcome::Sound,
+        )
+    }
+
+    /// Reports the records before which a command has stopped, because they are not proven durable.
+    pub(crate) fn left_out(&self, records: Range<Seq>) -> Outcome {
+        Outcome::lacking(None, (!records.is_empty()).then(|| Missing::Unproven(self.name().into(), records)))
     }
 
     /// Like [`read`](Self::read), but the reader also builds an index of the events that it reads.

@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::value::RawValue;
-use strandline_core::directory::Missing;
+use strandline_core::directory::{Manifest, Missing};
 use strandline_core::{
     Event, EventFraming, Framing, LOST_TYPE, OpaqueRecord, Query, RecordFraming, Seq, Tags, Timestamp,
 };
@@ -144,6 +144,7 @@ impl Printable for EventFraming {
 pub(crate) struct Selector<'a> {
     query: &'a Query,
     times: Times,
+    manifest: Manifest,
     /// The first of the lost events since the last valid one, if its time is too early. A lost event has the time of
     /// the one before it, but may be as late as the next one.
     early: Option<Seq>,
@@ -151,14 +152,15 @@ pub(crate) struct Selector<'a> {
 }
 
 impl<'a> Selector<'a> {
-    pub(crate) const fn new(query: &'a Query, times: Times) -> Self {
-        Self { query, times, early: None, outcome: Outcome::Sound }
+    pub(crate) fn new(query: &'a Query, times: Times, manifest: Option<Manifest>) -> Self {
+        Self { query, times, manifest: manifest.unwrap_or_default(), early: None, outcome: Outcome::Sound }
     }
 
     pub(crate) fn selects<F: Printable>(&mut self, (record, tags): Tagged<'_, F>) -> bool {
         let (time, is_match) = (F::timestamp(record), is_match::<F>((record, tags), self.query));
         let is_early = time.zip(self.times.since).is_some_and(|(time, since)| time < since);
         let hidden = match is_lost::<F>(record) {
+            true if self.manifest.is_accepted(&(F::seq(record)..F::seq(record).next())) => None,
             true if is_early => {
                 self.early.get_or_insert(F::seq(record));
                 None

@@ -26,7 +26,10 @@ const SETUP: &str = r#"
 
 /// The heading of each entry, and the script that runs before each of its code blocks.
 const FAULTS: &[(&str, &[&str])] = &[
-    ("If a journal is corrupt", &[r#"LC_ALL=C sed -i 's/"id":42/"id":XX/' $oldest"#, ":", ":", ":"]),
+    (
+        "If a journal is corrupt",
+        &[r#"LC_ALL=C sed -i 's/"id":42/"id":XX/' $oldest"#, ":", ":", ":", ":", ":"],
+    ),
     (
         "If files are missing",
         &[

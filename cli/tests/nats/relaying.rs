@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 use strandline::bus::EventBus;
 use strandline::tools::write_membership;
-use strandline::{Directory, EventDraft, OwnedDraft, Seq};
+use strandline::{Config, Directory, EventDraft, EventJournal, OwnedDraft, Seq, SyncPolicy};
 use strandline_core::cluster::{ClusterAddress, Membership};
 use strandline_testkit::{PATIENCE, Servers, need};
 use tempfile::TempDir;
@@ -219,4 +219,18 @@ async fn a_relay_passes_removed_messages_after_a_restore_only_if_the_stream_name
     api("UPDATE.old", old["config"].take()).await;
     relay("bus", "old", 0, "from event 3 on");
     assert_eq!(api("INFO.old", json!({})).await["state"]["last_seq"], 3);
+}
+
+#[test]
+fn a_single_run_fails_if_it_leaves_out_acknowledged_events() {
+    let (servers, root) = (Servers::start_with(need!(Nats), 1, &[]), TempDir::new().unwrap());
+    record(&root, "bus", "AB");
+    let config = Config { sync: SyncPolicy::Never, ..Config::default() };
+    let (journal, _) =
+        EventJournal::open_with(&Directory::open(root.path().join("bus")).unwrap(), "event-journal", config)
+            .unwrap();
+    journal.append_tagged(None, &[OwnedDraft::new("t", "s", "")]).unwrap();
+    relay(&servers, &root, ("bus", "s"), 1, "left out record 3");
+    journal.close().unwrap();
+    relay(&servers, &root, ("bus", "s"), 0, "from event 3 on");
 }

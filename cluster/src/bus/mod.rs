@@ -404,7 +404,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
 /// Lets the replica recognise events that are published again.
 fn remember_events(bus: &EventBus, replica: &mut BusReplica) -> Result<(), ClusterOpenError> {
-    for event in bus.events().events(..) {
+    for event in bus.events().events(..).surviving() {
         let event = event.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
         replica.remember(event.seq(), event.payload());
     }

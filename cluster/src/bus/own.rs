@@ -18,7 +18,7 @@ impl OwnBus for Own<'_> {
     fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>> {
         // A copy of the view keeps the boundaries of batches that are trimmed while the events are read.
         let (view, mut batch_end) = (self.0.events().view(), Seq::ZERO);
-        self.0.events().events(range).map(move |event| {
+        self.0.events().events(range).surviving().map(move |event| {
             let event = event?;
             let next = event.seq().next();
             if batch_end < next {

@@ -3,7 +3,7 @@
 use super::gap::{GapReason, RecordedGap};
 use super::subscription::Unrecorded;
 use super::{EventBus, SubscribeRequest, Subscription, SubscriptionId};
-use crate::{EventFraming, History, HistoryId, Seq, View};
+use crate::{EventFraming, History, HistoryId, OPEN_END, Seq, Trims, View};
 
 impl EventBus {
     /// Returns the history to which new events belong. `None` if it is unknown.
@@ -18,7 +18,7 @@ impl EventBus {
     #[doc(hidden)]
     #[must_use]
     pub fn shares_history(&self, followed: HistoryId, last: Seq) -> bool {
-        last == Seq::ZERO || self.history().is_none() || Some(last) < self.history.shared_end(followed)
+        self.history().is_none() || self.history.fits(followed, last)
     }
 
     /// Stops reporting and checking histories. The nodes of a cluster have the same events in different
@@ -38,15 +38,21 @@ impl EventBus {
         }
     }
 
-    /// Returns whether the position in a request belongs to another history.
+    /// Returns whether the position in a request belongs to another history, or has lost its successors.
     pub(super) fn is_foreign(
         &self,
         request: &SubscribeRequest,
         known: Option<SubscriptionId>,
         followed: Option<HistoryId>,
+        events: &View<EventFraming>,
     ) -> bool {
         let Some(position) = request.last_sequence.max(request.received) else { return false };
+        // A stored subscription gets this gap when the bus opens. Any other subscriber must not get it again and again.
+        let is_told =
+            followed.map_or(position.next() >= events.durable_end(), |id| self.history() == Some(id));
+        let has_loss = events.check_files(position.next()..OPEN_END, Trims::Reported).is_err();
         match (followed, known.and_then(|id| self.subscriptions.get(&id))) {
+            (_, None) if has_loss && !is_told && !request.starts_over() => true,
             (Some(followed), _) => !self.shares_history(followed, position),
             (None, Some(subscription)) => subscription.was_never_given(position, &self.history),
             (None, None) => false,

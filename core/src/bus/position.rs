@@ -1,7 +1,7 @@
 //! The rule for subscribers: a position moves only over events that were delivered, that provably do not match,
 //! or that a gap covers.
 //!
-//! [`Subscription::move_to`] is the only code that can advance a [`Position`], and
+//! [`Subscription::move_to`] is the only code that can advance a [`ResumePoint`], and
 //! [`View::possible_matches`] is the only proof that events do not match.
 
 use super::event_cursor::EventCursor;
@@ -12,7 +12,7 @@ use crate::{EventFraming, Seq, Timestamp, View};
 
 /// A resume position: the first event that a subscriber may still need.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Position(Seq);
+pub(super) struct ResumePoint(Seq);
 
 /// The reason for passing events.
 #[derive(Clone, Copy)]
@@ -23,7 +23,7 @@ pub(super) enum Passed<'a> {
     Dropped(&'a View<EventFraming>, Timestamp),
 }
 
-impl Position {
+impl ResumePoint {
     /// The position of a new or restored subscription.
     pub(super) const fn starting_at(first: Seq) -> Self {
         Self(first)

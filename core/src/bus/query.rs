@@ -9,7 +9,8 @@ use super::gap::{GapReason, SubscriptionGap};
 use crate::cursor::ReadError;
 use crate::framing::Batch;
 use crate::{
-    Event, EventFraming, Filter, IoFailure, Query, ReadRequest, SegmentView, Seq, Tags, Timestamp, View,
+    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, SegmentView, Seq, Tags, Timestamp,
+    Trims, View,
 };
 
 /// Selects past events by their numbers, a filter and their timestamps.
@@ -30,6 +31,16 @@ impl EventQuery {
     #[must_use]
     pub fn matches(&self, event: &Event<'_>) -> bool {
         self.is_in_time(event) && self.filter.matches(event)
+    }
+
+    /// Checks the range of the query for a loss that no gap can describe, because its numbers were reused.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Unaccepted`].
+    #[doc(hidden)]
+    pub fn check_files(&self, events: &View<EventFraming>) -> Result<(), ReadError> {
+        let from = self.after.map_or(events.trimmed(), Seq::next);
+        events.check_files(from..self.before.unwrap_or(OPEN_END), Trims::Reported)
     }
 
     fn is_in_time(&self, event: &Event<'_>) -> bool {
@@ -78,7 +89,9 @@ impl QueryCursor {
     #[must_use]
     pub fn new(query: EventQuery, events: &View<EventFraming>) -> Self {
         let (first, end) = (events.first(), events.durable_end());
-        let from = query.after.map_or(first, |after| after.next().max(events.origin()));
+        let from = query
+            .after
+            .map_or(events.trimmed().max(events.origin()), |after| after.next().max(events.origin()));
         let past_end = (from > end).then(|| gap(GapReason::PastEnd, first..end, None));
         let end = query.before.map_or(end, |before| before.min(end));
         Self { by: query.filter.clone().into(), query, cursor: EventCursor::for_query(from), end, past_end }
@@ -142,7 +155,10 @@ impl QueryCursor {
                     self.cursor.skip_before(dropped.end);
                     return QueryStep::Missing(gap(GapReason::Expired, dropped, None));
                 }
-                EventStep::Lost(lost) => return QueryStep::Missing(gap(GapReason::Corrupt, lost, None)),
+                EventStep::Lost(lost) => {
+                    let count = events.is_accepted(&lost).then_some(0);
+                    return QueryStep::Missing(gap(GapReason::Corrupt, lost, count));
+                }
                 EventStep::End if pause.is_some() => {
                     return QueryStep::Events(Batch::new(Bytes::new(), from, from));
                 }

@@ -7,7 +7,7 @@ use super::event_cursor::EventCursor;
 use super::gap::{GapReason, MissedEvents, RecordedGap, ReplayWindow, add_counts};
 use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
-use super::position::{Passed, Position};
+use super::position::{Passed, ResumePoint};
 use super::record::Record;
 use super::subscription::{Connection, Phase, Undelivered, Unrecorded};
 use super::{ConnectionId, EventBus, RecordId, SubscribeError, Subscription, SubscriptionId};
@@ -114,7 +114,7 @@ impl EventBus {
         let end = events.durable_end();
         let first = events.first().max(self.trim.as_ref().map_or(Seq::ZERO, |trim| trim.to));
         let window = ReplayWindow { first, end, events_max: self.config.replay_events_max };
-        let is_foreign = self.is_foreign(&request, known, followed);
+        let is_foreign = self.is_foreign(&request, known, followed, events);
         let starts_over = request.starts_over();
         let shared = followed.filter(|_| request.name.is_none()).and_then(|id| self.history.shared_end(id));
         let start = match request.last_sequence {
@@ -242,7 +242,7 @@ impl EventBus {
             name: request.name.clone(),
             filter: Arc::new(request.filter.clone()),
             acknowledged,
-            resume_from: Position::starting_at(first),
+            resume_from: ResumePoint::starting_at(first),
             delivered: acknowledged,
             state: SubscriptionState::Live,
             since: wall,

@@ -9,7 +9,7 @@ use super::event_cursor::EventCursor;
 use super::gap::{RecordedGap, SubscriptionGap};
 use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
-use super::position::{Passed, Position};
+use super::position::{Passed, ResumePoint};
 use super::record::{Presence, Record, Recorded};
 use super::{Acknowledged, RecordId};
 use crate::{EventFraming, Filter, HistoryId, Seq, Timestamp, View};
@@ -67,7 +67,7 @@ pub(super) struct Subscription {
     pub(super) acknowledged: Seq,
     /// The resume position: all events before it are acknowledged or do not match the filter. Without a name,
     /// a delivery counts as an acknowledgement.
-    pub(super) resume_from: Position,
+    pub(super) resume_from: ResumePoint,
     /// The last event that was delivered, or that the subscriber reported as processed.
     pub(super) delivered: Seq,
     pub(super) state: SubscriptionState,
@@ -150,7 +150,7 @@ impl Subscription {
             name: Some(name),
             filter: Arc::new(filter),
             acknowledged,
-            resume_from: Position::starting_at(resume_from),
+            resume_from: ResumePoint::starting_at(resume_from),
             delivered: acknowledged,
             state,
             since,

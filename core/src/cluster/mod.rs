@@ -45,6 +45,8 @@ mod numbered;
 mod outbox;
 mod position;
 mod record;
+#[doc(hidden)]
+pub mod relay;
 mod replica;
 mod support;
 mod tail;

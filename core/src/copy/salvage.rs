@@ -300,6 +300,7 @@ impl Salvage {
             is_session: old.is_session,
             limits: old.limits,
             unaccepted: old.unaccepted,
+            accepted: old.accepted,
             history,
             lost,
             ..written.clone()

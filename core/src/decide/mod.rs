@@ -36,8 +36,7 @@ impl Seen {
     /// Describes an initial value that covers the events up to `start`.
     #[must_use]
     pub fn after(start: Position) -> Self {
-        // The first event can have the number 0.
-        let end = if start.seq() == Seq::ZERO { Seq::ZERO } else { start.seq().next() };
+        let end = start.end();
         Self { start, end, matched_end: Seq::ZERO, written_end: end, rollbacks: 0 }
     }
 

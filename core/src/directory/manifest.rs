@@ -9,11 +9,11 @@ use bytes::BufMut as _;
 use super::BusLimits;
 use crate::names::FileName;
 use crate::sbe::{Fields, SbeError};
-use crate::{History, HistoryId, JournalName, SegmentId, Seq, Timestamp};
+use crate::{History, HistoryId, JournalName, ReadError, SegmentId, Seq, Timestamp};
 
 const MAGIC: [u8; 4] = *b"SLMF";
-/// Only a manifest with unaccepted losses has this version. All others have version 1.
-const VERSION: u16 = 2;
+/// The newest version. A manifest has the lowest version that can store its lists.
+const VERSION: u16 = 3;
 /// The stored value of a number that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -67,6 +67,8 @@ pub struct Manifest {
     /// The losses despite which the journal has continued, until an operator accepts them. An empty range stands
     /// for the newest records from its start on, whose numbers may have been reused.
     pub unaccepted: Vec<Range<Seq>>,
+    /// The events that a salvage has lost, as far as an operator has accepted that. The ranges ascend.
+    pub accepted: Vec<Range<Seq>>,
 }
 
 /// The reason why a manifest cannot be used.
@@ -106,6 +108,26 @@ impl Manifest {
         self.understated.is_none_or(|latest| latest < since)
     }
 
+    /// Returns the numbers from which the journal has lost its newest events, unless an operator has accepted that. A
+    /// journal of opaque records opens despite such a loss only in a session, which decides itself what it needs.
+    pub(crate) fn reused(&self) -> impl Iterator<Item = Seq> {
+        self.unaccepted.iter().filter(|lost| self.has_events && lost.is_empty()).map(|lost| lost.start)
+    }
+
+    /// Checks the numbers that a reader of the files covers.
+    ///
+    /// # Errors
+    /// Returns [`ReadError::Unaccepted`] if they include a place where the journal has lost its newest events.
+    pub fn check_files(&self, range: &Range<Seq>) -> Result<(), ReadError> {
+        crate::index::missing::check_reused(self.reused(), range)
+    }
+
+    /// Whether an operator has accepted that a salvage has lost these events.
+    #[must_use]
+    pub fn is_accepted(&self, events: &Range<Seq>) -> bool {
+        crate::index::missing::covers(&self.accepted, events)
+    }
+
     /// Returns the facts whose older values could make the journal drop records, or refuse its own files.
     pub(super) fn choices(&self) -> impl Eq + use<> {
         (self.limits, self.keeps_old, self.tagged_from, self.origin, self.undone, self.unaccepted.clone())
@@ -132,7 +154,9 @@ impl Manifest {
             self.has_subscriptions,
         ];
         let mut out = Vec::from(MAGIC);
-        out.put_u16_le(if self.unaccepted.is_empty() { 1 } else { VERSION });
+        let version =
+            if self.accepted.is_empty() { 1 + u16::from(!self.unaccepted.is_empty()) } else { VERSION };
+        out.put_u16_le(version);
         out.put_u16_le(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(*flag)));
         out.put_u64_le(generation);
         out.put_u64_le(self.directory);
@@ -149,9 +173,8 @@ impl Manifest {
         [self.oldest, self.undone].iter().for_each(|seq| out.put_u64_le(seq.get()));
         out.put_u32_le(self.tag);
         put_pairs(self.history.branches.iter().map(|(id, at)| (id.0, at.get())), &mut out);
-        put_pairs(self.lost.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
-        if !self.unaccepted.is_empty() {
-            put_pairs(self.unaccepted.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
+        for list in [&self.lost, &self.unaccepted, &self.accepted].into_iter().take(version.into()) {
+            put_pairs(list.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
         }
         out.put_u32_le(crc32c::crc32c(&out));
         out
@@ -212,6 +235,7 @@ impl Manifest {
             },
             lost: pairs(fields, range)?,
             unaccepted: if version > 1 { pairs(fields, range)? } else { Vec::new() },
+            accepted: if version > 2 { pairs(fields, range)? } else { Vec::new() },
         };
         Ok((generation, manifest))
     }

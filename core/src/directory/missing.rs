@@ -29,6 +29,12 @@ pub enum Missing {
     /// This event is lost, so a filter cannot tell whether it matched.
     #[error("event {0} is lost, and may have matched; list all lost events with --type {LOST_TYPE}")]
     MayMatch(Seq),
+    /// These records are in the files and may have been acknowledged, but nothing proves them durable.
+    #[error(
+        "{0}: left out {records}, which may be acknowledged, but which no mark proves durable; let a writer open or flush the journal, and run this again",
+        records = describe_records(.1)
+    )]
+    Unproven(String, Range<Seq>),
     /// An unknown number of records is lost.
     #[error("{0}: a file is missing or unusable, so further records may be lost")]
     Unknown(JournalName),

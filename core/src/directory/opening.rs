@@ -137,8 +137,10 @@ impl Opening {
             (manifest.origin, manifest.trimmed, manifest.end) = (first, first, manifest.end.max(first));
             manifest.oldest = first;
         }
-        manifest.lost.retain(|lost| lost.start < end);
-        manifest.lost.iter_mut().for_each(|lost| lost.end = lost.end.min(end));
+        for list in [&mut manifest.lost, &mut manifest.accepted] {
+            list.retain(|lost| lost.start < end);
+            list.iter_mut().for_each(|lost| lost.end = lost.end.min(end));
+        }
         manifest.keeps_old = config.keeps_old || intent.uses_stored && manifest.keeps_old;
         manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
         manifest.is_session = is_session;
@@ -156,6 +158,13 @@ impl Opening {
         );
         debug_assert!(manifest.history.current().is_some(), "an open journal has a history");
         Ok(opening)
+    }
+
+    /// Lets the queries of an indexed journal ignore all events that a salvage has lost, because an operator has
+    /// accepted that.
+    pub fn accept_lost(&mut self, view: &View<crate::EventFraming>) {
+        self.manifest.accepted = view.all_lost();
+        self.manifest.accepted.truncate(Manifest::LOST_MAX);
     }
 
     /// Stores each loss with which the journal opens, because new records or a trim would hide it.
@@ -266,8 +275,8 @@ impl Opening {
         view.set_trimmed(self.manifest.trimmed);
         // The manifest alone proves nothing: it has the same origin after an accepted loss or a partial import.
         view.set_origin(config.first_seq.unwrap_or(F::FIRST_SEQ).min(self.manifest.origin.max(F::FIRST_SEQ)));
-        let unnumbered = self.manifest.unaccepted.iter().filter(|lost| lost.is_empty());
-        view.unaccepted = unnumbered.map(|lost| lost.start).collect();
+        view.unaccepted = self.manifest.reused().collect();
+        view.accepted = self.manifest.accepted.as_slice().into();
         report.first = view.first();
         Recovery::after_scan(
             Config { keeps_old: self.manifest.keeps_old, ..config },

@@ -75,6 +75,8 @@ pub enum Obstacle {
     /// The journal has lost or replaced records before the position. The number is its end, if that is
     /// before the position.
     Replaced(Option<Seq>),
+    /// The journal has lost its newest events after the position, and no operator has accepted that.
+    Lost(crate::ReadError),
 }
 
 /// The reason why an attempt ends without a result.
@@ -97,6 +99,7 @@ pub struct Follow<F: Framing> {
     next: Seq,
     until: ReadUpTo,
     trusts_unmarked: bool,
+    passes_losses: bool,
     history: Option<HistoryId>,
     /// Whether the history is from a saved position, and no manifest has confirmed it yet.
     is_unconfirmed: bool,
@@ -104,7 +107,7 @@ pub struct Follow<F: Framing> {
     /// The highest trim for which the position was searched.
     checked_trim: Seq,
     /// Everything that is known about the files. `None` if it is stale.
-    position: Option<Position>,
+    position: Option<Bookmark>,
     doubt: Option<Doubt>,
     /// The manifest, if the last attempt found nothing to return and nothing to doubt.
     idle_with: Option<Manifest>,
@@ -123,7 +126,7 @@ struct Returned {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Position {
+struct Bookmark {
     /// A place at or before the next record.
     place: Place,
     /// A later place in the same segment, after all valid frames that were seen.
@@ -155,6 +158,7 @@ impl<F: Framing> Follow<F> {
             next: from,
             until,
             trusts_unmarked: false,
+            passes_losses: false,
             history: manifest.and_then(|manifest| manifest.history.current()),
             is_unconfirmed: false,
             returned: None,
@@ -181,6 +185,11 @@ impl<F: Framing> Follow<F> {
         let unproven = self.returned.filter(|returned| !returned.is_proven);
         let proven_end = unproven.map_or(self.next, |returned| returned.first);
         crate::Position::new(seq, self.history.filter(|_| seq < proven_end))
+    }
+
+    /// Continues over lost files, because the caller reports them itself.
+    pub const fn pass_losses(&mut self) {
+        self.passes_losses = true;
     }
 
     /// Also returns the written records of version 1 segments, which have no marks.
@@ -234,6 +243,11 @@ impl<F: Framing> Follow<F> {
             return Ok(FollowStep::CaughtUp);
         }
         self.check_history(manifest.as_ref())?;
+        if let Some(manifest) = manifest.as_ref().filter(|_| !self.passes_losses) {
+            manifest
+                .check_files(&(self.next..crate::OPEN_END))
+                .map_err(|lost| Setback::Obstacle(Obstacle::Lost(lost)))?;
+        }
         let listed = Listed::new(files.list().ok_or(Setback::Obstacle(Obstacle::Unlisted))?, manifest);
         let Some(mut position) =
             self.position.map_or_else(|| self.locate(files, &listed), |at| Ok(Some(at)))?
@@ -261,18 +275,18 @@ impl<F: Framing> Follow<F> {
                 Ok(())
             };
         };
-        let shared = self.history.map(|id| history.shared_end(id).unwrap_or_default().max(F::FIRST_SEQ));
-        if shared.is_some_and(|shared| shared < self.next) {
+        let followed = self.history;
+        if followed.is_some_and(|id| !history.fits_before::<F>(id, self.next)) {
             return Err(Setback::Obstacle(Obstacle::Replaced(None)));
         }
         self.is_unconfirmed = false;
         let is_new = core::mem::replace(&mut self.history, history.current()) != history.current();
         // The proofs that the scout has collected belong to the old history.
-        if is_new && shared.is_some() { Err(Setback::Stale) } else { Ok(()) }
+        if is_new && followed.is_some() { Err(Setback::Stale) } else { Ok(()) }
     }
 
     /// Searches the position by number. Returns `None` if its segment has no complete beginning yet.
-    fn locate(&mut self, files: &mut dyn Files, listed: &Listed) -> Result<Option<Position>, Setback> {
+    fn locate(&mut self, files: &mut dyn Files, listed: &Listed) -> Result<Option<Bookmark>, Setback> {
         let from = self.returned.map_or(self.next, |returned| returned.first);
         let found = listed.locate::<F>(files, from, self.returned.is_some())?;
         let Some(place) = found.place else {
@@ -284,7 +298,7 @@ impl<F: Framing> Follow<F> {
         };
         // Records whose file is gone cannot be compared.
         self.returned = self.returned.filter(|returned| place.seq <= returned.first);
-        Ok(Some(Position {
+        Ok(Some(Bookmark {
             place,
             scout: place,
             proven: Seq::ZERO,
@@ -300,7 +314,7 @@ impl<F: Framing> Follow<F> {
         &mut self,
         files: &mut dyn Files,
         listed: &Listed,
-        position: &mut Position,
+        position: &mut Bookmark,
     ) -> Result<Option<FollowStep<F>>, Setback> {
         // Events start with 1, so a follower at 0 has missed no record.
         if position.audit.is_none() && position.first > self.next.max(F::FIRST_SEQ) {
@@ -365,7 +379,7 @@ impl<F: Framing> Follow<F> {
     fn take(
         &mut self,
         files: &mut dyn Files,
-        position: &mut Position,
+        position: &mut Bookmark,
         chunk: Chunk<F>,
         proven: Seq,
     ) -> Result<Option<FollowStep<F>>, Setback> {
@@ -404,7 +418,7 @@ impl<F: Framing> Follow<F> {
         &mut self,
         files: &mut dyn Files,
         listed: &Listed,
-        position: &mut Position,
+        position: &mut Bookmark,
     ) -> Result<Option<FollowStep<F>>, Setback> {
         let rest = position.place.read::<F>(files, position.place.seq)?;
         if rest.stop != Stop::End {
@@ -448,7 +462,7 @@ impl<F: Framing> Follow<F> {
     }
 }
 
-impl Position {
+impl Bookmark {
     /// Moves the scout to the end of the valid frames, and returns what follows them.
     fn scout<F: Framing>(&mut self, files: &mut dyn Files) -> Result<Stop, Setback> {
         let mut may_return = true;

@@ -5,6 +5,7 @@ mod build;
 mod column;
 mod events;
 pub(crate) mod identities;
+pub(crate) mod missing;
 mod numbers;
 mod packed_column;
 mod places;
@@ -15,6 +16,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 use core::marker::PhantomData;
+use core::ops::Range;
 
 use bytes::Bytes;
 
@@ -47,6 +49,8 @@ pub struct View<F: Framing> {
     origin: Seq,
     /// The numbers at which events were lost and new ones took their numbers, until an operator accepts that.
     pub(crate) unaccepted: Vec<Seq>,
+    /// The events that a salvage has lost, as far as an operator has accepted that.
+    pub(crate) accepted: Arc<[Range<Seq>]>,
     /// The size of the side files of all segments, in bytes.
     side_bytes: u64,
     /// Alive while an [`IndexBuilder`] works for this view.
@@ -69,6 +73,7 @@ impl<F: Framing> View<F> {
             trimmed: first,
             origin: F::FIRST_SEQ,
             unaccepted: Vec::new(),
+            accepted: Arc::default(),
             side_bytes: 0,
             builder: Weak::new(),
             sealed: None,

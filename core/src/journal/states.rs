@@ -9,7 +9,8 @@ use super::{Accepted, AppendError, Journal};
 use crate::decide::{Caller, Confirmation, Seen};
 use crate::query::Wanted;
 use crate::{
-    Drafts, EventFraming, History, Position, Query, ReadError, SelectionCursor, Seq, SyncPolicy, Timestamp,
+    Drafts, EventFraming, History, OPEN_END, Query, ReadError, SelectionCursor, Seq, SyncPolicy, Timestamp,
+    Trims,
 };
 
 #[doc(hidden)]
@@ -20,18 +21,18 @@ impl Journal<EventFraming> {
     /// # Errors
     /// Fails if the state could not be computed from its initial value now. So a cache never changes a result.
     pub fn check_state(&self, seen: Seen, history: &History) -> Result<Option<Seen>, ReadError> {
-        let (view, position) = (&self.view, seen.start);
-        history.resume(position, view.durable_end().previous())?;
-        if position == Position::new(Seq::ZERO, None) {
-            return Err(ReadError::OtherHistory { position });
-        }
-        if let Some(&from) = view.unaccepted.iter().min() {
-            return Err(ReadError::Unaccepted { from });
-        }
-        if Seen::after(position).end.max(view.origin()) < view.first() {
-            return Err(ReadError::Trimmed { first: view.first() });
-        }
+        let view = &self.view;
+        let from = history.first_after(seen.start, view.durable_end().previous())?;
+        // As for a condition, even a later start does not help, because no state can contain these events.
+        view.check_files(Seq::ZERO..OPEN_END, Trims::Reported)?;
+        view.check_retained(from)?;
         Ok(self.after_rollbacks(seen))
+    }
+
+    /// Whether a close has begun. Another writer can then continue the journal, so even a refusal could be outdated.
+    #[must_use]
+    pub const fn is_closing(&self) -> bool {
+        self.closing
     }
 
     /// Whether all events that a state may lack are in memory.
@@ -101,10 +102,8 @@ impl Journal<EventFraming> {
         if is_saved {
             self.sync_after = self.sync_after.max(commit);
         }
-        let last = end.min(self.view.durable_end()).max(matched_end).previous();
-        // The number 0 stands for the start, so no position can state that only the event 0 was folded.
-        let history = history.current().filter(|_| last > Seq::ZERO || matched_end == Seq::ZERO);
-        Some(Confirmation { commit, position: Position::new(last, history) })
+        let end = end.min(self.view.durable_end()).max(matched_end);
+        Some(Confirmation { commit, position: history.position_before(end, self.view.origin()) })
     }
 
     /// Lets a caller take turns for each entity of a query that has changed after the event `after`.
@@ -126,11 +125,7 @@ impl Journal<EventFraming> {
 
     /// Whether an accepted event from `from` on matches, or is trimmed or lost.
     fn may_match(&self, wanted: Wanted<'_>, from: Seq) -> bool {
-        let (view, end) = (&self.view, self.view.written_end());
-        let is_written =
-            || view.first_lost(from, end).is_some() || view.matches(wanted, from, end).next().is_some();
-        from < view.first()
-            || from < end && is_written()
+        self.view.may_match(wanted, from..self.view.written_end())
             || self.unwritten_matches(wanted, from).next().is_some()
     }
 }

@@ -32,7 +32,8 @@ fn slot(version: u8) -> Vec<u8> {
         &numbers(&[12, 13]),
         &one,
         &numbers(&[14, 15]),
-        &(if version == 2 { [&one[..], &numbers(&[18, 19])].concat() } else { Vec::new() })[..],
+        &[&one[..], &numbers(&[18, 19])].concat().repeat((version > 1).into()),
+        &[&one[..], &numbers(&[20, 21])].concat().repeat((version > 2).into()),
     ]
     .concat();
     [&slot[..], &crc32c::crc32c(&slot).to_le_bytes()].concat()
@@ -46,13 +47,17 @@ fn decode(file: &[u8]) -> Result<Manifest, ManifestError> {
 fn a_manifest_has_the_documented_bytes() {
     assert_eq!(sample().encode_file(), slot(1).repeat(2));
     assert_eq!(decode(&slot(1).repeat(2)), Ok(sample()));
-    assert_eq!(decode(&[slot(1), slot(3)].concat()), Err(ManifestError::Version(3)));
+    assert_eq!(decode(&[slot(3), slot(4)].concat()), Err(ManifestError::Version(4)));
     assert_eq!(decode(&[]), Err(ManifestError::Corrupt));
 
     let mut with_loss = sample();
     with_loss.unaccepted.push(Seq::new(18)..Seq::new(19));
     assert_eq!(with_loss.encode_file(), slot(2).repeat(2));
-    assert_eq!(decode(&slot(2).repeat(2)), Ok(with_loss));
+    assert_eq!(decode(&slot(2).repeat(2)), Ok(with_loss.clone()));
+
+    with_loss.accepted.push(Seq::new(20)..Seq::new(21));
+    assert_eq!(with_loss.encode_file(), slot(3).repeat(2));
+    assert_eq!(decode(&slot(3).repeat(2)), Ok(with_loss));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::ops::{ControlFlow, RangeInclusive};
 
-use strandline::bus::Found;
+use strandline::bus::{Found, GapReason, SubscriptionGap};
 use strandline_core::{Seq, Tags};
 
 use crate::cloud_event::{CloudEvent, Envelope, with_member};
@@ -41,6 +41,11 @@ impl Item {
     }
 }
 
+/// A gap stops a client that loads an entity. So its pages leave out gaps without a match, such as an accepted loss.
+pub(super) fn affects_load(found: Found<'_>) -> bool {
+    !matches!(found, Found::Missing(gap) if gap.count == Some(0))
+}
+
 /// A JSON array of CloudEvents, up to a limit of events and bytes.
 #[derive(Debug)]
 pub(crate) struct Batch {
@@ -69,6 +74,18 @@ impl Batch {
         }
         self.write(&item);
         ControlFlow::Continue(())
+    }
+
+    /// Works like [`add`](Self::add) for a page that loads an entity.
+    pub(super) fn add_to_load(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
+        if affects_load(found) { self.add(found, tags) } else { ControlFlow::Continue(()) }
+    }
+
+    /// Reports lost events whose numbers, from `from` on, were reused. The gap comes last and exceeds the limits, so
+    /// that a client which continues after it neither skips nor repeats an event.
+    pub(super) fn end_with_loss(&mut self, from: Seq, to: Seq) {
+        let gap = SubscriptionGap { from, to, count: None, reason: GapReason::PastEnd, resume_after: to };
+        self.write(&Item::new(Found::Missing(gap), Tags::NONE));
     }
 
     /// Takes the room for an item. Returns whether there was enough.

@@ -13,8 +13,8 @@ use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, LINK};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use strandline::bus::{EventQuery, Found};
-use strandline_core::{Filter, HistoryId, LOST_TYPE, ReadError, Seq, Timestamp};
+use strandline::bus::EventQuery;
+use strandline_core::{ReadError, Seq, Timestamp};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -115,24 +115,25 @@ pub(crate) async fn answer<S: Backend>(
     // The position of the client is at the end from which it reads.
     let position = if request.is_backwards { request.newest_named() } else { request.to_query().after };
     let last = backend.last();
+    let mut lost = lost_files(backend, request.to_query()).await?;
     let request = request.before(last.next());
     let mut query = request.to_query();
     let last_seen = query.before.map_or(last, Seq::previous);
-    let is_other =
-        followed.zip(position).is_some_and(|(followed, seq)| !backend.shares_history(followed, seq));
-    let saved = query.after.filter(|_| request.is_backwards);
-    if is_other || is_outdated(backend, followed.zip(saved)).await.map_err(unreadable)? {
+    if followed.zip(position).is_some_and(|(followed, seq)| !backend.shares_history(followed, seq)) {
         // The position gets the same gap as one after the last event.
-        query.after = Some(Seq::LAST);
+        (query.after, lost) = (Some(Seq::LAST), None);
     }
     let Ok(permit) = timeout(PATIENCE, MEMORY.acquire_many(UNITS_MAX)).await else {
         let detail = "the server is sending too many pages of events; try again in a moment";
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let batch = Batch::new(request.limit, BYTES_MAX);
-    let batch = match request.is_backwards && query.after <= Some(last) {
+    let mut batch = match request.is_backwards && query.after <= Some(last) {
         true => newest::read(backend, &query, &request.by, batch).await?,
-        false => backend.query_tagged(query, request.by.clone(), batch, Batch::add).await?,
+        false => {
+            let add = if request.by.as_filter().is_some() { Batch::add } else { Batch::add_to_load };
+            backend.query_tagged(query, request.by.clone(), batch, add).await?
+        }
     };
     let parameter = followed.and(backend.history()).map(|id| format!("&history={id}")).unwrap_or_default();
     let (beyond, relation) =
@@ -140,6 +141,11 @@ pub(crate) async fn answer<S: Backend>(
     let next = beyond.and_then(|seq| {
         HeaderValue::try_from(format!("<{}{parameter}>; rel=\"{relation}\"", request.next_page(seq))).ok()
     });
+    // Among forward pages, only the one that passes the loss reports it.
+    let page_end = beyond.filter(|_| !request.is_backwards);
+    if let Some(from) = lost.filter(|from| page_end.is_none_or(|end| *from <= end)) {
+        batch.end_with_loss(from, page_end.unwrap_or(last_seen));
+    }
     let page = Page::new(batch.finish(), permit.ok());
     let mut response = Response::new(Body::from(Bytes::from_owner(page)));
     let headers = response.headers_mut();
@@ -155,20 +161,17 @@ pub(crate) async fn answer<S: Backend>(
     Ok(response)
 }
 
-/// Whether a state that a client saved at a number may rest on events that the bus no longer has. A salvage keeps
-/// the numbers, so the client's history can share them although events are lost.
-async fn is_outdated(backend: &impl Backend, saved: Option<(HistoryId, Seq)>) -> Result<bool, ReadError> {
-    let is_earlier = |history| backend.history().is_some_and(|current| current != history);
-    let Some((_, after)) = saved.filter(|(history, after)| *after > Seq::ZERO && is_earlier(*history)) else {
-        return Ok(false);
-    };
-    let filter = Filter::all().event_type(LOST_TYPE);
-    let lost = EventQuery { before: Some(after.next()), filter, ..EventQuery::default() };
-    let stop = |has_lost: &mut bool, _: Found<'_>| {
-        *has_lost = true;
-        ControlFlow::Break(())
-    };
-    backend.query(lost, false, stop).await
+/// Returns the first number in the range of a query at which the bus has lost its newest files.
+async fn lost_files(backend: &impl Backend, query: EventQuery) -> Result<Option<Seq>, Problem> {
+    // With an empty range of times, no event is read.
+    let never = Timestamp::from_millis(i64::MIN);
+    match backend
+        .query(EventQuery { times: Some(never..never), ..query }, (), |(), _| ControlFlow::Break(()))
+        .await
+    {
+        Err(ReadError::Unaccepted { from }) => Ok(Some(from)),
+        checked => checked.map(|()| None).map_err(unreadable),
+    }
 }
 
 pub(crate) fn unreadable(error: ReadError) -> Problem {

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use strandline::bus::{EventQuery, Found};
 use strandline_core::{Query, Seq, Tags};
 
-use super::batch::{Batch, Item};
+use super::batch::{Batch, Item, affects_load};
 use crate::backend::Backend;
 use crate::problem::Problem;
 
@@ -23,6 +23,9 @@ struct Part {
 
 impl Part {
     fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
+        if !affects_load(found) {
+            return ControlFlow::Continue(());
+        }
         let item = Item::new(found, tags);
         self.bytes += item.json.len();
         self.items.push(item);

@@ -109,12 +109,10 @@ impl Atomic {
         self.condition.as_ref().map(Condition::after)
     }
 
-    /// Returns the refusal of a condition from another history. Even if the numbers are the same, a salvage may
-    /// have lost events on which the client has decided.
+    /// Returns the refusal of a condition from another history.
     pub(super) fn foreign(&self, backend: &impl Backend, followed: Option<HistoryId>) -> Option<Problem> {
         let (after, history) = self.after().zip(followed)?;
-        let is_other = after > Seq::ZERO && backend.history().is_some_and(|current| current != history);
-        (is_other || !backend.shares_history(history, after)).then(|| {
+        (!backend.shares_history(history, after)).then(|| {
             Problem::new(
                 StatusCode::GONE,
                 format!(

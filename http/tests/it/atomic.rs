@@ -150,7 +150,7 @@ fn of_clients_with_the_same_condition_one_succeeds() {
 }
 
 #[test]
-fn a_condition_from_before_a_copy_is_refused_although_its_number_is_shared() {
+fn a_condition_from_before_a_copy_is_refused_only_if_its_number_was_reused() {
     with_server(|running| async move {
         assert_stored(&post(&running, "atomic=true", "a1 a2").await, 201, &[1, 2]);
         let load = Unchanged::new(&["/a"], 0, None);
@@ -158,36 +158,38 @@ fn a_condition_from_before_a_copy_is_refused_although_its_number_is_shared() {
         running.client().publish_if(&before, &[event("b1"), event("b2")]).await.unwrap();
         let backup = tempfile::tempdir().unwrap();
         running.bus.backup(backup.path()).unwrap();
+        assert_stored(&post(&running, "", "a9").await, 201, &[5]);
+        let (_, undone) = running.client().load(&before).await.unwrap();
         let restore = |path: &Path| {
             std::fs::remove_dir_all(path).unwrap();
             strandline::restore_directory(backup.path(), path, None).unwrap();
         };
         let running = running.restart_after(restore).await;
         let client = running.client();
-        let refused = client.publish_if(&before, &[event("a3")]).await.unwrap_err();
+        assert_stored(&post(&running, "", "b9").await, 201, &[5]);
+        let refused = client.publish_if(&undone, &[event("a3")]).await.unwrap_err();
         assert!(refused.to_string().contains("may differ"), "{refused}");
         let repeated = client.publish_if(&before, &[event("b1"), event("b2")]).await;
         assert_eq!(repeated.unwrap(), 3..5, "the batch is in the backup");
-        let (later, again) = client.load(&before).await.unwrap();
+        let (later, _) = client.load(&before).await.unwrap();
         assert_eq!(later, [], "the restore has lost nothing");
-        client.publish_if(&again, &[event("a3")]).await.unwrap();
+        client.publish_if(&before, &[event("a3")]).await.unwrap();
         let everything = client.load(&Unchanged::new(&[], 0, None)).await;
         assert!(matches!(everything, Err(ClientError::NoSources)), "{everything:?}");
     });
 }
 
 #[test]
-fn a_saved_state_cannot_be_continued_after_a_salvage_has_lost_one_of_its_events() {
+fn a_saved_state_is_continued_after_a_salvage_only_if_it_has_the_lost_event() {
     with_server(|running| async move {
         assert_stored(&post(&running, "", "a1").await, 201, &[1]);
         let (_, early) = running.client().load(&Unchanged::new(&["/a"], 0, None)).await.unwrap();
         assert_stored(&post(&running, "", "a2 a3 b1").await, 201, &[2, 3, 4]);
         let (_, saved) = running.client().load(&early).await.unwrap();
         let running = running.restart_after(|path| salvage_without(path, br#""a2""#)).await;
-        for since in [&saved, &early] {
-            let loaded = running.client().load(since).await;
-            assert!(matches!(loaded, Err(ClientError::Incomplete(_))), "{loaded:?}");
-        }
+        let loaded = running.client().load(&early).await;
+        assert!(matches!(loaded, Err(ClientError::Incomplete(_))), "{loaded:?}");
+        assert_eq!(running.client().load(&saved).await.unwrap().0, []);
         let accepted = Unchanged::new(&["/a"], 2, running.bus.history());
         assert_eq!(running.client().load(&accepted).await.unwrap().0.len(), 1);
     });

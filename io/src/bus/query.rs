@@ -4,12 +4,19 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use strandline_core::bus::{EventQuery, Found, QueryCursor, QueryStep};
-use strandline_core::{Query, ReadError, Tags};
+use strandline_core::{Query, ReadError, Scope, Tags};
 
 use super::EventBus;
+use crate::journal::read::feed::Feed;
 use crate::journal::read::open_journal::OpenJournalFiles;
 
 impl EventBus {
+    /// Works like [`EventJournal::follow`](crate::EventJournal::follow). Unlike a durable subscription, a feed does not
+    /// keep retention from dropping its events, and the bus does not store its position.
+    pub fn follow(&self, query: impl Into<Scope>) -> Feed {
+        self.events().follow(query)
+    }
+
     /// Passes the past events that `query` selects to `each`, in order, until `each` returns
     /// [`ControlFlow::Break`]. Events that are corrupt or no longer retained are passed as
     /// [`Found::Missing`].
@@ -45,16 +52,20 @@ impl EventBus {
     ///
     /// # Errors
     /// Returns a [`ReadError`] if a read fails but may succeed later. Corrupt events are not an error.
+    /// Returns [`ReadError::Unaccepted`] if the range covers the place where the bus has lost its newest files.
     pub fn query(
         &self,
         query: EventQuery,
         mut each: impl FnMut(Found<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
+        OpenJournalFiles::new(Arc::clone(self.events().shared()))
+            .with_view(|view| query.check_files(view))??;
         let by = query.filter.clone().into();
         self.query_tagged(query, by, |found, _| each(found))
     }
 
     /// Works like [`query`](Self::query), but `by` takes the place of the filter, and `each` also gets the tags.
+    /// It returns the events around lost files, so the caller must ask `query` for those.
     ///
     /// # Errors
     /// Returns the errors of [`query`](Self::query).

@@ -333,7 +333,7 @@ impl<F: Framing> Shared<F> {
         let now = self.clock.monotonic();
         let Ok(core) = state.core() else { return LeaderStep::Stop };
         core.tick(now);
-        state.deciders.tick(now, wakes);
+        state.tick_callers(now, wakes);
         let oldest = state.commits.oldest().map(Arc::as_ptr);
         loop {
             let done = match until {

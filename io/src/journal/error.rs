@@ -130,7 +130,7 @@ pub enum DecideError {
     },
     /// Writers that take no turns, such as plain appends, have changed a state during each attempt.
     #[error(
-        "other writers changed the state during {} attempts in a row, so nothing was appended; try again, make the rule and the fold faster, or let those writers use `decide_on` with the same state",
+        "the state changed during {} attempts in a row, so the events of the rule were not appended; use `decide_on` for all appends to this entity, do not append inside a rule, or make the rule faster",
         Defeats::MAX
     )]
     Contended,

@@ -123,6 +123,18 @@ impl<F: Framing> Shared<F> {
         }
     }
 
+    /// Wakes the housekeeping thread if it would miss a deadline that a caller has just set. A leader does that itself
+    /// when it stops.
+    pub(crate) fn watch_deadline(&self, state: &mut State<F>) {
+        let sleeps_too_long = state.callers_deadline().is_some_and(|deadline| match state.parked {
+            Parked::Until(at) => deadline < at,
+            parked => parked == Parked::Forever,
+        });
+        if sleeps_too_long && !state.leading {
+            self.wake_housekeeping(state);
+        }
+    }
+
     /// Waits until the housekeeping of a closed or poisoned journal has ended, and no longer refers to it.
     pub(crate) fn await_housekeeping(&self) {
         let mut state = self.lock();

@@ -1,5 +1,6 @@
 //! The state that the handles, waiters, readers and housekeeping thread of one journal share.
 
+use std::any::Any;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::AtomicU64;
@@ -7,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use strandline_core::decide::Turns;
+use strandline_core::feed::Feeds;
 use strandline_core::{
     CommitId, Config, Drafts, Effect, EffectId, Framing, History, Journal as Core, Monotonic, Output, Seq,
     Timestamp, View,
@@ -109,6 +111,7 @@ pub(crate) struct State<F: Framing> {
     pub(crate) rollbacks: u64,
     pub(crate) retention: RetentionWork,
     pub(crate) deciders: Deciders,
+    feeds: Feeds<Waker>,
 }
 
 /// The reasons to wake the retention thread of a bus, which drops old events. Journals outside of a bus have
@@ -223,6 +226,7 @@ impl<F: Framing> Shared<F> {
             rollbacks: 0,
             retention: RetentionWork::default(),
             deciders: Deciders::default(),
+            feeds: Feeds::default(),
         };
         Self {
             performer,
@@ -420,7 +424,21 @@ impl<F: Framing> State<F> {
     /// Returns the time at which the core needs its next tick.
     pub(crate) fn next_deadline(&self) -> Option<Monotonic> {
         let core = if self.abandoned.is_some() { None } else { self.core.next_deadline() };
-        core.into_iter().chain(self.deciders.turns.next_deadline()).min()
+        core.into_iter().chain(self.callers_deadline()).min()
+    }
+
+    /// Returns the time at which the turns or the feeds need a tick.
+    pub(crate) fn callers_deadline(&self) -> Option<Monotonic> {
+        self.deciders.turns.next_deadline().into_iter().chain(self.feeds.next_deadline()).min()
+    }
+
+    pub(crate) fn tick_callers(&mut self, now: Monotonic, wakes: &mut Wakes) {
+        self.deciders.tick(now, wakes);
+        self.feeds.tick(now, &mut wakes.wakers);
+    }
+
+    pub(crate) const fn feeds(&mut self) -> (&mut Feeds<Waker>, &View<F>) {
+        (&mut self.feeds, self.core.view())
     }
 
     /// Whether a task waits for a commit. Unlike a thread, a task cannot lead.
@@ -549,6 +567,10 @@ impl<F: Framing> State<F> {
         }
         if self.is_over() {
             self.deciders.close(wakes);
+        }
+        if let Some(events) = (self.core.view() as &dyn Any).downcast_ref() {
+            let is_over = self.is_over();
+            self.feeds.advance(events, is_over, &mut wakes.wakers);
         }
         self.wake_readers(wakes);
     }

@@ -11,6 +11,7 @@ mod bus;
 mod commits;
 mod conditions;
 mod failures;
+mod feeds;
 mod followers;
 mod memory_disk;
 mod retiring;

@@ -12,10 +12,12 @@
 //! | D6 | each way out works, and loses only what it has stated; `doctor` predicts whether a salvaged session has a start |
 //! | D7 | a requested drop equals its plan and frees space, or drops nothing |
 //! | D8 | half a backup, and a salvage beside a writer, report that they are incomplete |
+//! | D9 | a read model that resumes from its saved position equals a full scan, or gets an error |
 
 mod accidents;
 mod copies;
 mod files;
+mod read_model;
 mod reports;
 mod scenario;
 mod work;
@@ -57,6 +59,7 @@ struct World<'a> {
     /// The size limit that the bus of the live directory was last given, if that is certain.
     limit: Option<u64>,
     subscriber: work::Subscriber,
+    read_model: read_model::ReadModel,
     /// The wall clock, in milliseconds.
     clock: i64,
     /// The free bytes of the disk during the next step. `None` for no limit.
@@ -88,6 +91,7 @@ pub fn explore_operator(
         trimmed: BTreeSet::new(),
         limit: None,
         subscriber: work::Subscriber::default(),
+        read_model: read_model::ReadModel::new(),
         clock: 1_000_000,
         free: None,
         statistics: Statistics::default(),
@@ -127,7 +131,11 @@ impl World<'_> {
             Step::ClockSteps(by) => self.clock += by,
             Step::DiskFills(free) => self.free = Some(free),
         }
-        if self.scenario.session.is_none() { files::check_searches(&self.live) } else { Ok(()) }
+        if self.scenario.session.is_none() {
+            files::check_searches(&self.live)?;
+            self.read_model.resume(&self.live)?;
+        }
+        Ok(())
     }
 
     fn empty(&self) -> DiskState {

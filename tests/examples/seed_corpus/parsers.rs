@@ -113,6 +113,10 @@ pub(super) fn records(folder: &Path) -> Outcome {
     let order = b"order 17: buy 10 at 995, instrument 1, arrival 20, day, trader ann";
     let inputs: &[(&str, &[&[u8]])] = &[
         ("manifest", &[&[&b"SLMF\x01\0"[..], &[1; 134], b"\x01\0\0\0", &[1; 16], &[0; 4]].concat()]),
+        (
+            "manifest-3",
+            &[&[&b"SLMF\x03\0"[..], &[1; 134], &[&b"\x01\0\0\0"[..], &[1; 16]].concat().repeat(4)].concat()],
+        ),
         ("switch", &[b"strandline switch 1\na.manifest.copying a.manifest\ncopy-incomplete -\n"]),
         ("position", &[&subscription, &message(7301, 3, 24, &[])]),
         ("removed", &[&subscription, &message(7301, 4, 8, &[])]),

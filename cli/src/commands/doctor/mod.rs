@@ -13,10 +13,10 @@ use clap::Args;
 use serde::Serialize;
 use strandline::StdDisk;
 use strandline::bus::EVENT_JOURNAL;
-use strandline::tools::{Positions, faults_of, kind_of, read_positions};
+use strandline::tools::{Positions, faults_of, kind_of, lost_events, manifest_of, read_positions};
 use strandline::{
     Disk, Evidence, InspectError, JournalSalvage, ListingError, Problem, ScanOptions, Target, files_to_write,
-    inspect_on, journals,
+    inspect_on, journals, random_seed,
 };
 use strandline_core::directory::describe_records;
 use strandline_core::{Cause, EventFraming, Framing, FramingKind, JournalName, RecordFraming, Seq, Verdict};
@@ -121,6 +121,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if !is_sound {
         session::correct_ways(&flags.directory, &disk, &faults, &mut document.journals);
     }
+    document.journals.iter_mut().for_each(|diagnosis| diagnosis.add_salvage_risk(&flags.directory));
     document.journals.iter_mut().for_each(|diagnosis| diagnosis.ways_out.sort_by_key(WayOut::rank));
     if !is_sound && StdDisk::open(&flags.directory).and_then(|disk| disk.is_locked()).unwrap_or(false) {
         warn(format_args!(
@@ -152,6 +153,17 @@ fn diagnose<F: Framing>(
     };
     match &verdict {
         Verdict::Sound => {
+            if manifest_of(&**disk, name).is_some_and(|manifest| manifest.is_salvaged) {
+                let lost: Vec<_> =
+                    lost_events(disk, name, random_seed())?.iter().map(describe_records).collect();
+                if !lost.is_empty() {
+                    warn(format_args!(
+                        "{name}: a salvage has lost {}; {}",
+                        lost.join(", "),
+                        stopped_queries()
+                    ));
+                }
+            }
             let mut diagnosis = Diagnosis::new(directory, name, salvage, None, &[], positions);
             if let Err(error) = files_to_write::<F>(&**disk, name) {
                 diagnosis.add_obstacle(&error);
@@ -168,6 +180,13 @@ fn diagnose<F: Framing>(
             Ok(diagnosis)
         }
     }
+}
+
+fn stopped_queries() -> String {
+    format!(
+        "all decisions, and queries that cover a lost event, fail until you run `strandline accept-loss` on the salvaged directory. After that, {}",
+        super::accept_loss::RISK
+    )
 }
 
 impl Diagnosis {
@@ -190,6 +209,16 @@ impl Diagnosis {
             framing: salvage.kind().label(),
             problems: problems.iter().map(|problem| Explanation::new(problem, verdict, positions)).collect(),
             ways_out,
+        }
+    }
+
+    fn add_salvage_risk(&mut self, directory: &Path) {
+        let (salvage, has_events) =
+            (ways_out::salvage_command(directory), self.framing == FramingKind::Event.label());
+        for way in
+            self.ways_out.iter_mut().filter(|way| has_events && way.action == salvage && way.rank() > 0)
+        {
+            way.loses = format!("{}; {}", way.loses, stopped_queries());
         }
     }
 

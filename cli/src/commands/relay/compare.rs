@@ -3,14 +3,12 @@
 use strandline::ReadStep;
 use strandline::tools::read_membership;
 use strandline_cluster::nats::RelayedEvent;
+use strandline_core::cluster::relay::Comparison;
 use strandline_core::{History, Seq};
 
 use super::copy::{Copier, HISTORY, TAGS};
 use crate::outcome::Failure;
 use crate::output::records::Printable;
-
-/// The number of the newest messages that are compared, if the stream names no history of the journal.
-const NEWEST: u64 = 1_000;
 
 impl<F: Printable> Copier<'_, F> {
     /// Returns the first number at which the stream has another event than the journal. Fails if a doubted one is
@@ -22,17 +20,13 @@ impl<F: Printable> Copier<'_, F> {
         }
         let message = self.runtime.block_on(relay.event(last))?;
         let names = [message.and_then(|it| it.headers.get(HISTORY)?.as_str().parse().ok()), relay.history()];
-        let shared = names.into_iter().filter_map(|id| history.shared_end(id?)).max();
-        let is_foreign = shared.is_none() && names != [None, None];
-        let branch = shared.or_else(|| history.branch_points().min()).unwrap_or(next);
-        let doubted = match read_membership(self.source.disk()) {
-            _ if !is_foreign => branch,
-            // The nodes of a cluster have the same events, each in its own history.
-            Ok(Some(node)) => branch.min(node.left_at.unwrap_or(next)).min(last),
-            _ => Seq::ZERO,
-        };
-        let newest = if shared.is_some() { last } else { Seq::new(next.get().saturating_sub(NEWEST)) };
-        let (from, doubted) = (doubted.min(newest).max(relay.origin()), doubted.max(relay.origin()));
+        let node = read_membership(self.source.disk()).ok().flatten();
+        let Comparison { from, doubted, is_foreign } = Comparison::plan(
+            history,
+            relay.origin()..next,
+            names,
+            node.map(|node| node.left_at.unwrap_or(next)),
+        );
 
         let (mut reader, mut removed) = (self.source.read::<F>(Some(from), None)?, doubted.until(next));
         while reader.next_seq() < next {

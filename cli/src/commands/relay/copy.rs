@@ -124,6 +124,7 @@ impl<'a, F: Printable> Copier<'a, F> {
     }
 
     fn run(mut self, once: bool) -> Result<Outcome, Failure> {
+        let end = if once { Some(self.source.await_proof::<F>()?.end) } else { None };
         let mut following = Following::<F>::start(self.source, self.relay.next())?;
         let problem = loop {
             let next = following.next_seq();
@@ -135,8 +136,7 @@ impl<'a, F: Printable> Copier<'a, F> {
                         self.copy(&records)?;
                         continue;
                     }
-                    let shared = self.history.map(|old| history.shared_end(old).unwrap_or(F::FIRST_SEQ));
-                    if shared.is_some_and(|shared| shared < next) {
+                    if self.history.is_some_and(|old| !history.fits_before::<F>(old, next)) {
                         break REPLACED.to_owned();
                     }
                     self.history = history.current();
@@ -144,8 +144,10 @@ impl<'a, F: Printable> Copier<'a, F> {
                     // These records may still be those of the old history.
                     following = Following::start(self.source, next)?;
                 }
-                Ok(ReadStep::TimedOut | ReadStep::Closed) if once => return Ok(self.outcome),
-                Ok(ReadStep::TimedOut | ReadStep::Closed) => {}
+                Ok(ReadStep::TimedOut | ReadStep::Closed) => {
+                    let Some(end) = end else { continue };
+                    return Ok(self.outcome.and(self.source.left_out(next..end)));
+                }
                 Ok(ReadStep::Trimmed { first }) => {
                     let last = first.previous();
                     break format!(

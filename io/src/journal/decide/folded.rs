@@ -105,9 +105,12 @@ impl<'a, H: Host> Decision<'a, H> {
         self.basis = Seen::after(Position::START);
         let enough = Some(self.preload().await?).filter(|_| needs == Needs::Written);
         loop {
-            let look = self
-                .turn
-                .perform(|journal, _| self.members.iter_mut().try_for_each(|it| it.look(journal, enough)));
+            let look = self.turn.perform(|journal, _| {
+                if needs == Needs::Accepted && journal.core.is_closing() {
+                    return Err(DecideError::Append(AppendError::Closed));
+                }
+                Ok(self.members.iter_mut().try_for_each(|it| it.look(journal, enough))?)
+            });
             look.await?.0?;
             if !self.members.iter().any(|member| member.is_behind) {
                 self.basis = self.members.iter().map(|member| member.seen).fold(self.basis, Seen::newest);

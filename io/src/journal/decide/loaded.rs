@@ -12,11 +12,12 @@ use crate::journal::atomic::batch_range;
 use crate::journal::error::AppendError;
 use crate::journal::read::record_iter::OwnedEvent;
 
-/// The events on which a rule [decides](EventJournal::decide), oldest first. It dereferences to a slice.
+/// The events on which a rule [decides](EventJournal::decide), or a batch of a [`Feed`](crate::Feed), oldest first.
+/// It dereferences to a slice.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    events: Vec<OwnedEvent>,
-    position: Position,
+    pub(crate) events: Vec<OwnedEvent>,
+    pub(crate) position: Position,
 }
 
 impl Loaded {

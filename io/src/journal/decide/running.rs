@@ -16,7 +16,7 @@ use crate::journal::EventJournal;
 use crate::journal::commit::{Outcome, SharedOutcome};
 use crate::journal::error::AppendError;
 use crate::journal::read::selection::Selection;
-use crate::journal::shared::{Parked, State, Wakes, Watch};
+use crate::journal::shared::{State, Wakes, Watch};
 use crate::journal::ticket::{Pending, Ticket};
 
 crate::sync::thread_local! {
@@ -107,14 +107,7 @@ impl<'a> Running<'a> {
             Wait::Acknowledged(commit) => Arc::clone(state.note_accepted(commit)),
             Wait::Durable(commit) => state.watch(Watch::Durable(commit)),
             Wait::Turn(id) => {
-                // The leader, or else the housekeeping thread, lets turns expire.
-                let sleeps_too_long = match state.parked {
-                    Parked::Until(at) => state.deciders.turns.next_deadline() < Some(at),
-                    parked => parked == Parked::Forever,
-                };
-                if sleeps_too_long && !state.leading {
-                    self.journal.shared().wake_housekeeping(state);
-                }
+                self.journal.shared().watch_deadline(state);
                 Arc::clone(state.deciders.waiting.entry(id).or_insert_with(SharedOutcome::new))
             }
         }

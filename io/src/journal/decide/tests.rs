@@ -289,6 +289,15 @@ fn a_load_holds_no_turn_of_its_entity_and_no_writer_defeats_a_read() {
 }
 
 #[test]
+fn a_closed_journal_reads_states_but_runs_no_rule() {
+    let ((_disk, journal), counts) = (open(config()), Counts::new(9));
+    journal.close().unwrap();
+    assert_eq!(journal.read_state(counts.of("a")).unwrap().0, 1);
+    let decided = journal.decide_on(counts.of("a"), |_| Ok(vec![]));
+    assert!(matches!(decided, Err(DecideError::Append(AppendError::Closed))), "{decided:?}");
+}
+
+#[test]
 fn decide_holds_a_turn_only_after_a_conflict() {
     let ((_disk, journal), mut has_turn) = (open(config()), Vec::new());
     let stored = journal.decide(Query::tagged("a"), |events| {

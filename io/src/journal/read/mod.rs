@@ -1,6 +1,9 @@
 //! Reads a journal that this process has open.
 
 pub(crate) mod background_read;
+pub(crate) mod feed;
+#[cfg(test)]
+mod feed_tests;
 pub(crate) mod open_journal;
 #[cfg(test)]
 mod query_tests;

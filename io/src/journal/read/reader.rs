@@ -8,7 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use strandline_core::{
-    Cursor, CursorStep, Framing, IoCause, IoFailure, IoOperation, ReadError, ReadUpTo, SegmentId, Seq,
+    Cursor, CursorStep, Framing, IoCause, IoFailure, IoOperation, OPEN_END, ReadError, ReadUpTo, SegmentId,
+    Seq, Trims, View,
 };
 
 use crate::journal::read::background_read::BackgroundRead;
@@ -63,7 +64,7 @@ impl<F: Framing> Reader<F> {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.lock();
         loop {
-            match self.cursor.poll(state.view()) {
+            match self.poll_cursor(state.view())? {
                 CursorStep::Read(request) => {
                     drop(state);
                     let read = self.cursor.handle_read(self.files.read(request));
@@ -101,12 +102,13 @@ impl<F: Framing> Reader<F> {
     /// Returns a [`ReadError`] if records cannot be read. The reader keeps its position.
     pub fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<ReadStep<F>, ReadError>> {
         self.check_process()?;
+        let shared = Arc::clone(&self.shared);
         loop {
             let answer = ready!(self.background.poll_take(context, &mut self.files));
             let read = answer.map_or(Ok(()), |(_, answer)| self.cursor.handle_read(answer));
-            let mut state = self.shared.lock();
+            let mut state = shared.lock();
             self.cursor.unless_trimmed(read, state.view())?;
-            let step = match self.cursor.poll(state.view()) {
+            let step = match self.poll_cursor(state.view())? {
                 CursorStep::Read(request) => {
                     drop(state);
                     self.background.start(&self.shared.workers, request, &mut self.files);
@@ -129,6 +131,11 @@ impl<F: Framing> Reader<F> {
     #[must_use]
     pub const fn next_seq(&self) -> Seq {
         self.cursor.next_seq()
+    }
+
+    fn poll_cursor(&mut self, view: &View<F>) -> Result<CursorStep<F>, ReadError> {
+        view.check_files(self.next_seq()..OPEN_END, Trims::Reported)?;
+        Ok(self.cursor.poll(view))
     }
 
     fn check_process(&self) -> Result<(), ReadError> {

@@ -1,13 +1,13 @@
 //! Iterators over the records of an open journal. The records own their bytes.
 
 use std::fmt;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::{
     Batch, Cursor, CursorStep, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq, Tags,
-    Timestamp,
+    Timestamp, Trims,
 };
 
 use crate::journal::Journal;
@@ -103,6 +103,8 @@ pub struct RecordIter<F: Framing> {
     end: Seq,
     /// Whether the atomic batch of the last returned record has more records.
     continues: bool,
+    /// The requested events, until they are checked for lost files.
+    unchecked: Option<Range<Seq>>,
 }
 
 impl Journal<EventFraming> {
@@ -110,6 +112,8 @@ impl Journal<EventFraming> {
     /// iterator ends with the last event that was durable at the time of this call. Events that are trimmed
     /// before the iterator reaches them are skipped. To wait for new events, use a [`reader`](Self::reader).
     /// To continue after a saved position, use [`matching`](Self::matching), which skips nothing.
+    ///
+    /// If a bus has lost files in the range, the only item is an error until an operator accepts that loss.
     ///
     /// ```
     /// use strandline::{EventDraft, EventJournal};
@@ -140,7 +144,8 @@ impl Journal<RecordFraming> {
     /// that are trimmed before the iterator reaches them are skipped.
     #[must_use]
     pub fn records(&self, range: impl RangeBounds<Seq>) -> RecordIter<RecordFraming> {
-        RecordIter::new(self, &range)
+        // Only a session opens such a journal despite lost files, and it decides itself which records it needs.
+        RecordIter::new(self, &range).surviving()
     }
 }
 
@@ -149,16 +154,31 @@ impl<F: Framing> RecordIter<F> {
         let from = match range.start_bound() {
             Bound::Included(first) => *first,
             Bound::Excluded(before) => before.next(),
-            Bound::Unbounded => journal.first(),
+            Bound::Unbounded => Seq::ZERO,
         };
         let end = match range.end_bound() {
             Bound::Included(last) => last.next(),
             Bound::Excluded(end) => *end,
             Bound::Unbounded => Seq::LAST.next(),
         };
-        let end = end.min(journal.durable_end());
+        let (unchecked, from, end) =
+            (Some(from..end), from.max(journal.first()), end.min(journal.durable_end()));
         let files = OpenJournalFiles::new(Arc::clone(journal.shared()));
-        Self { files, cursor: Cursor::new(from, ReadUpTo::Durable), batch: None, end, continues: false }
+        Self {
+            files,
+            cursor: Cursor::new(from, ReadUpTo::Durable),
+            batch: None,
+            end,
+            continues: false,
+            unchecked,
+        }
+    }
+
+    /// Returns the records that exist, even if the range covers lost files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn surviving(self) -> Self {
+        Self { unchecked: None, ..self }
     }
 
     /// Returns the frame of the next record.
@@ -167,6 +187,9 @@ impl<F: Framing> RecordIter<F> {
     }
 
     fn read_frame(&mut self) -> Result<Option<Bytes>, ReadError> {
+        if let Some(range) = self.unchecked.take() {
+            self.files.with_view(|view| view.check_files(range, Trims::Skipped))??;
+        }
         loop {
             if let Some(frame) = self.batch.as_mut().and_then(Batch::pop_frame) {
                 self.continues = F::continues(&frame);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::{
-    EventFraming, Filter, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep, Seq,
+    EventFraming, Filter, Position, ReadError, Scope, SelectionCursor, SelectionEnd, SelectionStep, Seq, View,
 };
 
 use crate::journal::Journal;
@@ -16,8 +16,8 @@ use crate::journal::shared::Shared;
 use crate::store::files::read_files::LastFile;
 use crate::threads::fork::empty_view;
 
-/// A fold gets its events in parts of about this size.
-const PART_BYTES: usize = 256 * 1024;
+/// Folds and feeds get their events in parts of about this size.
+pub(super) const PART_BYTES: usize = 256 * 1024;
 
 /// An iterator over the events that match a filter, oldest first. [`Journal::select`] and
 /// [`Journal::matching`] create it.
@@ -175,27 +175,11 @@ impl Selection {
     }
 
     fn plan(&mut self, end: SelectionEnd) -> Result<(), ReadError> {
-        self.shared.process.check().map_err(|_| forked(Seq::ZERO))?;
-        let mut state = self.shared.lock();
-        match state.core() {
-            Ok(core) => self.cursor.plan(end, core.view_to_search())?,
-            Err(_) => self.cursor.plan(end, state.view())?,
-        }
-        // A long search takes the lock again and again.
-        self.shared.let_leader_pass(state);
-        Ok(())
+        self.shared.plan(|view| self.cursor.plan(end, view))
     }
 
     fn next_at(&mut self, end: SelectionEnd) -> Option<Result<OwnedEvent, ReadError>> {
-        let next = self.read_at(end).inspect_err(|_| self.cursor.abandon()).transpose();
-        // The next selection must find a file that an operator has replaced meanwhile.
-        if let Some(Err(ReadError::Failed { .. } | ReadError::Shrank { .. } | ReadError::Corrupt { .. })) =
-            next
-            && !self.shared.is_forked()
-        {
-            self.shared.performer.close_read_files();
-        }
-        next
+        self.read_at(end).inspect_err(|_| self.cursor.abandon()).transpose()
     }
 
     fn read_at(&mut self, end: SelectionEnd) -> Result<Option<OwnedEvent>, ReadError> {
@@ -214,6 +198,29 @@ impl Selection {
                 SelectionStep::End => return Ok(None),
             }
         }
+    }
+}
+
+impl Shared<EventFraming> {
+    /// Lets a selection plan its next events under the lock. A plan also returns the error of the last read.
+    pub(super) fn plan(
+        &self,
+        plan: impl FnOnce(&View<EventFraming>) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        self.process.check().map_err(|_| forked(Seq::ZERO))?;
+        let mut state = self.lock();
+        let planned = match state.core() {
+            Ok(core) => plan(core.view_to_search()),
+            Err(_) => plan(state.view()),
+        };
+        // A long search takes the lock again and again.
+        self.let_leader_pass(state);
+        // The next selection must find a file that an operator has replaced meanwhile.
+        if let Err(ReadError::Failed { .. } | ReadError::Shrank { .. } | ReadError::Corrupt { .. }) = planned
+        {
+            self.performer.close_read_files();
+        }
+        planned
     }
 }
 

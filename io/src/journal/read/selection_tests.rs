@@ -31,7 +31,7 @@ impl DiskLayer for Counting {
     }
 }
 
-fn counting(disk: &TestDisk) -> (Directory, impl Fn() -> (usize, usize) + use<>) {
+pub(super) fn counting(disk: &TestDisk) -> (Directory, impl Fn() -> (usize, usize) + use<>) {
     let reads = Reads::default();
     (Directory::on(Counting(disk.clone(), reads.clone())), move || {
         std::mem::take(&mut *reads.lock().unwrap())

@@ -85,6 +85,9 @@ pub enum FollowError {
         /// The end of the journal (exclusive), if it is known to be before the position.
         end: Option<Seq>,
     },
+    /// A bus has lost its newest files after the follower's position, and no operator has accepted that.
+    #[error(transparent)]
+    Lost(strandline_core::ReadError),
 }
 
 impl<F: Framing> Follower<F> {
@@ -167,6 +170,12 @@ impl<F: Framing> Follower<F> {
         self.core.next_seq()
     }
 
+    /// Continues over lost files, because the caller reports them itself.
+    #[doc(hidden)]
+    pub const fn pass_losses(&mut self) {
+        self.core.pass_losses();
+    }
+
     /// Also returns the written records of format version 1, which has no marks.
     #[doc(hidden)]
     pub const fn trust_unmarked(&mut self) {
@@ -184,6 +193,7 @@ impl<F: Framing> Follower<F> {
         match obstacle {
             Obstacle::Unlisted => self.files.unlisted.take().expect("a failed listing has an error").into(),
             Obstacle::Refused(refusal) => refusal.into(),
+            Obstacle::Lost(error) => FollowError::Lost(error),
             Obstacle::Replaced(end) => FollowError::Replaced { next: self.next_seq(), end },
         }
     }

@@ -1,5 +1,6 @@
 //! The steps that open a journal for writing. The simulator runs them too. They leave no thread running.
 
+pub(crate) mod accept;
 mod adopt;
 pub(crate) mod error;
 pub(crate) mod recovery;
@@ -7,11 +8,11 @@ mod verify_ahead;
 
 use std::sync::Arc;
 
-use strandline_core::directory::{Accepts, Fault, Intent, Keeper, ManifestFile, Opening, Survey, partners};
+use strandline_core::directory::{Fault, Intent, Keeper, ManifestFile, Opening, Survey, partners};
 use strandline_core::{
-    Completion, Config, EventFraming, Framing, FramingKind, History, IoFailure, IoOperation, Journal as Core,
-    JournalName, Output, Poison, ReadRequest, RecordFraming, RecoveryError, Report, Scan, ScanOptions,
-    ScanStep, SegmentId, SegmentView, Verdict, Verify, View,
+    Completion, Config, Framing, History, IoFailure, IoOperation, Journal as Core, JournalName, Output,
+    Poison, ReadRequest, RecoveryError, Report, Scan, ScanOptions, ScanStep, SegmentId, SegmentView, Verdict,
+    Verify, View,
 };
 
 use self::verify_ahead::verify_ahead;
@@ -22,7 +23,7 @@ use crate::store::files::manifest::{read_manifest_file, unless_short};
 use crate::store::files::perform::Performer;
 use crate::store::files::switch::finish_switch;
 use crate::store::inspect::InspectError;
-use crate::store::inspect::survey::{Scanned, faults_of, glance, is_backup, kind_of, known_journals, survey};
+use crate::store::inspect::survey::{glance, is_backup, survey};
 use crate::store::open::adopt::files_to_open;
 use crate::store::open::error::OpenError;
 use crate::store::open::recovery::run_recovery;
@@ -64,49 +65,6 @@ pub fn open_journal<F: Framing>(
     let examined = Examined::new(disk, name, config)?;
     let opening = examined.decide(intent)?;
     examined.recover(opening)
-}
-
-/// Lets a directory continue without the records that are missing. Returns the faults that it had.
-///
-/// # Errors
-/// Returns an [`OpenError`] if a journal is corrupt, or a fault cannot be accepted.
-pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>, OpenError> {
-    fn accept<F: Framing>(
-        disk: &Arc<dyn Disk>,
-        name: &JournalName,
-        config: &Config,
-    ) -> Result<(), OpenError> {
-        let first_seq =
-            (name.as_str() == strandline_core::directory::EVENTS).then_some(EventFraming::FIRST_SEQ);
-        let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
-        let closed = open_journal::<F>(disk, name, config, Intent::new(Accepts::Everything, true))?.close();
-        closed.map_err(|Poison { segment, failure }| step_failed(name, "close", segment)(failure))
-    }
-    // The faults of a journal are unknown while its files are refused.
-    for journal in known_journals(&**disk)? {
-        let report = match survey(disk, &journal, ScanOptions::default(), 1)?.1 {
-            Some(Scanned::Records(found)) => found.report,
-            Some(Scanned::Events(found)) => found.report,
-            None => continue,
-        };
-        if let Verdict::Refused(refusal) = report.verdict {
-            let source = RecoveryError::Refused { refusal, report: Box::new(report) };
-            return Err(OpenError::Recovery { journal, source });
-        }
-    }
-    let mut faults = faults_of(disk)?;
-    if let Some(fault) = faults.iter().find(|fault| !fault.kind.can_be_accepted()) {
-        return Err(fault.clone().into());
-    }
-    // The events come before the subscriptions, so that they note which positions are no longer valid.
-    faults.sort_by(|one, other| one.journal.cmp(&other.journal));
-    for Fault { journal, .. } in &faults {
-        match kind_of(disk, journal)? {
-            FramingKind::Event => accept::<EventFraming>(disk, journal, config)?,
-            FramingKind::Record => accept::<RecordFraming>(disk, journal, config)?,
-        }
-    }
-    faults_of(disk)?.into_iter().next().map_or(Ok(faults), |remaining| Err(remaining.into()))
 }
 
 impl<F: Framing> Examined<F> {
@@ -152,6 +110,10 @@ impl<F: Framing> Examined<F> {
 
     /// Lets the core decide whether the journal may open, and stores its new manifest.
     pub(crate) fn decide(&self, intent: Intent) -> Result<Opening, OpenError> {
+        self.store(self.plan(intent)?)
+    }
+
+    fn plan(&self, intent: Intent) -> Result<Opening, OpenError> {
         let (disk, name) = (self.performer.disk(), &self.survey.name);
         let options = ScanOptions { block_bytes: self.config.block_bytes, ..ScanOptions::default() };
         let mut others = Vec::new();
@@ -168,7 +130,11 @@ impl<F: Framing> Examined<F> {
         let opening =
             Opening::plan::<F>(&self.survey, &others.iter().collect::<Vec<_>>(), &self.config, intent)?;
         opening.faults.iter().for_each(|fault| tracing::error!("{fault}"));
+        Ok(opening)
+    }
 
+    fn store(&self, opening: Opening) -> Result<Opening, OpenError> {
+        let (disk, name) = (self.performer.disk(), &self.survey.name);
         let newest = opening.manifest.newest.unwrap_or(SegmentId(opening.manifest.end));
         let segments =
             self.survey.files.iter().map(|file| file.id).filter(|id| !opening.emptied.contains(id));

@@ -1,0 +1,114 @@
+//! The events that a feed returns at once: a selection that ends between two atomic batches.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use crate::SelectionEnd::Oldest;
+use crate::{
+    EventFraming, Framing as _, IoFailure, Query, ReadError, ReadRequest, SelectionCursor, SelectionStep,
+    Seq, View,
+};
+
+/// Collects the matches in a range of durable events.
+#[derive(Debug)]
+pub struct Part {
+    cursor: SelectionCursor,
+    events: Range<Seq>,
+    frames: Vec<Bytes>,
+    bytes: usize,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    New,
+    Filling,
+    /// The part is long enough, and has to find the end of its last batch.
+    Full,
+    Ending,
+    Done,
+}
+
+/// The result of [`Part::poll`].
+#[derive(Debug)]
+pub enum PartStep {
+    /// The caller must call [`Part::plan`].
+    Plan,
+    /// The caller must read these bytes and pass them to [`Part::handle_read`].
+    Read(ReadRequest),
+    /// The part is complete.
+    Done,
+}
+
+impl Part {
+    pub(super) fn new(query: Query, from: Seq, view: &View<EventFraming>) -> Self {
+        let events = from..view.durable_end();
+        let cursor = SelectionCursor::written(query, events.clone(), view);
+        Self { cursor, events, frames: Vec::new(), bytes: 0, stage: Stage::New }
+    }
+
+    /// Collects events until it needs the caller. The part ends with the batch in which it reaches `bytes_max`.
+    pub fn poll(&mut self, bytes_max: usize) -> PartStep {
+        while !matches!(self.stage, Stage::New | Stage::Full) {
+            match self.cursor.poll(Oldest) {
+                SelectionStep::Event(frame) => {
+                    self.bytes += frame.len();
+                    self.frames.push(frame);
+                    if self.stage == Stage::Filling && self.bytes >= bytes_max {
+                        self.stage = Stage::Full;
+                    }
+                }
+                SelectionStep::Plan => break,
+                SelectionStep::Read(request) => return PartStep::Read(request),
+                SelectionStep::End => {
+                    self.stage = Stage::Done;
+                    return PartStep::Done;
+                }
+            }
+        }
+        PartStep::Plan
+    }
+
+    /// Finds the next events, or the end of the part. The view needs an index.
+    ///
+    /// # Errors
+    /// Returns the errors of a selection. The caller must then drop the part.
+    pub fn plan(&mut self, view: &View<EventFraming>) -> Result<(), ReadError> {
+        match self.stage {
+            Stage::New => {
+                // The events before a loss are returned, and the next part fails.
+                let end = view.unknown(self.events.clone()).next().map(|gone| view.batch_start(gone.start));
+                self.limit(end.filter(|end| *end > self.events.start), Stage::Filling);
+            }
+            Stage::Full => {
+                let next =
+                    self.frames.last().and_then(|frame| EventFraming::stated_seq(frame)).map(Seq::next);
+                // A trim removes the bounds of batches too.
+                self.limit(next.map(|next| view.batch_end(next.max(view.first()))), Stage::Ending);
+            }
+            Stage::Filling | Stage::Ending | Stage::Done => {}
+        }
+        self.cursor.plan(Oldest, view)
+    }
+
+    /// Takes the result of a [`PartStep::Read`].
+    pub fn handle_read(&mut self, answer: Result<Bytes, IoFailure>) {
+        self.cursor.handle_read(Oldest, answer);
+    }
+
+    pub(super) fn into_frames(self) -> (Range<Seq>, Vec<Bytes>) {
+        assert!(
+            self.stage == Stage::Done && !self.cursor.has_failed(),
+            "a feed moves only over a complete part"
+        );
+        (self.events, self.frames)
+    }
+
+    fn limit(&mut self, end: Option<Seq>, stage: Stage) {
+        self.events.end = end.map_or(self.events.end, |end| end.min(self.events.end));
+        self.cursor.before(self.events.end);
+        self.stage = stage;
+    }
+}

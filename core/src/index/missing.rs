@@ -1,0 +1,127 @@
+//! Answers for every reader which events are missing in a range. A reader only turns the answer into an error or a
+//! gap.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::View;
+use crate::query::Wanted;
+use crate::{EventFraming, Framing, ReadError, SelectionEnd, Seq};
+
+/// The end of a range that also covers the place after the newest event.
+#[doc(hidden)]
+pub const OPEN_END: Seq = Seq::new(u64::MAX);
+
+/// What a reader does with trimmed events.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trims {
+    /// It reports them.
+    Reported,
+    /// It skips them, because its caller has asked only for the retained events.
+    Skipped,
+}
+
+/// Adjacent events that the journal does not have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Absence {
+    pub(crate) events: Range<Seq>,
+    /// The error of a reader that reaches them. `None` if it continues after them.
+    pub(crate) error: Option<ReadError>,
+}
+
+/// Whether one of some ascending, separate ranges contains all these events.
+pub(crate) fn covers(ranges: &[Range<Seq>], events: &Range<Seq>) -> bool {
+    let candidate = ranges.get(ranges.partition_point(|range| range.end < events.end));
+    candidate.is_some_and(|range| range.start <= events.start && events.end <= range.end)
+}
+
+/// Fails if a range has one of the numbers from which the newest events were lost.
+pub(crate) fn check_reused(reused: impl Iterator<Item = Seq>, range: &Range<Seq>) -> Result<(), ReadError> {
+    reused
+        .filter(|from| range.contains(from))
+        .min()
+        .map_or(Ok(()), |from| Err(ReadError::Unaccepted { from }))
+}
+
+impl<F: Framing> View<F> {
+    /// Checks a range for lost files that a reader would not notice. New events reuse the numbers of the newest lost
+    /// ones, and the oldest lost ones look like trimmed events.
+    ///
+    /// # Errors
+    /// Fails if the range covers such a loss, and no operator has accepted it.
+    #[doc(hidden)]
+    pub fn check_files(&self, mut range: Range<Seq>, trims: Trims) -> Result<(), ReadError> {
+        if trims == Trims::Skipped {
+            range.start = range.start.max(self.trimmed);
+        }
+        check_reused(self.unaccepted.iter().copied(), &range)?;
+        if trims == Trims::Skipped && range.start < self.first.min(range.end) {
+            return Err(ReadError::Lost { from: self.trimmed, to: self.first.previous() });
+        }
+        Ok(())
+    }
+
+    /// Fails if an event from this number on is trimmed.
+    pub(crate) fn check_retained(&self, from: Seq) -> Result<(), ReadError> {
+        if from.max(self.origin()) < self.first {
+            Err(ReadError::Trimmed { first: self.first })
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl View<EventFraming> {
+    /// Returns the trimmed or lost events that are nearest to one end of a range. The view needs an index.
+    pub(crate) fn absence(&self, range: Range<Seq>, end: SelectionEnd, trims: Trims) -> Option<Absence> {
+        let Range { start: from, end: to } = range;
+        let trimmed = self.check_retained(from).err().filter(|_| from < to).map(|error| Absence {
+            events: from..self.first.min(to),
+            error: (trims == Trims::Reported).then_some(error),
+        });
+        let lost = |events: Range<Seq>| {
+            let error = ReadError::Lost { from: events.start, to: events.end.previous() };
+            Absence { error: (!self.is_accepted(&events)).then_some(error), events }
+        };
+        match end {
+            SelectionEnd::Oldest => trimmed.or_else(|| self.first_lost(from, to).map(lost)),
+            SelectionEnd::Newest => self.last_lost(from, to).map(lost).or(trimmed),
+        }
+    }
+
+    /// Iterates over the events in a range that are gone, and may have matched any query.
+    pub(crate) fn unknown(&self, range: Range<Seq>) -> impl Iterator<Item = Range<Seq>> {
+        let next = move |from| self.absence(from..range.end, SelectionEnd::Oldest, Trims::Reported);
+        let all = core::iter::successors(next(range.start), move |absence| next(absence.events.end));
+        all.filter_map(|absence| absence.error.map(|_| absence.events))
+    }
+
+    /// Whether a written event in a range matches, or may have matched.
+    pub(crate) fn may_match(&self, wanted: Wanted<'_>, range: Range<Seq>) -> bool {
+        !range.is_empty()
+            && (self.matches(wanted, range.start, range.end).next().is_some()
+                || self.unknown(range).next().is_some())
+    }
+
+    /// Whether an operator has accepted the loss of these events. They then match no query.
+    pub(crate) fn is_accepted(&self, events: &Range<Seq>) -> bool {
+        covers(&self.accepted, events)
+    }
+
+    /// Returns the retained events that a salvage has lost, as ascending and separate ranges.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all_lost(&self) -> Vec<Range<Seq>> {
+        let mut all: Vec<Range<Seq>> = Vec::new();
+        while let Some(lost) =
+            self.first_lost(all.last().map_or(self.first, |last| last.end), self.written_end)
+        {
+            match all.last_mut().filter(|last| last.end == lost.start) {
+                Some(last) => last.end = lost.end,
+                None => all.push(lost),
+            }
+        }
+        all
+    }
+}

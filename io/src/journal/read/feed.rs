@@ -1,0 +1,229 @@
+//! Follows a query in an open journal.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, PoisonError};
+use std::task::{Context, Poll, Wake, Waker, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use strandline_core::feed::{FeedId, FeedStep, Part, PartStep};
+use strandline_core::{EventFraming, Position, ReadError, Scope, Seq};
+
+use crate::journal::EventJournal;
+use crate::journal::decide::loaded::Loaded;
+use crate::journal::read::reader::forked;
+use crate::journal::read::record_iter::OwnedEvent;
+use crate::journal::read::selection::PART_BYTES;
+use crate::journal::shared::{Shared, State};
+use crate::sync::{Condvar, Instant, Locked as _, Mutex};
+use crate::threads::workers::Job;
+
+/// Returns the durable events that match a query, in order, and then waits for new ones.
+/// [`EventJournal::follow`] creates it.
+///
+/// Each batch has a [position](Loaded::position). Store it together with the effects of the events, and pass it to
+/// [`Query::after`](crate::Query::after) to continue. A batch never ends inside an atomic batch.
+///
+/// The position also advances over events that do not match. To report that, a feed returns an empty batch, at most
+/// five times a second. Store its position too, or a trim of those events will keep you from continuing.
+#[must_use = "a feed returns nothing until you ask for a batch"]
+pub struct Feed {
+    shared: Arc<Shared<EventFraming>>,
+    /// The error of a feed that could not start.
+    id: Result<FeedId, ReadError>,
+    /// The part that a worker reads. It waits here, so that a cancelled task loses no work.
+    job: Option<Job<Result<Part, ReadError>>>,
+}
+
+#[allow(clippy::large_enum_variant, reason = "the value is not stored")]
+enum Step {
+    Read(Part),
+    Return(Option<Loaded>),
+    Wait,
+}
+
+impl EventJournal {
+    /// Follows the events that match a query, from the start or [after a position](crate::Query::after). The feed
+    /// finds earlier events with the index, and has no thread of its own.
+    ///
+    /// ```
+    /// use strandline::{EventJournal, Position, Query, ReadError};
+    ///
+    /// fn print_orders(journal: &EventJournal, saved: Position) -> Result<(), ReadError> {
+    ///     let mut orders = journal.follow(Query::tagged("shop:7").after(saved));
+    ///     while let Some(batch) = orders.next_batch(None)? {
+    ///         batch.iter().for_each(|event| println!("{}", event.event_type()));
+    ///         println!("now at {}", batch.position());
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub fn follow(&self, query: impl Into<Scope>) -> Feed {
+        let (shared, (query, after)) = (Arc::clone(self.shared()), query.into().into_parts());
+        let id = shared.try_lock().map_err(|_| forked(Seq::ZERO)).and_then(|mut state| {
+            let (feeds, view) = state.feeds();
+            feeds.add((query, after.unwrap_or(Position::START)), view, &shared.history)
+        });
+        Feed { shared, id, job: None }
+    }
+}
+
+impl Feed {
+    /// Returns the next batch. If there is none, blocks until there is one, or returns an empty batch after `timeout`.
+    /// Returns `None` when the journal is closed or [poisoned](crate::Journal::poisoned), and all its durable matches
+    /// were returned.
+    ///
+    /// # Errors
+    /// Returns a [`ReadError`] if the position does not fit the journal, or if the next events are trimmed, lost or
+    /// unreadable. The feed keeps its position, so it never skips them.
+    pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<Option<Loaded>, ReadError> {
+        let (id, signal) = (self.id()?, Arc::new(Signal::default()));
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        self.job = None;
+        loop {
+            match self.step(id, &Waker::from(Arc::clone(&signal))) {
+                Step::Read(part) => return Ok(Some(self.finish(id, read(&self.shared, part)?))),
+                Step::Return(batch) => return Ok(batch),
+                Step::Wait if signal.wait(deadline) => {}
+                Step::Wait => return Ok(Some(self.batch(id, &mut self.shared.lock(), Vec::new()))),
+            }
+        }
+    }
+
+    /// Works like [`next_batch`](Self::next_batch) without blocking the thread, and without a timeout. Dropping the
+    /// future loses nothing, so you can use it in `select!`.
+    ///
+    /// # Errors
+    /// Returns the errors of [`next_batch`](Self::next_batch).
+    pub async fn next_batch_async(&mut self) -> Result<Option<Loaded>, ReadError> {
+        poll_fn(|context| self.poll_batch(context)).await
+    }
+
+    fn poll_batch(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Loaded>, ReadError>> {
+        let id = self.id()?;
+        // If the read has panicked, so does the poll. The next call must not wait for the same job.
+        let mut job = match self.job.take() {
+            Some(job) => job,
+            None => match self.step(id, context.waker()) {
+                Step::Return(batch) => return Poll::Ready(Ok(batch)),
+                Step::Wait => return Poll::Pending,
+                Step::Read(mut part) => {
+                    let is_indexed = self.shared.lock().view().is_indexed();
+                    if is_indexed && matches!(search(&self.shared, &mut part)?, PartStep::Done) {
+                        return Poll::Ready(Ok(Some(self.finish(id, part))));
+                    }
+                    let shared = Arc::clone(&self.shared);
+                    let work = move || read(&shared, part);
+                    // While the index is built, all feeds together occupy only one worker.
+                    if is_indexed {
+                        self.shared.workers.run(work)
+                    } else {
+                        self.shared.workers.run_in_turn(work)
+                    }
+                }
+            },
+        };
+        let polled = Pin::new(&mut job).poll(context);
+        self.job = polled.is_pending().then_some(job);
+        Poll::Ready(Ok(Some(self.finish(id, ready!(polled)?))))
+    }
+
+    fn id(&self) -> Result<FeedId, ReadError> {
+        self.shared.process.check().map_err(|_| forked(Seq::ZERO)).and(self.id)
+    }
+
+    fn step(&self, id: FeedId, waker: &Waker) -> Step {
+        // Declared before the lock, so that the old waker is dropped without it.
+        let _replaced;
+        let mut state = self.shared.lock();
+        let now = (!state.is_over()).then(|| self.shared.clock.monotonic());
+        let (feeds, view) = state.feeds();
+        match feeds.poll(id, view, now) {
+            FeedStep::Read(part) => Step::Read(part),
+            FeedStep::Progress => Step::Return(Some(self.batch(id, &mut state, Vec::new()))),
+            FeedStep::CaughtUp if now.is_none() => Step::Return(None),
+            FeedStep::CaughtUp => {
+                _replaced = feeds.wait(id, waker.clone());
+                self.shared.watch_deadline(&mut state);
+                Step::Wait
+            }
+        }
+    }
+
+    fn finish(&self, id: FeedId, part: Part) -> Loaded {
+        let mut state = self.shared.lock();
+        let (feeds, view) = state.feeds();
+        let frames = feeds.finish(id, part, view);
+        self.batch(id, &mut state, frames)
+    }
+
+    fn batch(&self, id: FeedId, state: &mut State<EventFraming>, frames: Vec<Bytes>) -> Loaded {
+        let (feeds, view) = state.feeds();
+        let position = feeds.report(id, (view, &self.shared.history), self.shared.clock.monotonic());
+        Loaded { events: frames.into_iter().map(|frame| OwnedEvent { frame }).collect(), position }
+    }
+}
+
+/// Collects events until the part is complete, or needs a file.
+fn search(shared: &Shared<EventFraming>, part: &mut Part) -> Result<PartStep, ReadError> {
+    loop {
+        match part.poll(PART_BYTES) {
+            PartStep::Plan => shared.plan(|view| part.plan(view))?,
+            step => return Ok(step),
+        }
+    }
+}
+
+fn read(shared: &Arc<Shared<EventFraming>>, mut part: Part) -> Result<Part, ReadError> {
+    shared.ensure_index()?;
+    let mut file = None;
+    while let PartStep::Read(request) = search(shared, &mut part)? {
+        part.handle_read(shared.performer.read_shared(request, &mut file));
+    }
+    Ok(part)
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        let _waker = self.id.ok().and_then(|id| self.shared.try_lock().ok()?.feeds().0.remove(id));
+    }
+}
+
+impl fmt::Debug for Feed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Feed").field("journal", self.shared.performer.journal()).finish_non_exhaustive()
+    }
+}
+
+/// Wakes the thread that waits in [`Feed::next_batch`].
+#[derive(Default)]
+struct Signal {
+    is_set: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Signal {
+    /// Returns whether the signal came before the deadline.
+    fn wait(&self, deadline: Option<Instant>) -> bool {
+        let (guard, is_unset) = (self.is_set.locked(), |is_set: &mut bool| !*is_set);
+        let mut is_set = match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
+            Some(left) => {
+                self.changed
+                    .wait_timeout_while(guard, left, is_unset)
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0
+            }
+            None => self.changed.wait_while(guard, is_unset).unwrap_or_else(PoisonError::into_inner),
+        };
+        std::mem::take(&mut is_set)
+    }
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        *self.is_set.locked() = true;
+        self.changed.notify_one();
+    }
+}
