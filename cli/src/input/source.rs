@@ -7,7 +7,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
-use strandline::tools::{faults_of, list, manifest_of};
+use strandline::tools::{faults_of, known_journals, list, manifest_of};
 use strandline::{
     Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, ListingError, StdDisk, Target,
     VerifyingReader, detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
@@ -46,6 +46,18 @@ impl Source {
     /// one. For a bus, the default is the journal of its events.
     pub(crate) fn one(path: &Path, journal: Option<&str>) -> Result<Self, Failure> {
         let mut sources = Self::all(path, journal)?;
+        if journal.is_none() && path.is_dir() {
+            // The only remaining journal must not pass for one that has lost all its segments.
+            let known = known_journals(&*open_to_read(path)?).map_err(|error| at(path, error.into()))?;
+            if let Some(lost) = known.iter().find(|name| sources.iter().all(|it| it.name() != name.as_str()))
+                && sources.iter().all(|it| it.name() != EVENT_JOURNAL)
+            {
+                return Err(Failure::problem(anyhow::anyhow!(
+                    "{}: the journal {lost} has lost all its segments; run `strandline doctor`, or choose another with --journal",
+                    path.display()
+                )));
+            }
+        }
         if sources.iter().map(Self::name).eq([EVENT_JOURNAL, SUBSCRIPTIONS]) {
             sources.truncate(1);
         }

@@ -152,6 +152,9 @@ fn over_http(place: &Place, saved: Position) -> Vec<Cell> {
     };
     let loaded = send("GET", "tag=a&after=4", "");
     assert_eq!(send("GET", "source=/s&last=100&after=4", ""), loaded);
+    if place.run("verify", &[]).code == 1 {
+        assert_eq!(send("GET", "tag=a&after=4&limit=1", ""), loaded, "the links would end before the loss");
+    }
     let event = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t"}"#;
     vec![
         ("an HTTP page with `tag`, `query` or `last`", loaded),
@@ -265,4 +268,13 @@ fn a_durable_read_fails_if_it_leaves_out_acknowledged_events() {
     assert!(partial.code == 1 && partial.err.contains("left out record 10"), "{}", partial.err);
     journal.close().unwrap();
     assert_eq!(place.run("cat", &["--durable"]).succeeds().lines().len(), 10);
+}
+
+#[test]
+fn the_subscriptions_of_a_bus_do_not_pass_for_its_lost_events() {
+    let place = Place::new();
+    fill(&place);
+    EventBus::open(&place.journal).unwrap().subscribe(SubscribeRequest::durable("s")).unwrap();
+    (1..=9).for_each(|first| fs::remove_file(segment(&place, first)).unwrap());
+    assert_eq!(["cat", "tail", "export"].map(|command| place.run(command, &[]).code), [1; 3]);
 }

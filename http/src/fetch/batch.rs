@@ -83,8 +83,8 @@ impl Batch {
 
     /// Reports lost events whose numbers, from `from` on, were reused. The gap comes last and exceeds the limits, so
     /// that a client which continues after it neither skips nor repeats an event.
-    pub(super) fn end_with_loss(&mut self, from: Seq, to: Seq) {
-        let gap = SubscriptionGap { from, to, count: None, reason: GapReason::PastEnd, resume_after: to };
+    pub(super) fn end_with_loss(&mut self, from: Seq, resume_after: Seq) {
+        let gap = SubscriptionGap { from, to: from, count: None, reason: GapReason::PastEnd, resume_after };
         self.write(&Item::new(Found::Missing(gap), Tags::NONE));
     }
 

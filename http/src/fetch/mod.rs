@@ -141,10 +141,10 @@ pub(crate) async fn answer<S: Backend>(
     let next = beyond.and_then(|seq| {
         HeaderValue::try_from(format!("<{}{parameter}>; rel=\"{relation}\"", request.next_page(seq))).ok()
     });
-    // Among forward pages, only the one that passes the loss reports it.
-    let page_end = beyond.filter(|_| !request.is_backwards);
-    if let Some(from) = lost.filter(|from| page_end.is_none_or(|end| *from <= end)) {
-        batch.end_with_loss(from, page_end.unwrap_or(last_seen));
+    // A later page reports the loss, unless it is after the last event, where the links end.
+    let page_end = beyond.filter(|_| !request.is_backwards).unwrap_or(last_seen);
+    if let Some(from) = lost.filter(|from| *from <= page_end || *from > last_seen) {
+        batch.end_with_loss(from, page_end);
     }
     let page = Page::new(batch.finish(), permit.ok());
     let mut response = Response::new(Body::from(Bytes::from_owner(page)));
