@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use rustix::fs::{
@@ -129,6 +129,12 @@ impl Folder {
         let file = self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
         // The umask may have removed permissions. Without them, the next open would fail.
         file.set_permissions(Permissions::from_mode(FILE_MODE))?;
+        // A private file of root would lock out the user of the directory. Some file systems have no users to change.
+        if rustix::process::geteuid().is_root()
+            && let Some(directory) = self.directory.metadata().ok().filter(|found| found.uid() != 0)
+        {
+            _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
+        }
         Ok(file)
     }
 
