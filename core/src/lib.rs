@@ -105,6 +105,8 @@ mod history;
 mod index;
 mod journal;
 mod query;
+#[doc(hidden)]
+pub mod receipt;
 mod recovery;
 pub mod sbe;
 mod selection;

@@ -28,6 +28,6 @@ pub use crate::store::inspect::list;
 pub use crate::store::inspect::positions::{Positions, read_positions, read_subscriptions};
 pub use crate::store::inspect::reread::reread;
 pub use crate::store::inspect::session_start::lost_start;
-pub use crate::store::inspect::survey::{faults_after, faults_of, kind_of, known_journals};
+pub use crate::store::inspect::survey::{faults_after, faults_of, kind_of, known_journals, others_if_absent};
 pub use crate::store::open::accept::{accept_faults, accept_lost_events, lost_events};
 pub use crate::store::open::{Opened, open_journal};

@@ -62,6 +62,11 @@ impl Caller {
         self.add_items(query.into());
     }
 
+    /// Lets the turn last as if the caller had already needed this long for a step.
+    pub fn expect_step(&mut self, ms: u64) {
+        self.slowest_step_ms = self.slowest_step_ms.max(ms);
+    }
+
     /// Announces an append. If another caller is deciding on an entity of these events, this caller will need that
     /// turn too.
     pub fn will_append(&mut self, drafts: &[OwnedDraft]) {

@@ -68,6 +68,8 @@ pub struct Journal<F: Framing> {
     rotation_refused: bool,
     /// The number of rollbacks since the journal was opened.
     rollbacks: u64,
+    /// The value of `rollbacks` at the last pause for receipts.
+    paused_after: Option<u64>,
     closing: bool,
     poison: Option<Poison>,
     /// A time that no written event exceeds. `None` before the first event. Marks state this time, so that
@@ -105,6 +107,7 @@ impl<F: Framing> Journal<F> {
             sync_after: None,
             rotation_refused: false,
             rollbacks: 0,
+            paused_after: None,
             closing: false,
             poison: None,
             latest,

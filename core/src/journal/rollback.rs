@@ -11,6 +11,14 @@ use super::{Journal, Output};
 use crate::{Effect, Framing, IoFailure, Shortage};
 
 impl<F: Framing> Journal<F> {
+    /// Returns how long a writer that gives [receipts](crate::receipt) must wait before it reads the clock for its next
+    /// append. After the opening and after a rollback, a receipt may exist for the next numbers.
+    #[doc(hidden)]
+    pub fn take_reuse_pause(&mut self) -> Option<core::time::Duration> {
+        (self.paused_after.replace(self.rollbacks) != Some(self.rollbacks))
+            .then_some(crate::receipt::REUSE_PAUSE)
+    }
+
     /// Truncates the file to its last valid frame.
     pub(super) fn truncate_unwritten(&mut self) {
         match core::mem::replace(&mut self.phase, Phase::Idle) {

@@ -3,8 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use strandline_core::receipt::Receipt;
 use strandline_core::{
-    Condition, ConditionError, Drafts, EventDraft, EventFraming, Framing, OwnedDraft, Seq, untagged,
+    Condition, ConditionError, Drafts, EventDraft, EventFraming, Framing, OwnedDraft, Seq, Timestamp,
+    untagged,
 };
 
 use crate::clock::timestamp;
@@ -104,6 +106,42 @@ impl EventJournal {
         self.append_drafts(condition, drafts.iter().map(OwnedDraft::parts))
     }
 
+    /// Works like [`append_tagged`](Self::append_tagged), and passes a receipt to `announce` before the events can be
+    /// written. That runs under the journal's lock. Receipts are exact only if all appends use this call.
+    ///
+    /// # Errors
+    /// Returns the errors of `append_tagged`.
+    #[doc(hidden)]
+    pub fn append_with_receipt(
+        &self,
+        condition: Option<&Condition>,
+        drafts: &[OwnedDraft],
+        announce: impl Fn(Receipt),
+    ) -> Result<Range<Seq>, AppendError> {
+        let searched = self.search_sealed(condition)?;
+        let last = self.append_waiting(|state| {
+            state.core()?.take_reuse_pause().into_iter().for_each(std::thread::sleep);
+            let receipt = Receipt { first: state.core()?.next_seq(), time: timestamp() };
+            let pending = state.append_at(
+                receipt.time,
+                searched.as_ref().or(condition),
+                drafts.iter().map(OwnedDraft::parts),
+            )?;
+            if !pending.is_conflict {
+                announce(receipt);
+            }
+            Ok(pending)
+        })?;
+        Ok(batch_range(last, drafts.len()))
+    }
+
+    /// Returns the first exclusive end at or after `end` that does not divide an atomic batch.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn batch_end(&self, end: Seq) -> Seq {
+        self.with_view(|view| view.batch_end(end))
+    }
+
     fn append_drafts<'a>(
         &self,
         condition: Option<&Condition>,
@@ -170,8 +208,21 @@ impl State<EventFraming> {
         condition: Option<&Condition>,
         drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Pending, AppendError> {
-        let Some(condition) = condition else { return self.append_tagged(drafts) };
-        match self.core()?.append_tagged_if(timestamp(), condition, drafts) {
+        self.append_at(timestamp(), condition, drafts)
+    }
+
+    fn append_at<'a>(
+        &mut self,
+        now: Timestamp,
+        condition: Option<&Condition>,
+        drafts: impl Drafts<'a, EventFraming>,
+    ) -> Result<Pending, AppendError> {
+        let Some(condition) = condition else {
+            return self
+                .append_with_timestamp(now, drafts)
+                .map(|(last, commit)| Pending::stored(last, Arc::clone(commit)));
+        };
+        match self.core()?.append_tagged_if(now, condition, drafts) {
             Ok(accepted) => {
                 Ok(Pending::stored(accepted.seq, Arc::clone(self.note_accepted(accepted.commit))))
             }

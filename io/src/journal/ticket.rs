@@ -46,7 +46,7 @@ pub(crate) struct Pending {
     pub(crate) commit: Arc<SharedOutcome>,
     seq: Seq,
     /// Whether `seq` is the event of another writer, which contradicts the condition of this append.
-    is_conflict: bool,
+    pub(super) is_conflict: bool,
 }
 
 impl Pending {

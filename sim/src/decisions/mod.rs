@@ -9,10 +9,12 @@
 //! | F2 | each other answer has seen the states of one moment, no earlier than its call, and a crash keeps that moment |
 //! | F3 | an acknowledged decision is stored under its numbers, and a failed one is not stored |
 //! | F4 | every call ends without an unexpected error, and leaves no turn behind |
+//! | F5 | a receipt shows whether its append is stored, and leaves that open only if the clock was set back |
 
 mod answers;
 mod callers;
 mod machine;
+mod receipts;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
@@ -55,7 +57,10 @@ pub(crate) fn explore_decisions(
     trace.line(&format!("seed {seed}: {config:?}"));
     let scenario = Scenario { seed: random.random(), steps: if is_smoke { 150 } else { 200 }, config };
     // The simulation of the journal crashes recoveries.
-    let explored = guarded(|| Ok(explore_application(&scenario, 64, Options { deeper_every: 0, ..options })));
+    let explored = guarded(|| {
+        receipts::check_receipts(seed, &scenario.config);
+        Ok(explore_application(&scenario, 64, Options { deeper_every: 0, ..options }))
+    });
     let statistics = explored.map_err(|Broken { detail, .. }| BrokenPromise {
         promised: 0,
         crashes: Vec::new(),

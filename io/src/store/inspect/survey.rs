@@ -40,6 +40,16 @@ pub fn known_journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError>
     Ok(names)
 }
 
+/// Returns the other journals of a directory, if it provably never had this one. In any other case, opening the
+/// journal either finds it or reports what is wrong.
+pub fn others_if_absent(disk: &dyn Disk, name: &str) -> Option<Vec<JournalName>> {
+    let name = JournalName::parse(name).ok().filter(|name| matches!(read_manifest(disk, name), Ok(None)))?;
+    let others = journals(disk).ok()?;
+    let is_copying = [names::FILLING, names::SWITCH].iter().any(|file| disk.open(file, Access::Read).is_ok());
+    let is_known = others.contains(&name) || partners(&name).any(|partner| others.contains(&partner));
+    (!is_copying && !is_known && files_of(disk, &name).is_ok()).then_some(others)
+}
+
 /// Returns the framing of a journal, even if its files are empty or missing.
 pub fn kind_of(disk: &Arc<dyn Disk>, name: &JournalName) -> Result<FramingKind, InspectError> {
     reread(&**disk, || kind_now(disk, name))

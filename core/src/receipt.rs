@@ -1,0 +1,84 @@
+//! Finds out whether an append was stored, after the process that performed it has ended without an answer.
+//!
+//! The writer sends a [`Receipt`] before it can write the events. Without a receipt, nothing was stored. With one,
+//! the journal itself is the evidence: other events can get the same numbers after a crash or a rollback, and they
+//! can have the same contents, but a [pause](crate::Journal::take_reuse_pause) gives them a later time.
+
+use core::time::Duration;
+
+use crate::{Seq, Timestamp};
+
+/// The pause before numbers are used again. It exceeds a millisecond by more than an unnoticed step of the clock.
+pub(crate) const REUSE_PAUSE: Duration = Duration::from_millis(2);
+/// A caller must measure the difference of its two clocks at least this precisely.
+pub const CLOCK_PRECISION: Duration = Duration::from_micros(100);
+/// A smaller step back of the wall clock, in microseconds, cannot repeat a time.
+const HARMLESS_STEP_US: i64 = 500;
+
+/// The first number and the time of an accepted atomic batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// The number of the first event.
+    pub first: Seq,
+    /// The time of all events.
+    pub time: Timestamp,
+}
+
+/// What has happened to an append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// It is durable, under the numbers of its receipt.
+    Stored,
+    /// It is not stored and never will be, so it can be repeated.
+    NotStored,
+    /// Its events are gone, or the clock was set back.
+    Unknown,
+}
+
+impl Receipt {
+    /// Compares the contents of an append with the events that were `found` under its numbers, in a journal whose last
+    /// durable event is `last`. The writer must have finished the append, or have ended.
+    ///
+    /// `clock_step_us` is how far the wall clock has moved against the monotonic clock since before the append.
+    #[must_use]
+    pub fn judge<T: PartialEq>(
+        self,
+        appended: &[T],
+        (found, last): (&[(Timestamp, T)], Seq),
+        clock_step_us: i64,
+    ) -> Fate {
+        if self.first.until(last.next()) < appended.len() as u64 {
+            Fate::NotStored
+        } else if found.len() != appended.len() {
+            Fate::Unknown
+        } else if found.iter().zip(appended).any(|((time, found), own)| *time != self.time || found != own) {
+            Fate::NotStored
+        } else if clock_step_us < -HARMLESS_STEP_US {
+            Fate::Unknown
+        } else {
+            Fate::Stored
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_equal_events_with_the_same_time_and_a_steady_clock_count_as_stored() {
+        let [time, later] = [5, 6].map(Timestamp::from_millis);
+        for (found, last, step, fate) in [
+            (&[(time, 'a'), (time, 'b')][..], 4, -500, Fate::Stored),
+            (&[(time, 'a'), (time, 'b')], 4, -501, Fate::Unknown),
+            (&[(time, 'a'), (later, 'b')], 9, -501, Fate::NotStored),
+            (&[(time, 'a'), (time, 'c')], 9, 0, Fate::NotStored),
+            (&[(time, 'a')], 3, 0, Fate::NotStored),
+            (&[(time, 'b')], 4, 0, Fate::Unknown),
+            (&[], 0, 0, Fate::NotStored),
+        ] {
+            let receipt = Receipt { first: Seq::new(3), time };
+            assert_eq!(receipt.judge(&['a', 'b'], (found, Seq::new(last)), step), fate, "{found:?}");
+        }
+    }
+}
