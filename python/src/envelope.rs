@@ -1,4 +1,4 @@
-//! The payload that `strandline.eventsourcing` stores. `docs/python.md` describes this format.
+//! The payload that `strandline.eventsourcing` stores. `docs/python-eventsourcing.md` describes this format.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use pyo3::exceptions::PyValueError;
@@ -15,6 +15,8 @@ struct Envelope<'a> {
     version: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     highest: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disorder: Option<u64>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     source_is_uuid: bool,
     #[serde(borrow, default, deserialize_with = "also_null", skip_serializing_if = "Option::is_none")]
@@ -28,8 +30,14 @@ fn also_null<'a, D: Deserializer<'a>>(state: D) -> Result<Option<&'a RawValue>, 
 }
 
 #[pyfunction]
-#[pyo3(signature = (state, version=None, highest=None, source_is_uuid=false))]
-pub fn pack(state: Vec<u8>, version: Option<i64>, highest: Option<i64>, source_is_uuid: bool) -> Vec<u8> {
+#[pyo3(signature = (state, version=None, highest=None, source_is_uuid=false, disorder=None))]
+pub fn pack(
+    state: Vec<u8>,
+    version: Option<i64>,
+    highest: Option<i64>,
+    source_is_uuid: bool,
+    disorder: Option<u64>,
+) -> Vec<u8> {
     // Spaces around a value would not be read back.
     let json =
         serde_json::from_slice::<&RawValue>(&state).ok().filter(|json| json.get().len() == state.len());
@@ -37,6 +45,7 @@ pub fn pack(state: Vec<u8>, version: Option<i64>, highest: Option<i64>, source_i
         eventsourcing: FORMAT,
         version,
         highest: highest.filter(|_| highest > version),
+        disorder,
         source_is_uuid,
         state: json,
         state_base64: json.is_none().then(|| BASE64_STANDARD.encode(&state)),
@@ -44,9 +53,11 @@ pub fn pack(state: Vec<u8>, version: Option<i64>, highest: Option<i64>, source_i
     serde_json::to_vec(&envelope).expect("all members are JSON")
 }
 
+type Unpacked = (Vec<u8>, i64, i64, bool, Option<u64>);
+
 /// Returns the arguments of [`pack`]. The number of the event serves for errors.
 #[pyfunction]
-pub fn unpack(seq: u64, payload: &[u8]) -> PyResult<(Vec<u8>, i64, i64, bool)> {
+pub fn unpack(seq: u64, payload: &[u8]) -> PyResult<Unpacked> {
     let invalid = |cause: &dyn std::fmt::Display| {
         PyValueError::new_err(format!(
             "event {seq} is not in format {FORMAT} of strandline.eventsourcing: {cause}; upgrade strandline, or check which program has appended it"
@@ -60,5 +71,5 @@ pub fn unpack(seq: u64, payload: &[u8]) -> PyResult<(Vec<u8>, i64, i64, bool)> {
         (other, ..) => return Err(invalid(&format!("it has format {other}"))),
     };
     let version = envelope.version.unwrap_or(0);
-    Ok((state, version, envelope.highest.unwrap_or(version), envelope.source_is_uuid))
+    Ok((state, version, envelope.highest.unwrap_or(version), envelope.source_is_uuid, envelope.disorder))
 }

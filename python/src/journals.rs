@@ -1,27 +1,51 @@
-//! Performs requests on the journals of one directory. Nothing here needs the GIL.
+//! The open journals of one directory.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use strandline::core::directory::Accepts;
-use strandline::{
-    Condition, Config, Directory, EventJournal, Filter, OwnedDraft, Query, ReadError, ReadUpTo, Seq, Verify,
-};
+use strandline::tools::others_if_absent;
+use strandline::{Config, Directory, EventJournal, Seq, Verify};
 
 use crate::failure::{Failure, Kind};
-use crate::request::{Answer, Call, Draft, Item, Read, Request, Row, Scope};
 
-/// The longest wait of one call. Python handles signals between calls.
-const WAIT: Duration = Duration::from_millis(100);
-/// The bytes of payloads after which a page ends.
-const PAGE_BYTES: usize = 1 << 20;
+/// Killed processes never close a journal, so only this many are remembered.
+const PROCESSES_MAX: usize = 64;
 
 /// A directory and its open journals. `None` after closing.
-pub struct Journals(Mutex<Option<(Directory, BTreeMap<String, EventJournal>)>>);
+pub struct Journals(Mutex<Option<(Directory, BTreeMap<String, Entry>)>>);
+
+/// One opening of a journal.
+pub struct Open {
+    pub journal: EventJournal,
+    pub id: u64,
+}
+
+struct Entry {
+    /// Each running call has a clone.
+    open: Arc<Open>,
+    processes: BTreeSet<u64>,
+    used: Instant,
+}
+
+pub enum Found {
+    Open(Arc<Open>),
+    /// The journal does not exist, but these do.
+    Absent(Vec<String>),
+}
 
 pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns how many file descriptors the journals may use, and how many the guests. The rest is the application's.
+pub fn descriptors_max() -> usize {
+    #[cfg(unix)]
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    #[cfg(not(unix))]
+    let limit = None::<u64>;
+    limit.map_or(4_096, |limit| (limit / 4).clamp(8, 4_096) as usize)
 }
 
 impl Journals {
@@ -29,30 +53,45 @@ impl Journals {
         Self(Mutex::new(Some((directory, BTreeMap::new()))))
     }
 
-    pub fn call(&self, request: &Request) -> Result<Answer, Failure> {
-        let journal = self.get(&request.journal)?;
-        match &request.call {
-            Call::Read(call) => read(&journal, call),
-            Call::Append(events, condition) => append(&journal, events, condition.as_ref()),
-        }
-    }
-
     /// Finishes the accepted appends, and refuses all later calls. The result has the directory's lock.
     pub fn close(&self) -> Option<Directory> {
-        let (directory, journals) = locked(&self.0).take()?;
-        // Each append has its own answer, so an error here would tell nobody anything new.
-        journals.values().for_each(|journal| _ = journal.close());
+        let (directory, _journals) = locked(&self.0).take()?;
         Some(directory)
     }
 
+    /// Closes a journal, unless another process still uses it.
+    pub fn release(&self, name: &str, process: u64) {
+        if let Some((_, journals)) = &mut *locked(&self.0)
+            && let Some(entry) = journals.get_mut(name)
+            && entry.processes.remove(&process)
+            && entry.processes.is_empty()
+            && entry.is_idle()
+        {
+            journals.remove(name);
+        }
+    }
+
     /// Opens a journal at its first use. Also opens it again after it has stopped, because no guest could.
-    fn get(&self, name: &str) -> Result<EventJournal, Failure> {
-        let mut open = locked(&self.0);
-        let (directory, journals) = open.as_mut().ok_or_else(|| Kind::OwnerLeft.with(""))?;
-        match journals.get(name) {
-            Some(journal) if journal.poisoned().is_none() => return Ok(journal.clone()),
-            Some(stopped) => _ = stopped.close(),
-            None => {}
+    pub fn get(&self, name: &str, process: u64, creates: Option<bool>) -> Result<Found, Failure> {
+        let mut all = locked(&self.0);
+        let (directory, journals) = all.as_mut().ok_or_else(|| Kind::OwnerLeft.with(""))?;
+        if let Some(entry) = journals.get_mut(name).filter(|entry| entry.open.journal.poisoned().is_none()) {
+            entry.processes.insert(if entry.processes.len() < PROCESSES_MAX { process } else { 0 });
+            entry.used = Instant::now();
+            return Ok(Found::Open(Arc::clone(&entry.open)));
+        }
+        journals.remove(name);
+        if creates != Some(true)
+            && let Some(others) = others_if_absent(&**directory.disk(), name)
+            && (creates.is_some() || !others.is_empty())
+        {
+            return Ok(Found::Absent(others.iter().map(ToString::to_string).collect()));
+        }
+        while journals.len() >= descriptors_max() / 2
+            && let Some((oldest, _)) =
+                journals.iter().filter(|(_, it)| it.is_idle()).min_by_key(|(_, it)| it.used)
+        {
+            journals.remove(&oldest.clone());
         }
         let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
         let (journal, _) = EventJournal::open_as_stored(directory, name, config, Accepts::Nothing)?;
@@ -61,69 +100,24 @@ impl Journals {
                 "name: the journal {name} begins with event 0, which `after=0` would skip; use it from Rust"
             )));
         }
-        journals.insert(name.to_owned(), journal.clone());
-        Ok(journal)
+        let open = Arc::new(Open { journal, id: strandline::random_seed() });
+        journals.insert(
+            name.into(),
+            Entry { open: Arc::clone(&open), processes: [process].into(), used: Instant::now() },
+        );
+        Ok(Found::Open(open))
     }
 }
 
-fn resolve(journal: &EventJournal, (items, after, known): &Scope) -> Result<(Query, Seq), Failure> {
-    if let Some(known) = known {
-        journal.resume(known.parse().map_err(|error| Kind::ValueError.with(format!("after: {error}")))?)?;
+impl Entry {
+    fn is_idle(&self) -> bool {
+        Arc::strong_count(&self.open) == 1
     }
-    let alternative = |(sources, types, tags, domain): &Item| {
-        let filter = domain.map_or_else(Filter::all, |domain| Filter::all().domain(domain));
-        let filter = sources.iter().fold(filter, |filter, source| filter.source(source));
-        let filter = types.iter().fold(filter, |filter, name| filter.event_type(name));
-        tags.iter().fold(Query::of(filter), |query, tag| query.tag(tag))
-    };
-    let query = items.iter().map(alternative).reduce(Query::or);
-    Ok((query.unwrap_or_else(|| Filter::all().into()), Seq::new(*after)))
 }
 
-fn read(journal: &EventJournal, call: &Read) -> Result<Answer, Failure> {
-    let (query, after) = resolve(journal, &call.scope)?;
-    // A page without room for events would not notice this.
-    let last = journal.durable_end().previous();
-    if after > last {
-        return Err(ReadError::PastEnd { after, last }.into());
+impl Drop for Entry {
+    fn drop(&mut self) {
+        // Each append has its own answer, so an error here would tell nobody anything new.
+        _ = self.open.journal.close();
     }
-    if call.waits && after == last {
-        journal.reader(after.next(), ReadUpTo::Durable).next_batch(Some(WAIT))?;
-    }
-    let mut selection = journal.matching(query).after(after);
-    if let Some(before) = call.before {
-        selection = selection.before(Seq::new(before));
-    }
-    let (end, mut rows, mut bytes) = (selection.position(), Vec::new(), 0);
-    let has_more = loop {
-        if rows.len() >= call.limit || bytes >= PAGE_BYTES {
-            break true;
-        }
-        let event = match if call.backwards { selection.next_back() } else { selection.next() } {
-            None => break false,
-            Some(Ok(event)) => event,
-            Some(Err(error)) if rows.is_empty() => return Err(error.into()),
-            // The next page begins with this error.
-            Some(Err(_)) => break true,
-        };
-        let (tags, event) = (event.tags().iter().map(String::from).collect(), event.as_event());
-        let (name, source, time) =
-            (event.event_type.into(), event.source.into(), event.timestamp.as_millis());
-        rows.push(Row(event.seq.get(), name, source, event.payload.into(), tags, time));
-        bytes += event.payload.len();
-    };
-    Ok(Answer::Page(rows, has_more, end.seq().get(), end.to_string()))
-}
-
-fn append(journal: &EventJournal, events: &[Draft], condition: Option<&Scope>) -> Result<Answer, Failure> {
-    let mut drafts = Vec::with_capacity(events.len());
-    for (index, Draft(name, source, payload, tags, domain)) in events.iter().enumerate() {
-        let draft = OwnedDraft::new(name, source, &payload[..]).tagged(tags).domain(*domain);
-        draft.check().map_err(|error| Kind::ValueError.with(format!("events[{index}]: {error}")))?;
-        drafts.push(draft);
-    }
-    let condition = condition.map(|scope| resolve(journal, scope)).transpose()?;
-    let condition = condition.map(|(query, after)| Condition::unmatched(query, after));
-    let numbers = journal.append_tagged(condition.as_ref(), &drafts)?;
-    Ok(Answer::Appended(numbers.start.get(), numbers.end.get()))
 }

@@ -1,8 +1,12 @@
 //! `strandline._native`, the private half of the Python package. `strandline/_native.pyi` has its types.
 
+mod calls;
 mod envelope;
 mod failure;
 mod journals;
+mod matcher;
+mod notices;
+mod receipts;
 mod request;
 #[cfg(unix)]
 mod server;
@@ -15,10 +19,14 @@ mod _native {
     use pyo3::prelude::*;
     use strandline::{Directory, StdDisk};
 
+    use crate::calls::Calls;
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
     use crate::failure::Failure;
-    use crate::journals::Journals;
+    #[pymodule_export]
+    use crate::matcher::Matcher;
+    #[pymodule_export]
+    use crate::receipts::{clock_offset, is_stored};
     use crate::request::Answer;
     #[pymodule_export]
     use crate::request::{Request, decode};
@@ -32,7 +40,7 @@ mod _native {
     /// A directory whose lock this process holds.
     #[pyclass(frozen)]
     struct Owner {
-        journals: Arc<Journals>,
+        calls: Arc<Calls>,
         #[cfg(unix)]
         server: std::sync::Mutex<Option<crate::server::Server>>,
     }
@@ -42,7 +50,7 @@ mod _native {
         #[new]
         fn new(py: Python<'_>, path: PathBuf) -> Result<Self, Failure> {
             Ok(Self {
-                journals: Arc::new(Journals::new(py.detach(|| Directory::open(path))?)),
+                calls: Arc::new(Calls::new(py.detach(|| Directory::open(path))?)),
                 #[cfg(unix)]
                 server: Default::default(),
             })
@@ -50,21 +58,21 @@ mod _native {
 
         #[cfg(unix)]
         fn serve(&self, py: Python<'_>, socket: PathBuf, greeting: Vec<u8>) -> std::io::Result<()> {
-            let journals = Arc::clone(&self.journals);
-            let server = py.detach(|| crate::server::Server::start(journals, socket, greeting))?;
+            let calls = Arc::clone(&self.calls);
+            let server = py.detach(|| crate::server::Server::start(calls, socket, greeting))?;
             *crate::journals::locked(&self.server) = Some(server);
             Ok(())
         }
 
         fn call(&self, py: Python<'_>, request: &Request) -> Result<Answer, Failure> {
-            py.detach(|| self.journals.call(request))
+            py.detach(|| self.calls.call(request, |_| {}))
         }
 
         /// Answers the calls that have begun, and releases the lock.
         fn close(&self, py: Python<'_>) {
             py.detach(|| {
                 // The socket must be gone before the next owner can create its own.
-                let _lock = self.journals.close();
+                let _lock = self.calls.close();
                 #[cfg(unix)]
                 if let Some(server) = crate::journals::locked(&self.server).take() {
                     server.stop();

@@ -1,9 +1,13 @@
-//! The two calls of a journal, and their answers. They are the same within a process and between processes.
+//! The calls of a journal, and their answers. They are the same within a process and between processes.
 //!
-//! If you change one of these types, raise `PROTOCOL` in `strandline/_link.py`.
+//! Processes of different releases share a directory during an upgrade. So add variants and members only at the
+//! end. An owner of 0.3.0 ignores the [`Options`] after a request, and knows only the first two calls.
+
+use std::sync::LazyLock;
 
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
+use strandline::{Filter, OwnedDraft, Query};
 
 use crate::failure::{Failure, Kind};
 
@@ -18,7 +22,7 @@ pub type Scope = (Vec<Item>, u64, Option<String>);
 pub struct Draft(pub String, pub String, #[serde(with = "serde_bytes")] pub Vec<u8>, pub Vec<String>, pub u8);
 
 /// Number, type, source, payload, tags and milliseconds.
-#[derive(IntoPyObject, Serialize, Deserialize)]
+#[derive(FromPyObject, IntoPyObject, Serialize, Deserialize)]
 pub struct Row(
     pub u64,
     pub String,
@@ -28,13 +32,13 @@ pub struct Row(
     pub i64,
 );
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Read {
     pub scope: Scope,
     pub before: Option<u64>,
     pub limit: usize,
     pub backwards: bool,
-    /// Waits a moment if the journal ends where the scope begins.
+    /// Waits a moment if the journal ends where the scope begins. Only guests of 0.3.0 ask for that.
     pub waits: bool,
 }
 
@@ -42,6 +46,28 @@ pub struct Read {
 pub enum Call {
     Read(Read),
     Append(Vec<Draft>, Option<Scope>),
+    /// Begins a decision. With a ticket, it asks for the turn on a query, for a rule of so many milliseconds.
+    Begin(Vec<Item>, u64),
+    /// Ends a turn without an append.
+    Leave,
+    /// Fetches the notices of a process. It names the owner that it knows, and whether to wait a moment.
+    Notices(u64, bool),
+    /// Opens a journal, and states whether to create it. By default, only the first one of a directory is created.
+    Open(Option<bool>),
+    /// States that a process has closed its last handle of the journal.
+    Close,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Options {
+    /// A random number for the calling process, or 0 for one of 0.3.0.
+    pub process: u64,
+    /// Identifies a caller that takes a turn, or that wants a notice of the next append after its read.
+    pub ticket: Option<u64>,
+    /// Whether a page states which events continue their atomic batch.
+    pub links: bool,
+    /// Whether the request only tests that the owner knows these options.
+    pub is_hello: bool,
 }
 
 #[pyclass(frozen)]
@@ -49,6 +75,8 @@ pub enum Call {
 pub struct Request {
     pub journal: String,
     pub call: Call,
+    #[serde(skip)]
+    pub options: Options,
 }
 
 #[derive(IntoPyObject, Serialize, Deserialize)]
@@ -57,10 +85,43 @@ pub enum Answer {
     Page(Vec<Row>, bool, u64, String),
     /// The first new number, and the one after the last.
     Appended(u64, u64),
+    /// A page, and those of its events after which another event of the same atomic batch matches.
+    LinkedPage(Vec<Row>, bool, u64, String, Vec<u64>),
+    /// A random number for this opening of the journal, and its end as a number and a position. `None` if the caller
+    /// must wait for its turn.
+    Begun(Option<(u64, u64, String)>),
+    /// A random number for the owner, and the tickets whose wait has ended.
+    Notices(u64, Vec<u64>),
+    /// `None` if the journal exists, and otherwise the journals that do.
+    Opened(Option<Vec<String>>),
+    Done(bool),
+}
+
+impl Request {
+    fn new(journal: String, call: Call, ticket: Option<u64>) -> Self {
+        // Containers can have equal process ids, and a fork copies the seed.
+        static SEED: LazyLock<u64> = LazyLock::new(strandline::random_seed);
+        let process = *SEED << 32 | u64::from(std::process::id());
+        Self { journal, call, options: Options { process, ticket, ..Options::default() } }
+    }
+
+    #[cfg(unix)]
+    pub fn decode(bytes: &[u8]) -> postcard::Result<Self> {
+        let (request, rest) = postcard::take_from_bytes(bytes)?;
+        Ok(if rest.is_empty() { request } else { Self { options: postcard::from_bytes(rest)?, ..request } })
+    }
 }
 
 #[pymethods]
 impl Request {
+    /// An owner of 0.3.0 refuses the empty name.
+    #[staticmethod]
+    fn hello() -> Self {
+        let mut request = Self::new(String::new(), Call::Read(Read::default()), None);
+        request.options.is_hello = true;
+        request
+    }
+
     #[staticmethod]
     fn read(
         journal: String,
@@ -68,14 +129,43 @@ impl Request {
         before: Option<u64>,
         limit: usize,
         backwards: bool,
-        waits: bool,
+        links: bool,
+        ticket: Option<u64>,
     ) -> Self {
-        Self { journal, call: Call::Read(Read { scope, before, limit, backwards, waits }) }
+        let mut request =
+            Self::new(journal, Call::Read(Read { scope, before, limit, backwards, waits: false }), ticket);
+        request.options.links = links;
+        request
     }
 
     #[staticmethod]
-    fn append(journal: String, events: Vec<Draft>, condition: Option<Scope>) -> Self {
-        Self { journal, call: Call::Append(events, condition) }
+    fn append(journal: String, events: Vec<Draft>, condition: Option<Scope>, ticket: Option<u64>) -> Self {
+        Self::new(journal, Call::Append(events, condition), ticket)
+    }
+
+    #[staticmethod]
+    fn begin(journal: String, query: Vec<Item>, ms: u64, ticket: Option<u64>) -> Self {
+        Self::new(journal, Call::Begin(query, ms), ticket)
+    }
+
+    #[staticmethod]
+    fn leave(journal: String, ticket: u64) -> Self {
+        Self::new(journal, Call::Leave, Some(ticket))
+    }
+
+    #[staticmethod]
+    fn notices(owner: u64, waits: bool) -> Self {
+        Self::new(String::new(), Call::Notices(owner, waits), None)
+    }
+
+    #[staticmethod]
+    fn open(journal: String, creates: Option<bool>) -> Self {
+        Self::new(journal, Call::Open(creates), None)
+    }
+
+    #[staticmethod]
+    fn close(journal: String) -> Self {
+        Self::new(journal, Call::Close, None)
     }
 
     #[getter]
@@ -83,9 +173,33 @@ impl Request {
         matches!(self.call, Call::Append(..))
     }
 
-    fn encode(&self) -> Vec<u8> {
-        frame(self)
+    #[getter]
+    fn suits_older_owner(&self) -> bool {
+        matches!(self.call, Call::Read(_) | Call::Append(..))
     }
+
+    fn encode(&self) -> Vec<u8> {
+        frame(&(self, self.options))
+    }
+}
+
+pub fn query_of(items: &[Item]) -> Query {
+    let alternative = |(sources, types, tags, domain): &Item| {
+        let filter = domain.map_or_else(Filter::all, |domain| Filter::all().domain(domain));
+        let filter = sources.iter().fold(filter, |filter, source| filter.source(source));
+        let filter = types.iter().fold(filter, |filter, name| filter.event_type(name));
+        tags.iter().fold(Query::of(filter), |query, tag| query.tag(tag))
+    };
+    items.iter().map(alternative).reduce(Query::or).unwrap_or_else(|| Filter::all().into())
+}
+
+pub fn checked(events: &[Draft]) -> Result<Vec<OwnedDraft>, Failure> {
+    let check = |(index, Draft(name, source, payload, tags, domain)): (usize, &Draft)| {
+        let draft = OwnedDraft::new(name, source, &payload[..]).tagged(tags).domain(*domain);
+        draft.check().map_err(|error| Kind::ValueError.with(format!("events[{index}]: {error}")))?;
+        Ok(draft)
+    };
+    events.iter().enumerate().map(check).collect()
 }
 
 /// Returns a message after its length, which has eight bytes.

@@ -8,21 +8,29 @@ use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{Mode, chmod, fchmod};
 use socket2::{Domain, SockAddr, Socket, Type};
+use strandline::core::receipt::Receipt;
 
+use crate::calls::Calls;
 use crate::failure::Kind;
-use crate::journals::Journals;
-use crate::request::{Answer, frame};
+use crate::journals::descriptors_max;
+use crate::request::{Answer, Request, frame};
 
 /// How long a stopped guest can delay the end of its connection. Only a page fills a socket, and it can be read again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a failure to accept, such as a lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The most connections at a time. Each has a thread. Further guests wait until older connections have ended.
+const GUESTS_MAX: usize = 128;
+/// A new connection has this long to send its first request before it can be ended to make room.
+const STAY: Duration = Duration::from_millis(250);
+/// The first byte of a receipt. An answer begins with 0 or 1.
+const RECEIPT: u8 = 2;
 
 pub struct Server {
     socket: PathBuf,
@@ -32,10 +40,10 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn start(journals: Arc<Journals>, socket: PathBuf, greeting: Vec<u8>) -> io::Result<Self> {
+    pub fn start(calls: Arc<Calls>, socket: PathBuf, greeting: Vec<u8>) -> io::Result<Self> {
         let (listener, (stop, stopped)) = (listen(&socket)?, UnixStream::pair()?);
         let thread = thread::Builder::new().name("strandline-owner".into());
-        let thread = thread.spawn(move || accept(listener, &stopped, &journals, &greeting))?;
+        let thread = thread.spawn(move || accept(listener, &stopped, &calls, &greeting))?;
         Ok(Self { socket, stop, thread: ManuallyDrop::new(thread) })
     }
 
@@ -64,28 +72,41 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(OwnedFd::from(socket).into())
 }
 
-fn accept(listener: UnixListener, stopped: &UnixStream, journals: &Journals, greeting: &[u8]) {
+fn accept(listener: UnixListener, stopped: &UnixStream, calls: &Calls, greeting: &[u8]) {
     thread::scope(|threads| {
-        let mut guests = Vec::<Weak<UnixStream>>::new();
+        let mut guests = Vec::<(Weak<UnixStream>, Instant)>::new();
         loop {
             let mut ready = [PollFd::new(stopped, PollFlags::IN), PollFd::new(&listener, PollFlags::IN)];
             if poll(&mut ready, None).is_ok() && !ready[0].revents().is_empty() {
                 break;
             }
+            guests.retain(|(guest, _)| guest.strong_count() > 0);
+            if guests.len() >= GUESTS_MAX.min(descriptors_max()) {
+                guests[..guests.len() / 4]
+                    .iter()
+                    .filter(|(_, since)| since.elapsed() > STAY)
+                    .for_each(dismiss);
+                thread::sleep(PAUSE);
+                continue;
+            }
             let Ok((guest, _)) = listener.accept().inspect_err(|_| thread::sleep(PAUSE)) else { continue };
             let guest = Arc::new(guest);
-            guests.retain(|guest| guest.strong_count() > 0);
-            guests.push(Arc::downgrade(&guest));
+            guests.push((Arc::downgrade(&guest), Instant::now()));
             // Without a thread, the guest gets no greeting, and tries again.
             let thread = thread::Builder::new().name("strandline-guest".into());
-            let _ = thread.spawn_scoped(threads, move || answer(&guest, journals, greeting));
+            let _ = thread.spawn_scoped(threads, move || answer(&guest, calls, greeting));
         }
         drop(listener);
-        guests.iter().filter_map(Weak::upgrade).for_each(|guest| _ = guest.shutdown(Shutdown::Read));
+        guests.iter().for_each(dismiss);
     });
 }
 
-fn answer(mut guest: &UnixStream, journals: &Journals, greeting: &[u8]) -> io::Result<()> {
+/// Ends a connection after its current request. The guest connects again for its next one.
+fn dismiss((guest, _): &(Weak<UnixStream>, Instant)) {
+    _ = guest.upgrade().map(|guest| guest.shutdown(Shutdown::Read));
+}
+
+fn answer(mut guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> {
     guest.set_nonblocking(false)?;
     guest.set_write_timeout(Some(WRITE_TIMEOUT))?;
     guest.write_all(&[&(greeting.len() as u64).to_le_bytes(), greeting].concat())?;
@@ -93,9 +114,21 @@ fn answer(mut guest: &UnixStream, journals: &Journals, greeting: &[u8]) -> io::R
     while input.read_exact(&mut length).is_ok() {
         let mut bytes = Vec::new();
         input.by_ref().take(u64::from_le_bytes(length)).read_to_end(&mut bytes)?;
-        // A part of a request is invalid too.
-        let Ok(request) = postcard::from_bytes(&bytes) else { break };
-        guest.write_all(&frame(&journals.call(&request)))?;
+        // Without its options, a part of a request would look like one of 0.3.0.
+        let is_whole = bytes.len() as u64 == u64::from_le_bytes(length);
+        let Some(request) = Request::decode(&bytes).ok().filter(|_| is_whole) else { break };
+        // The guest has read all earlier messages, so this does not block. It fails if the guest has left.
+        let announce = |Receipt { first, time }| {
+            if request.options.process != 0 {
+                _ = { guest }.write_all(&frame(&(
+                    RECEIPT,
+                    first.get().to_le_bytes(),
+                    time.as_millis().to_le_bytes(),
+                )));
+            }
+        };
+        let answer = calls.call(&request, announce);
+        guest.write_all(&frame(&answer))?;
     }
     // This answers a request that is on its way, so that the guest can repeat it.
     guest.write_all(&frame(&Err::<Answer, _>(Kind::OwnerLeft.with(""))))

@@ -3,6 +3,7 @@
 from ._errors import Closed, Conflict, Corrupt, Error, Locked, MissingEvents, StalePosition, StorageError, Unconfirmed
 from ._journal import Journal, open
 from ._reading import Follower, Selection
+from ._states import State, States
 from ._values import Condition, Event, Query, StoredEvent
 
 __all__ = [
@@ -19,6 +20,8 @@ __all__ = [
     "Query",
     "Selection",
     "StalePosition",
+    "State",
+    "States",
     "StorageError",
     "StoredEvent",
     "Unconfirmed",

@@ -23,7 +23,14 @@ def instance(name: str, value: object, kind: type[T]) -> T:
     return value
 
 
+def function(name: str, value: object) -> None:
+    if not callable(value):
+        raise wrong(name, "a function", value)
+
+
 def text(name: str, value: object) -> str:
+    if type(value) is str and value.isascii():
+        return value
     checked = instance(name, value, str)
     try:
         checked.encode()

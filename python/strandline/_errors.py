@@ -39,3 +39,16 @@ class StorageError(Error, OSError):
 
 class OwnerLeft(Exception):
     """The request had no effect, and can go to the next owner. No user sees this."""
+
+
+class OlderOwner(Exception):
+    """The owner is of 0.3.0, and does not know this request. No user sees this."""
+
+
+class Interrupted(Exception):
+    """The owner has ended during an append. The arguments are its receipt. No user sees this."""
+
+
+def unconfirmed(cause: object) -> Unconfirmed:
+    advice = "the events may be stored, so repeat the append only under a condition that would notice them"
+    return Unconfirmed(f"{cause}; {advice}")

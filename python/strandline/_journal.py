@@ -4,16 +4,24 @@ from __future__ import annotations
 
 import contextlib
 import inspect
+import logging
 import math
 import os
-from collections.abc import Awaitable, Callable, Iterable
-from typing import NoReturn, final
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, NoReturn, TypeVar, final
 
 from . import _arguments as check
 from ._errors import Conflict
+from ._gathering import Tasks, Threads
+from ._group import Call
 from ._reading import Follower, Selection
+from ._states import Slot, State, copied, load
 from ._store import Cursor, Scope, Store, in_thread
-from ._values import Condition, Event, Query, Texts
+from ._turns import Turn
+from ._values import Condition, Event, Query, Texts, drafts_of, listed
+
+S = TypeVar("S")
 
 Events = Event | Iterable[Event]
 
@@ -23,7 +31,8 @@ TIMEOUT = 10.0
 def open(
     path: str | os.PathLike[str], *, name: str = "event-journal", shared: bool = True, timeout: float = TIMEOUT
 ) -> Journal:
-    """Opens the journal `name` in the directory `path`, and creates both if they are missing.
+    """Opens the journal `name` in the directory `path`, and creates both if they are missing. In a directory that
+    has other journals, the first append creates it.
 
     On Unix, forked children and other Python processes can use it too, unless `shared` is false. A call waits up to `timeout`
     seconds for the one that owns it. Threads and tasks can share the result.
@@ -50,7 +59,7 @@ class Journal:
 
         Raises `Conflict` if the condition does not hold. After `Unconfirmed` or Ctrl-C, the events may be stored.
         """
-        drafts = [(event.type, event.source, event.data, event.tags, 1) for event in _listed("events", events)]
+        drafts = drafts_of(listed("events", events))
         if condition is None:
             return self._store.append(drafts, None)
         check.instance("condition", condition, Condition)
@@ -75,6 +84,7 @@ class Journal:
         before = None if before is None else check.number("before", before)
         limit = None if limit is None else check.number("limit", limit)
         backwards = check.instance("backwards", backwards, bool)
+        self._warn_if_absent()
         return Selection(self._store, _query(query, source, type, tags), after, before, limit, backwards)
 
     def decide(self, query: Query, rule: Callable[[Selection], Events], *, after: int | str = 0) -> range:
@@ -83,11 +93,32 @@ class Journal:
         If a matching event has arrived meanwhile, the rule is called again, so it should have no other effects. It can
         return `[]`, or refuse with an exception. With `after`, it gets only the events that a saved state lacks.
         """
-        while True:
-            history = self._load(query, rule, after)
-            events = _listed("the result of rule", rule(history))
-            with contextlib.suppress(Conflict):
-                return self.append(events, history.unchanged()) if events else range(0)
+        history, turn = self._load(query, rule, after), Turn(self._store)
+        try:
+            while events := listed("the result of rule", rule(history)):
+                with contextlib.suppress(Conflict):
+                    return self._append_decided(turn, events, history)
+                history = turn.take(partial(self._reload, turn, history))
+            return range(0)
+        finally:
+            turn.leave(self._store)
+
+    def decide_on(self, states: State[Any] | Sequence[State[Any]], rule: Callable[..., Events]) -> range:
+        """Calls `rule` with the value of each state, appends the events that it returns, and returns their numbers.
+
+        The rule can return `[]`, or refuse with an exception. It can run more than once, so it should have no other
+        effects. Calls on the same entity share syncs. Raises `Conflict` if plain appends keep changing a state.
+        """
+        return Threads.decide_on(Call(self._store, states, rule))
+
+    def read_state(self, state: State[S]) -> tuple[S, str]:
+        """Returns the current value of a state, and its position. You can save both, and pass them to `start_from`."""
+        slot, moment = Slot(check.instance("state", state, State), self._store), self._store.begin()
+        assert moment, "only a ticket can wait"
+        load(self._store, [slot], moment)
+        if slot.error:
+            raise slot.error
+        return copied(slot.value), moment.position
 
     def follow(
         self,
@@ -104,24 +135,39 @@ class Journal:
         With a `timeout`, the loop ends when no event has come for that many seconds.
         """
         self._store.check_open()
+        self._warn_if_absent()
         cursor = Cursor(self._store, Scope(_query(query, source, type, tags)._items, *check.start(after)))
         return Follower(cursor, math.inf if timeout is None else check.seconds("timeout", timeout))
 
     async def append_async(self, events: Events, condition: Condition | None = None) -> range:
         """Works like `append` without blocking the loop. If the task is cancelled, the events may still be stored."""
-        listed = _listed("events", events)
-        return await in_thread(lambda: self.append(listed, condition))
+        return await in_thread(partial(self.append, listed("events", events), condition))
 
     async def decide_async(
         self, query: Query, rule: Callable[[Selection], Events | Awaitable[Events]], *, after: int | str = 0
     ) -> range:
         """Works like `decide` without blocking the loop. The rule runs in the task, and can be `async`."""
-        while True:
-            history = await in_thread(lambda: self._load(query, rule, after))
-            result = rule(history)
-            events = _listed("the result of rule", await result if inspect.isawaitable(result) else result)
-            with contextlib.suppress(Conflict):
-                return await self.append_async(events, history.unchanged()) if events else range(0)
+        history, turn = await in_thread(lambda: self._load(query, rule, after)), Turn(self._store)
+        try:
+            while True:
+                result = rule(history)
+                if not (
+                    events := listed("the result of rule", await result if inspect.isawaitable(result) else result)
+                ):
+                    return range(0)
+                with contextlib.suppress(Conflict):
+                    return await in_thread(partial(self._append_decided, turn, events, history))
+                history = await turn.take_async(partial(self._reload, turn, history))
+        finally:
+            await turn.leave_async(self._store)
+
+    async def decide_on_async(self, states: State[Any] | Sequence[State[Any]], rule: Callable[..., Events]) -> range:
+        """Works like `decide_on` without blocking the loop. The rule runs in the loop, and cannot be `async`."""
+        return await Tasks.decide_on(Call(self._store, states, rule))
+
+    async def read_state_async(self, state: State[S]) -> tuple[S, str]:
+        """Works like `read_state` without blocking the loop."""
+        return await in_thread(lambda: self.read_state(state))
 
     def close(self) -> None:
         """Ends the followers of this handle. The last handle of a process releases the directory."""
@@ -142,19 +188,25 @@ class Journal:
     def _load(self, query: Query, rule: object, after: int | str) -> Selection:
         """Reads all events, so that a rule that stops early cannot miss a loss."""
         check.instance("query", query, Query)
-        if not callable(rule):
-            raise check.wrong("rule", "a function", rule)
+        check.function("rule", rule)
         history = Selection(self._store, query, after, None, None, False)
         history._load()
         return history
 
+    def _reload(self, turn: Turn, history: Selection) -> Selection | None:
+        return history._extended() if turn.ask(self._store, history._query._items) else None
 
-def _listed(name: str, events: object) -> list[Event]:
-    if isinstance(events, Event):
-        return [events]
-    if not isinstance(events, Iterable):
-        raise check.wrong(name, "an Event or a list of them", events)
-    return [check.instance(f"{name}[{index}]", event, Event) for index, event in enumerate(events)]
+    def _append_decided(self, turn: Turn, events: list[Event], history: Selection) -> range:
+        return turn.append(self._store, drafts_of(events), Scope(history._query._items, *check.start(history.position)))
+
+    def _warn_if_absent(self) -> None:
+        store = self._store
+        others, store.others = store.others, None
+        if others and not store.link.has_listed_journals and not store.last():
+            store.link.has_listed_journals = True
+            names = ", ".join(others[:20]) + ", and more" * (len(others) > 20)
+            message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
+            logging.getLogger("strandline").warning(message, store.link.path, store.name, names)
 
 
 def _query(query: Query | None, source: Texts | None, type: Texts | None, tags: Texts) -> Query:

@@ -10,30 +10,28 @@ import atexit
 import contextlib
 import functools
 import os
-import select
-import socket
 import sys
 import threading
 import time
 import weakref
 from collections.abc import Callable
-from contextvars import ContextVar
 from typing import Any
 
 from . import _native
-from ._errors import Closed, Locked, OwnerLeft, StorageError, Unconfirmed
+from ._connection import Connection, check_cancellation
+from ._errors import Closed, Error, Locked, OlderOwner, OwnerLeft, StorageError
+from ._notices import Notices
 
+# Processes with different numbers cannot share a directory. `src/request.rs` shows how to avoid a new one.
 PROTOCOL = 1
 SOCKET = "python.sock"
 PAUSE = 0.005
-# The longest wait without a look at the cancellation, in milliseconds.
-SLICE = 100
+# Each connection costs the owner a file descriptor and a thread.
+IDLE_MAX = 16
 
 # Held while a process becomes an owner or ceases to be one, and during a fork. Signal handlers can enter it again.
 _lock = threading.RLock()
 _links: weakref.WeakValueDictionary[tuple[int, int, bool], Link] = weakref.WeakValueDictionary()
-# Set in a thread that works for a task. It ends the thread's waits when the task is cancelled.
-cancellation: ContextVar[threading.Event | None] = ContextVar("cancellation", default=None)
 
 
 def _identity(path: str) -> tuple[int, int]:
@@ -41,28 +39,34 @@ def _identity(path: str) -> tuple[int, int]:
     return found.st_dev, found.st_ino
 
 
+class _NoOwner(OwnerLeft):
+    """No process listens for this directory."""
+
+
 class Link:
     """The one way of this process to a directory, for all its handles and threads."""
 
     @staticmethod
-    def join(path: str, shared: bool, user: object) -> Link:
+    def join(path: str, shared: bool, user: object, journal: str) -> Link:
         try:
             _native.create(path)
             key = (*_identity(path), shared and os.name == "posix")
             with _lock:
                 link = _links[key] = _links.get(key) or Link(key)
-                link._users.add(user)
+                link._users[user] = journal
                 link._locate(os.path.realpath(path))
         except OSError as error:
             raise StorageError(f"{path} cannot be opened: {error}; name a directory that you can write") from error
         return link
 
     def __init__(self, key: tuple[int, int, bool]) -> None:
-        self._key, self.is_shared = key, key[2]
-        self._users: weakref.WeakSet[object] = weakref.WeakSet()
+        self.key, self.is_shared = key, key[2]
+        # The open handles, and the names of their journals.
+        self._users: weakref.WeakKeyDictionary[object, str] = weakref.WeakKeyDictionary()
+        self.notices, self.has_listed_journals = Notices(), False
         self._process = os.getpid()
         self._owner: _native.Owner | None = None
-        self._idle: list[socket.socket] = []
+        self._idle: list[Connection] = []
         # A copy that was made with hard links has the socket of its original.
         self._greeting = f"strandline {PROTOCOL} {key[0]} {key[1]}".encode()
         self._folder: int | None = None
@@ -75,19 +79,15 @@ class Link:
         self.path, self._address = path, os.path.join(short if os.path.isdir(short) else path, SOCKET)
 
     def call(self, request: _native.Request, timeout: float) -> Any:
+        """Returns the answer of the owner. This process becomes the owner if there is none."""
         deadline = None
         while True:
-            if self._process != os.getpid():
-                self.release()
             try:
-                if owner := self._owner:
-                    return owner.call(request)
-                if connection := self._connection(timeout):
-                    return self._ask(connection, request, timeout)
-                if self._take_over():
-                    continue
-            except OwnerLeft:
-                pass
+                return self.ask(request, timeout)
+            except OwnerLeft as error:
+                is_vacant = isinstance(error, _NoOwner)
+            if is_vacant and self._take_over():
+                continue
             deadline = deadline or time.monotonic() + timeout
             if time.monotonic() >= deadline:
                 raise Locked(
@@ -95,68 +95,41 @@ class Link:
                     f"one with shared=False, one of another user or release, or one whose {SOCKET} was deleted; "
                     "close it there first"
                 )
-            _check_cancellation()
+            check_cancellation()
             time.sleep(PAUSE)
 
-    def _connection(self, timeout: float) -> socket.socket | None:
-        """Returns a connection that an owner has greeted, for one thread."""
-        try:
-            return self._idle.pop()
-        except IndexError:
-            if not self.is_shared or not self._users:
-                return None
-        with contextlib.ExitStack() as unless_greeted, contextlib.suppress(ConnectionError):
-            connection = unless_greeted.enter_context(socket.socket(socket.AF_UNIX))
-            connection.setblocking(False)
-            if connection.connect_ex(self._address) == 0 and self._receive(connection, timeout) == self._greeting:
-                unless_greeted.pop_all()
-                return connection
-        return None
-
-    def _ask(self, connection: socket.socket, request: _native.Request, timeout: float) -> Any:
-        unsent = memoryview(request.encode())
-        try:
-            while unsent:
-                try:
-                    unsent = unsent[connection.send(unsent, getattr(socket, "MSG_NOSIGNAL", 0)) :]
-                except BlockingIOError:
-                    self._wait(connection, select.POLLOUT, timeout)
-            answer = self._receive(connection, timeout)
-        except BaseException as error:
-            # Its late answer must not reach another request.
-            connection.close()
-            if isinstance(error, (ConnectionError, Locked)) and request.is_append and not unsent:
-                raise Unconfirmed(
-                    f"{self.path}: the process that owns it was killed or is silent, so the events may be stored; "
-                    "repeat the append only under a condition that would notice them"
-                ) from error
-            if isinstance(error, ConnectionError):
-                raise OwnerLeft from error
-            raise
-        self._idle.append(connection)
-        if not self._users:
+    def ask(self, request: _native.Request, timeout: float) -> Any:
+        """Asks the current owner once."""
+        if self._process != os.getpid():
             self.release()
-        return _native.decode(answer)
+        if owner := self._owner:
+            return owner.call(request)
+        if not self.is_shared or not self._users:
+            raise _NoOwner
+        try:
+            connection = self._idle.pop()
+        except IndexError:
+            connection = Connection(self.path)
+        try:
+            if not connection.is_idle and not connection.connect(self._address, self._greeting, timeout):
+                raise _NoOwner
+            return connection.ask(request, timeout)
+        except OwnerLeft:
+            connection.is_idle = False
+            raise
+        finally:
+            if connection.is_idle and len(self._idle) < IDLE_MAX:
+                self._idle.append(connection)
+                if not self._users:
+                    self.release()
+            else:
+                connection.close()
 
-    def _receive(self, connection: socket.socket, timeout: float) -> bytes:
-        """Returns a message. Only the farewell of an owner can follow it, and then the next request cannot be sent."""
-        data = bytearray()
-        while len(data) < (end := 8 + int.from_bytes(data[:8], "little")):
-            self._wait(connection, select.POLLIN, timeout)
-            if not (part := connection.recv(1 << 16)):
-                raise ConnectionResetError("the owner has ended")
-            data += part
-        return bytes(data[8:end])
-
-    def _wait(self, connection: socket.socket, event: int, timeout: float) -> None:
-        ready = select.poll()
-        ready.register(connection, event)
-        # Counting slices leaves out the time for which this process is stopped.
-        for _ in range(int(timeout * 1000 / SLICE)):
-            if ready.poll(SLICE):
-                return
-            _check_cancellation()
-        raise Locked(f"{self.path}: the process that owns it does not answer; resume or end it, or raise the timeout")
+    def tell(self, request: _native.Request) -> None:
+        """Makes a request that only frees something which the owner would also free by itself later."""
+        if self._owner or self._idle:
+            with contextlib.suppress(Error, OwnerLeft, OlderOwner):
+                self.ask(request, 1)
 
     def _take_over(self) -> bool:
         # A daemon thread may have ended with the lock.
@@ -168,7 +141,7 @@ class Link:
             if self._owner:
                 return True
             # Opening would otherwise begin an empty journal.
-            if not os.path.isdir(self.path) or _identity(self.path) != self._key[:2]:
+            if not os.path.isdir(self.path) or _identity(self.path) != self.key[:2]:
                 raise StorageError(f"{self.path} was moved or deleted; close the journal, and open it where it is now")
             try:
                 owner = _native.Owner(self.path)
@@ -195,16 +168,24 @@ class Link:
         with _lock:
             owner, idle, process = self._owner, self._idle, self._process
             self._owner, self._idle, self._process = None, [], os.getpid()
-            if owner and process == self._process:
+            if process != self._process:
+                self.notices = Notices()
+            elif owner:
                 owner.close()
             # Other threads take connections without the lock.
             with contextlib.suppress(IndexError):
                 while True:
                     idle.pop().close()
 
-    def leave(self, user: object) -> None:
-        self._users.discard(user)
-        self._close_if_unused()
+    def leave(self, user: object, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        try:
+            if not is_finalizing() and (journal := self._users.get(user)):
+                others = (other for reference in self._users.keyrefs() if (other := reference()) not in (None, user))
+                if journal not in map(self._users.get, others):
+                    self.tell(_native.Request.close(journal))
+        finally:
+            self._users.pop(user, None)
+            self._close_if_unused()
 
     def _close_if_unused(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         # The collector can call this in a thread for which a fork waits. That fork releases the directory anyway.
@@ -220,11 +201,6 @@ class Link:
             _lock.release()
 
     __del__ = _close_if_unused
-
-
-def _check_cancellation() -> None:
-    if (event := cancellation.get()) and event.is_set():
-        raise Closed("the task was cancelled")
 
 
 @atexit.register

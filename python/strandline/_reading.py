@@ -5,14 +5,15 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
+from collections import deque
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import final, overload
 
 from . import _arguments as check
 from ._errors import Closed
-from ._store import PAGE, Cursor, Scope, Store, in_thread, position_of
-from ._values import Condition, Query, StoredEvent, stored
+from ._store import PAGE, Cursor, Page, Scope, Store, in_thread, position_of
+from ._values import Condition, Query, StoredEvent, stored_events
 
 
 class Selection(Sequence[StoredEvent]):
@@ -29,9 +30,9 @@ class Selection(Sequence[StoredEvent]):
     ) -> None:
         self._store, self._query, self._limit, self._backwards = store, query, limit, backwards
         self._scope = Scope(query._items, *check.start(after))
-        self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards)
+        self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards, links=True)
         self._events: list[StoredEvent] | None = None
-        _, _, end, self.position = self._first
+        end, self.position = self._first.end, self._first.position
         if limit is not None and not backwards and len(self) == limit:
             end = self[-1].seq if limit else 0
         self.position = position_of(max(end, self._scope.after), self.position)
@@ -45,15 +46,21 @@ class Selection(Sequence[StoredEvent]):
             self._events = list(iter(self))
         return self._events
 
+    def _extended(self) -> Selection:
+        """Returns these events and all later matches, but reads only the later ones."""
+        later = Selection(self._store, self._query, self.position, None, None, False)
+        later._events = self._load() + later._load()
+        return later
+
     def __iter__(self) -> Iterator[StoredEvent]:
         if self._events is not None:
             yield from self._events
             return
-        for row in islice(self._store.rows(self._scope, self._first, self._backwards), self._limit):
-            yield stored(row, self.position)
+        pages = self._store.pages(self._scope, self._first, self._backwards, links=True)
+        yield from islice(chain.from_iterable(map(stored_events, pages)), self._limit)
 
     def __bool__(self) -> bool:
-        return bool(self._first.rows)
+        return bool(self._events or self._first.rows)
 
     def __len__(self) -> int:
         return len(self._load())
@@ -79,6 +86,17 @@ class Follower:
     def __init__(self, cursor: Cursor, timeout: float) -> None:
         self._cursor, self._timeout, self._is_closed = cursor, timeout, False
         self._in_use = threading.Lock()
+        self._events: deque[StoredEvent] = deque()
+
+    @property
+    def position(self) -> str:
+        """The position up to which all matches were yielded. It also advances over events that do not match."""
+        scope = self._cursor.scope
+        # Another thread may take the first event, or may have replaced the scope.
+        with contextlib.suppress(IndexError):
+            first = self._events[0]
+            return position_of(first.seq - 1, first.position)
+        return scope.position or position_of(scope.after, self._cursor.store.page(scope, 0).position)
 
     def close(self) -> None:
         """Ends the loop, also from another thread."""
@@ -99,7 +117,8 @@ class Follower:
     def _attempts(self) -> Iterator[bool]:
         """Yields as long as a page is needed, and says whether to wait for it."""
         deadline, waits = time.monotonic() + self._timeout, False
-        while not (self._cursor.rows or self._is_closed or (waits and time.monotonic() >= deadline)):
+        while not (self._events or self._is_closed or (waits and time.monotonic() >= deadline)):
+            self._cursor.store.check_open()
             yield waits
             waits = True
 
@@ -110,22 +129,28 @@ class Follower:
         with self._in_use, contextlib.suppress(Closed):
             yield
 
+    def _read(self) -> Page:
+        return self._cursor.read(links=True, waits=self._timeout > 0)
+
+    def _take(self, page: Page) -> None:
+        self._events, self._cursor.scope = deque(stored_events(page)), self._cursor.after(page)
+
     def _next(self, end: type[Exception]) -> StoredEvent:
-        if self._is_closed or self._cursor.store.is_closed or not self._cursor.rows:
+        if self._is_closed or self._cursor.store.is_closed or not self._events:
             raise end
-        return stored(self._cursor.rows.popleft(), str(self._cursor.scope.position))
+        return self._events.popleft()
 
     def __next__(self) -> StoredEvent:
-        if not self._cursor.rows:
+        if not self._events:
             with self._alone():
                 for waits in self._attempts():
-                    self._cursor.fill(waits)
+                    if not waits or self._cursor.ticket.wait():
+                        self._take(self._read())
         return self._next(StopIteration)
 
     async def __anext__(self) -> StoredEvent:
-        cursor = self._cursor
         with self._alone():
             for waits in self._attempts():
-                if not waits or await cursor.store.has_news(cursor.scope.after):
-                    cursor.take(await in_thread(lambda: cursor.store.page(cursor.scope)))
+                if not waits or await self._cursor.ticket.wait_async():
+                    self._take(await in_thread(self._read))
         return self._next(StopAsyncIteration)

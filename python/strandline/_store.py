@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import sys
 import threading
-import time
-from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
-from ._errors import Closed, Error
-from ._link import Link, cancellation
-from ._native import Request
+from ._connection import cancellation
+from ._errors import Closed, Error, Interrupted, OlderOwner, unconfirmed
+from ._link import Link
+from ._native import Request, clock_offset, is_stored
+from ._notices import Ticket
 
 # Sources, types, tags, domain.
 Item = tuple[Sequence[str], Sequence[str], Sequence[str], int | None]
@@ -44,6 +43,18 @@ class Page(NamedTuple):
     # The number and the position at which the whole selection ends.
     end: int
     position: str
+    # The events after which another event of the same atomic batch matches, if the owner has stated them.
+    linked: list[int] | None = None
+
+
+class Moment(NamedTuple):
+    """The end of a journal at the start of a decision."""
+
+    # Differs after the journal was opened again.
+    opening: object
+    end: int
+    position: str
+    has_turns: bool = True
 
 
 async def in_thread(call: Callable[[], T]) -> T:
@@ -64,13 +75,18 @@ def position_of(seq: int, later: str) -> str:
 class Store:
     """A handle of one journal."""
 
-    def __init__(self, path: str, name: str, shared: bool, timeout: float) -> None:
+    def __init__(self, path: str, name: str, shared: bool, timeout: float, creates: bool | None = None) -> None:
         # Even a healthy owner or a takeover needs a moment.
         self.name, self._timeout, self.is_closed = name, max(timeout, 1), False
-        self._waits: dict[tuple[asyncio.AbstractEventLoop, int], asyncio.Task[bool]] = {}
-        self.link = Link.join(path, shared, self)
+        self.link = Link.join(path, shared, self, name)
+        self.key = self.link.key, name
+        # The journals of the directory, if this one was not among them when it was opened.
+        self.others: list[str] | None = None
         try:
-            self.last()
+            try:
+                self.others = self._call(Request.open(name, creates))
+            except OlderOwner:
+                self.last()
         except BaseException:
             self.close()
             raise
@@ -83,62 +99,81 @@ class Store:
         if self.is_closed:
             raise Closed(f"{self.link.path}: the journal is closed; open it again")
 
-    def append(self, events: Sequence[Draft], condition: Scope | None) -> range:
+    def _call(self, request: Request) -> Any:
         self.check_open()
-        return range(*self.link.call(Request.append(self.name, events, condition), self._timeout))
+        return self.link.call(request, self._timeout)
+
+    def append(self, events: Sequence[Draft], condition: Scope | None, ticket: int | None = None) -> range:
+        while True:
+            offset = clock_offset()
+            try:
+                return range(*self._call(Request.append(self.name, events, condition, ticket)))
+            except Interrupted as interrupted:
+                first, time = interrupted.args
+            if self._is_stored(events, first, time, offset):
+                return range(first, first + len(events))
+
+    def _is_stored(self, events: Sequence[Draft], first: int, time: int, offset: int | None) -> bool:
+        """Lets the core compare a receipt with what the next owner has."""
+        try:
+            scope, last = Scope((), first - 1), self.last()
+            found = list(self.rows(scope, self.page(scope, PAGE, first + len(events)))) if last >= first else []
+        except (Error, OSError, ValueError) as error:
+            # Any other exception would promise that nothing is stored.
+            raise unconfirmed(f"the owner ended during an append, and then: {error}") from error
+        if (verdict := is_stored((first, time), events, found, last, offset)) is None:
+            raise unconfirmed(f"{self.link.path}: the owner ended during an append, and the clock was set back")
+        return verdict
+
+    def begin(self, query: Sequence[Item] = (), seconds: float = 0, ticket: int | None = None) -> Moment | None:
+        """Returns the end of the journal, unless the ticket must wait for its turn on the query."""
+        try:
+            begun = self._call(Request.begin(self.name, query, int(seconds * 1000), ticket))
+        except OlderOwner:
+            page = self.page(Scope(()), 0)
+            return Moment((self.link.notices, position_of(0, page.position)), page.end, page.position, False)
+        return Moment(*begun) if begun else None
 
     def page(
-        self, scope: Scope, limit: int = PAGE, before: int | None = None, backwards: bool = False, waits: bool = False
+        self,
+        scope: Scope,
+        limit: int = PAGE,
+        before: int | None = None,
+        backwards: bool = False,
+        links: bool = False,
+        ticket: int | None = None,
     ) -> Page:
-        self.check_open()
-        request = Request.read(self.name, scope, before, min(limit, PAGE), backwards, waits)
-        return Page._make(self.link.call(request, self._timeout))
+        return Page(*self._call(Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)))
+
+    def pages(self, scope: Scope, first: Page, backwards: bool = False, links: bool = False) -> Iterator[Page]:
+        """Yields a page, and then the rest of its selection, in growing pages."""
+        yield (page := first)
+        while page.has_more and (rows := page.rows):
+            start, before = (scope.after, rows[-1][0]) if backwards else (rows[-1][0], first.end + 1)
+            yield (
+                page := self.page(Scope(scope.query, start, first.position), 4 * len(rows), before, backwards, links)
+            )
 
     def rows(self, scope: Scope, first: Page, backwards: bool = False) -> Iterator[Row]:
-        """Yields the events of a page, and then the rest of its selection, in growing pages."""
-        (query, after, _), (rows, has_more, end, known) = scope, first
-        yield from rows
-        while has_more and rows:
-            start, before = (after, rows[-1][0]) if backwards else (rows[-1][0], end + 1)
-            rows, has_more, _, _ = self.page(Scope(query, start, known), 4 * len(rows), before, backwards)
-            yield from rows
+        if not first.has_more:
+            return iter(first.rows)
+        return (row for page in self.pages(scope, first, backwards) for row in page.rows)
 
     def last(self) -> int:
         """Returns the number of the last event."""
         return self.page(Scope(()), 0).end
 
-    def _wait(self, last: int) -> bool:
-        try:
-            return self.page(Scope((), last), 0, waits=True).end > last
-        except Error:
-            # Each follower that still waits gets the error from its own read.
-            return True
-
-    async def has_news(self, last: int) -> bool:
-        """Waits a moment for an event. Idle followers share one wait, so that they leave threads for appends."""
-        loop = asyncio.get_running_loop()
-        key = loop, last
-        if key not in self._waits or self._waits[key].done():
-            self._waits[key] = loop.create_task(in_thread(lambda: self._wait(last)))
-            self._waits[key].add_done_callback(lambda _: self._waits.pop(key, None))
-        return await asyncio.shield(self._waits[key])
-
 
 class Cursor:
-    """The place of a follower. It moves only over events that are in `rows`, or that the journal has ruled out."""
+    """The place of a follower. It moves only over the events of its pages, and those that the journal has ruled out."""
 
     def __init__(self, store: Store, scope: Scope) -> None:
-        self.store, self.scope = store, scope
-        self.rows: deque[Row] = deque()
+        self.store, self.scope, self.ticket = store, scope, Ticket(store.link)
 
-    def take(self, page: Page) -> None:
-        rows, has_more, end, known = page
-        after = rows[-1][0] if has_more else max(end, self.scope.after)
-        self.rows, self.scope = deque(rows), Scope(self.scope.query, after, position_of(after, known))
+    def read(self, links: bool, waits: bool = True) -> Page:
+        """Returns the next page. If the caller `waits`, the ticket gets a notice of the next append."""
+        return self.store.page(self.scope, links=links, ticket=self.ticket.arm() if waits else None)
 
-    def fill(self, waits: bool = True) -> None:
-        # A wait in Rust would stop all greenlets of an owner.
-        if waits and "gevent.monkey" in sys.modules and self.store.last() == self.scope.after:
-            time.sleep(0.02)
-        else:
-            self.take(self.store.page(self.scope, waits=waits))
+    def after(self, page: Page) -> Scope:
+        after = page.rows[-1][0] if page.has_more else max(page.end, self.scope.after)
+        return Scope(self.scope.query, after, position_of(after, page.position))

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from typing import NoReturn
 
 from . import _arguments as check
-from ._store import Item, Row, position_of
+from ._store import Draft, Item, Page
 
 Texts = str | Iterable[str]
 
@@ -49,12 +50,60 @@ class StoredEvent(Event):
         """The time of the event, in UTC."""
         return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=self.__dict__["_time"])
 
+    @property
+    def continues_batch(self) -> bool:
+        """Whether a later event of the same atomic batch also matches the query. If not, a read model can commit."""
+        return bool(self.__dict__.get("_continues"))
 
-def stored(row: Row, known: str) -> StoredEvent:
-    event, (seq, type, source, data, tags, time) = object.__new__(StoredEvent), row
-    position = position_of(seq, known)
-    event.__dict__.update(type=type, source=source, data=data, tags=tuple(tags), seq=seq, position=position, _time=time)
-    return event
+
+def stored_events(page: Page, is_linked: bool = True) -> list[StoredEvent]:
+    events, history, linked = [], page.position.partition("@")[2], set(page.linked or ())
+    if is_linked and page.linked is None:
+        # An owner of 0.3.0 does not state batches. But the end of the journal is never inside one.
+        linked = {row[0] for row in (page.rows if page.has_more else page.rows[:-1])}
+    for seq, type, source, data, tags, time in page.rows:
+        events.append(event := object.__new__(StoredEvent))
+        event.__dict__.update(
+            type=type,
+            source=source,
+            data=data,
+            tags=tuple(tags),
+            seq=seq,
+            position=f"{seq}@{history}",
+            _time=time,
+            _continues=seq in linked,
+        )
+    return events
+
+
+class NotStored(BaseException):
+    """A fold needs the number or the time of an event that has none yet. It will get the stored event later."""
+
+
+class _Unstored(StoredEvent):
+    def _refuse(self, *_: object) -> NoReturn:
+        raise NotStored
+
+    seq = position = time = property(_refuse)
+    __eq__ = __hash__ = __reduce_ex__ = _refuse
+
+
+def unstored(event: Event) -> StoredEvent:
+    new = object.__new__(_Unstored)
+    new.__dict__.update(type=event.type, source=event.source, data=event.data, tags=event.tags)
+    return new
+
+
+def listed(name: str, events: object) -> list[Event]:
+    if isinstance(events, Event):
+        return [events]
+    if not isinstance(events, (list, Iterable)):
+        raise check.wrong(name, "an Event or a list of them", events)
+    return [it if isinstance(it, Event) else check.instance(f"{name}[{n}]", it, Event) for n, it in enumerate(events)]
+
+
+def drafts_of(events: list[Event]) -> list[Draft]:
+    return [(event.type, event.source, event.data, event.tags, 1) for event in events]
 
 
 class Query:

@@ -96,7 +96,7 @@ def test_through_100_kills_each_answered_request_is_stored_once(path, flags):
             stored[state["request"]] += 1
             balances[event.source] += state["amount"]
             assert balances[event.source] >= 0
-    allowed = {(200, 1), (409, 0), (503, 0), (503, 1), (None, 0), (None, 1)}
+    allowed = {(200, 1), (409, 0), (None, 0), (None, 1)}
     outcomes = Counter((status, stored[request]) for request, status in answers.items())
     print("(status, times stored):", dict(outcomes))
     assert {(200, 1), (409, 0)} <= outcomes.keys() <= allowed

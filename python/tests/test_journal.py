@@ -140,3 +140,38 @@ def test_a_wrong_argument_is_named_and_nothing_is_stored(journal, path):
         with pytest.raises((TypeError, ValueError), match=f"^{re.escape(name)}"):
             call()
     assert not journal.select()
+
+
+def test_an_event_shows_whether_its_batch_has_another_match(journal):
+    choices, expected = random.Random(4), []
+    for size in [1, 2, 3, 2500, *choices.choices(range(1, 6), k=40)]:
+        batch = choices.choices([EVENT, Event("other", "/shop")], k=size)
+        journal.append(batch)
+        expected += [left > 1 for left in range(batch.count(EVENT), 0, -1)]
+    backwards = reversed(journal.select(tags="seat", backwards=True))
+    for events in journal.follow(tags="seat", timeout=0), journal.select(tags="seat"), backwards:
+        assert [event.continues_batch for event in events] == expected
+
+
+def test_the_position_of_a_follower_passes_only_yielded_and_other_events(journal):
+    journal.append([EVENT, Event("other", "/shop")] * 2)
+    follower = journal.follow(tags="seat", timeout=0)
+    for rest in [1, 2, 3, 4], [3, 4], []:
+        assert numbers(journal.select(after=follower.position)) == rest
+        next(follower, None)
+    journal.append(Event("other", "/shop"))
+    assert (list(follower), follower.position) == ([], journal.select().position)
+
+
+def test_decide_keeps_its_events_after_a_conflict(journal):
+    def rule(events):
+        seen.append(events)
+        if len(seen) < 3:
+            journal.append(EVENT)
+        return EVENT
+
+    seen = []
+    journal.append(EVENT)
+    assert journal.decide(Query(), rule) == range(4, 5)
+    assert list(map(numbers, seen)) == [[1], [1, 2], [1, 2, 3]]
+    assert seen[0][0] is seen[2][0]

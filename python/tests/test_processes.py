@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import strandline
-from strandline import Condition, Event, Query, _link
+from strandline import Event
 
 EVENT = Event("sold", "/shop")
 
@@ -37,22 +37,6 @@ def test_a_guest_and_its_follower_continue_after_a_kill(path, spawn):
         assert spawn("journal.append(Event('t', '/s'))").wait() == 0
         assert [next(follower).seq, next(follower).seq] == [2, 3]
     assert not (path / "python.sock").exists()
-
-
-@pytest.mark.parametrize("condition", [None, Condition(Query())])
-def test_a_lost_answer_is_neither_repeated_nor_a_conflict(path, spawn, monkeypatch, condition):
-    owner, receive = spawn(), _link.Link._receive
-
-    def lose(*arguments):
-        receive(*arguments)
-        kill(owner)
-        return receive(*arguments)
-
-    with strandline.open(path) as journal:
-        monkeypatch.setattr(_link.Link, "_receive", lose)
-        with pytest.raises(strandline.Unconfirmed):
-            journal.append(EVENT, condition)
-        assert len(journal.select()) == 1
 
 
 @pytest.mark.parametrize("ending", ["journal.close(); os._exit(0)", "pass", "os.fork(); os._exit(0)"])
@@ -108,7 +92,7 @@ def test_a_stopped_owner_causes_errors_and_its_late_answer_is_ignored(path, spaw
         stop(owner)
         with pytest.raises(strandline.Unconfirmed):
             journal.append(EVENT)
-        with pytest.raises(strandline.Locked, match="does not answer"):
+        with pytest.raises(strandline.Locked, match=f"process {owner.pid}, does not answer"):
             journal.append(EVENT)
         owner.send_signal(signal.SIGCONT)
         assert next(patient.follow()).seq == 1

@@ -14,6 +14,7 @@ from eventsourcing.utils import Environment
 import strandline
 from strandline import _native
 from strandline import eventsourcing as ours
+from strandline.eventsourcing import _classic
 from strandline.eventsourcing._factory import journal_name
 
 
@@ -113,3 +114,61 @@ def test_each_application_has_its_own_journals(path):
 def test_a_wrong_setting_is_named(path, key, value):
     with pytest.raises(es.InfrastructureFactoryError, match=f"STRANDLINE_{key}"):
         ours.Factory({"STRANDLINE_PATH": str(path), f"STRANDLINE_{key}": value})
+
+
+@pytest.mark.parametrize("late", [[], [650], [0, 301]])
+@pytest.mark.parametrize("older", [range(0), range(500, 600), range(2000)], ids=["new", "mixed", "older"])
+def test_early_versions_are_exact_and_need_few_reads(path, monkeypatch, late, older):
+    versions = [version for version in range(1, 1000) if version % 7 and version != 650]
+    versions[570:570] = late
+    with strandline.open(path) as journal:
+        for at in range(0, len(versions), 50):
+            with monkeypatch.context() as patch:
+                if at in older:
+                    patch.setattr(_classic, "LONG", 10**9)
+                events = [es.StoredEvent("a", version, "t", b"") for version in versions[at : at + 50]]
+                ours.AggregateRecorder(journal).insert_events([*events, es.StoredEvent("b", at, "t", b"")])
+        recorder, choices = ours.AggregateRecorder(journal), random.Random(5)
+        for _ in range(150):
+            gt, lte = (choices.choice([None, 0, 300, 649, choices.randrange(1000)]) for _ in range(2))
+            desc, limit = choices.random() < 0.5, choices.choice([None, 1, 20])
+            wanted = sorted((v for v in versions if (gt is None or v > gt) and (lte is None or v <= lte)), reverse=desc)
+            found = recorder.select_events("a", gt=gt, lte=lte, desc=desc, limit=limit)
+            assert [event.originator_version for event in found] == wanted[:limit]
+        recorder.select_events("a", limit=1)
+        page, pages = journal._store.page, []
+        monkeypatch.setattr(journal._store, "page", lambda *all: pages.append(page(*all)) or pages[-1])
+        recorder.select_events("a", limit=5)
+        assert sum(len(it.rows) for it in pages) < (700 if 0 in late else 70)
+
+
+def test_a_reader_past_the_end_is_reported(journal, caplog):
+    recorder = ours.ApplicationRecorder(journal)
+    recorder.insert_events([es.StoredEvent("a", 1, "t", b"")])
+    assert (recorder.select_notifications(1, 9, inclusive_of_start=False), caplog.text) == ([], "")
+    recorder.select_notifications(2, 9, inclusive_of_start=False)
+    ours.DCBRecorder(journal).read(after=2)
+    recorder.subscribe(gt=2)
+    assert caplog.text.count("ends with event 1, but a reader starts after 2") == 3
+
+
+def test_create_table_no_opens_only_existing_journals(path):
+    strict, lenient = (ours.Factory({"STRANDLINE_PATH": str(path), "CREATE_TABLE": it}) for it in ("no", "yes"))
+    for purpose in "events", "snapshots":
+        with pytest.raises(es.OperationalError, match="CREATE_TABLE"):
+            strict.aggregate_recorder(purpose)
+        assert path.exists() == (purpose == "snapshots")
+        lenient.aggregate_recorder(purpose)
+        strict.aggregate_recorder(purpose)
+    strict.close(), lenient.close()
+
+
+def test_an_unsuitable_library_is_refused_with_the_supported_versions(spawn):
+    program = """
+        sys.modules["eventsourcing.dcb"] = None
+        try:
+            import strandline.eventsourcing
+        except ImportError as error:
+            print(error)
+    """
+    assert "eventsourcing>=9.5.6,<10" in spawn(program).stdout.read()

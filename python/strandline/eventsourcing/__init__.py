@@ -5,12 +5,17 @@ Set `PERSISTENCE_MODULE=strandline.eventsourcing`, and name a directory in `STRA
 
 from importlib.util import find_spec
 
-if find_spec("eventsourcing") is None:
-    raise ModuleNotFoundError("install the extra: pip install 'strandline[eventsourcing]'", name="eventsourcing")
+_ADVICE = "strandline.eventsourcing needs eventsourcing>=9.5.6,<10; run: pip install 'strandline[eventsourcing]'"
 
-from ._classic import AggregateRecorder, ApplicationRecorder, ProcessRecorder, TrackingRecorder
-from ._dcb import DCBRecorder
-from ._factory import Factory
+if find_spec("eventsourcing") is None:
+    raise ModuleNotFoundError(_ADVICE, name="eventsourcing")
+
+try:
+    from ._classic import AggregateRecorder, ApplicationRecorder, ProcessRecorder, TrackingRecorder
+    from ._dcb import DCBRecorder
+    from ._factory import Factory
+except (ImportError, AttributeError, TypeError) as error:
+    raise ImportError(f"{error}; {_ADVICE}", name="eventsourcing") from error
 
 __all__ = ["AggregateRecorder", "ApplicationRecorder", "DCBRecorder", "Factory", "ProcessRecorder", "TrackingRecorder"]
 

@@ -18,16 +18,19 @@ from .. import _arguments as check
 from .._errors import Conflict, StalePosition
 from .._journal import Journal
 from .._native import pack, unpack
-from .._store import PAGE, Draft, Item, Row, Scope, position_of
+from .._store import PAGE, Draft, Item, Page, Row, Scope, position_of
 from ._recorder import Feed, Recorder, clamped, translated
+from ._versions import LONG, disorder_of, end_of
 
 # The domains. They keep tracking records out of notifications, and apart from any aggregate of the same name.
 EVENTS, TRACKING = 1, 2
 
 # A source and a domain.
 Key = tuple[str, int]
-# The highest version of each source that has events, and the number and the position up to which that holds.
-Known = tuple[dict[Key, int], int, str | None]
+# The highest version of a source, and its disorder if that is known.
+Versions = tuple[int, int | None]
+# Those of each source that has events, and the number and the position up to which they hold.
+Known = tuple[dict[Key, Versions], int, str | None]
 
 REMEMBERED_MAX = 1000
 
@@ -41,20 +44,20 @@ class _Versioned(Recorder):
         super().__init__(journal)
         self._remembered: dict[Key, Known] = {}
 
-    def _remember(self, key: Key, highest: int, end: int, position: str) -> None:
+    def _remember(self, key: Key, versions: Versions, end: int, position: str) -> None:
         if len(self._remembered) >= REMEMBERED_MAX:
             self._remembered.clear()
-        self._remembered[key] = {key: highest}, end, position
+        self._remembered[key] = {key: versions}, end, position
 
     def _guess(self, versions: dict[Key, set[int]]) -> Known | None:
         """Saves a read for new aggregates, and for one that was just used. The append's condition checks the guess."""
         key = next(iter(versions))
         if len(versions) == 1 and (known := self._remembered.pop(key, None)):
-            return known if known[0][key] < min(versions[key]) else None
+            return known if known[0][key][0] < min(versions[key]) else None
         return ({}, 0, None) if max(map(min, versions.values())) <= 1 else None
 
     def _read(self, versions: dict[Key, set[int]]) -> Known:
-        highest: dict[Key, int] = {}
+        highest: dict[Key, Versions] = {}
         # The first read covers the least.
         end, position = min(self._check(key, new, highest) for key, new in versions.items())
         return highest, end, position
@@ -75,11 +78,20 @@ class _Versioned(Recorder):
         guess = self._guess(versions)
         while True:
             highest, end, position = guess or self._read(versions)
+            for key, (top, disorder) in highest.items():
+                if disorder is None and key[1] == EVENTS and max(top, *versions[key]) >= LONG:
+                    scope = Scope([_item(key)])
+                    highest[key] = top, disorder_of(self._store, scope, self._store.page(scope, 16, None, True))
             drafts: list[Draft] = []
             for key, event in records:
                 version = event.originator_version
-                highest[key] = max(version, highest.get(key, version))
-                payload = pack(event.state, version, highest[key], isinstance(event.originator_id, UUID))
+                top, disorder = highest.get(key, (version, 0))
+                highest[key] = top, disorder = (
+                    max(top, version),
+                    None if disorder is None else max(disorder, top - version),
+                )
+                stated = disorder if top >= LONG and key[1] == EVENTS else None
+                payload = pack(event.state, version, top, isinstance(event.originator_id, UUID), stated)
                 drafts.append((event.topic, key[0], payload, (), key[1]))
             try:
                 numbers = self._store.append(drafts, Scope(query, end, position))
@@ -90,20 +102,20 @@ class _Versioned(Recorder):
                 self._remember(key, highest[key], numbers[-1], position_of(numbers[-1], position))
             return numbers
 
-    def _check(self, key: Key, new: set[int], highest: dict[Key, int]) -> tuple[int, str]:
+    def _check(self, key: Key, new: set[int], highest: dict[Key, Versions]) -> tuple[int, str]:
         """Refuses versions that are taken, and notes the highest one. Returns up to where that holds."""
         scope = Scope([_item(key)])
         first, lowest = self._store.page(scope, 1, None, True), min(new)
         for row in self._store.rows(scope, first, True):
-            _, version, ceiling, _ = unpack(row[0], row[3])
-            highest.setdefault(key, ceiling)
+            _, version, ceiling, _, disorder = unpack(row[0], row[3])
+            highest.setdefault(key, (ceiling, disorder))
             if ceiling < lowest:
                 break
             if key[1] == TRACKING:
                 raise es.IntegrityError(f"{key[0]} is already processed up to notification {version}")
             if version in new:
                 raise es.IntegrityError(f"version {version} of {key[0]} exists; load the aggregate again")
-        return first[2:]
+        return first.end, first.position
 
     def _newest(self, item: Item) -> Row | None:
         rows = self._store.page(Scope([item]), 1, None, True).rows
@@ -132,14 +144,17 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
             return []
         key = str(originator_id), EVENTS
         scope = Scope([_item(key)])
-        newest = limit if desc else None
-        first = self._store.page(scope, newest or (PAGE if gt is None else 16), None, True)
+        newest, oldest = (limit, None) if desc else (None, limit)
+        is_early = oldest is not None or lte is not None
+        start = first = self._store.page(scope, newest or (PAGE if gt is None and not is_early else 16), None, True)
         floor, top = -math.inf if gt is None else gt, math.inf if lte is None else lte
+        if is_early and first.has_more and (before := self._end(key, first, (floor, top), oldest)):
+            start = self._store.page(scope, limit or 16, before, True)
         found: list[tuple[int, str, bytes]] = []
-        for row in self._store.rows(scope, first, True):
-            state, version, ceiling, _ = unpack(row[0], row[3])
+        for row in self._store.rows(scope, start, True):
+            state, version, ceiling, _, disorder = unpack(row[0], row[3])
             if row is first.rows[0]:
-                self._remember(key, ceiling, first.end, first.position)
+                self._remember(key, (ceiling, disorder), first.end, first.position)
             if floor < version <= top:
                 (heapq.heapreplace if len(found) == newest else heapq.heappush)(found, (version, row[1], state))
                 if len(found) == newest:
@@ -148,6 +163,21 @@ class AggregateRecorder(_Versioned, es.AggregateRecorder):
                 break
         found.sort(reverse=desc)
         return [es.StoredEvent(originator_id, version, topic, state) for version, topic, state in found[:limit]]
+
+    def _end(self, key: Key, newest: Page, versions: tuple[float, float], count: int | None) -> int | None:
+        """Returns where to start reading backwards, unless the wanted versions are near the newest event."""
+        scope, (seq, _, _, payload, _, _) = Scope([_item(key)]), newest.rows[0]
+        _, _, highest, _, disorder = unpack(seq, payload)
+        if highest - min(versions[1], max(versions[0], 0) + (count or math.inf)) < LONG:
+            return None
+        if disorder is None and (known := self._remembered.get(key)):
+            disorder = (
+                known[0][key][1] if known[1] >= seq and known[2] == position_of(known[1], newest.position) else None
+            )
+        if disorder is None:
+            disorder = disorder_of(self._store, scope, newest)
+            self._remember(key, (highest, disorder), newest.end, newest.position)
+        return end_of(self._store, scope, seq, disorder, versions, count)
 
 
 class ApplicationRecorder(AggregateRecorder, es.ApplicationRecorder):
@@ -214,5 +244,5 @@ def _of_topics(topics: Sequence[str]) -> Item:
 
 def _notification(row: Row) -> es.Notification:
     seq, topic, source, payload, _, _ = row
-    state, version, _, is_uuid = unpack(seq, payload)
+    state, version, _, is_uuid, _ = unpack(seq, payload)
     return es.Notification(UUID(source) if is_uuid else source, version, topic, state, seq)

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 from collections.abc import Callable
+from pathlib import Path
 from typing import TypeVar
 
 from eventsourcing import persistence as es
@@ -12,7 +14,8 @@ from eventsourcing.dcb.persistence import DCBInfrastructureFactory
 from eventsourcing.utils import Environment, EnvType, resolve_topic, strtobool
 
 from .. import _arguments as check
-from .._journal import TIMEOUT, Journal, open
+from .._journal import TIMEOUT, Journal
+from .._store import Store
 from ._classic import AggregateRecorder, ApplicationRecorder, ProcessRecorder, TrackingRecorder
 from ._dcb import DCBRecorder
 from ._recorder import Recorder, translated
@@ -38,6 +41,7 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
         self._path = self._setting("STRANDLINE_PATH", str, "")
         self._shared = self._setting("STRANDLINE_SHARED", strtobool, True)
         self._timeout = self._setting("STRANDLINE_TIMEOUT", lambda text: check.seconds("it", float(text)), TIMEOUT)
+        self._creates = bool(self._setting("CREATE_TABLE", strtobool, True))
         if not self._path:
             keys = " or ".join(self.env.create_keys("STRANDLINE_PATH"))
             raise es.InfrastructureFactoryError(f"the directory for the events is not set; name it in {keys}")
@@ -80,6 +84,12 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
     @translated
     def _open(self, purpose: str) -> Journal:
         name = journal_name(self.env.name, purpose)
-        journal = open(self._path, name=name, shared=self._shared, timeout=self._timeout)
+        # A journal that has lost only some files is opened, because that reports the loss.
+        if not self._creates and not any(Path(self._path).glob(f"{name}[.-]*")):
+            raise es.OperationalError(
+                f"{os.path.abspath(self._path)} has no journal {name}, and CREATE_TABLE forbids creating it; "
+                "check STRANDLINE_PATH, or start once with CREATE_TABLE=yes"
+            )
+        journal = Journal(Store(self._path, name, self._shared, self._timeout, creates=True))
         self._journals.append(journal)
         return journal

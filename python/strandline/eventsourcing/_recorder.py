@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import logging
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import ParamSpec, TypeVar
@@ -47,11 +48,23 @@ def clamped(number: int | None) -> int:
     return min(max(number or 0, 0), check.NUMBER_MAX)
 
 
+def warn_past_end(store: Store, last: int, after: int) -> None:
+    """The library's own stores answer such a read with no events, so programs expect no exception."""
+    logging.getLogger("strandline").warning(
+        "%s ends with event %d, but a reader starts after %d, so it will skip the events in between; "
+        "after a restore, build its view again",
+        store.name,
+        last,
+        after,
+    )
+
+
 class Recorder:
     """Stores its records in a journal that nothing else appends to."""
 
     def __init__(self, journal: Journal) -> None:
         self._store = check.instance("journal", journal, Journal)._store
+        self._warned: tuple[int, int] | None = None
 
     def _select(
         self, query: Sequence[Item], after: int | None, limit: int | None, before: int | None = None
@@ -62,7 +75,11 @@ class Recorder:
         try:
             first = self._store.page(scope, PAGE if limit is None else limit, before)
         except errors.StalePosition:
-            return iter(()), min(self._store.last(), scope.after)
+            last = min(self._store.last(), scope.after)
+            if self._warned != (last, scope.after):
+                self._warned = last, scope.after
+                warn_past_end(self._store, last, scope.after)
+            return iter(()), last
         return islice(self._store.rows(scope, first), limit), first.end
 
 
@@ -72,21 +89,20 @@ class Feed:
     def __init__(self, store: Store, query: Sequence[Item], after: int | None) -> None:
         self._after, last = clamped(after), store.last()
         if self._after > last:
-            logging.getLogger("strandline").warning(
-                "%s ends with event %d, but a subscription starts after %d; after a restore, build its view again",
-                store.name,
-                last,
-                self._after,
-            )
+            warn_past_end(store, last, self._after)
+        self._rows: deque[Row] = deque()
         self._cursor = Cursor(store, Scope(query, min(self._after, last)))
 
     def next(self, is_stopped: Callable[[], bool]) -> Row:
+        cursor, waits = self._cursor, False
         try:
             while not is_stopped():
-                if not self._cursor.rows:
-                    self._cursor.fill()
-                elif (row := self._cursor.rows.popleft())[0] > self._after:
-                    return row
+                if self._rows:
+                    if (row := self._rows.popleft())[0] > self._after:
+                        return row
+                elif not waits or cursor.store.is_closed or cursor.ticket.wait():
+                    page = cursor.read(links=False)
+                    self._rows, cursor.scope, waits = deque(page.rows), cursor.after(page), not page.has_more
         except errors.Closed:
             # The collector closes an application too, and then an end would hide events. A runner that is
             # collected with it stops its subscription from another thread.

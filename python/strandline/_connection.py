@@ -1,0 +1,131 @@
+"""A guest's connection to the owner. It carries one request at a time."""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+import struct
+import sys
+import threading
+from contextvars import ContextVar
+from typing import Any
+
+from . import _native
+from ._errors import Closed, Interrupted, Locked, OlderOwner, OwnerLeft, unconfirmed
+
+# The longest wait without a look at the cancellation, in milliseconds.
+SLICE = 100
+# The first byte of a receipt, as in `src/server.rs`.
+RECEIPT = b"\x02"
+
+# Set in a thread that works for a task. It ends the thread's waits when the task is cancelled.
+cancellation: ContextVar[threading.Event | None] = ContextVar("cancellation", default=None)
+
+
+def check_cancellation() -> None:
+    if (event := cancellation.get()) and event.is_set():
+        raise Closed("the task was cancelled")
+
+
+class Connection:
+    def __init__(self, path: str) -> None:
+        self._path, self._socket, self._unread = path, socket.socket(socket.AF_UNIX), bytearray()
+        self._socket.setblocking(False)
+        self._readable = select.poll()
+        self._readable.register(self._socket, select.POLLIN)
+        # An owner of 0.3.0 sends no receipts.
+        self._is_older = False
+        # False from a request until its answer, because a late answer must not reach another request.
+        self.is_idle = False
+
+    def connect(self, address: str, greeting: bytes, timeout: float) -> bool:
+        """Returns whether the owner of the directory is at this address."""
+        if self._socket.connect_ex(address) != 0 or self._receive(timeout) != greeting:
+            return False
+        try:
+            self.ask(_native.Request.hello(), timeout)
+        except ValueError:
+            if not self.is_idle:
+                raise
+            self._is_older = True
+        return True
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def ask(self, request: _native.Request, timeout: float) -> Any:
+        """Raises `OwnerLeft` only if the request provably had no effect."""
+        if self._is_older and not request.suits_older_owner:
+            raise OlderOwner
+        self.is_idle, receipt = False, None
+        self._send(memoryview(request.encode()), timeout)
+        try:
+            while (answer := self._receive(timeout)).startswith(RECEIPT):
+                receipt = answer
+        except (OwnerLeft, Locked) as error:
+            if request.is_append and (self._is_older or isinstance(error, Locked)):
+                raise unconfirmed(error) from error
+            if receipt:
+                raise Interrupted(*struct.unpack("<xQq", receipt)) from None
+            raise
+        self.is_idle = True
+        return _native.decode(answer)
+
+    def _send(self, unsent: memoryview, timeout: float) -> None:
+        while unsent:
+            try:
+                unsent = unsent[self._socket.send(unsent, getattr(socket, "MSG_NOSIGNAL", 0)) :]
+            except (BlockingIOError, ConnectionError) as error:
+                if not _is_from_socket(error):
+                    raise
+                if isinstance(error, ConnectionError):
+                    raise OwnerLeft from error
+                writable = select.poll()
+                writable.register(self._socket, select.POLLOUT)
+                self._wait(writable, timeout)
+
+    def _receive(self, timeout: float) -> bytes:
+        data = self._unread
+        while len(data) < (end := 8 + int.from_bytes(data[:8], "little")):
+            self._wait(self._readable, timeout)
+            try:
+                part = self._socket.recv(1 << 16)
+            except ConnectionError as error:
+                if not _is_from_socket(error):
+                    raise
+                # The messages before the end can still be read.
+                continue
+            if not part:
+                raise OwnerLeft(f"{self._path}: the process that owns it has ended")
+            data += part
+        message = bytes(data[8:end])
+        del data[:end]
+        return message
+
+    def _wait(self, ready: select.poll, timeout: float) -> None:
+        # Counting slices leaves out the time for which this process is stopped.
+        for _ in range(int(timeout * 1000 / SLICE)):
+            if ready.poll(SLICE):
+                return
+            check_cancellation()
+        raise Locked(
+            f"{self._path}: its owner, {self._owner()}, does not answer; resume or end it, or raise the timeout"
+        )
+
+    def _owner(self) -> str:
+        # The second option is LOCAL_PEERPID of macOS.
+        level, option = (socket.SOL_SOCKET, socket.SO_PEERCRED) if sys.platform == "linux" else (0, 2)
+        with contextlib.suppress(OSError):
+            if process := self._socket.getsockopt(level, option):
+                return f"process {process}"
+        return "a process whose id is not visible here"
+
+
+def _is_from_socket(error: BaseException) -> bool:
+    """A signal handler can raise the same exceptions after a successful call. Under gevent, sockets have frames too."""
+    trace = error.__traceback__
+    while trace and (trace := trace.tb_next):
+        if not trace.tb_frame.f_globals.get("__name__", "").startswith(("gevent.", "eventlet.")):
+            return False
+    return True

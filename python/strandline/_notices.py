@@ -1,0 +1,116 @@
+"""Waits for new events and for turns. While any caller waits, one thread fetches the notices of `src/notices.rs`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import os
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from ._errors import Error, OlderOwner, OwnerLeft
+from ._native import Request
+
+if TYPE_CHECKING:
+    from ._link import Link
+
+# The longest wait of one call, in seconds.
+SLICE = 0.1
+# The pause between requests where the owner cannot be asked to wait.
+POLL = 0.02
+# A caller asks again after this many seconds, before the owner forgets its ticket.
+RENEWAL = 5
+
+_numbers = itertools.count()
+
+
+class Notices:
+    """The tickets of one process in one directory."""
+
+    def __init__(self) -> None:
+        self.tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
+        self.process, self._owner, self._needed_until = os.getpid(), 0, 0.0
+        self._thread: threading.Thread | None = None
+
+    def keep_fetching(self, link: Link) -> None:
+        self._needed_until = time.monotonic() + 2 * SLICE
+        if not (self._thread and self._thread.is_alive()):
+            self._thread = thread = threading.Thread(target=self._fetch, args=[link], name="strandline", daemon=True)
+            thread.start()
+
+    def _fetch(self, link: Link) -> None:
+        # If two callers have started a thread at once, only one continues.
+        while time.monotonic() < self._needed_until and self._thread is threading.current_thread():
+            # A wait in Rust would stop all greenlets of an owner.
+            waits, known = "gevent.monkey" not in sys.modules, self._owner
+            try:
+                self._owner, numbers = link.ask(Request.notices(known, waits), 1)
+            except (Error, OSError, OwnerLeft, OlderOwner):
+                # Each caller finds the next owner, or gets its error, with its own request.
+                self._owner, numbers, waits = 0, [], False
+            if known and known == self._owner:
+                woken = [self.tickets.get(number) for number in numbers]
+            else:
+                woken = [reference() for reference in self.tickets.valuerefs()]
+            for ticket in filter(None, woken):
+                ticket.notify()
+            if not waits:
+                time.sleep(POLL)
+
+
+class Ticket:
+    """Identifies a caller to the owner. A notice only means that the caller should ask again."""
+
+    def __init__(self, link: Link) -> None:
+        self._link, self._notices, self.number = link, link.notices, next(_numbers)
+        self._due = 0.0
+        self._wake: Callable[[], object] | None = None
+
+    def arm(self) -> int:
+        """Forgets earlier notices, and returns the number for the next request."""
+        self._notices, self._due = self._link.notices, time.monotonic() + RENEWAL
+        self._notices.tickets[self.number] = self
+        return self.number
+
+    def notify(self) -> None:
+        self._due = 0
+        if wake := self._wake:
+            # The caller may be awake already, or its loop may be closed.
+            with contextlib.suppress(RuntimeError):
+                wake()
+
+    def wait(self) -> bool:
+        """Waits a moment, and returns whether to ask again."""
+        (asleep := threading.Lock()).acquire()
+        if self._must_wait(asleep.release):
+            asleep.acquire(timeout=SLICE)
+        self._wake = None
+        return self._is_due()
+
+    async def wait_async(self) -> bool:
+        loop, awake = asyncio.get_running_loop(), asyncio.Event()
+        if self._must_wait(lambda: loop.call_soon_threadsafe(awake.set)):
+            timer = loop.call_later(SLICE, awake.set)
+            await awake.wait()
+            timer.cancel()
+        self._wake = None
+        return self._is_due()
+
+    def _must_wait(self, wake: Callable[[], object]) -> bool:
+        self._wake = wake
+        if self._is_due():
+            return False
+        try:
+            self._notices.keep_fetching(self._link)
+        except RuntimeError:
+            # No thread can be started, for example during the exit. So the caller polls.
+            self._due = 0
+        return True
+
+    def _is_due(self) -> bool:
+        return time.monotonic() >= self._due or self._notices.process != os.getpid()
