@@ -61,13 +61,10 @@ impl Journals {
 
     /// Closes a journal, unless another process still uses it.
     pub fn release(&self, name: &str, process: u64) {
-        if let Some((_, journals)) = &mut *locked(&self.0)
-            && let Some(entry) = journals.get_mut(name)
-            && entry.processes.remove(&process)
-            && entry.processes.is_empty()
-            && entry.is_idle()
-        {
-            journals.remove(name);
+        if let Some((_, journals)) = &mut *locked(&self.0) {
+            _ = journals.get_mut(name).map(|entry| entry.processes.remove(&process));
+            // This includes journals that were in a call when they were released.
+            journals.retain(|_, entry| !entry.processes.is_empty() || !entry.is_idle());
         }
     }
 

@@ -63,8 +63,8 @@ class Connection:
         try:
             while (answer := self._receive(timeout)).startswith(RECEIPT):
                 receipt = answer
-        except (OwnerLeft, Locked) as error:
-            if request.is_append and (self._is_older or isinstance(error, Locked)):
+        except (OwnerLeft, Locked, Closed) as error:
+            if request.is_append and (self._is_older or not isinstance(error, OwnerLeft)):
                 raise unconfirmed(error) from error
             if receipt:
                 raise Interrupted(*struct.unpack("<xQq", receipt)) from None

@@ -159,7 +159,8 @@ class Tasks(_Gathering):
         self.forget()
         if failure := asyncio.CancelledError() if task.cancelled() else task.exception():
             self.doubt()
-        for call, _, ended in self._callers:
+        # Calls that need another attempt wake first, so that new calls cannot starve them.
+        for call, _, ended in sorted(self._callers, key=lambda caller: caller[0].outcome is not None):
             if call.outcome is None:
                 call.outcome = failure
             if not ended.cancelled():

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from . import _arguments as check
-from ._errors import Conflict, Error, unconfirmed
+from ._errors import Closed, Conflict, Error, unconfirmed
 from ._native import Matcher
 from ._states import Slot, State, copied, load
 from ._store import Draft, Moment, Scope, Store, position_of
@@ -81,7 +81,7 @@ class Group:
                 return None
         except Error as error:
             for call in self.calls:
-                call.outcome = error
+                self._refuse(call, error)
             return False
         load(store, self._slots, moment)
         self._matcher, self._moment = Matcher([slot.query for slot in self._slots]), moment
@@ -93,8 +93,7 @@ class Group:
             return
         for slot in call.slots:
             if slot.error or slot.is_outdated:
-                call.outcome = slot.error
-                return
+                return self._refuse(call, slot.error)
         answer: range | Exception
         try:
             events = listed("the result of rule", call.rule(*[copied(slot.value) for slot in call.slots]))
@@ -166,7 +165,12 @@ class Group:
     def _fail(self, error: Exception) -> None:
         for call, answer in self._answers:
             if call.outcome is None and isinstance(answer, range) and answer:
-                call.outcome = error
+                self._refuse(call, error)
+
+    def _refuse(self, call: Call, error: Exception | None) -> None:
+        # The group may have used the handle of another call. The next attempt checks the call's own.
+        if not (isinstance(error, Closed) and any(other.store.is_closed for other in self.calls)):
+            call.outcome = error
 
     def _note_conflict(self, moment: Moment) -> None:
         for call, _ in self._answers:

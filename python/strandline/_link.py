@@ -210,6 +210,7 @@ def _release_shared() -> None:
         for link in list(_links.values()):
             if link.is_shared:
                 link.release()
+            link.notices.pause()
 
 
 @functools.cache

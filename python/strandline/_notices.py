@@ -43,6 +43,12 @@ class Notices:
             self._thread = thread = threading.Thread(target=self._fetch, args=[link], name="strandline", daemon=True)
             thread.start()
 
+    def pause(self) -> None:
+        """Ends the thread until a caller waits again, because Python warns about a fork with threads."""
+        thread, self._thread = self._thread, None
+        if thread and thread.is_alive() and "gevent.monkey" not in sys.modules:
+            thread.join(2 * SLICE)
+
     def _fetch(self, link: Link) -> None:
         # If two callers have started a thread at once, only one continues.
         while time.monotonic() < self._needed_until and self._thread is threading.current_thread():

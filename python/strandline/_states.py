@@ -61,7 +61,10 @@ class State(Generic[S]):
         return State(self._kind, self._query, copied(value), position)
 
     def _starts_as(self, initial: object) -> bool:
-        return self._initial is initial or (type(self._initial) is type(initial) and self._initial == initial)
+        try:
+            return self._initial is initial or (type(self._initial) is type(initial) and bool(self._initial == initial))
+        except Exception:  # noqa: BLE001 (arrays cannot be compared like this, and then share no cached state)
+            return False
 
     def __repr__(self) -> str:
         return f"<strandline.State of {self._query!r}>"

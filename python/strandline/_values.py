@@ -90,7 +90,11 @@ class _Unstored(StoredEvent):
 
 def unstored(event: Event) -> StoredEvent:
     new = object.__new__(_Unstored)
-    new.__dict__.update(type=event.type, source=event.source, data=event.data, tags=event.tags)
+    # A stored event has plain text in place of a subclass, such as an enum.
+    plain = str.__str__
+    new.__dict__.update(
+        type=plain(event.type), source=plain(event.source), data=event.data, tags=(*map(plain, event.tags),)
+    )
     return new
 
 

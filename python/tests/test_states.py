@@ -154,3 +154,39 @@ def test_after_a_trim_only_a_saved_state_decides(path, command):
         results = together(journal, (state, sell), *((state.start_from(*start), sell) for start in starts))
         assert list(map(type, results)) == [strandline.MissingEvents, range, range, strandline.StalePosition]
         assert [event.data for event in journal.select(after=1)] == [b"1", b"71"]
+
+
+def test_calls_that_need_another_attempt_come_before_new_ones(journal):
+    state = States(0, lambda _, event: event.seq).of(SEAT)
+
+    async def task(name):
+        for _ in range(3):
+            await journal.decide_on_async(state, lambda _: sell(name))
+
+    async def run():
+        await asyncio.gather(*map(task, "abc"))
+
+    asyncio.run(run())
+    assert b"".join(event.data for event in journal.select()) == b"abcabcabc"
+
+
+def test_closing_one_handle_fails_only_its_own_call(journal, path):
+    journal.append([sell(0)] * 1500)
+    other = strandline.open(path)
+    state = States(0, lambda count, _: other.close() or count + 1).of(SEAT)
+
+    async def run():
+        calls = (handle.decide_on_async(state, sell) for handle in (other, journal))
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    assert list(map(type, asyncio.run(run()))) == [strandline.Closed, range]
+
+
+def test_a_fold_gets_plain_text_before_and_after_the_append(journal):
+    name, state = (
+        type("Name", (str,), {})("seat"),
+        States(None, lambda _, it: type(it.type) is type(it.tags[0]) is str).of(SEAT),
+    )
+    for _ in range(2):
+        journal.decide_on(state, lambda _: Event(name, "/s", tags=name))
+        assert journal.read_state(state)[0]

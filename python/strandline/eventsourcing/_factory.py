@@ -85,7 +85,7 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
     def _open(self, purpose: str) -> Journal:
         name = journal_name(self.env.name, purpose)
         # A journal that has lost only some files is opened, because that reports the loss.
-        if not self._creates and not any(Path(self._path).glob(f"{name}[.-]*")):
+        if not self._creates and not any(any(Path(self._path).glob(name + end)) for end in (".manifest", "-0*.seg")):
             raise es.OperationalError(
                 f"{os.path.abspath(self._path)} has no journal {name}, and CREATE_TABLE forbids creating it; "
                 "check STRANDLINE_PATH, or start once with CREATE_TABLE=yes"
