@@ -36,21 +36,20 @@ class _Gathering(Group):
     def join(cls: type[G], call: Call, loop: object) -> tuple[G, G | None]:  # noqa: PYI019 (Python 3.10)
         """Returns the group of a call, and the group that a new one should wait for."""
         call.store.check_open()
-        keys = [] if call.is_alone else [(call.store.key, loop, state._query._items) for state in call.states]
         with _lock:
-            previous = None
-            for group in filter(None, map(_newest.get, keys)):
-                if group.is_open and len(group.calls) < CALLS_MAX:
-                    group.calls.append(call)
-                    break
-                previous = group
-            else:
-                group = cls(call)
+            group, previous, keys = None, None, []
+            for state in () if call.is_alone else call.states:
+                known = _newest.get(key := (call.store.key, loop, state._query._items))
+                if known and not group and known.is_open and len(known.calls) < CALLS_MAX:
+                    (group := known).calls.append(call)
+                else:
+                    previous = known or previous
+                    keys.append(key)
+            joined: G = group or cls(call)
             for key in keys:
-                if _newest.get(key) is not group:
-                    _newest[key] = group
-                    group.keys.append(key)
-            return group, previous
+                _newest[key] = joined
+                joined.keys.append(key)
+            return joined, previous
 
     def close(self) -> None:
         """Admits no more calls. The load comes later, so each call sees all that was stored before it began."""
@@ -146,7 +145,8 @@ class Tasks(_Gathering):
             # Its callers wake first, so their next calls can still join.
             await asyncio.wait([previous._task])
         self.close()
-        await self.turn.take_async(self.load)
+        if not self.guess():
+            await self.turn.take_async(self.load)
         for call, context, ended in self._callers:
             try:
                 if not ended.cancelled():

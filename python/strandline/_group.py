@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 from typing import Any
 
 from . import _arguments as check
@@ -22,6 +23,8 @@ ATTEMPTS_MAX = 32
 GROUPED_ATTEMPTS_MAX = 8
 # Only the events of a single call can be larger, so a batch that is too large fails no other call.
 BYTES_MAX = 1 << 20
+
+_VALUE = attrgetter("value")
 
 
 class Call:
@@ -54,14 +57,13 @@ class Group:
         self.calls, self.turn = [first], Turn(first.store)
         self._moment: Moment | None = None
         self._drafts: list[Draft] = []
-        self._bytes = 0
+        self._bytes, self._is_guess, self._is_only_writer = 0, False, False
         # Each answer is the range of a call's events among the drafts, or its exception.
         self._answers: list[tuple[Call, range | Exception]] = []
         # A slow rule in another thread can end after the group has stopped waiting for it.
         self._lock, self._is_sealed = threading.Lock(), False
 
-    def load(self) -> bool | None:
-        """Loads the states of all calls. Returns `None` if the turn has not come yet."""
+    def _find_states(self) -> None:
         slots: dict[object, Slot] = {}
         for call in self.calls:
             own = []
@@ -73,8 +75,29 @@ class Group:
                     slot = new
                 own.append(slot)
             call.slots = own
-        self._slots, store = list(slots.values()), self._store()
+        self._slots = list(slots.values())
+        self._matcher = Matcher([slot.query for slot in self._slots])
         self._query = [item for slot in self._slots for item in slot.query]
+
+    def guess(self) -> bool:
+        """Skips the load if this process has just been the only writer. The append's condition checks the guess."""
+        link = self._store().link
+        # Only a successful append allows another guess.
+        moment, link.undisturbed_at = link.undisturbed_at, None
+        if moment is None:
+            return False
+        self._find_states()
+        for slot in self._slots:
+            if not slot.folded or slot.folded.moment is not moment:
+                return False
+            slot.value, self._moment = slot.folded.value, slot.folded.moment
+        self._is_guess = self._is_only_writer = True
+        return True
+
+    def load(self) -> bool | None:
+        """Loads the states of all calls. Returns `None` if the turn has not come yet."""
+        self._find_states()
+        store, self._moment = self._store(), None
         self.turn.seconds = max(call.seconds for call in self.calls)
         try:
             if not (moment := self.turn.ask(store, self._query)):
@@ -83,8 +106,9 @@ class Group:
             for call in self.calls:
                 self._refuse(call, error)
             return False
+        self._is_only_writer = all(slot.folded and slot.folded.moment == moment for slot in self._slots)
         load(store, self._slots, moment)
-        self._matcher, self._moment = Matcher([slot.query for slot in self._slots]), moment
+        self._moment = moment
         return True
 
     def decide(self, call: Call) -> None:
@@ -96,7 +120,7 @@ class Group:
                 return self._refuse(call, slot.error)
         answer: range | Exception
         try:
-            events = listed("the result of rule", call.rule(*[copied(slot.value) for slot in call.slots]))
+            events = listed("the result of rule", call.rule(*map(copied, map(_VALUE, call.slots))))
             drafts = drafts_of(events)
             matches, size = self._matcher.of_new(drafts)
             values = self._folded(call, events, matches)
@@ -106,7 +130,7 @@ class Group:
         with self._lock:
             if self._is_sealed or (self._drafts and self._bytes + size > BYTES_MAX):
                 call.is_alone = True
-            elif not drafts and not self._drafts:
+            elif not (drafts or self._drafts or self._is_guess):
                 call.outcome = answer
             else:
                 self._drafts += drafts
@@ -161,6 +185,7 @@ class Group:
         for slot in self._slots:
             if moment.end and not slot.error and not slot.is_outdated:
                 slot.keep(later)
+        self._store().link.undisturbed_at = later if self._is_only_writer else None
 
     def _fail(self, error: Exception) -> None:
         for call, answer in self._answers:

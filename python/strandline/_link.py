@@ -64,6 +64,8 @@ class Link:
         # The open handles, and the names of their journals.
         self._users: weakref.WeakKeyDictionary[object, str] = weakref.WeakKeyDictionary()
         self.notices, self.has_listed_journals = Notices(), False
+        # The moment of the last decision, if no other writer came just before it.
+        self.undisturbed_at: object = None
         self._process = os.getpid()
         self._owner: _native.Owner | None = None
         self._idle: list[Connection] = []
@@ -167,7 +169,7 @@ class Link:
         """Gives up the lock and the connections. The next call finds its way again."""
         with _lock:
             owner, idle, process = self._owner, self._idle, self._process
-            self._owner, self._idle, self._process = None, [], os.getpid()
+            self._owner, self._idle, self._process, self.undisturbed_at = None, [], os.getpid(), None
             if process != self._process:
                 self.notices = Notices()
             elif owner:

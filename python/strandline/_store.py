@@ -79,7 +79,7 @@ class Store:
         # Even a healthy owner or a takeover needs a moment.
         self.name, self._timeout, self.is_closed = name, max(timeout, 1), False
         self.link = Link.join(path, shared, self, name)
-        self.key = self.link.key, name
+        self.key = f"{self.link.key} {name}"
         # The journals of the directory, if this one was not among them when it was opened.
         self.others: list[str] | None = None
         try:

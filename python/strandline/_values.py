@@ -30,12 +30,10 @@ class Event:
     ) -> None:
         if not isinstance(data, (bytes, bytearray, memoryview, str)):
             raise check.wrong("data", "bytes or str, such as the result of json.dumps", data)
-        self.__dict__.update(
-            type=check.text("type", type),
-            source=check.text("source", source),
-            data=check.text("data", data).encode() if isinstance(data, str) else bytes(data),
-            tags=check.texts("tags", tags),
-        )
+        fields = self.__dict__
+        fields["type"], fields["source"] = check.text("type", type), check.text("source", source)
+        fields["data"] = check.text("data", data).encode() if isinstance(data, str) else bytes(data)
+        fields["tags"] = check.texts("tags", tags)
 
 
 @dataclass(frozen=True, init=False)
@@ -91,10 +89,9 @@ class _Unstored(StoredEvent):
 def unstored(event: Event) -> StoredEvent:
     new = object.__new__(_Unstored)
     # A stored event has plain text in place of a subclass, such as an enum.
-    plain = str.__str__
-    new.__dict__.update(
-        type=plain(event.type), source=plain(event.source), data=event.data, tags=(*map(plain, event.tags),)
-    )
+    fields, plain = new.__dict__, str.__str__
+    fields["type"], fields["source"] = plain(event.type), plain(event.source)
+    fields["data"], fields["tags"] = event.data, (*map(plain, event.tags),)
     return new
 
 
@@ -103,7 +100,11 @@ def listed(name: str, events: object) -> list[Event]:
         return [events]
     if not isinstance(events, (list, Iterable)):
         raise check.wrong(name, "an Event or a list of them", events)
-    return [it if isinstance(it, Event) else check.instance(f"{name}[{n}]", it, Event) for n, it in enumerate(events)]
+    found = list(events)
+    for index, event in enumerate(found):
+        if not isinstance(event, Event):
+            raise check.wrong(f"{name}[{index}]", "Event", event)
+    return found
 
 
 def drafts_of(events: list[Event]) -> list[Draft]:
@@ -117,7 +118,11 @@ class Query:
     """
 
     def __init__(self, *, source: Texts | None = None, type: Texts | None = None, tags: Texts = ()) -> None:
-        item = _one_of("source", source), _one_of("type", type), check.texts("tags", tags), None
+        sources, types = (
+            () if source is None else _one_of("source", source),
+            () if type is None else _one_of("type", type),
+        )
+        item = sources, types, check.texts("tags", tags), None
         self._items: tuple[Item, ...] = (item,)
 
     def __or__(self, other: Query) -> Query:
@@ -142,9 +147,7 @@ class Query:
         return " | ".join(f"Query({', '.join(f'{key}={value!r}' for key, value in item if value)})" for item in items)
 
 
-def _one_of(name: str, value: Texts | None) -> tuple[str, ...]:
-    if value is None:
-        return ()
+def _one_of(name: str, value: Texts) -> tuple[str, ...]:
     if not (choices := check.texts(name, value)):
         raise ValueError(f"{name} is an empty list; name at least one, or pass None for any")
     return choices

@@ -190,3 +190,17 @@ def test_a_fold_gets_plain_text_before_and_after_the_append(journal):
     for _ in range(2):
         journal.decide_on(state, lambda _: Event(name, "/s", tags=name))
         assert journal.read_state(state)[0]
+
+
+@pytest.mark.parametrize("appends", [False, True])
+def test_a_group_that_skips_its_load_gives_no_outdated_answer(journal, appends):
+    state, seen = counter().of(SEAT), []
+
+    async def run():
+        for _ in range(3):
+            await journal.decide_on_async(state, sell)
+        journal.append(sell(3))
+        await journal.decide_on_async(state, lambda sold: seen.append(sold) or [sell(sold)] * appends)
+
+    asyncio.run(run())
+    assert (seen, len(journal.select())) == ([3, 4], 4 + appends)
