@@ -108,7 +108,13 @@ impl CopyPlan {
         let oldest = self.parts.segments.first().map_or(self.parts.end, |(id, _)| id.0);
         let (older, covered): (Vec<&EarlierFile>, Vec<_>) =
             files.iter().partition(|file| file.id.0 < oldest.min(file.end));
-        if covered.iter().any(|file| file.has_unknown && !self.is_copy_of(source, earlier, file.end)) {
+        let is_rewritten = earlier.has_identity()
+            && earlier.manifest.as_ref().is_some_and(|old| old.tag != self.manifest.tag);
+        // A salvage keeps the history, but the bytes that were not compared may be the records that it has lost.
+        let is_proven = |file: &EarlierFile| {
+            !(is_rewritten && self.manifest.is_salvaged) && self.is_copy_of(source, earlier, file.end)
+        };
+        if covered.iter().any(|file| file.has_unknown && !is_proven(file)) {
             return Err(Conflict::OtherHistory);
         }
         let is_planned = |id: &SegmentId| self.parts.segments.binary_search_by_key(id, |(id, _)| *id).is_ok();
@@ -148,8 +154,6 @@ impl CopyPlan {
             (self.manifest.copied_from, update.rescued) = (Some(first.id.0), Some(records));
         }
         // A salvage divides the records differently, so the kept segments of both would overlap.
-        let is_rewritten = earlier.has_identity()
-            && earlier.manifest.as_ref().is_some_and(|old| old.tag != self.manifest.tag);
         if keeps_old && is_rewritten && !gone.is_empty() {
             return Err(Conflict::OtherHistory);
         }
