@@ -13,6 +13,8 @@ use serde_json::value::RawValue;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::BadAttribute;
+#[doc(hidden)]
+pub use crate::follow::to_json;
 pub use crate::tags::{BadTags, encode_tags};
 
 /// The only supported version. An object with another version is plain JSON.

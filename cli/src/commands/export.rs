@@ -40,6 +40,12 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             source.name()
         )));
     }
+    if source.manifest().is_some() && source.name() != strandline::bus::EVENT_JOURNAL {
+        warn(format_args!(
+            "the lines do not name their journal, so use `strandline import --journal {}`",
+            source.name()
+        ));
+    }
     let mut out = Output::new(Format::Jsonl);
     let mut divided = 0_u64;
     let outcome = print_range::<EventFraming, _>(&source, &query, &flags.range, &mut out, |selected, out| {

@@ -90,6 +90,13 @@ impl<'a> EventLine<'a> {
         EventDraft { domain: self.defaults.domain, ..EventDraft::new(event_type, source, self.payload) }
     }
 
+    /// Warns once if a line that one of our commands has printed becomes a payload.
+    pub(crate) fn warn_if_own(&self) {
+        if !self.is_cloud_event() {
+            super::own_lines::OwnLine::warn_of_payload(self.payload);
+        }
+    }
+
     /// Returns the event with its tags, if it is a CloudEvent that states some, as a server would store it.
     pub(crate) fn tagged(&self) -> Result<Option<OwnedDraft>, Bad> {
         let tags = self.cloud_event.as_ref().map(CloudEvent::tags).transpose().map_err(Bad::new)?;

@@ -11,6 +11,7 @@ pub(crate) mod membership;
 #[cfg(feature = "nats")]
 pub(crate) mod nats_server;
 pub(crate) mod offline_bus;
+pub(crate) mod own_lines;
 pub(crate) mod running_server;
 pub(crate) mod server_flags;
 pub(crate) mod source;

@@ -111,7 +111,8 @@ fn a_relay_copies_tags_and_stops_at_those_that_no_header_can_hold() {
     for words in ["it refuses event 4: its headers", "a new stream whose first sequence is 5,"] {
         assert!(String::from_utf8_lossy(&copied.stderr).contains(words), "{copied:?}");
     }
-    let expected = [(1, "1", Some("z%20a~20%C3%B6")), (2, cloud_event, Some("b")), (3, "3", None)];
+    let with_tags = cloud_event.replace('}', r#","strandlinetags":"b"}"#);
+    let expected = [(1, "1", Some("z%20a~20%C3%B6")), (2, &*with_tags, Some("b")), (3, "3", None)];
     let expected = expected.map(|(number, payload, tags)| (number, payload.into(), tags.map(Into::into)));
     assert_eq!(messages_with(&servers, "orders", "ce-strandlinetags"), expected);
 

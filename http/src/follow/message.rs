@@ -48,7 +48,8 @@ pub(crate) fn message_type(event_type: &str) -> &str {
 
 /// Returns an event as a CloudEvent in JSON, whose attribute has the stored tags. The text of a stored
 /// CloudEvent changes only if it names other tags, by which no query would find it.
-pub(crate) fn to_json<'a>(event: &Event<'a>, stored: Tags<'_>) -> Cow<'a, str> {
+#[must_use]
+pub fn to_json<'a>(event: &Event<'a>, stored: Tags<'_>) -> Cow<'a, str> {
     let text = std::str::from_utf8(event.payload).ok();
     let json = match text.and_then(|text| Some((text, CloudEvent::read(text)?))) {
         Some((text, read)) if read.tags().is_ok_and(|named| named.iter().eq(stored)) => return text.into(),

@@ -33,7 +33,8 @@ use crate::server::SharedState;
 use crate::{fetch, history};
 
 pub use message::Gap;
-pub(crate) use message::{message_type, to_json};
+pub(crate) use message::message_type;
+pub use message::to_json;
 pub(crate) use message_cache::MessageCache;
 pub use subscriptions::{FilterDescription, SubscriptionDescription, SubscriptionDocument};
 

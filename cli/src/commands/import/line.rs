@@ -1,8 +1,5 @@
 //! Turns a line into an event: a line of `export`, a CloudEvent, or any other JSON.
 
-use std::sync::LazyLock;
-
-use memchr::memmem::Finder;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use strandline_core::OwnedDraft;
@@ -12,6 +9,7 @@ use strandline_http::time::{Doubt, TimeParser};
 use super::times;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
+use crate::input::own_lines::OwnLine;
 use crate::input::values::explain::Bad;
 use crate::input::values::place::Place;
 
@@ -30,11 +28,15 @@ pub(crate) struct Imported {
     pub(crate) doubt: Option<Doubt>,
 }
 
-/// The default fields of events, and the names of the JSON members that contain the type and the time.
+/// The default fields of events, and the names of the JSON members that contain other ones.
 pub(crate) struct Fields {
     pub(crate) defaults: Defaults,
     pub(crate) type_member: Option<String>,
     pub(crate) time_member: Option<String>,
+    pub(crate) source_member: Option<String>,
+    pub(crate) tags_member: Option<String>,
+    /// Whether a line may lack `source_member`.
+    pub(crate) has_default_source: bool,
     /// Whether a line may lack `type_member`. Otherwise, a misspelled name would go unnoticed.
     pub(crate) has_default_type: bool,
     /// Whether a line may lack `time_member`.
@@ -45,11 +47,7 @@ pub(crate) struct Fields {
 impl Fields {
     /// Returns the event of a line, or `None` for a blank line.
     pub(crate) fn parse(&self, place: Place, line: &[u8], is_first: bool) -> Result<Option<Imported>, Bad> {
-        // Serde would also read an array as the members of an exported event.
-        let is_object = line.trim_ascii_start().starts_with(b"{");
-        let may_be_exported = is_object && self.type_member.is_none() && self.time_member.is_none();
-        // Parsing a line again is slow. This search first rules out most lines that `export` did not write.
-        let may_be_exported = may_be_exported && SEQUENCE.find(line).is_some();
+        let may_be_exported = !self.names_members() && OwnLine::is_possible(line);
         let imported = match may_be_exported.then(|| serde_json::from_slice(line).ok()).flatten() {
             Some(exported) => of_export(place, &exported).ok_or_else(|| Bad::new(NOT_EXPORTED))?,
             None => {
@@ -58,7 +56,10 @@ impl Fields {
                     refuse_broken_export(line)?;
                 }
                 let (event, doubt) = self.with_members(&parsed, line)?;
-                let event = event.tagged(parsed.tagged()?.iter().flat_map(OwnedDraft::tags));
+                let event = event.tagged(
+                    parsed.tagged()?.iter().filter(|_| self.tags_member.is_none()).flat_map(OwnedDraft::tags),
+                );
+                parsed.warn_if_own();
                 Imported { place, sequence: None, batch: (1, 1), batch_start: 0, event, doubt }
             }
         };
@@ -66,35 +67,51 @@ impl Fields {
         Ok(Some(imported))
     }
 
-    /// Takes the type and the time of an event from its line.
+    fn names_members(&self) -> bool {
+        [&self.type_member, &self.time_member, &self.source_member, &self.tags_member] != [&None; 4]
+    }
+
+    /// Takes the named fields of an event from its line.
     fn with_members(&self, parsed: &EventLine<'_>, line: &[u8]) -> Result<(OwnedDraft, Option<Doubt>), Bad> {
-        let event_type;
         let (mut draft, mut doubt) = (parsed.draft(), None);
         let time_member = self.time_member.as_deref().or(parsed.is_cloud_event().then_some("time"));
-        if self.type_member.is_none() && time_member.is_none() {
+        if !self.names_members() && time_member.is_none() {
             return Ok((draft.into(), doubt));
         }
         let members = members_of(line);
-        let member = |name| find(members.as_ref()?, name).filter(|value| value.get() != "null");
-        let missing = |name, flag| match members {
+        let member = |name: &str| find(members.as_ref()?, name).filter(|value| value.get() != "null");
+        let missing = |name: &str, flag: &str| match members {
             Some(_) => format!("it has no member {name:?}, which {flag} names"),
             None => "not a JSON object, so it has no members".into(),
         };
-        match self.type_member.as_deref().map(|name| (name, member(name))) {
-            Some((name, Some(value))) => {
-                let not_text =
-                    || Bad::new(format!("the member {name:?}, which --type-field names, is not a text"));
-                event_type = text_of(value).ok_or_else(not_text)?;
-                draft.event_type = &event_type;
+        let text = |name: Option<&str>, field: &str, has_default: bool| match name
+            .map(|name| (name, member(name)))
+        {
+            Some((name, Some(value))) => text_of(value).map(Some).ok_or_else(|| {
+                Bad::new(format!("the member {name:?}, which --{field}-field names, is not a text"))
+            }),
+            Some((name, None)) if !has_default => {
+                let missing = missing(name, &format!("--{field}-field"));
+                Err(Bad::new(format!("{missing}; --{field} sets a {field} for such lines")))
             }
-            Some((name, None)) if !self.has_default_type => {
-                return Err(Bad::new(format!(
-                    "{}; --type sets a type for such lines",
-                    missing(name, "--type-field")
-                )));
-            }
-            _ => {}
-        }
+            _ => Ok(None),
+        };
+        let event_type = text(self.type_member.as_deref(), "type", self.has_default_type)?;
+        let source = text(self.source_member.as_deref(), "source", self.has_default_source)?;
+        draft.event_type = event_type.as_deref().unwrap_or(draft.event_type);
+        draft.source = source.as_deref().unwrap_or(draft.source);
+        let tags =
+            self.tags_member.as_deref().map(|name| match members.as_ref().and_then(|it| find(it, name)) {
+                Some(value) => tags_of(value).ok_or_else(|| {
+                    format!(
+                        "the member {name:?}, which --tags-field names, is neither a text nor a list of texts"
+                    )
+                }),
+                None => {
+                    Err(format!("{}; an event without tags needs [] or null", missing(name, "--tags-field")))
+                }
+            });
+        let tags = tags.transpose().map_err(Bad::new)?.unwrap_or_default();
         match time_member.map(|name| (name, member(name))) {
             Some((name, Some(value))) => {
                 let reading = times::read(&self.times, name, value)?;
@@ -106,11 +123,9 @@ impl Fields {
             }
             _ => {}
         }
-        Ok((draft.into(), doubt))
+        Ok((OwnedDraft::from(draft).tagged(tags), doubt))
     }
 }
-
-static SEQUENCE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"sequence\""));
 
 const NOT_EXPORTED: &str = "it looks like a line of `export`, but its payload or another member is not valid";
 
@@ -123,18 +138,23 @@ fn of_export(place: Place, exported: &ExportedEvent<'_>) -> Option<Imported> {
 
 /// Refuses a line with the members that every exported event has, because it would become a payload unnoticed.
 fn refuse_broken_export(line: &[u8]) -> Result<(), Bad> {
-    let Some(members) = members_of(line) else { return Ok(()) };
-    let is_number = |name: &&str| members.get(name).is_some_and(|it| it.get().parse::<f64>().is_ok());
-    let has = |name: &&str| members.get(name).is_some();
-    if !(["sequence", "domain"].iter().all(is_number) && ["time", "type", "source"].iter().all(has)) {
-        return Ok(());
-    }
-    Err(match has(&"attributes") {
-        true => {
-            Bad::with_remedy("it looks like a line of `cat`, which does not keep every byte; use `export`")
+    match OwnLine::of(line) {
+        Some(OwnLine::Cat) => Err(Bad::with_remedy(
+            "it looks like a line of `cat`, which does not keep every byte; use `export`",
+        )),
+        Some(OwnLine::Export) => {
+            Err(Bad::new(format!("{NOT_EXPORTED}; with --time-field time, it becomes a payload")))
         }
-        false => Bad::new(format!("{NOT_EXPORTED}; with --time-field time, it becomes a payload")),
-    })
+        _ => Ok(()),
+    }
+}
+
+/// A text is one tag, because a tag can contain any separator. But SQLite dumps a list as a text of JSON.
+fn tags_of(value: &RawValue) -> Option<Vec<String>> {
+    let of_text = |text: String| serde_json::from_str(&text).unwrap_or_else(|_| vec![text]);
+    let one =
+        || serde_json::from_str::<Option<String>>(value.get()).map(|it| it.map_or_else(Vec::new, of_text));
+    serde_json::from_str(value.get()).or_else(|_| one()).ok()
 }
 
 fn members_of(line: &[u8]) -> Option<Members<'_>> {
@@ -165,8 +185,17 @@ mod tests {
         let defaults = Defaults { domain: 1, event_type: "event".into(), source: "import".into() };
         let [type_member, time_member] = members.map(|name| name.map(Into::into));
         let times = TimeParser::new(Timestamp::from_millis(1_800_000_000_000));
-        let fields =
-            Fields { defaults, type_member, time_member, has_default_type: true, fills_times: false, times };
+        let fields = Fields {
+            defaults,
+            type_member,
+            time_member,
+            source_member: None,
+            tags_member: None,
+            has_default_source: false,
+            has_default_type: true,
+            fills_times: false,
+            times,
+        };
         fields.parse(Place::FIRST, line.as_bytes(), true).map(Option::unwrap)
     }
 

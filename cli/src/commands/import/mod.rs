@@ -39,7 +39,7 @@ const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
 ///
 /// Any other JSON becomes the payload of a new event, byte for byte. If you repeat the import, the event is
 /// appended again. A CloudEvents 1.0 object sets the type, the source and the time. For other objects, name
-/// the members that contain the type and the time. Times cannot be corrected later, so check them with
+/// the members that contain the type, the source, the tags and the time. Times cannot be corrected later, so check them with
 /// --dry-run.
 ///
 /// At the end, all events are durable, and one line reports them: {"first":..,"last":..,"count":..}.
@@ -56,6 +56,12 @@ pub(crate) struct Flags {
     /// Member that contains the type of each event; a.b is the member b of the member a
     #[arg(long, value_name = "MEMBER")]
     type_field: Option<String>,
+    /// Member that contains the source of each event; only with --source may a line lack it
+    #[arg(long, value_name = "MEMBER")]
+    source_field: Option<String>,
+    /// Member that contains the tags of each event: a list of texts, one text, or null
+    #[arg(long, value_name = "MEMBER")]
+    tags_field: Option<String>,
     /// Member that contains the time: a date, or a number of seconds, ms, µs or ns since 1970
     #[arg(long, value_name = "MEMBER")]
     time_field: Option<String>,
@@ -95,6 +101,9 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
         defaults,
         type_member,
         time_member,
+        source_member: flags.source_field,
+        tags_member: flags.tags_field,
+        has_default_source: given.value_source("source") == Some(ValueSource::CommandLine),
         has_default_type,
         fills_times: flags.fill_times,
         times: flags.times.parser(),

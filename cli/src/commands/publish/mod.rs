@@ -162,6 +162,7 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
         let is_open = match parsed {
             Some(line) => {
                 count += 1;
+                line.warn_if_own();
                 let json = cloud_event(&line, &run, count).map_err(|failure| Stopped::at(place, failure))?;
                 queue.push(Event { json, place, next: input.place() })
             }

@@ -107,6 +107,7 @@ impl Ingest {
                 }
                 Err(bad) => return Some(Stop::Bad(place, bad)),
             };
+            event.warn_if_own();
             match self.append(tagged.as_ref().map_or((event.draft(), Tags::NONE), OwnedDraft::parts)) {
                 Ok(ticket) => {
                     self.next = Some(ticket.seq().next());

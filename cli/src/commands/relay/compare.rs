@@ -37,7 +37,7 @@ impl<F: Printable> Copier<'_, F> {
             };
             for record in batch.records().tagged().take_while(|(record, _)| F::seq(*record) < next) {
                 let Some(copy) = self.runtime.block_on(relay.event(F::seq(record.0)))? else { continue };
-                if !is_copy_of(&copy, &self.message(record)?) {
+                if !is_copy_of(&copy, &self.message(record)?, F::payload(record.0)) {
                     return Ok(Some(copy.number));
                 }
                 removed -= u64::from(copy.number >= doubted);
@@ -64,9 +64,10 @@ impl<F: Printable> Copier<'_, F> {
 
 /// Ignores the time, because an event that is published again after a restore gets a new one. A program can copy
 /// events without their type and source.
-fn is_copy_of(copy: &RelayedEvent, event: &RelayedEvent) -> bool {
+fn is_copy_of(copy: &RelayedEvent, event: &RelayedEvent, stored: &[u8]) -> bool {
     let is_equal = |name| copy.headers.get(name).is_none_or(|value| event.headers.get(name) == Some(value));
-    copy.payload == event.payload
+    // 0.3.0 added no tags to the payload of a CloudEvent.
+    (copy.payload == event.payload || copy.payload == stored)
         && copy.headers.get(TAGS) == event.headers.get(TAGS)
         && is_equal("ce-type")
         && is_equal("ce-source")

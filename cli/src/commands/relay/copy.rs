@@ -7,7 +7,7 @@ use strandline::tools::faults_after;
 use strandline::{Batch, FollowError, InspectError, ReadStep, Refusal};
 use strandline_cluster::nats::{Relay, RelayedEvent};
 use strandline_core::{Event, EventFraming, FramingKind, HistoryId, Listing, RecordFraming, Seq};
-use strandline_http::cloud_event::{CloudEvent, encode_tags};
+use strandline_http::cloud_event::{CloudEvent, encode_tags, to_json};
 use tokio::runtime::Runtime;
 
 use super::Flags;
@@ -23,7 +23,7 @@ const BATCH: usize = 1_000;
 const BATCH_BYTES: usize = 8 << 20;
 /// The header with the history of the journal from which a message was copied.
 pub(super) const HISTORY: &str = "Strandline-History";
-/// The header with the tags of an event. The payload of a CloudEvent need not have them.
+/// The header with the tags of an event.
 pub(super) const TAGS: &str = "ce-strandlinetags";
 const REPLACED: &str = "the journal was replaced; start again";
 
@@ -180,7 +180,11 @@ impl<'a, F: Printable> Copier<'a, F> {
             headers.insert(TAGS, encode(&encode_tags(&Vec::from_iter(tags)).map_err(place)?));
         }
         self.history.iter().for_each(|history| headers.insert(HISTORY, history.to_string()));
-        let payload = Bytes::copy_from_slice(F::payload(record));
+        // In the structured mode, an SDK reads only the payload.
+        let structured =
+            F::as_event(&record).filter(|_| !tags.is_empty() && headers.get("Content-Type").is_some());
+        let json = structured.map(|event| to_json(event, tags));
+        let payload = Bytes::copy_from_slice(json.as_deref().map_or(F::payload(record), str::as_bytes));
         Ok(RelayedEvent { number: F::seq(record), headers, payload })
     }
 
