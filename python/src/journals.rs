@@ -79,7 +79,7 @@ impl Journals {
         }
         journals.remove(name);
         if creates != Some(true)
-            && let Some(others) = others_if_absent(&**directory.disk(), name)
+            && let Some(others) = others_if_absent(directory.disk(), name)
             && (creates.is_some() || !others.is_empty())
         {
             return Ok(Found::Absent(others.iter().map(ToString::to_string).collect()));

@@ -113,6 +113,7 @@ class Journal:
 
     def read_state(self, state: State[S]) -> tuple[S, str]:
         """Returns the current value of a state, and its position. You can save both, and pass them to `start_from`."""
+        self._warn_if_absent()
         slot, moment = Slot(check.instance("state", state, State), self._store), self._store.begin()
         assert moment, "only a ticket can wait"
         load(self._store, [slot], moment)

@@ -57,6 +57,8 @@ class State(Generic[S]):
 
     def start_from(self, value: S, position: int | str) -> State[S]:
         """Starts from a result of `read_state`, and folds only later events. With 0, sets the initial value."""
+        if not isinstance(position, (int, str)):
+            raise check.wrong("position", "a str from read_state, or 0", position)
         check.start(position)
         return State(self._kind, self._query, copied(value), position)
 

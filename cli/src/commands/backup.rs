@@ -8,7 +8,7 @@ use serde::Serialize;
 use strandline::bus::EVENT_JOURNAL;
 use strandline::tools::{CopyKind, CopyRequest, manifest_of};
 use strandline::{BackupError, JournalBackup, open_to_read};
-use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Verdict};
+use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Timestamp, Verdict};
 
 use crate::input::filter_flags::ZoneFlag;
 use crate::input::source::Source;
@@ -41,7 +41,7 @@ pub(crate) struct Flags {
 /// acknowledgement. If a subscriber has acknowledged events that were not restored, the bus reports this to
 /// it as a gap (`past_end`).
 ///
-/// If `--until` is a time, the copy ends before the first event with this time or a later one. If the
+/// If `--until` is a time, each journal ends before its first event with this time or a later one. If the
 /// end would divide an atomic batch, the copy ends before that batch.
 ///
 /// Prints the same lines as `backup`.
@@ -76,8 +76,8 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
-    let end = flags.until.as_deref().map(|until| end(flags, until)).transpose()?;
-    copy(CopyKind::Restore(end), &flags.backup, &flags.to)
+    let kind = flags.until.as_deref().map_or(Ok(CopyKind::Restore(None)), |until| cut(flags, until))?;
+    copy(kind, &flags.backup, &flags.to)
 }
 
 fn copy(kind: CopyKind, from: &Path, to: &Path) -> Result<Outcome, Failure> {
@@ -91,15 +91,29 @@ fn copy(kind: CopyKind, from: &Path, to: &Path) -> Result<Outcome, Failure> {
     outcome.once_printed(copied.journals.iter().try_for_each(print))
 }
 
-/// Returns the number after the last event to restore.
-fn end(flags: &RestoreFlags, until: &str) -> Result<Seq, Failure> {
+fn cut(flags: &RestoreFlags, until: &str) -> Result<CopyKind, Failure> {
     let sources = Source::all(&flags.backup, None)?;
-    let events = sources.iter().find(|source| source.kind() == FramingKind::Event);
-    let Some(events) = events.filter(|events| sources.len() == 1 || events.name() == EVENT_JOURNAL) else {
-        return Err(Failure::cannot_run(anyhow::anyhow!(
-            "--until needs the directory of an event bus, or of a single journal of events"
-        )));
-    };
+    let events = Vec::from_iter(sources.iter().filter(|source| source.kind() == FramingKind::Event));
+    let main = events.iter().find(|events| sources.len() == 1 || events.name() == EVENT_JOURNAL);
+    match (main, until.parse::<u64>().is_ok()) {
+        (Some(main), is_number) if is_number || events.len() == 1 => {
+            Ok(CopyKind::Restore(Some(end(flags, main, until)?)))
+        }
+        (_, false) if !events.is_empty() => Ok(CopyKind::RestoreBefore(time(flags, until)?)),
+        _ => Err(Failure::cannot_run(anyhow::anyhow!(
+            "--until needs the directory of an event bus, or of a single journal of events; several journals of events need a time instead of a number"
+        ))),
+    }
+}
+
+fn time(flags: &RestoreFlags, until: &str) -> Result<Timestamp, Failure> {
+    flags.zone.time("--until", until).map_err(|error| {
+        Failure::cannot_run(anyhow::anyhow!("--until {until}: {error}; or use a sequence number"))
+    })
+}
+
+/// Returns the number after the last event to restore.
+fn end(flags: &RestoreFlags, events: &Source, until: &str) -> Result<Seq, Failure> {
     if let Ok(last) = until.parse::<u64>() {
         let report = events.inspect_end::<EventFraming>()?.report;
         let end = report.end;
@@ -112,9 +126,7 @@ fn end(flags: &RestoreFlags, until: &str) -> Result<Seq, Failure> {
             end.previous()
         )));
     }
-    let time = flags.zone.time("--until", until).map_err(|error| {
-        Failure::cannot_run(anyhow::anyhow!("--until {until}: {error}; or use a sequence number"))
-    })?;
+    let time = time(flags, until)?;
     let first = events.read::<EventFraming>(None, None)?.next_seq();
     let mut reader = events.read::<EventFraming>(None, Some(time))?;
     match reader.first_since(time) {

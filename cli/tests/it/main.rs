@@ -1,6 +1,7 @@
 //! Tests that run the built binary. Each test has its own directory.
 #![allow(clippy::unwrap_used, reason = "a failed `unwrap` fails the test")]
 
+mod application; // Several plain journals: backups, restores and moves.
 mod backups;
 mod batches; // The commands `backup` and `restore`.
 mod companions; // Commands that start another program.

@@ -3,6 +3,7 @@
 //! Each one writes its files under temporary names, and then performs a [`Switch`].
 
 mod earlier;
+mod moment;
 mod plan;
 mod salvage;
 mod salvaged_record;
@@ -13,6 +14,7 @@ mod whole_batches;
 
 pub use crate::recovery::first_of_version_1;
 pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
+pub use moment::{Clocks, Cut, Moment};
 pub(crate) use plan::closing_mark;
 pub use plan::{CopyPlan, NotRetained, blocking_fault, end_of, source_faults};
 pub use salvage::{Salvage, SalvageSummary, Take, TooManyLost, salvage_order};

@@ -39,14 +39,31 @@ impl CopyPlan {
         earlier: &[&Survey],
         until: Option<Seq>,
     ) -> Result<Self, NotRetained> {
+        match until.map(|end| view.batch_start(end)).filter(|end| *end <= view.first()) {
+            Some(end) => Err(NotRetained { end, first: view.first() }),
+            None => Self::of_part((survey, view, report), earlier, until),
+        }
+    }
+
+    /// Works like [`new`](Self::new) for one of several journals, which may have been empty at their common end.
+    ///
+    /// # Errors
+    /// Returns [`NotRetained`] if the journal is trimmed beyond `until`.
+    pub fn of_part<F: Framing>(
+        (survey, view, report): (&Survey, &View<F>, &Report),
+        earlier: &[&Survey],
+        until: Option<Seq>,
+    ) -> Result<Self, NotRetained> {
         let until = until.map(|end| view.batch_start(end));
-        if let Some(end) = until.filter(|end| *end <= view.first()) {
+        if let Some(end) = until.filter(|end| *end < view.first()) {
             return Err(NotRetained { end, first: view.first() });
         }
         let until = until.filter(|end| *end < view.written_end());
         let end = until.unwrap_or(view.written_end());
-        let kept: Vec<_> =
-            view.segments().filter(|segment| until.is_none_or(|end| segment.first() < end)).collect();
+        let kept: Vec<_> = view
+            .segments()
+            .filter(|segment| until.is_none_or(|end| segment.first() < end.max(view.first().next())))
+            .collect();
         assert!(
             kept.last().is_none_or(|last| (last.first()..=last.end()).contains(&end)),
             "a copy ends in its last segment"

@@ -28,11 +28,19 @@ impl Fault {
         !matches!(self.kind, FaultKind::OldestMissing(_) | FaultKind::Unaccepted(_))
     }
 
+    /// Whether no journal may open in a directory that no writer has used, because a transfer may be incomplete. A bus
+    /// opens without its manifests, and reports that as a loss.
+    #[must_use]
+    pub fn stops_first_writer(&self, accepts: super::Accepts) -> bool {
+        matches!(self.kind, FaultKind::PartOfBackup(_))
+            || self.kind == FaultKind::Manifest(ManifestError::Missing) && accepts == super::Accepts::Nothing
+    }
+
     /// Whether a salvage must report this fault of its source, because its own accounts do not show it.
     #[must_use]
     pub const fn outlasts_salvage(&self, is_copied: bool) -> bool {
         match self.kind {
-            FaultKind::Manifest(ManifestError::Missing) => true,
+            FaultKind::Manifest(ManifestError::Missing) | FaultKind::PartOfBackup(_) => true,
             FaultKind::NewestMissing(_) => !is_copied,
             _ => false,
         }
@@ -96,6 +104,11 @@ pub enum FaultKind {
         false => describe_records(.0),
     })]
     Unaccepted(Range<Seq>),
+    /// The directory is a backup in which this journal is absent, or has files of another backup.
+    #[error(
+        "it is part of a backup in which the journal `{0}` is missing or from another time, as after an interrupted transfer"
+    )]
+    PartOfBackup(JournalName),
 }
 
 impl FaultKind {
@@ -113,6 +126,7 @@ impl FaultKind {
             Self::SubscribersAhead(_) => "subscribers_ahead",
             Self::SessionNeeds(_) => "session_incomplete",
             Self::Unaccepted(_) => "unaccepted_loss",
+            Self::PartOfBackup(_) => "incomplete_backup",
         }
     }
 
@@ -126,9 +140,11 @@ impl FaultKind {
             | Self::CorruptEnd(lost)
             | Self::SubscribersAhead(lost)
             | Self::SessionNeeds(lost) => Some(lost.clone()).filter(|lost| !lost.is_empty()),
-            Self::Manifest(_) | Self::ForeignSegment(_) | Self::OtherDirectory(_) | Self::Unaccepted(_) => {
-                None
-            }
+            Self::Manifest(_)
+            | Self::ForeignSegment(_)
+            | Self::OtherDirectory(_)
+            | Self::Unaccepted(_)
+            | Self::PartOfBackup(_) => None,
         }
     }
 

@@ -12,8 +12,8 @@ use crate::sbe::{Fields, SbeError};
 use crate::{History, HistoryId, JournalName, ReadError, SegmentId, Seq, Timestamp};
 
 const MAGIC: [u8; 4] = *b"SLMF";
-/// The newest version. A manifest has the lowest version that can store its lists.
-const VERSION: u16 = 3;
+/// The newest version. A manifest has the lowest version that can store it.
+const VERSION: u16 = 4;
 /// The stored value of a number that is absent.
 const NULL: u64 = u64::MAX;
 
@@ -69,6 +69,8 @@ pub struct Manifest {
     pub unaccepted: Vec<Range<Seq>>,
     /// The events that a salvage has lost, as far as an operator has accepted that. The ranges ascend.
     pub accepted: Vec<Range<Seq>>,
+    /// The tie to the other journals of a backup, until a writer opens this one.
+    pub part: Option<super::Part>,
 }
 
 /// The reason why a manifest cannot be used.
@@ -154,8 +156,9 @@ impl Manifest {
             self.has_subscriptions,
         ];
         let mut out = Vec::from(MAGIC);
+        let needs = [!self.unaccepted.is_empty(), !self.accepted.is_empty(), self.part.is_some()];
         let version =
-            if self.accepted.is_empty() { 1 + u16::from(!self.unaccepted.is_empty()) } else { VERSION };
+            (2..=VERSION).zip(needs).rfind(|(_, is_needed)| *is_needed).map_or(1, |(version, _)| version);
         out.put_u16_le(version);
         out.put_u16_le(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(*flag)));
         out.put_u64_le(generation);
@@ -176,6 +179,10 @@ impl Manifest {
         for list in [&self.lost, &self.unaccepted, &self.accepted].into_iter().take(version.into()) {
             put_pairs(list.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
         }
+        if let Some(part) = &self.part {
+            out.put_u64_le(part.backup);
+            crate::sbe::put_data(part.next.as_str().as_bytes(), &mut out);
+        }
         out.put_u32_le(crc32c::crc32c(&out));
         out
     }
@@ -187,7 +194,11 @@ impl Manifest {
         let mut fields = Fields { rest, is_older: false };
         match fields.u16("version") {
             Ok(version @ 1..=VERSION) => {
-                Self::decode_fields(&mut fields, version).map_err(|_| ManifestError::Corrupt)
+                let (generation, manifest) =
+                    Self::decode_fields(&mut fields, version).map_err(|_| ManifestError::Corrupt)?;
+                let part =
+                    (version > 3).then(|| part(&mut fields).ok_or(ManifestError::Corrupt)).transpose()?;
+                Ok((generation, Self { part, ..manifest }))
             }
             Ok(version) => Err(ManifestError::Version(version)),
             Err(_) => Err(ManifestError::Corrupt),
@@ -236,9 +247,17 @@ impl Manifest {
             lost: pairs(fields, range)?,
             unaccepted: if version > 1 { pairs(fields, range)? } else { Vec::new() },
             accepted: if version > 2 { pairs(fields, range)? } else { Vec::new() },
+            part: None,
         };
         Ok((generation, manifest))
     }
+}
+
+fn part(fields: &mut Fields<'_>) -> Option<super::Part> {
+    Some(super::Part {
+        backup: fields.u64("backup").ok()?,
+        next: JournalName::parse(fields.text("next").ok()?).ok()?,
+    })
 }
 
 fn put_pairs(pairs: impl ExactSizeIterator<Item = (u64, u64)>, out: &mut Vec<u8>) {

@@ -8,6 +8,7 @@ mod keeper;
 mod manifest;
 mod missing;
 mod opening;
+mod parts;
 mod survey;
 
 pub use budget::{Budget, SizeRules};
@@ -17,6 +18,7 @@ pub use keeper::{Keeper, ManifestWrite};
 pub use manifest::{Manifest, ManifestError, ManifestFile};
 pub use missing::{Missing, describe_records};
 pub use opening::{Accepts, Intent, Opening};
+pub use parts::{Part, judge_parts, tie};
 pub(crate) use survey::confirmed_trim;
 pub use survey::{Extent, References, Survey, adopted_segment, partners, reading_order};
 

@@ -84,6 +84,12 @@ impl Opening {
         }
     }
 
+    /// Whether this may be the first writer of a backup, which must [check it as a whole](super::judge_parts).
+    #[must_use]
+    pub fn checks_parts(own: &Survey, intent: Intent) -> bool {
+        intent.accepts != Accepts::Everything && own.manifest().is_none_or(|it| it.copied_from.is_some())
+    }
+
     /// Decides about the scanned journal `own`. `others` are its [partners](super::partners).
     ///
     /// # Errors
@@ -253,6 +259,7 @@ impl Opening {
             | FaultKind::OldestMissing(_)
             | FaultKind::CorruptEnd(_)
             | FaultKind::Unaccepted(_)
+            | FaultKind::PartOfBackup(_)
             | FaultKind::SessionNeeds(_) => None,
         });
         // The original may have continued after a copy was made.
@@ -314,6 +321,7 @@ fn may_open(fault: &Fault, accepts: Accepts, (is_session, makes_again): (bool, b
         FaultKind::SessionNeeds(_)
         | FaultKind::CorruptEnd(_)
         | FaultKind::Manifest(_)
+        | FaultKind::PartOfBackup(_)
         | FaultKind::ForeignSegment(_) => false,
     }
 }

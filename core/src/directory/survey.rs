@@ -45,6 +45,8 @@ pub struct Extent {
     pub(crate) has_long_tail: bool,
     /// Whether a mark proves all records, as in a complete copy.
     is_proven: bool,
+    /// Whether records are in a format that no release without manifests could write.
+    implies_manifest: bool,
 }
 
 /// The contents of a journal that refers to other journals.
@@ -108,6 +110,11 @@ pub(crate) fn confirmed_trim(stated: Seq, stored: Seq, starts: &[Seq]) -> Seq {
     let certain = starts.iter().min().map_or(stored, |oldest| stored.max(*oldest));
     let trims_file = starts.iter().any(|start| certain < *start && *start <= stated);
     if trims_file { certain } else { stated.max(stored) }
+}
+
+/// A new segment exists just before the manifest that names it, so it counts only with a record.
+fn implies_manifest<F: Framing>(view: &View<F>) -> bool {
+    view.segments().any(|segment| segment.layout().has_batches() && !segment.is_empty())
 }
 
 fn share_a_tag(salts: impl Iterator<Item = u64> + Clone) -> bool {
@@ -181,6 +188,7 @@ impl Survey {
             oldest: oldest.id.0,
             stated_first: report.stated_first,
             end: report.end,
+            implies_manifest: implies_manifest(view),
             has_long_tail: report.has_long_tail,
             is_proven: report.proven_end == report.end && report.verdict == Verdict::Sound,
             salts: view.segments().filter_map(|segment| Some((segment.id(), segment.salt?))).collect(),
@@ -235,7 +243,7 @@ impl Survey {
     /// end each backup with a mark. Other releases copy the manifests of all journals.
     pub(crate) fn manifest_error(&self, all: &[&Self]) -> Option<ManifestError> {
         let Some(manifest) = &self.manifest else {
-            let Extent { salts, is_proven, .. } = self.extent.as_ref()?;
+            let Extent { salts, is_proven, implies_manifest, .. } = self.extent.as_ref()?;
             let has_manifest = |name: JournalName| {
                 Self::find(all, name.as_str())
                     .and_then(Self::manifest)
@@ -243,7 +251,7 @@ impl Survey {
             };
             let is_cut =
                 self.is_backup && (!is_proven && !salts.is_empty() || partners(&self.name).any(has_manifest));
-            return (is_cut || share_a_tag(salts.iter().map(|(_, salt)| *salt)))
+            return (is_cut || *implies_manifest || share_a_tag(salts.iter().map(|(_, salt)| *salt)))
                 .then_some(ManifestError::Missing);
         };
         manifest.clone().err()
@@ -275,7 +283,7 @@ impl Survey {
                 || !manifest.unaccepted.is_empty()
                 || view.segments().any(|it| it.salt.is_some_and(|salt| manifest.is_foreign(it.id(), salt)))
         };
-        let may_lack_manifest = self.is_backup || self.files.len() > 1;
+        let may_lack_manifest = self.is_backup || self.files.len() > 1 || implies_manifest(view);
         self.may_lack_files()
             || self
                 .manifest
@@ -316,7 +324,7 @@ impl Survey {
 
     /// Returns the manifest that describes the scanned files.
     pub(crate) fn current_manifest(&self) -> Manifest {
-        let mut manifest = self.manifest().cloned().unwrap_or_default();
+        let mut manifest = Manifest { part: None, ..self.manifest().cloned().unwrap_or_default() };
         let Some(extent) = &self.extent else { return manifest };
         manifest.trimmed = self.trimmed().unwrap_or(extent.oldest);
         if let Some(stated) = extent.stated_first.filter(|stated| *stated > manifest.trimmed) {

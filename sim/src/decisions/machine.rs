@@ -147,7 +147,7 @@ impl State {
                 );
             }
             Output::RolledBack { .. } => {
-                self.settle(|it| !matches!(it, Wait::Turn(_)), Err(AppendError::NoSpace))
+                self.settle(|it| !matches!(it, Wait::Turn(_)), Err(AppendError::NoSpace));
             }
             Output::Poisoned(poison) => {
                 self.effects.clear();
@@ -212,7 +212,7 @@ impl Host for Machine {
                 SelectionStep::Event(frame) => frames.push(frame),
                 SelectionStep::Plan => cursor.plan(end, driven.journal.view_to_search())?,
                 SelectionStep::Read(request) => {
-                    cursor.handle_read(end, Ok(driven.read(request).expect("reads work")))
+                    cursor.handle_read(end, Ok(driven.read(request).expect("reads work")));
                 }
                 SelectionStep::End => return Ok((frames, true)),
             }

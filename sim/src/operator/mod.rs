@@ -13,8 +13,11 @@
 //! | D7 | a requested drop equals its plan and frees space, or drops nothing |
 //! | D8 | half a backup, and a salvage beside a writer, report that they are incomplete |
 //! | D9 | a read model that resumes from its saved position equals a full scan, or gets an error |
+//! | D10 | a backup of several busy journals, and its restore up to a time, has each event with its cause |
+//! | D11 | any subset of such a backup's files is refused, or is a state that existed |
 
 mod accidents;
+mod application;
 mod copies;
 mod files;
 mod read_model;
@@ -112,6 +115,13 @@ pub fn explore_operator(
             files::describe(&world.backup)
         ));
     }
+    let checked = guarded(|| Ok(application::check_application(scenario.seed)))
+        .unwrap_or_else(|it: Broken| Err(it.detail));
+    checked.map_err(|detail| BrokenPromise {
+        promised: scenario.steps.len(),
+        crashes: Vec::new(),
+        detail,
+    })?;
     Ok(world.statistics)
 }
 

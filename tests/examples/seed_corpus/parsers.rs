@@ -114,8 +114,15 @@ pub(super) fn records(folder: &Path) -> Outcome {
     let inputs: &[(&str, &[&[u8]])] = &[
         ("manifest", &[&[&b"SLMF\x01\0"[..], &[1; 134], b"\x01\0\0\0", &[1; 16], &[0; 4]].concat()]),
         (
-            "manifest-3",
-            &[&[&b"SLMF\x03\0"[..], &[1; 134], &[&b"\x01\0\0\0"[..], &[1; 16]].concat().repeat(4)].concat()],
+            "manifest-4",
+            &[&[
+                &b"SLMF\x04\0"[..],
+                &[1; 134],
+                &[&b"\x01\0\0\0"[..], &[1; 16]].concat().repeat(4),
+                &[1; 8],
+                b"\x01\0b",
+            ]
+            .concat()],
         ),
         ("switch", &[b"strandline switch 1\na.manifest.copying a.manifest\ncopy-incomplete -\n"]),
         ("position", &[&subscription, &message(7301, 3, 24, &[])]),

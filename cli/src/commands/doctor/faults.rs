@@ -35,6 +35,10 @@ impl Diagnosis {
             FaultKind::Manifest(_) => {
                 (Manifest::file_name(journal), "this program can use neither of its two slots")
             }
+            FaultKind::PartOfBackup(other) => (
+                Manifest::file_name(other),
+                "the manifests of a backup name each other, and state where each journal ends",
+            ),
             FaultKind::OtherDirectory(_) => {
                 (Manifest::file_name(journal), "the two manifests state different identities")
             }
@@ -73,6 +77,7 @@ impl Diagnosis {
             FaultKind::Manifest(ManifestError::Missing) => {
                 "all later records, if there were any; new records may reuse their numbers".to_string()
             }
+            FaultKind::PartOfBackup(_) => "all records that have not arrived; the journals may then contradict each other".to_string(),
             FaultKind::NewestMissing(lost) => {
                 format!("all records from {} on; new records may reuse their numbers", lost.start)
             }

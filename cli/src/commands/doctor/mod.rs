@@ -303,8 +303,14 @@ impl Explanation {
 
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
         let affected = match &self.affected {
-            None if ["unknown", "newest_missing", "foreign_segment", "unaccepted_loss"]
-                .contains(&self.cause) =>
+            None if [
+                "unknown",
+                "newest_missing",
+                "foreign_segment",
+                "unaccepted_loss",
+                "incomplete_backup",
+            ]
+            .contains(&self.cause) =>
             {
                 "an unknown number of records".to_string()
             }

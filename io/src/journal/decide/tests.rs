@@ -116,7 +116,7 @@ fn a_refusal_is_repeated_after_a_rollback_and_fails_with_a_failed_write() {
         disk.release_syncs();
         match calls.map(|mut call| complete(call.as_mut())) {
             [Err(DecideError::Append(AppendError::NoSpace)), Ok(stored)] => {
-                assert!(code == ENOSPC && !stored.is_empty())
+                assert!(code == ENOSPC && !stored.is_empty());
             }
             [Err(_), Err(DecideError::Append(AppendError::Poisoned(_)))] => assert_eq!(code, EIO),
             other => panic!("{other:?}"),

@@ -7,9 +7,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::copy::{CopyPlan, NotRetained, Switch, blocking_fault, end_of, source_faults};
-use strandline_core::directory::{Fault, SUBSCRIPTIONS, Survey};
-use strandline_core::{Framing, JournalName, Refusal, ScanOptions, Seq, Verdict, names, newer_version};
+use strandline_core::copy::{Clocks, CopyPlan, NotRetained, Switch, blocking_fault, end_of, source_faults};
+use strandline_core::directory::{Fault, SUBSCRIPTIONS, Survey, judge_parts, tie};
+use strandline_core::{
+    Framing, JournalName, Refusal, ScanOptions, Seq, Timestamp, Verdict, names, newer_version,
+};
 
 use crate::disk::Disk;
 use crate::disk::whole_file::read_whole;
@@ -17,14 +19,19 @@ use crate::store::copy::alongside::Alongside;
 use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
 use crate::store::copy::held::Held;
-use crate::store::copy::moment::{NO_MOMENT, common_ends};
+use crate::store::copy::moment::{self, Ends};
 use crate::store::copy::read_back::{Written, verify};
 use crate::store::copy::stage::Stage;
+use crate::store::files::listing::listed_once;
 use crate::store::inspect::InspectError;
 use crate::store::inspect::as_opened::as_opened;
 use crate::store::inspect::reread::{ATTEMPTS_MAX, reread};
-use crate::store::inspect::survey::{Scanned, known_journals, survey_all};
+use crate::store::inspect::survey::{Scanned, is_backup, known_journals, survey, survey_all};
 use crate::store::inspect::{Inspection, PAUSE, TRIES, open_directory};
+
+const NO_MOMENT: &str = "the journals have no common moment, because they were trimmed or rolled back meanwhile, or keep getting events whose times are not from this machine's clock";
+
+type Surveyed = Vec<(Survey, Option<Scanned>)>;
 
 /// The result of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +101,8 @@ pub enum CopyKind {
     Backup,
     /// It fills a new directory, with the events before this one or with all.
     Restore(Option<Seq>),
+    /// It fills a new directory, in which each journal of events ends before this time.
+    RestoreBefore(Timestamp),
 }
 
 /// A backup or a restore.
@@ -102,6 +111,8 @@ pub struct CopyRequest {
     kind: CopyKind,
     /// Whether to pause and read again if a writer may have been in the middle of a commit.
     pub waits_for_writer: bool,
+    /// Reads the clocks of the writer's machine.
+    pub clocks: fn() -> Clocks,
     /// The journals to copy, if this process has them open. All their listed bytes are then durable.
     pub(crate) open_journals: Option<Vec<JournalName>>,
 }
@@ -130,7 +141,7 @@ impl CopyRequest {
     /// Creates a request for all journals of a directory.
     #[must_use]
     pub const fn new(kind: CopyKind) -> Self {
-        Self { kind, waits_for_writer: true, open_journals: None }
+        Self { kind, waits_for_writer: true, clocks: moment::clocks, open_journals: None }
     }
 
     /// Copies between two real directories, with a layer over each.
@@ -171,7 +182,13 @@ impl CopyRequest {
             }
             // Open files cost descriptors and keep trimmed bytes on disk, so the first attempt holds none.
             let from = if attempts > 1 { Arc::new(Held::new(Arc::clone(from))) } else { Arc::clone(from) };
-            match self.stage(&from, to, &found.journals, attempts < TRIES) {
+            match self.stage(&from, to, &found.journals) {
+                Err(error)
+                    if attempts >= TRIES
+                        && matches!(&error, BackupError::Unsound { why, .. } if why == NO_MOMENT) =>
+                {
+                    Ok(Err(error))
+                }
                 Err(error) if error.may_pass() => Err(error),
                 staged => Ok(staged),
             }
@@ -189,11 +206,10 @@ impl CopyRequest {
         from: &Arc<dyn Disk>,
         to: &Destination,
         earlier: &[JournalName],
-        may_retry: bool,
     ) -> Result<(Switch, CopyOutcome), BackupError> {
         to.staging().clear().map_err(to.failed())?;
         let from = as_opened(Arc::clone(from))?;
-        let names = self.open_journals.clone().map_or_else(|| known_journals(&*from), Ok)?;
+        let mut names = self.open_journals.clone().map_or_else(|| known_journals(&*from), Ok)?;
         if names.is_empty() {
             return Err(BackupError::NoJournal { path: from.location().unwrap_or_default() });
         }
@@ -203,31 +219,30 @@ impl CopyRequest {
             return Err(BackupError::OtherJournal { path: to.path.clone(), journal: journal.clone() });
         }
         let until = if let CopyKind::Restore(until) = self.kind { until } else { None };
-        let tries = if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 };
-        let is_live = self.kind == CopyKind::Backup && self.open_journals.is_none();
-        let ends = common_ends(&from, if is_live { &names } else { &[] }, tries);
-        let may_cut = until.is_some() || ends.as_ref().is_some_and(|ends| !ends.is_empty());
-        // The seed only protects the speed of the index, and changes no result.
-        let index_events = may_cut.then(crate::clock::random_seed);
-        let options = ScanOptions { index_events, ..ScanOptions::default() };
         let scanned = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
-        let (surveys, mut scans): (Vec<_>, Vec<_>) =
-            survey_all(&(Arc::clone(&scanned) as Arc<dyn Disk>), &names, options, tries)?.into_iter().unzip();
-        let mut stage = Stage { to, from, scanned: &scanned, switch: Switch::default(), notes: Vec::new() };
+        let (surveyed, ends) = self.scan(&from, &(Arc::clone(&scanned) as Arc<dyn Disk>), &mut names)?;
+        let may_cut = until.is_some() || ends.as_ref().is_some_and(|ends| !ends.is_empty());
+        let (surveys, mut scans): (Vec<_>, Vec<_>) = surveyed.into_iter().unzip();
+        let mut stage = Stage {
+            to,
+            earlier: listed_once(&to.disk),
+            from: listed_once(&from),
+            scanned: &scanned,
+            switch: Switch::default(),
+            notes: Vec::new(),
+        };
         let (all, mut plans): (Vec<_>, _) = (surveys.iter().collect(), Vec::new());
-        stage.notes.extend(ends.is_none().then(|| NO_MOMENT.to_owned()));
         for (survey, scan) in surveys.iter().zip(&scans) {
-            let moment = ends.as_ref().and_then(|ends| ends.get(&survey.name).copied());
-            let plan = |scan| self.plan_scanned((survey, scan), &all, (until, moment), &mut stage.notes);
+            let cut = ends.as_ref().and_then(|ends| ends.get(&survey.name).copied());
+            let plan = |scan| self.plan_scanned((survey, scan), &all, (until, cut), &mut stage.notes);
             plans.push(scan.as_ref().map(plan).transpose()?);
         }
-        let faults = source_faults(&all, until);
+        let faults = [source_faults(&all, until), judge_parts(&all, is_backup(&*from))].concat();
         if let Some(fault) = blocking_fault(&faults, &all) {
             return Err(fault.clone().into());
         }
-        if let Some(why) = stage.notes.iter().find(|note| may_retry && *note == NO_MOMENT) {
-            return Err(BackupError::Unsound { path: to.path.clone(), why: why.clone() });
-        }
+        ends.ok_or_else(|| BackupError::Unsound { path: to.path.clone(), why: NO_MOMENT.into() })?;
+        self.tie((&surveys, &mut plans), earlier, &stage)?;
 
         let (mut written, mut journals) = (Vec::new(), Vec::new());
         for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
@@ -251,29 +266,98 @@ impl CopyRequest {
         Ok((stage.switch, CopyOutcome { journals, faults, notes: stage.notes }))
     }
 
+    /// Ties the journals of a backup together, unless this copy updates only some of them.
+    fn tie(
+        &self,
+        (surveys, plans): (&[Survey], &mut [Option<CopyPlan>]),
+        earlier: &[JournalName],
+        stage: &Stage<'_>,
+    ) -> Result<(), BackupError> {
+        let mut others = earlier.iter().filter(|name| surveys.iter().all(|it| it.name != **name)).peekable();
+        if self.kind == CopyKind::Backup && others.peek().is_none() {
+            let planned = surveys.iter().zip(plans);
+            tie(&mut Vec::from_iter(
+                planned.filter_map(|(it, plan)| Some((&it.name, &mut plan.as_mut()?.manifest))),
+            ));
+        }
+        stage.untie(others)
+    }
+
+    const fn tries(&self) -> usize {
+        if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 }
+    }
+
+    /// Scans the journals through `scanned`, and returns where to cut them. That is `None` if a backup has no proven
+    /// moment. `names` become the journals of that moment.
+    fn scan(
+        &self,
+        from: &Arc<dyn Disk>,
+        scanned: &Arc<dyn Disk>,
+        names: &mut Vec<JournalName>,
+    ) -> Result<(Surveyed, Option<Ends>), BackupError> {
+        let scan = |names: &[JournalName], may_cut: bool| {
+            // The seed only protects the speed of the index, and changes no result.
+            let index_events = may_cut.then(crate::clock::random_seed);
+            survey_all(scanned, names, ScanOptions { index_events, ..ScanOptions::default() }, self.tries())
+        };
+        let is_live = self.kind == CopyKind::Backup && self.open_journals.is_none();
+        let once = listed_once(from);
+        let events = Vec::from_iter(
+            names.iter().filter(|name| is_live && names.len() > 1 && moment::has_events(&once, name)),
+        );
+        if events.len() < 2 {
+            let all = scan(names, !matches!(self.kind, CopyKind::Backup | CopyKind::Restore(None)))?;
+            let ends = if let CopyKind::RestoreBefore(time) = self.kind {
+                ends_at(&all, time)?
+            } else {
+                Ends::new()
+            };
+            // The scanned events could have their causes in a new journal.
+            return Ok((all, (!is_live || known_journals(&**from)? == *names).then_some(ends)));
+        }
+        // The subscriptions of a bus must not be ahead of its events.
+        let early = names.iter().find(|name| name.as_str() == SUBSCRIPTIONS && !events.contains(name));
+        let early =
+            early.map(|name| survey(scanned, name, ScanOptions::default(), self.tries())).transpose()?;
+        let Some(mut found) = moment::find(from, &events, self) else {
+            return Ok((scan(names, false)?, None));
+        };
+        names.clone_from(&found.names);
+        let mut all = scan(names, true)?;
+        all.iter_mut()
+            .filter(|(it, _)| it.name.as_str() == SUBSCRIPTIONS)
+            .zip(early)
+            .for_each(|(late, early)| *late = early);
+        let has_end = |(it, scan): &(Survey, _)| match (scan, found.ends.get(&it.name)) {
+            (Some(Scanned::Events(scan)), Some(end)) => {
+                (scan.view.first()..=scan.view.written_end().max(Seq::new(1))).contains(end)
+            }
+            _ => true,
+        };
+        let holds = all.iter().all(has_end) && found.still_holds();
+        Ok((all, holds.then_some(found.ends)))
+    }
+
     fn plan_scanned(
         &self,
         (survey, scanned): (&Survey, &Scanned),
         all: &[&Survey],
-        (until, moment): (Option<Seq>, Option<Seq>),
+        (until, cut): (Option<Seq>, Option<Seq>),
         notes: &mut Vec<String>,
     ) -> Result<CopyPlan, BackupError> {
         let (name, end) = (&survey.name, end_of(&survey.name, all, until));
-        if end != until && name.as_str() != SUBSCRIPTIONS {
+        let is_whole = end != until || cut.is_none() && matches!(self.kind, CopyKind::RestoreBefore(_));
+        if is_whole && name.as_str() != SUBSCRIPTIONS {
             notes.push(format!(
                 "the journal {name} is restored whole; if it has snapshots or positions of later events, build it again"
             ));
         }
         let source = match scanned {
-            Scanned::Records(source) => return self.plan(survey, source, all, None),
+            Scanned::Records(source) => return self.plan(survey, source, all, (None, None)),
             Scanned::Events(source) => source,
         };
-        let mut moment = moment.filter(|end| *end < source.view.written_end());
-        // The journal was still empty then, or is trimmed beyond that by now.
-        notes.extend(moment.take_if(|end| *end <= source.view.first()).map(|_| NO_MOMENT.to_owned()));
-        let until = end.or(moment);
-        let plan = self.plan(survey, source, all, until)?;
-        if let Some(end) = until.filter(|end| source.view.batch_start(*end) < *end) {
+        let plan = self.plan(survey, source, all, (end, cut))?;
+        if let Some(end) = end.filter(|end| source.view.batch_start(*end) < *end) {
             let (last, first) = (end.previous(), plan.parts.end);
             notes.push(format!(
                 "event {last} is inside an atomic batch, so the copy ends before event {first}"
@@ -287,13 +371,14 @@ impl CopyRequest {
         survey: &Survey,
         source: &Inspection<F>,
         all: &[&Survey],
-        until: Option<Seq>,
+        (until, cut): (Option<Seq>, Option<Seq>),
     ) -> Result<CopyPlan, BackupError> {
         let cut_short = source.report.segments.iter().find(|segment| segment.bytes < segment.file_bytes);
         let is_newer = |segment| {
             let head = read_whole(&*source.disk, &survey.name.segment_file(segment), F::MARK_LEN as u64);
             head.is_ok_and(|head| newer_version::<F>(&head.unwrap_or_default()).is_some())
         };
+        let plan = if cut.is_some() { CopyPlan::of_part } else { CopyPlan::new };
         match (&source.report.verdict, cut_short.filter(|_| self.open_journals.is_some())) {
             (&Verdict::Refused(Refusal::Unreadable { segment, failure, .. }), _) => {
                 Err(BackupError::Copy { segment, failure })
@@ -309,8 +394,24 @@ impl CopyRequest {
             (Verdict::Refused(refusal), _) => {
                 Err(BackupError::Corrupt { segment: refusal.segment(), offset: 0 })
             }
-            _ => CopyPlan::new((survey, &source.view, &source.report), all, until)
+            _ => plan((survey, &source.view, &source.report), all, until.or(cut))
                 .map_err(|NotRetained { end, first }| BackupError::NotRetained { end, first }),
         }
     }
+}
+
+fn ends_at(all: &Surveyed, time: Timestamp) -> Result<Ends, BackupError> {
+    let mut ends = Ends::new();
+    for (survey, scan) in all {
+        if let Some(Scanned::Events(scan)) = scan {
+            ends.insert(survey.name.clone(), moment::end_at(&survey.name, scan, time)?);
+        }
+    }
+    // A damaged journal has a better explanation.
+    if ends.values().all(|end| end.get() <= 1) && all.iter().all(|(survey, _)| survey.extent.is_some()) {
+        return Err(BackupError::NoCut {
+            why: "no event is older than this time; choose a later one".into(),
+        });
+    }
+    Ok(ends)
 }

@@ -170,6 +170,13 @@ pub enum BackupError {
         /// The cause and the next step.
         why: String,
     },
+    /// The journals cannot be restored up to the requested time.
+    #[error("nothing was restored: {why}")]
+    #[non_exhaustive]
+    NoCut {
+        /// The cause and the next step.
+        why: String,
+    },
     /// In every attempt, the writer removed a segment before it was copied.
     #[error(
         "{path} was not changed, because the original drops records faster than they are copied; back up when it is less busy, or raise its limits"

@@ -1,61 +1,145 @@
-//! Finds the ends that several journals of events had at one moment, without stopping their writer.
-//!
-//! A program's own journals can refer to each other in any direction, as a snapshot does to its events. So no order of
-//! reading keeps a backup from having an effect without its cause.
+//! Reads the journals of events for a [`Moment`], or for a restore up to a time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::collections::btree_map::Entry;
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use strandline_core::directory::partners;
-use strandline_core::{EventFraming, JournalName, ReadUpTo, ScanOptions, Seq, Verify};
+use strandline_core::copy::{Clocks, Cut, Moment};
+use strandline_core::{
+    EventFraming, Framing as _, FramingKind, JournalName, ReadUpTo, ScanOptions, Seq, Timestamp, Verify,
+};
 
 use crate::disk::Disk;
+use crate::store::copy::backup::CopyRequest;
+use crate::store::copy::error::BackupError;
+use crate::store::files::listing::listed_once;
 use crate::store::inspect::follower::Follower;
 use crate::store::inspect::segment_reader::Target;
 use crate::store::inspect::step::ReadStep;
-use crate::store::inspect::survey::{Scanned, known_journals, survey};
+use crate::store::inspect::survey::{kind_of, known_journals};
+use crate::store::inspect::{Inspection, inspect_within};
 
-/// The number of checks after which a writer counts as never pausing.
-const POLLS_MAX: usize = 20_000;
+/// The search gives up after about this many readings of a journal.
+const READINGS_MAX: usize = 1_000;
+/// One reading gives up after this many reads.
+const READS_MAX: usize = 64;
 
-/// The note of a backup without such a moment.
-pub(super) const NO_MOMENT: &str = "the journals were copied at different moments, because they kept changing; if they refer to each other, back up again";
+/// The exclusive end of each journal that is cut.
+pub(super) type Ends = BTreeMap<JournalName, Seq>;
 
-/// Returns the ends (exclusive) of the journals of events, except those of a bus or a session. They include all events
-/// that were written before the call. The result is empty for a single journal, and `None` if no moment was found.
-pub(super) fn common_ends(
-    disk: &Arc<dyn Disk>,
-    names: &[JournalName],
-    tries: usize,
-) -> Option<BTreeMap<JournalName, Seq>> {
-    let plain =
-        Vec::from_iter(names.iter().filter(|name| !partners(name).any(|other| names.contains(&other))));
+pub(super) fn clocks() -> Clocks {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
+    Clocks { monotonic: micros(ORIGIN.elapsed()), wall: UNIX_EPOCH.elapsed().map_or(0, micros) }
+}
+
+/// The journals of a directory at one moment. It includes all events that were written before the search.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) names: Vec<JournalName>,
+    pub(super) ends: Ends,
+    followers: BTreeMap<JournalName, Follower<EventFraming>>,
+}
+
+impl Found {
+    /// Whether no rollback has replaced any of the events since.
+    pub(super) fn still_holds(&mut self) -> bool {
+        self.followers.values_mut().all(|follower| follower.next_batch(Some(Duration::ZERO)).is_ok())
+    }
+}
+
+/// Whether a journal has events. Only opaque records can be the subscriptions of a bus or part of a session.
+pub(super) fn has_events(disk: &Arc<dyn Disk>, name: &JournalName) -> bool {
+    kind_of(disk, name) != Ok(FramingKind::Record)
+}
+
+/// Returns `None` if no moment is proven. That includes damaged journals, which the caller's own scan reports.
+pub(super) fn find(disk: &Arc<dyn Disk>, events: &[&JournalName], request: &CopyRequest) -> Option<Found> {
+    let follow = |name: &JournalName, from| {
+        Follower::on(Arc::clone(disk), Target::Journal(name.clone()), from, ReadUpTo::Written).ok().map(
+            |mut follower| {
+                follower.pass_losses();
+                follower
+            },
+        )
+    };
     let (options, mut followers) =
-        (ScanOptions { verify: Verify::Tail, ..ScanOptions::default() }, Vec::new());
-    for &name in plain.iter().filter(|_| plain.len() > 1) {
-        if let (_, Some(Scanned::Events(found))) = survey(disk, name, options, tries).ok()? {
-            let (target, end) = (Target::Journal(name.clone()), found.view.written_end());
-            followers.push((
-                name,
-                Follower::<EventFraming>::on(Arc::clone(disk), target, end, ReadUpTo::Written).ok()?,
-            ));
+        (ScanOptions { verify: Verify::Tail, ..ScanOptions::default() }, BTreeMap::new());
+    let (now, mut began) = (request.clocks, (request.clocks)());
+    let once = listed_once(disk);
+    for &name in events {
+        let found =
+            inspect_within::<EventFraming>(Arc::clone(&once), Target::Journal(name.clone()), options, 1)
+                .ok()?;
+        // The follower notices a rollback of the events that it has read itself.
+        followers.insert(name.clone(), follow(name, found.report.proven_end)?);
+    }
+    for _ in 0..3 + READINGS_MAX / events.len() {
+        let moment = Moment::new(began, now());
+        for _ in (0..20).take_while(|_| !moment.has_come(now())).filter(|_| request.waits_for_writer) {
+            std::thread::sleep(Duration::from_micros(200));
         }
-    }
-    if followers.len() < 2 {
-        return Some(BTreeMap::new());
-    }
-    // If all journals in a row have nothing new, they had these ends when the row began.
-    let mut unchanged = 0;
-    for turn in (0..followers.len()).cycle().take(POLLS_MAX) {
-        let step = followers[turn].1.next_batch(Some(Duration::ZERO)).ok()?;
-        unchanged = if matches!(step, ReadStep::TimedOut) { unchanged + 1 } else { 0 };
-        if unchanged == followers.len() {
-            let ends = followers.into_iter().map(|(name, follower)| (name.clone(), follower.next_seq()));
-            return (known_journals(&**disk).ok()? == names).then(|| ends.collect());
+        began = now();
+        let names = known_journals(&**disk).ok()?;
+        for name in &names {
+            if let Entry::Vacant(new) = followers.entry(name.clone())
+                && has_events(disk, name)
+            {
+                new.insert(follow(name, Seq::ZERO)?);
+            }
+        }
+        let cuts = followers
+            .values_mut()
+            .map(|follower| read_on(follower, moment.time()))
+            .collect::<Option<Vec<_>>>()?;
+        if cuts.iter().all(|(_, is_read)| *is_read)
+            && moment.is_proven(cuts.iter().map(|(cut, _)| cut), (began, now()))
+        {
+            let ends = followers.keys().cloned().zip(cuts.iter().map(|(cut, _)| cut.end())).collect();
+            return Some(Found { names, ends, followers });
         }
     }
     None
+}
+
+/// Also returns whether the reading has reached the cut.
+fn read_on(follower: &mut Follower<EventFraming>, time: Timestamp) -> Option<(Cut, bool)> {
+    let mut cut = Cut::new(time, follower.next_seq().max(EventFraming::FIRST_SEQ));
+    for _ in 0..READS_MAX {
+        match follower.next_batch(Some(Duration::ZERO)).ok()? {
+            ReadStep::Records(batch) if batch.records().all(|event| cut.add(event.seq, event.timestamp)) => {}
+            ReadStep::Records(_) | ReadStep::TimedOut => return Some((cut, true)),
+            _ => break,
+        }
+    }
+    Some((cut, false))
+}
+
+/// Returns the end of an indexed journal at a time.
+pub(super) fn end_at(
+    name: &JournalName,
+    source: &Inspection<EventFraming>,
+    time: Timestamp,
+) -> Result<Seq, BackupError> {
+    let (first, end) = (source.view.first(), source.view.written_end());
+    let from = source
+        .view
+        .first_between(first, end, &(time..Timestamp::from_millis(i64::MAX)))
+        .map_or(end, |it| it.start);
+    let (mut reader, mut cut) = (source.reader(from, ReadUpTo::Written), Cut::new(time, from));
+    let refusal = |why| BackupError::NoCut { why: format!("the journal {name} {why}") };
+    while let ReadStep::Records(batch) =
+        reader.next_batch().map_err(|error| refusal(format!("cannot be read: {error}")))?
+        && batch.records().all(|event| cut.add(event.seq, event.timestamp))
+    {}
+    if cut.end() == first
+        && first > EventFraming::FIRST_SEQ
+        && source.report.latest.is_none_or(|latest| latest >= time)
+    {
+        return Err(refusal("has trimmed events, and none that is older; choose a later time".into()));
+    }
+    Ok(cut.end())
 }
 
 #[cfg(test)]
@@ -64,7 +148,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
-    use crate::store::copy::backup::{CopyKind, CopyRequest};
+    use crate::store::copy::backup::CopyKind;
     use crate::{Config, Directory, DiskFile, DiskLayer, EventDraft, EventJournal};
 
     /// Appends to both journals before one of its reads.
@@ -87,6 +171,35 @@ mod tests {
             }
             self.0.read_at(file, offset, buffer)
         }
+    }
+
+    #[test]
+    fn without_a_moment_the_earlier_backup_stays() {
+        struct Restless(Arc<dyn Disk>, [EventJournal; 2]);
+        impl DiskLayer for Restless {
+            fn below(&self) -> &dyn Disk {
+                &*self.0
+            }
+            fn list(&self) -> io::Result<Vec<crate::Entry>> {
+                append(&self.1);
+                self.0.list()
+            }
+        }
+        let [live, backup] = [(); 2].map(|()| Directory::in_memory());
+        let config = Config { preallocate_bytes: 0, ..Config::default() };
+        let journals = ["a", "b"].map(|name| EventJournal::open_with(&live, name, config.clone()).unwrap().0);
+        let (mut request, to) = (
+            CopyRequest::new(CopyKind::Backup),
+            crate::tools::Destination::on(Arc::clone(backup.disk()), "live"),
+        );
+        (request.clocks, request.waits_for_writer) = (Clocks::default, false);
+        append(&journals);
+        request.run(live.disk(), &to).unwrap();
+        let earlier = backup.disk().list().unwrap();
+        let refused =
+            request.run(&(Arc::new(Restless(Arc::clone(live.disk()), journals)) as _), &to).unwrap_err();
+        assert!(refused.to_string().contains("no common moment"), "{refused}");
+        assert_eq!(backup.disk().list().unwrap(), earlier);
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::disk::layer::DiskLayer;
 use crate::disk::{Disk, Entry};
 use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
+use crate::store::files::listing::listed_once;
 use crate::store::files::switch::Switched;
 use crate::store::inspect::survey::{glance, survey_all};
 
@@ -43,7 +44,7 @@ impl DiskLayer for Without {
 /// files that the comparison with the original has proven.
 pub(super) fn verify(to: &Destination, switch: &Switch, written: Vec<Written>) -> Result<(), BackupError> {
     let mut copy =
-        Without { disk: Switched::new(Arc::clone(&to.disk), switch.clone()), files: BTreeSet::new() };
+        Without { disk: Switched::new(listed_once(&to.disk), switch.clone()), files: BTreeSet::new() };
     let names: Vec<_> = written.iter().map(|journal| journal.source.name.clone()).collect();
     let mut proven = Vec::new();
     for (name, journal) in names.iter().zip(&written) {
@@ -51,7 +52,8 @@ pub(super) fn verify(to: &Destination, switch: &Switch, written: Vec<Written>) -
         copy.files.extend(files.iter().map(|file| name.segment_file(file.id)));
         proven.push(files);
     }
-    let mut all = survey_all(&(Arc::new(copy) as Arc<dyn Disk>), &names, ScanOptions::default(), 1)?;
+    let mut all =
+        survey_all(&listed_once(&(Arc::new(copy) as Arc<dyn Disk>)), &names, ScanOptions::default(), 1)?;
     for ((Written { source, plan, .. }, proven), (survey, _)) in written.into_iter().zip(proven).zip(&mut all)
     {
         plan.add_proven(survey, &proven, source);

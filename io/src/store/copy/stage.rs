@@ -26,6 +26,8 @@ use crate::store::inspect::{Inspection, inspect_at_rest};
 /// One attempt of a backup or a restore, before its switch.
 pub(super) struct Stage<'a> {
     pub(super) to: &'a Destination,
+    /// The destination, which is listed only once.
+    pub(super) earlier: Arc<dyn Disk>,
     /// The original.
     pub(super) from: Arc<dyn Disk>,
     /// The disk through which the original was scanned.
@@ -111,6 +113,18 @@ impl Stage<'_> {
         Ok((report, current))
     }
 
+    /// Lets other journals of the backup stand alone, because this copy updates only a part of it.
+    pub(super) fn untie<'a>(&self, others: impl Iterator<Item = &'a JournalName>) -> Result<(), BackupError> {
+        for name in others {
+            if let Some(Ok(mut manifest)) = read_manifest(&*self.to.disk, name).map_err(self.to.failed())?
+                && manifest.part.take().is_some()
+            {
+                self.write(&Manifest::file_name(name), &manifest.encode_file())?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         let staging = self.to.staging();
         create_anew(&staging, name)
@@ -132,7 +146,7 @@ impl Stage<'_> {
         source: &Inspection<F>,
         plan: &CopyPlan,
     ) -> Result<Earlier, BackupError> {
-        let to = &*self.to.disk;
+        let to = &*self.earlier;
         let listed = Survey::new(name.clone(), files_of_backup(to, name)?.listing, None).files;
         let mut files = Vec::new();
         for (index, file) in listed.iter().copied().enumerate() {

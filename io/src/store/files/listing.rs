@@ -4,7 +4,8 @@
 //! name, is an error. Files that clearly do not belong to the journal are ignored.
 
 use std::cell::LazyCell;
-use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io};
 
 use strandline_core::names::{self, FileName, Role};
 use strandline_core::{
@@ -229,6 +230,23 @@ fn classify(entries: Vec<Entry>, journal: &JournalName) -> Result<JournalFiles, 
         torn_bytes,
         has_unnumbered,
     })
+}
+
+/// Returns a disk that repeats its first listing. With a listing for each of many journals, the time would grow with
+/// the square of their number.
+pub(crate) fn listed_once(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
+    struct Listed(Arc<dyn Disk>, OnceLock<Vec<Entry>>);
+    impl crate::disk::layer::DiskLayer for Listed {
+        fn below(&self) -> &dyn Disk {
+            &*self.0
+        }
+
+        fn list(&self) -> io::Result<Vec<Entry>> {
+            let first = || self.0.list().map(|entries| self.1.get_or_init(|| entries));
+            self.1.get().map_or_else(first, Ok).cloned()
+        }
+    }
+    Arc::new(Listed(Arc::clone(disk), OnceLock::new()))
 }
 
 /// Lists the entries sorted by name, so that warnings and errors do not depend on the file system.

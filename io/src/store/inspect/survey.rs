@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use strandline_core::directory::{
-    EVENT_JOURNAL, Fault, Manifest, References, Survey, judge, partners, reading_order,
+    Accepts, EVENT_JOURNAL, Fault, Manifest, References, Survey, judge, judge_parts, partners, reading_order,
 };
 use strandline_core::names::{self, FileName};
 use strandline_core::{
@@ -12,7 +12,7 @@ use strandline_core::{
 };
 
 use crate::disk::{Access, Disk, Entry};
-use crate::store::files::listing::{ListingError, entries, files_of, journals};
+use crate::store::files::listing::{ListingError, entries, files_of, journals, journals_in, listed_once};
 use crate::store::files::manifest::{manifest_of, read_manifest};
 use crate::store::inspect::reread::reread;
 use crate::store::inspect::segment_reader::Target;
@@ -42,12 +42,16 @@ pub fn known_journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError>
 
 /// Returns the other journals of a directory, if it provably never had this one. In any other case, opening the
 /// journal either finds it or reports what is wrong.
-pub fn others_if_absent(disk: &dyn Disk, name: &str) -> Option<Vec<JournalName>> {
-    let name = JournalName::parse(name).ok().filter(|name| matches!(read_manifest(disk, name), Ok(None)))?;
-    let others = journals(disk).ok()?;
-    let is_copying = [names::FILLING, names::SWITCH].iter().any(|file| disk.open(file, Access::Read).is_ok());
-    let is_known = others.contains(&name) || partners(&name).any(|partner| others.contains(&partner));
-    (!is_copying && !is_known && files_of(disk, &name).is_ok()).then_some(others)
+pub fn others_if_absent(disk: &Arc<dyn Disk>, name: &str) -> Option<Vec<JournalName>> {
+    let name =
+        JournalName::parse(name).ok().filter(|name| matches!(read_manifest(&**disk, name), Ok(None)))?;
+    let others = journals(&**disk).ok()?;
+    let is_partner = |other| others.contains(&other) && kind_now(disk, &other) != Ok(FramingKind::Event);
+    let is_known = others.contains(&name) || partners(&name).any(is_partner);
+    (!is_known
+        && files_of(&**disk, &name).is_ok()
+        && fault_of_parts(disk, &name, Accepts::Nothing) == Ok(None))
+    .then_some(others)
 }
 
 /// Returns the framing of a journal, even if its files are empty or missing.
@@ -86,14 +90,15 @@ pub(crate) fn survey(
     options: ScanOptions,
     tries: usize,
 ) -> Result<(Survey, Option<Scanned>), InspectError> {
-    let mut listed = glance(&**disk, name)?;
+    let once = listed_once(disk);
+    let mut listed = glance(&*once, name)?;
     if listed.files.is_empty() {
         listed.references =
             References::of(name).filter(|_| listed.manifest().is_some_and(|manifest| !manifest.has_events));
         return Ok((listed, None));
     }
     let target = Target::Journal(name.clone());
-    if kind_now(disk, name)? == FramingKind::Event {
+    if kind_now(&once, name)? == FramingKind::Event {
         let mut inspection = inspect_within(Arc::clone(disk), target, options, tries)?;
         return Ok((inspection.survey.take().unwrap_or(listed), Some(Scanned::Events(inspection))));
     }
@@ -177,7 +182,8 @@ pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
         // The caller reports a journal whose files are unclear.
         names.retain(|name| !matches!(files_of(&**disk, name), Err(ListingError::Doubtful { .. })));
         let all = survey_all(disk, &names, options, 1)?;
-        Ok::<_, InspectError>(judge(&all.iter().map(|(survey, _)| survey).collect::<Vec<_>>()))
+        let surveys = Vec::from_iter(all.iter().map(|(survey, _)| survey));
+        Ok::<_, InspectError>([judge(&surveys), judge_parts(&surveys, is_backup(&**disk))].concat())
     };
     let mut faults = reread(&**disk, find)?;
     if !faults.is_empty() {
@@ -187,11 +193,32 @@ pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
     Ok(faults)
 }
 
+/// Returns the fault of an incomplete transfer. It reads no segment of a directory that a writer has used.
+pub(crate) fn fault_of_parts(
+    disk: &Arc<dyn Disk>,
+    name: &JournalName,
+    accepts: Accepts,
+) -> Result<Option<Fault>, InspectError> {
+    let entries = entries(&**disk).map_err(ListingError::from)?;
+    let mut may_be_part = entries.iter().any(|it| it.name == names::SOURCE)
+        || journals_in(&entries).iter().any(|other| other != name);
+    for manifest in manifests(&**disk, entries).filter_map(|(_, manifest)| manifest) {
+        if manifest.copied_from.is_none() {
+            return Ok(None);
+        }
+        may_be_part |= manifest.part.is_some();
+    }
+    let faults = may_be_part.then(|| faults_of(disk)).transpose()?;
+    Ok(faults.into_iter().flatten().find(|fault| fault.stops_first_writer(accepts)))
+}
+
 /// Returns the faults of a journal that was read to its end, if its files do not match its manifest. Otherwise,
 /// it reads no segment.
 pub fn faults_after<F: Framing>(inspection: &Inspection<F>) -> Vec<Fault> {
     let (disk, Target::Journal(name)) = (&inspection.disk, &inspection.target) else { return Vec::new() };
-    if !glance(&**disk, name).is_ok_and(|survey| survey.may_have_fault(&inspection.view)) {
+    let is_part = |survey: &Survey| survey.manifest().is_some_and(|manifest| manifest.part.is_some());
+    if !glance(&**disk, name).is_ok_and(|survey| is_part(&survey) || survey.may_have_fault(&inspection.view))
+    {
         return Vec::new();
     }
     faults_of(disk).into_iter().flatten().filter(|fault| fault.journal == *name).collect()

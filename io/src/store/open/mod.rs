@@ -23,7 +23,7 @@ use crate::store::files::manifest::{read_manifest_file, unless_short};
 use crate::store::files::perform::Performer;
 use crate::store::files::switch::finish_switch;
 use crate::store::inspect::InspectError;
-use crate::store::inspect::survey::{glance, is_backup, survey};
+use crate::store::inspect::survey::{fault_of_parts, glance, is_backup, survey};
 use crate::store::open::adopt::files_to_open;
 use crate::store::open::error::OpenError;
 use crate::store::open::recovery::run_recovery;
@@ -129,6 +129,11 @@ impl<F: Framing> Examined<F> {
         }
         let opening =
             Opening::plan::<F>(&self.survey, &others.iter().collect::<Vec<_>>(), &self.config, intent)?;
+        if Opening::checks_parts(&self.survey, intent)
+            && let Some(fault) = fault_of_parts(disk, name, intent.accepts)?
+        {
+            return Err(fault.into());
+        }
         opening.faults.iter().for_each(|fault| tracing::error!("{fault}"));
         Ok(opening)
     }
