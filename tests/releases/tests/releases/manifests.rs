@@ -71,3 +71,18 @@ fn a_manifest_of_version_2_keeps_a_loss_on_record_until_it_is_accepted() {
         );
     }
 }
+
+#[test]
+fn an_accepted_loss_and_the_journals_of_a_backup_are_still_known() {
+    let place = Place::with_data(crate::stored::WRITER_OF_TIES);
+    place.run("strandline restore lost-backup --to restored");
+    for directory in ["lost-accepted", "restored"] {
+        let events =
+            place.run(&format!("strandline cat {directory} --journal event-journal --type event -o payload"));
+        assert_eq!(json_lines(&events), ["first", "third"]);
+    }
+    for file in files(&place.path("lost-backup")).iter().filter(|file| file.starts_with("other")) {
+        fs::remove_file(place.path("lost-backup").join(file)).unwrap();
+    }
+    assert_eq!(place.output("strandline verify lost-backup", "").status.code(), Some(1));
+}

@@ -16,6 +16,8 @@ const WRITERS: [&str; 5] = ["249e39d", "25d379c", "6e8fa46", "648618e7", "fcdb77
 pub(crate) const WRITER_OF_BATCHES: &str = "9a7a4a9";
 /// The commit that wrote only the directory with tags.
 pub(crate) const WRITER_OF_TAGS: &str = "2e68b999";
+/// The commit that wrote only manifests of versions 3 and 4.
+pub(crate) const WRITER_OF_TIES: &str = "6e3c7d69";
 
 /// Returns whether `found` is `expected`, perhaps with more members.
 fn extends(found: &Value, expected: &Value) -> bool {
@@ -60,7 +62,7 @@ fn directories(release: &str) -> Vec<String> {
 
 #[test]
 fn no_byte_that_a_release_wrote_has_changed() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_BATCHES, WRITER_OF_TAGS]) {
+    for release in WRITERS.into_iter().chain([WRITER_OF_BATCHES, WRITER_OF_TAGS, WRITER_OF_TIES]) {
         let data = source("data").join(release);
         let sums = fs::read_to_string(data.join("SHA256SUMS")).unwrap();
         assert_eq!(sums.lines().count() + 1, files(&data).len());
