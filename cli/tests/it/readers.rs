@@ -278,3 +278,19 @@ fn the_subscriptions_of_a_bus_do_not_pass_for_its_lost_events() {
     (1..=9).for_each(|first| fs::remove_file(segment(&place, first)).unwrap());
     assert_eq!(["cat", "tail", "export"].map(|command| place.run(command, &[]).code), [1; 3]);
 }
+
+#[test]
+fn a_damaged_backup_keeps_the_event_that_a_salvage_of_its_original_has_lost() {
+    let (place, backup) = (Place::new(), Place::new());
+    let update = || place.run("backup", &["--to", backup.journal.to_str().unwrap()]);
+    fill(&place);
+    update().succeeds();
+    let mut bytes = fs::read(segment(&backup, 6)).unwrap();
+    let at = bytes.windows(9).position(|window| window == b"payload-6").unwrap();
+    bytes[at] ^= 1;
+    fs::write(segment(&backup, 6), bytes).unwrap();
+    salvage(&place, 6);
+    update().fails(2, &["different history"]);
+    replace(&backup, "salvage", &[]);
+    assert!(backup.run("cat", &["-o", "payload"]).text().contains("payload-6"));
+}
