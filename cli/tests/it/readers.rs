@@ -280,17 +280,16 @@ fn the_subscriptions_of_a_bus_do_not_pass_for_its_lost_events() {
 }
 
 #[test]
-fn a_damaged_backup_keeps_the_event_that_a_salvage_of_its_original_has_lost() {
+fn after_a_salvage_an_update_replaces_no_backup_file_that_it_cannot_compare() {
     let (place, backup) = (Place::new(), Place::new());
     let update = || place.run("backup", &["--to", backup.journal.to_str().unwrap()]);
     fill(&place);
     update().succeeds();
     let mut bytes = fs::read(segment(&backup, 6)).unwrap();
     let at = bytes.windows(9).position(|window| window == b"payload-6").unwrap();
-    bytes[at] ^= 1;
-    fs::write(segment(&backup, 6), bytes).unwrap();
+    bytes[at..at + 9].fill(0);
+    fs::write(segment(&backup, 6), &bytes).unwrap();
     salvage(&place, 6);
     update().fails(2, &["different history"]);
-    replace(&backup, "salvage", &[]);
-    assert!(backup.run("cat", &["-o", "payload"]).text().contains("payload-6"));
+    assert_eq!(fs::read(segment(&backup, 6)).unwrap(), bytes);
 }
