@@ -169,7 +169,7 @@ impl Monitor {
             self.others.values().map(|(other, _)| other).find(|other| other.journal_end > own.journal_end);
         if let Some(other) = longer.or_else(|| self.running(now).find(has_more_changes)) {
             return Err(LogUnavailable::new(&format_args!(
-                "it is empty, and node `{}` must begin it, because it knows more; if this lasts, restart that node, or all others to continue without it",
+                "it is empty, and node `{}` must begin it, because that node has more data; if this lasts, restart that node, or restart all other nodes to continue without it",
                 other.node.escape_debug()
             )));
         }

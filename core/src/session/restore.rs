@@ -172,7 +172,7 @@ impl<E: Engine> Restorer<E> {
         if self.needs_same_pieces && self.resave() != Resaved::Same {
             return Err(ExecutionError::WrongSnapshot {
                 command: self.snapshot.position.command,
-                why: "an engine that is restored from it saves other pieces; correct `save` or `restore`, or if only their format is new, check with --archive or --new-state-format",
+                why: "an engine that is restored from it saves other pieces than the snapshot contains; correct `save` or `restore`. If you have only changed the format of the pieces, check with --archive or --new-state-format",
             });
         }
         Ok((self.engine, self.snapshot.position))

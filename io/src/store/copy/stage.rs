@@ -213,7 +213,7 @@ impl Stage<'_> {
                 Fate::Remove => None,
                 Fate::Archive if matches!(read_whole(&*self.to.disk, &old, 0), Ok(None)) => Some(old),
                 Fate::Archive | Fate::SetAside => {
-                    self.notes.push(format!("nothing proves that {file} may leave the backup; delete {unproven} there if you do not need it"));
+                    self.notes.push(format!("the original lacks {file}, and nothing proves that it was trimmed, so the backup has renamed its copy; delete {unproven} there if you do not need it"));
                     Some(unproven)
                 }
             };
