@@ -8,7 +8,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use core::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 use crate::framing::{Frame, Front, front};
 use crate::index::missing::Absence;
@@ -109,15 +109,18 @@ impl Planned {
         self.frame.take().map(|frame| if self.is_sparse { Bytes::copy_from_slice(&frame) } else { frame })
     }
 
-    /// Verifies the event and stores its frame. `bytes` begin at the offset `base`, before the event.
-    fn take(&mut self, bytes: &Bytes, base: u64) -> Result<(), ReadError> {
+    /// Verifies the event and stores its frame. The bytes begin at the offset `base`, before the event.
+    fn take(&mut self, mut own: Bytes, base: u64) -> Result<(), ReadError> {
         let Self { seq: expected, segment, .. } = *self;
-        let position = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX).min(bytes.len());
-        let own = bytes.slice(position(self.bytes.start)..position(self.bytes.end));
-        let end = base + bytes.len() as u64;
+        let (read, end) = (own.len(), base + own.len() as u64);
+        let position = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX).min(read);
+        // Unlike a slice, this allocates nothing if the event was read alone.
+        own.truncate(position(self.bytes.end));
+        own.advance(position(self.bytes.start));
         match front::<EventFraming>(self.layout, &own) {
             Front::Whole { len, frame: Frame::Record(event, _) } if event.seq == expected => {
-                self.frame = Some(own.slice(..len));
+                own.truncate(len);
+                self.frame = Some(own);
                 Ok(())
             }
             Front::Incomplete { .. } if end < self.bytes.end => {
@@ -280,8 +283,8 @@ impl SelectionCursor {
         let read = answer.map_err(|failure| ReadError::Failed { segment, offset, expected, failure });
         let result = read.and_then(|bytes| {
             // A later event that is invalid fails when its turn comes.
-            events.for_each(|later| _ = later.take(&bytes, offset));
-            first.take(&bytes, offset)
+            events.for_each(|later| _ = later.take(bytes.clone(), offset));
+            first.take(bytes, offset)
         });
         match result {
             Ok(()) => self.span.grow(),

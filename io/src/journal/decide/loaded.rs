@@ -5,7 +5,7 @@ use std::ops::{Deref, Range};
 use strandline_core::decide::Caller;
 use strandline_core::{Condition, ConditionError, OwnedDraft, Position, Query, Scope, Seq};
 
-use super::host::{Host as _, Locked, Turn, Wait};
+use super::host::{Host as _, Locked, Turn, Wait, perform};
 use super::running::{Running, Waits, as_rule};
 use crate::journal::EventJournal;
 use crate::journal::atomic::batch_range;
@@ -55,9 +55,9 @@ pub(super) async fn decide<E: From<AppendError>>(
     scope: Scope,
     mut rule: impl FnMut(&Loaded) -> Result<Vec<OwnedDraft>, E>,
 ) -> Result<Range<Seq>, E> {
-    let (host, (query, after)) = (Running::new(journal, waits)?, scope.into_parts());
+    let (host, (query, after)) = (Running::unchecked(journal, waits), scope.into_parts());
     let loaded = Loaded { events: Vec::new(), position: after.unwrap_or(Position::START) };
-    let mut decision = Decision { turn: Turn::new(&host), query, loaded };
+    let mut decision = Decision { turn: Turn::new(&host), query, loaded, is_indexed: false };
     loop {
         decision.load().await?;
         let (new, last_seen) = (as_rule(|| rule(&decision.loaded))?, decision.loaded.position.seq());
@@ -77,61 +77,75 @@ struct Decision<'a> {
     turn: Turn<'a, Running<'a>>,
     query: Query,
     loaded: Loaded,
+    /// Whether the journal had an index before the last load.
+    is_indexed: bool,
 }
 
 impl Decision<'_> {
     /// Adds the events that are not loaded yet.
     async fn load(&mut self) -> Result<(), AppendError> {
-        let sync = |journal: &mut Locked<'_>, caller: &mut Caller| {
+        let mut sync = |journal: &mut Locked<'_>, caller: &mut Caller| {
             // The previous turn has ended before its events were written.
             let unwritten = caller.has_asked().then(|| journal.core.sync_unwritten_matches(&self.query));
             let commit = unwritten.flatten().or_else(|| journal.core.sync_matches(&self.query));
             journal.wait = commit.map(Wait::Durable);
+            self.is_indexed = journal.core.view().is_indexed();
         };
         // The rollback of other writers is no failure of this one.
-        while self.turn.perform(sync).await?.1.is_err() {}
+        while self.turn.perform(&mut sync).await?.1.is_err() {}
         let Running { journal, waits } = *self.turn.host;
-        if waits == Waits::AsTask {
+        if waits == Waits::AsTask && !self.is_indexed {
             journal.ensure_index_async().await?;
         }
-        let selection = journal.matching(self.query.clone().after(self.loaded.position));
+        let mut selection = journal.matching(self.query.clone().after(self.loaded.position));
         self.loaded.position = selection.position();
-        self.loaded.events.append(&mut match waits {
-            Waits::AsThread => selection.collect::<Result<_, _>>()?,
-            Waits::AsTask => journal.collect_async(selection).await?,
-        });
+        let events = &mut self.loaded.events;
+        match waits {
+            Waits::AsThread => selection.try_for_each(|event| event.map(|event| events.push(event)))?,
+            Waits::AsTask => events.extend(journal.collect_async(selection).await?),
+        }
         Ok(())
     }
 
     /// Offers the events, ends the turn, and waits for the outcome. Returns the last number.
     async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Seq, AppendError> {
-        let (host, last_seen) = (self.turn.host, self.loaded.position.seq());
-        let condition = Condition::unmatched(self.query.clone(), last_seen);
-        let condition = host.journal.search_sealed(Some(&condition))?.unwrap_or(condition);
-        self.turn.caller.add_changed(&self.query, drafts);
-        self.turn.caller.will_append(drafts);
+        let (host, query, last_seen) = (self.turn.host, &self.query, self.loaded.position.seq());
+        if !self.is_indexed {
+            host.ensure_index().await?;
+        }
+        // The condition searches only the events since the load, so it holds the lock briefly.
+        let condition = Condition::unmatched(query.clone(), last_seen);
+        let offer = |journal: &mut Locked<'_>, caller: &mut Caller| {
+            let parts = drafts.iter().map(OwnedDraft::parts);
+            let (result, wait) = match journal.core.append_tagged_if(host.timestamp(), &condition, parts) {
+                Ok(accepted) => (Ok(accepted.seq), Some(Wait::Acknowledged(accepted.commit))),
+                Err(error @ ConditionError::Pending { commit, .. }) => {
+                    (Err(AppendError::of_condition(error)), Some(Wait::Durable(commit)))
+                }
+                Err(error) => (Err(AppendError::of_condition(error)), None),
+            };
+            journal.wait = wait;
+            match result {
+                Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
+                _ => journal.turns.leave(caller, journal.now),
+            }
+            if let Err(AppendError::Conflict { .. }) = result {
+                journal.core.add_contested(caller, query, last_seen);
+            }
+            result
+        };
+        // While nobody else has a turn, one that begins and ends under the same lock would change nothing.
+        let caller = &mut self.turn.caller;
+        let alone = perform(host, |journal| journal.turns.is_idle().then(|| offer(journal, caller))).await?;
+        if !matches!(alone, (Some(Ok(_)), _)) {
+            caller.add_changed(query, drafts);
+        }
+        match alone {
+            (None | Some(Err(AppendError::Full { .. })), _) => caller.will_append(drafts),
+            (Some(result), waited) => return waited.and(result),
+        }
         loop {
-            let offer = self.turn.perform(|journal, caller| {
-                let parts = drafts.iter().map(OwnedDraft::parts);
-                let (result, wait) = match journal.core.append_tagged_if(host.timestamp(), &condition, parts)
-                {
-                    Ok(accepted) => (Ok(accepted.seq), Some(Wait::Acknowledged(accepted.commit))),
-                    Err(error @ ConditionError::Pending { commit, .. }) => {
-                        (Err(AppendError::of_condition(error)), Some(Wait::Durable(commit)))
-                    }
-                    Err(error) => (Err(AppendError::of_condition(error)), None),
-                };
-                journal.wait = wait;
-                match result {
-                    Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
-                    _ => journal.turns.leave(caller, journal.now),
-                }
-                if let Err(AppendError::Conflict { .. }) = result {
-                    journal.core.add_contested(caller, &self.query, last_seen);
-                }
-                result
-            });
-            match offer.await? {
+            match self.turn.perform(offer).await? {
                 (Err(AppendError::Full { .. }), _) => {}
                 (result, waited) => return waited.and(result),
             }

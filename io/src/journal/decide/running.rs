@@ -82,9 +82,16 @@ pub(super) struct Running<'a> {
 
 impl<'a> Running<'a> {
     pub(super) fn new(journal: &'a EventJournal, waits: Waits) -> Result<Self, AppendError> {
+        journal.shared().process.check()?;
+        Ok(Self::unchecked(journal, waits))
+    }
+
+    /// Saves the system call that detects a fork. The caller must make a selection, which detects it too, before it
+    /// runs a rule or takes any other lock than the journal's.
+    pub(super) fn unchecked(journal: &'a EventJournal, waits: Waits) -> Self {
         let shared = journal.shared();
-        shared.process.check()?;
         if shared.drops_by_default.load(Ordering::Relaxed)
+            && !shared.is_forked()
             && shared.drops_by_default.swap(false, Ordering::Relaxed)
         {
             tracing::warn!(
@@ -92,7 +99,7 @@ impl<'a> Running<'a> {
                 journal.name()
             );
         }
-        Ok(Self { journal, waits })
+        Self { journal, waits }
     }
 
     pub(super) async fn ensure_index(&self) -> Result<(), ReadError> {
