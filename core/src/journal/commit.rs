@@ -13,6 +13,9 @@ use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage,
 /// The number of zeros that the journal preallocates in one step. The steps are small for two reasons. A
 /// commit that would overlap a running step waits for it, and each sync also flushes the new zeros.
 const PREALLOCATE_STEP: u64 = 4 * 1024 * 1024;
+/// Zeros save the same time in each sync, but every byte is written twice. They do not pay off for commits of this
+/// average size.
+const LARGE_COMMIT: u64 = 128 * 1024;
 
 impl<F: Framing> Journal<F> {
     /// Starts every effect that can start now. At most one effect of the commit path, one preallocation and
@@ -185,7 +188,10 @@ impl<F: Framing> Journal<F> {
         if offset == 0 {
             return self.emit(Effect::Create { segment, head: data, file_len: len });
         }
-        self.start_preallocation(offset + len);
+        self.usual_commit = self.usual_commit - self.usual_commit / 8 + len / 8;
+        if self.profits_from_zeros() {
+            self.start_preallocation(offset + len);
+        }
         self.emit(Effect::Write { segment, offset, data })
     }
 
@@ -219,6 +225,13 @@ impl<F: Framing> Journal<F> {
                 self.outputs.push_back(Output::Written { end, commit: commit.commit });
             }
         }
+    }
+
+    /// Whether the recent commits are small enough that preallocated zeros make them faster.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn profits_from_zeros(&self) -> bool {
+        self.usual_commit < LARGE_COMMIT
     }
 
     /// Whether a write of this many bytes at the end would overlap the running preallocation.

@@ -60,6 +60,8 @@ pub struct Journal<F: Framing> {
     next: Seq,
     /// The newest written commit.
     written_commit: CommitId,
+    /// A moving average of the size of about eight commits, in bytes.
+    usual_commit: u64,
     /// The newest commit that a requested sync must cover. The sync starts once this commit is written.
     sync_after: Option<CommitId>,
     /// Whether the last segment contains only trimmed records, but cannot be removed yet: there was no space
@@ -104,6 +106,7 @@ impl<F: Framing> Journal<F> {
             next_effect: 0,
             next: view.written_end(),
             written_commit: CommitId::default(),
+            usual_commit: 0,
             sync_after: None,
             rotation_refused: false,
             rollbacks: 0,

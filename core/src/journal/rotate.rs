@@ -111,7 +111,9 @@ impl<F: Framing> Journal<F> {
         let salt = self.new_salt();
         let (first, logical_first) = (self.view.written_end(), self.view.trimmed());
         let bytes = self.view.bytes();
-        let (layout, room) = (self.next_layout(), in_proportion(self.room(bytes), bytes));
+        // A segment always gets the zeros of a new journal, because the subscriptions of a bus use them on a full disk.
+        let counted = if self.profits_from_zeros() { bytes } else { 0 };
+        let (layout, room) = (self.next_layout(), in_proportion(self.room(bytes), counted));
         let segment =
             NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, self.latest(), room);
         let id = self.emit(segment.create());

@@ -94,6 +94,39 @@ fn the_first_segment_begins_small_and_the_second_one_whole() {
 }
 
 #[test]
+fn large_commits_get_no_zeros_until_small_ones_return() {
+    let mut disk = Disk::default();
+    let config = Config { segment_bytes: 8 << 20, preallocate_bytes: 8 << 20, ..small(2) };
+    let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
+    // Returns the number of zeros after the commits.
+    let mut commit = |count, len| {
+        for _ in 0..count {
+            journal.append(at(1), &payload(len)).unwrap();
+            drain(&mut journal, &mut disk);
+        }
+        let written = journal.view().segments().next_back().unwrap().bytes();
+        (disk.files.len(), disk.files.values().next_back().unwrap().len() as u64 - written)
+    };
+    assert_eq!(commit(41, 200_000), (1, 0));
+    assert_eq!(commit(1, 200_000), (2, (256 << 10) - (HEAD + OVERHEAD + 200_000 + MARK)));
+    assert_eq!(commit(1, 200_000), (2, 0));
+    assert_eq!(commit(3, 1), (2, 0), "a few small commits change nothing");
+    assert_eq!(commit(1, 1), (2, 4 << 20));
+}
+
+#[test]
+fn a_commit_of_1_mib_is_enough_to_count_as_large() {
+    for (bytes, profits) in [((1 << 20) - 1, true), (1 << 20, false)] {
+        let mut disk = Disk::default();
+        let config = Config { segment_bytes: 8 << 20, ..small(2) };
+        let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
+        journal.append(at(1), &payload(bytes - OVERHEAD - MARK)).unwrap();
+        drain(&mut journal, &mut disk);
+        assert_eq!(journal.profits_from_zeros(), profits, "{bytes}");
+    }
+}
+
+#[test]
 fn a_commit_that_reaches_a_running_preallocation_waits_for_it() {
     let mut disk = Disk::default();
     let (mut journal, _, end) = start_preallocation(&mut disk);

@@ -317,7 +317,7 @@ impl<F: Framing> State<F> {
         let active = self.view().segments().next_back()?;
         let (id, is_large) = (active.id(), active.bytes() > self.spare.from_bytes);
         let wanted = is_large && self.spare.len > 0 && self.spare.done_for != Some(id);
-        if !wanted || self.closing || self.poisoned().is_some() {
+        if !wanted || self.closing || self.poisoned().is_some() || !self.core().ok()?.profits_from_zeros() {
             return None;
         }
         self.spare.done_for = Some(id);
