@@ -9,8 +9,8 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use strandline::Directory;
@@ -22,8 +22,15 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 /// The number of publishers. Each has one event in flight.
 const PUBLISHERS: u64 = 8;
+const ROUNDS: usize = 5;
+
+/// The data of an event is the time from this start to its publish, in microseconds.
+static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// The times from a publish to a delivery, for one subscriber in twenty.
+static DELAYS: Mutex<Vec<Duration>> = Mutex::new(Vec::new());
 
 fn main() {
+    LazyLock::force(&START);
     let mut arguments = std::env::args().skip(1).filter(|argument| argument != "--bench");
     match arguments.next().as_deref() {
         Some("--server") => serve(),
@@ -82,7 +89,7 @@ impl Served {
 }
 
 /// Subscribes and counts the events. Panics if one is missing.
-async fn subscribe(address: SocketAddr, received: Arc<AtomicU64>) {
+async fn subscribe(address: SocketAddr, number: u32, received: Arc<AtomicU64>) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let (mut buffer, mut text, mut last) = (vec![0; 4_096], String::new(), None);
@@ -98,6 +105,11 @@ async fn subscribe(address: SocketAddr, received: Arc<AtomicU64>) {
             assert!(last.is_none_or(|last| id == last + 1), "event {id} follows {last:?}");
             last = Some(id);
             received.fetch_add(1, Ordering::Relaxed);
+        }
+        if number.is_multiple_of(20) {
+            let sent =
+                text[..whole].split(r#""data":""#).skip(1).filter_map(|data| data.get(..100)?.parse().ok());
+            DELAYS.lock().unwrap().extend(sent.map(|sent| START.elapsed() - Duration::from_micros(sent)));
         }
         text.drain(..whole);
     }
@@ -118,8 +130,8 @@ async fn publish(address: SocketAddr, events: u64, per_second: u64, run: &str) -
                 for n in 0..events / PUBLISHERS {
                     let due = ticks.tick().await;
                     let body = format!(
-                        r#"{{"specversion":"1.0","id":"{run}-{publisher}-{n}","source":"/bench","type":"t","data":"{}"}}"#,
-                        "x".repeat(100)
+                        r#"{{"specversion":"1.0","id":"{run}-{publisher}-{n}","source":"/bench","type":"t","data":"{:0100}"}}"#,
+                        (due.into_std() - *START).as_micros()
                     );
                     let request = format!(
                         "POST /v1/events HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/cloudevents+json\r\nContent-Length: {}\r\n\r\n{body}",
@@ -166,8 +178,8 @@ async fn measure() {
     let count = Arc::new(AtomicU64::new(0));
     publish(server.address, 800, 2_000, "warm").await;
     let before = server.memory();
-    for _ in 0..1_000 {
-        tokio::spawn(subscribe(server.address, Arc::clone(&count)));
+    for number in 0..1_000 {
+        tokio::spawn(subscribe(server.address, number, Arc::clone(&count)));
     }
     sleep(Duration::from_secs(3)).await;
     let each = (server.memory().saturating_sub(before)) as f64 / 1_000.0 / 1_024.0;
@@ -175,27 +187,48 @@ async fn measure() {
     let latencies = publish(server.address, 2_000, 200, "many").await;
     let late = received(&count, 2_000 * 1_000).await;
     println!(
-        "H2 1,000 subscribers, 200 events/s: all 2,000,000 delivered in order, the last {:.0} ms after the last answer; a publish takes {:.2} ms (median), {:.2} ms (p99)",
+        "H2 1,000 subscribers, 200 events/s: all 2,000,000 delivered in order, the last {:.0} ms after the last answer; a publish takes {:.2} ms (median), {:.2} ms (p99), and a delivery {:.1} ms (p99)",
         late.as_secs_f64() * 1e3,
         percentile(&latencies, 500),
-        percentile(&latencies, 990)
+        percentile(&latencies, 990),
+        take_delay()
     );
     server.end();
 
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        rounds.push(compare().await);
+    }
+    let [alone, with_subscribers, ratio, delay] = std::array::from_fn(|column| {
+        rounds.sort_by(|one, other| one[column].total_cmp(&other[column]));
+        let [least, median, most] = [0, ROUNDS / 2, ROUNDS - 1].map(|at| rounds[at][column]);
+        format!("{median:.1} ({least:.1} to {most:.1})")
+    });
+    println!(
+        "H3 2,000 events/s: p99 of a publish {alone} ms without subscribers, {with_subscribers} ms with 100: {ratio} times (aim 3); p99 of a delivery {delay} ms"
+    );
+}
+
+/// Returns the p99 of the deliveries since the last call.
+fn take_delay() -> f64 {
+    let mut delays = std::mem::take(&mut *DELAYS.lock().unwrap());
+    delays.sort_unstable();
+    percentile(&delays, 990)
+}
+
+/// Returns the p99 of a publish without and with subscribers, their ratio, and the p99 of a delivery.
+async fn compare() -> [f64; 4] {
     let server = Served::start();
     publish(server.address, 800, 2_000, "warm").await;
     let count = Arc::new(AtomicU64::new(0));
     let alone = publish(server.address, 10_000, 2_000, "alone").await;
-    for _ in 0..100 {
-        tokio::spawn(subscribe(server.address, Arc::clone(&count)));
+    for number in 0..100 {
+        tokio::spawn(subscribe(server.address, number, Arc::clone(&count)));
     }
     sleep(Duration::from_secs(1)).await;
     let with_subscribers = publish(server.address, 10_000, 2_000, "with").await;
     received(&count, 10_000 * 100).await;
     let [alone, with_subscribers] = [alone, with_subscribers].map(|latencies| percentile(&latencies, 990));
-    println!(
-        "H3 2,000 events/s: p99 of a publish {alone:.2} ms without subscribers, {with_subscribers:.2} ms with 100: {:.2} times (aim 3)",
-        with_subscribers / alone
-    );
     server.end();
+    [alone, with_subscribers, with_subscribers / alone, take_delay()]
 }

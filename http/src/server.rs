@@ -22,7 +22,7 @@ use crate::backend::Backend;
 use crate::body::Bodies;
 use crate::compact;
 use crate::connections::Shutdown;
-use crate::follow::{self, MessageCache, Streams, subscriptions};
+use crate::follow::{self, MessageCache, Pace, Streams, subscriptions};
 use crate::guard::{self, Guard};
 use crate::observe::{self, DiskMeasures, Metrics, RecentShortage};
 use crate::origin::{self, Origin};
@@ -133,9 +133,12 @@ const MESSAGES_BYTES_MIN: usize = 32 << 20;
 impl<S: Backend> ServerState<S> {
     pub(crate) async fn new(backend: S, settings: ServerSettings) -> Result<Arc<Self>, ReadError> {
         let published = Published::read_back(&backend).await?;
+        let threads =
+            tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
         let streams = Streams {
             messages: MessageCache::new(settings.messages_bytes_max.max(MESSAGES_BYTES_MIN)),
             metrics: Arc::new(Metrics::new(&settings)),
+            pace: Arc::new(Pace::new(threads, tokio::time::Instant::now())),
             shutdown: Arc::new(Shutdown::default()),
         };
         let (bodies, shortage) = (Bodies::new(&settings), RecentShortage::default());

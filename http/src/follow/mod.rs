@@ -2,6 +2,7 @@
 
 pub(crate) mod message;
 mod message_cache;
+mod pace;
 pub(crate) mod subscriptions;
 
 use std::convert::Infallible;
@@ -36,6 +37,7 @@ pub use message::Gap;
 pub(crate) use message::message_type;
 pub use message::to_json;
 pub(crate) use message_cache::MessageCache;
+pub(crate) use pace::Pace;
 pub use subscriptions::{FilterDescription, SubscriptionDescription, SubscriptionDocument};
 
 const PARAMETERS: &[&str] = &[
@@ -165,6 +167,7 @@ const REPORT_RETRY_MS: u32 = 50;
 pub(crate) struct Streams {
     pub(crate) messages: Arc<MessageCache>,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) pace: Arc<Pace>,
     pub(crate) shutdown: Arc<Shutdown>,
 }
 
@@ -291,10 +294,11 @@ impl<S: Backend> EventStream<S> {
             let is_trimmed = skips_events.then_some(|| self.backend.first() > self.first);
             let trimmed =
                 poll_fn(|_| if is_trimmed.is_some_and(|is| is()) { Poll::Ready(()) } else { Poll::Pending });
+            let next = self.streams.pace.recv(&mut self.subscriber, self.backend.last());
             let received = tokio::select! {
                 biased;
                 () = shutdown.begun() => return self.shut_down(),
-                received = timeout_at(wake_at, self.subscriber.recv()) => received.ok(),
+                received = timeout_at(wake_at, next) => received.ok(),
                 () = trimmed => None,
             };
             let now = Instant::now();
