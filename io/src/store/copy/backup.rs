@@ -220,6 +220,7 @@ impl CopyRequest {
         }
         let until = if let CopyKind::Restore(until) = self.kind { until } else { None };
         let scanned = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
+        let opaque = if self.is_live() { moment::opaque_ends(&from, &names) } else { Ends::new() };
         let (surveyed, ends) = self.scan(&from, &(Arc::clone(&scanned) as Arc<dyn Disk>), &mut names)?;
         let may_cut = until.is_some() || ends.as_ref().is_some_and(|ends| !ends.is_empty());
         let (surveys, mut scans): (Vec<_>, Vec<_>) = surveyed.into_iter().unzip();
@@ -229,7 +230,7 @@ impl CopyRequest {
             from: listed_once(&from),
             scanned: &scanned,
             switch: Switch::default(),
-            notes: Vec::new(),
+            notes: moment::opaque_notes(&from, &names, &opaque),
         };
         let (all, mut plans): (Vec<_>, _) = (surveys.iter().collect(), Vec::new());
         for (survey, scan) in surveys.iter().zip(&scans) {
@@ -283,6 +284,11 @@ impl CopyRequest {
         stage.untie(others)
     }
 
+    /// Whether this is a backup of a directory that another process may be writing.
+    fn is_live(&self) -> bool {
+        self.kind == CopyKind::Backup && self.open_journals.is_none()
+    }
+
     const fn tries(&self) -> usize {
         if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 }
     }
@@ -300,7 +306,7 @@ impl CopyRequest {
             let index_events = may_cut.then(crate::clock::random_seed);
             survey_all(scanned, names, ScanOptions { index_events, ..ScanOptions::default() }, self.tries())
         };
-        let is_live = self.kind == CopyKind::Backup && self.open_journals.is_none();
+        let is_live = self.is_live();
         let once = listed_once(from);
         let events = Vec::from_iter(
             names.iter().filter(|name| is_live && names.len() > 1 && moment::has_events(&once, name)),

@@ -1,13 +1,16 @@
 //! Reads the journals of events for a [`Moment`], or for a restore up to a time.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use strandline_core::copy::{Clocks, Cut, Moment};
+use strandline_core::directory::partners;
 use strandline_core::{
-    EventFraming, Framing as _, FramingKind, JournalName, ReadUpTo, ScanOptions, Seq, Timestamp, Verify,
+    EventFraming, Framing as _, FramingKind, JournalName, ReadUpTo, RecordFraming, ScanOptions, Seq,
+    Timestamp, Verify,
 };
 
 use crate::disk::Disk;
@@ -52,6 +55,31 @@ impl Found {
 /// Whether a journal has events. Only opaque records can be the subscriptions of a bus or part of a session.
 pub(super) fn has_events(disk: &Arc<dyn Disk>, name: &JournalName) -> bool {
     kind_of(disk, name) != Ok(FramingKind::Record)
+}
+
+/// Returns the ends of the journals that neither times nor an order of reading keep consistent with the others.
+pub(super) fn opaque_ends(disk: &Arc<dyn Disk>, names: &[JournalName]) -> Ends {
+    let (once, options) = (listed_once(disk), ScanOptions { verify: Verify::Tail, ..ScanOptions::default() });
+    let is_alone = |name| !partners(name).any(|partner| names.contains(&partner));
+    let end = |name: &JournalName| {
+        let found =
+            inspect_within::<RecordFraming>(Arc::clone(&once), Target::Journal(name.clone()), options, 1);
+        Some((name.clone(), found.ok()?.report.end))
+    };
+    names
+        .iter()
+        .filter(|name| names.len() > 1 && is_alone(name) && !has_events(&once, name))
+        .filter_map(end)
+        .collect()
+}
+
+/// Warns about the journals that have changed since [`opaque_ends`] returned `before`.
+pub(super) fn opaque_notes(disk: &Arc<dyn Disk>, names: &[JournalName], before: &Ends) -> Vec<String> {
+    let after = LazyCell::new(|| opaque_ends(disk, names));
+    let changed = before.iter().filter(|(name, end)| after.get(name) != Some(end));
+    Vec::from_iter(changed.map(|(name, _)| format!(
+        "the journal {name} was written during the backup, and its records have no times, so its copy can be ahead of the other journals or behind them; if they refer to each other, pause the writer and repeat the backup"
+    )))
 }
 
 /// Returns `None` if no moment is proven. That includes damaged journals, which the caller's own scan reports.
@@ -200,6 +228,30 @@ mod tests {
             request.run(&(Arc::new(Restless(Arc::clone(live.disk()), journals)) as _), &to).unwrap_err();
         assert!(refused.to_string().contains("no common moment"), "{refused}");
         assert_eq!(backup.disk().list().unwrap(), earlier);
+    }
+
+    #[test]
+    fn a_backup_names_a_journal_of_opaque_records_that_was_written_meanwhile() {
+        struct Busy(Arc<dyn Disk>, crate::RecordJournal);
+        impl DiskLayer for Busy {
+            fn below(&self) -> &dyn Disk {
+                &*self.0
+            }
+            fn list(&self) -> io::Result<Vec<crate::Entry>> {
+                self.1.append(b"1").unwrap();
+                self.0.list()
+            }
+        }
+        let [live, backup] = [(); 2].map(|()| Directory::in_memory());
+        let config = Config { preallocate_bytes: 0, ..Config::default() };
+        let open = |name| crate::RecordJournal::open_with(&live, name, config.clone()).unwrap().0;
+        let to = crate::tools::Destination::on(Arc::clone(backup.disk()), "live");
+        let notes = |from: &Arc<dyn Disk>| CopyRequest::new(CopyKind::Backup).run(from, &to).unwrap().notes;
+        let busy = Arc::new(Busy(Arc::clone(live.disk()), open("busy"))) as _;
+        assert!(notes(&busy).is_empty(), "one journal is always at one moment");
+        let _quiet = open("quiet");
+        assert!(notes(live.disk()).is_empty());
+        assert!(matches!(&notes(&busy)[..], [note] if note.contains("busy was written during the backup")));
     }
 
     #[test]
