@@ -155,7 +155,8 @@ impl Manifest {
             self.history.has_new_loss,
             self.has_subscriptions,
         ];
-        let mut out = Vec::from(MAGIC);
+        let mut out = Vec::with_capacity(512);
+        out.extend(MAGIC);
         let needs = [!self.unaccepted.is_empty(), !self.accepted.is_empty(), self.part.is_some()];
         let version =
             (2..=VERSION).zip(needs).rfind(|(_, is_needed)| *is_needed).map_or(1, |(version, _)| version);

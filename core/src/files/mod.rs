@@ -2,8 +2,7 @@
 
 pub mod names;
 
-use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -44,15 +43,14 @@ impl JournalName {
     /// # Errors
     /// Returns [`InvalidName`] if the name does not match the pattern of [`JournalName`].
     pub fn parse(name: &str) -> Result<Self, InvalidName> {
-        let valid_start = name.bytes().next().is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-        let valid_rest = name
-            .bytes()
-            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'_' | b'-'));
-        if valid_start && valid_rest && name.len() <= Self::LEN_MAX {
-            Ok(Self(name.to_string()))
-        } else {
-            Err(InvalidName(name.to_string()))
-        }
+        if Self::is_valid(name) { Ok(Self(name.into())) } else { Err(InvalidName(name.into())) }
+    }
+
+    fn is_valid(name: &str) -> bool {
+        let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-');
+        matches!(name.as_bytes(), [b'a'..=b'z' | b'0'..=b'9', ..])
+            && name.len() <= Self::LEN_MAX
+            && name.bytes().all(is_allowed)
     }
 
     /// Returns one of the names that a bus or a session gives its journals, such as [`INPUT`].
@@ -76,7 +74,11 @@ impl JournalName {
     /// ```
     #[must_use]
     pub fn segment_file(&self, segment: SegmentId) -> String {
-        format!("{}-{segment}{SUFFIX}", self.0)
+        let (mut digits, mut rest) = ([b'0'; SEQ_DIGITS], segment.0.get());
+        for digit in digits.iter_mut().rev() {
+            (*digit, rest) = (*digit + (rest % 10) as u8, rest / 10);
+        }
+        [&self.0, "-", str::from_utf8(&digits).expect("digits are ASCII"), SUFFIX].concat()
     }
 }
 
@@ -107,14 +109,10 @@ impl FileKind {
     /// Classifies a file by its name alone.
     #[must_use]
     pub fn of(file: &str) -> Self {
-        let Some(stem) = file.strip_suffix(SUFFIX) else { return Self::Other };
-        let Some((name, digits)) = stem.rsplit_once('-') else { return Self::Other };
-        let exact = digits.len() == SEQ_DIGITS && digits.bytes().all(|b| b.is_ascii_digit());
-        match (JournalName::parse(name), digits.parse::<u64>()) {
-            (Ok(journal), Ok(first)) if exact && first < u64::MAX => {
-                Self::Segment { journal, segment: SegmentId(Seq::new(first)) }
-            }
-            _ => Self::NearSegment,
+        match parse_segment(file) {
+            Some((journal, segment)) => Self::Segment { journal, segment },
+            None if file.ends_with(SUFFIX) && file.contains('-') => Self::NearSegment,
+            None => Self::Other,
         }
     }
 
@@ -126,11 +124,29 @@ impl FileKind {
         let looks_like = file
             .strip_prefix(journal.as_str())
             .is_some_and(|rest| rest.starts_with('-') && rest.ends_with(SUFFIX));
-        let lower = file.to_ascii_lowercase();
         looks_like && matches!(Self::of(file), Self::NearSegment)
-            || lower != file
-                && matches!(Self::of(&lower), Self::Segment { journal: of, .. } if of == *journal)
+            || has_upper_case(file)
+                && parse_segment(&file.to_ascii_lowercase()).is_some_and(|(of, _)| of == *journal)
     }
+}
+
+/// Splits the name of a segment into its journal and its id. It does not check the name of the journal.
+fn split_segment(file: &str) -> Option<(&str, SegmentId)> {
+    let stem = file.strip_suffix(SUFFIX)?;
+    let (name, digits) = stem.split_at_checked(stem.len().checked_sub(SEQ_DIGITS)?)?;
+    let add = |sum: u64, digit| sum.checked_mul(10)?.checked_add(char::from(digit).to_digit(10)?.into());
+    let first = digits.bytes().skip_while(|digit| *digit == b'0').try_fold(0, add);
+    Some((name.strip_suffix('-')?, SegmentId(Seq::new(first.filter(|first| *first < u64::MAX)?))))
+}
+
+fn parse_segment(file: &str) -> Option<(JournalName, SegmentId)> {
+    let (name, segment) = split_segment(file)?;
+    Some((JournalName::parse(name).ok()?, segment))
+}
+
+fn has_upper_case(name: &str) -> bool {
+    // Without an early exit, the compiler checks many bytes at once.
+    name.bytes().fold(false, |found, byte| found | byte.is_ascii_uppercase())
 }
 
 /// One segment file.
@@ -193,6 +209,9 @@ pub(crate) enum Naming {
 
 #[cfg(test)]
 mod tests {
+    use alloc::format;
+    use alloc::string::ToString;
+
     use super::*;
 
     #[test]

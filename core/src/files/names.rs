@@ -4,7 +4,7 @@
 
 use core::fmt;
 
-use super::{EVENT_JOURNAL, FileKind, JournalName, SUFFIX};
+use super::{EVENT_JOURNAL, FileKind, JournalName, SUFFIX, has_upper_case, parse_segment, split_segment};
 use crate::SegmentId;
 use crate::index::SideFile;
 
@@ -21,6 +21,7 @@ pub const LOCK: &str = ".lock";
 /// The address of the server that has the directory open.
 pub const SERVER: &str = "server.json";
 pub(crate) const MEMBERSHIP: &str = "cluster-membership";
+const REMOVED: &str = ".strandline-removed-";
 
 /// The meaning of a name. A variant with a text contains the name to which it adds its suffix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,17 +60,15 @@ impl<'a> FileName<'a> {
     }
 
     fn parse(name: &'a str) -> Option<Self> {
-        let (stem, suffix) = name.rsplit_once('.')?;
-        let segment = |name| match FileKind::of(name) {
-            FileKind::Segment { journal, segment } => Some((journal, segment)),
-            FileKind::NearSegment | FileKind::Other => None,
-        };
-        let side = |kind| segment(stem).map(|(journal, id)| Self::Side(journal, id, kind));
+        if name.ends_with(SUFFIX) {
+            return parse_segment(name).map(|(journal, id)| Self::Segment(journal, id));
+        }
+        let (stem, suffix) = name.rsplit_once(['.'])?;
+        let side = |kind| parse_segment(stem).map(|(journal, id)| Self::Side(journal, id, kind));
         let of_journal = |kind: fn(_) -> Self| JournalName::parse(stem).ok().map(kind);
-        match suffix.split_once('-').unwrap_or((suffix, "")) {
+        match suffix.split_once(['-']).unwrap_or((suffix, "")) {
             _ if suffix.ends_with('-') => None,
-            ("seg", "") => segment(name).map(|(journal, id)| Self::Segment(journal, id)),
-            ("old", "") => segment(stem).map(|(journal, id)| Self::Kept(journal, id)),
+            ("old", "") => parse_segment(stem).map(|(journal, id)| Self::Kept(journal, id)),
             ("index", "") => side(SideFile::Index),
             ("ids", "") => side(SideFile::Identities),
             ("manifest", "") => of_journal(Self::Manifest),
@@ -78,14 +77,11 @@ impl<'a> FileName<'a> {
             ("copying", "") => Some(Self::Staged(stem)),
             ("unproven", "") => Some(Self::Unproven(stem)),
             ("new", n) => Some(Self::Temporary(stem, number(n)?)),
-            ("strandline", rest) => {
-                let removed = Self::Removed(u64::from_str_radix(rest.rsplit_once('-')?.1, 16).ok()?);
-                (alloc::format!("{removed}") == name).then_some(removed)
-            }
+            ("strandline", _) => removed_number(name).map(Self::Removed),
             _ => {
                 let (stem, place) = name.rsplit_once(".torn-")?;
                 let ((journal, segment), (offset, k)) =
-                    (segment(stem)?, place.split_once('.').unwrap_or((place, "0")));
+                    (parse_segment(stem)?, place.split_once('.').unwrap_or((place, "0")));
                 Some(Self::Torn(journal, TornCopy { segment, offset: number(offset)?, k: number(k)? }))
             }
         }
@@ -130,7 +126,7 @@ impl fmt::Display for FileName<'_> {
             Self::Temporary(name, n) => write!(f, "{name}.new-{n}"),
             Self::Staged(name) => write!(f, "{name}.copying"),
             Self::Unproven(name) => write!(f, "{name}.unproven"),
-            Self::Removed(number) => write!(f, ".strandline-removed-{number:016x}"),
+            Self::Removed(number) => write!(f, "{REMOVED}{number:016x}"),
             Self::Plain(name) => f.write_str(name),
         }
     }
@@ -140,10 +136,15 @@ fn number(digits: &str) -> Option<u64> {
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
 }
 
+fn removed_number(name: &str) -> Option<u64> {
+    let digits = name.strip_prefix(REMOVED).filter(|digits| digits.len() == 16 && !has_upper_case(digits))?;
+    digits.chars().try_fold(0, |sum, digit| Some(sum * 16 + u64::from(digit.to_digit(16)?)))
+}
+
 /// Whether a removal has left this file. The name is the proof that it may be deleted.
 #[must_use]
 pub fn is_removed_name(name: &str) -> bool {
-    matches!(FileName::of(name), FileName::Removed(_))
+    removed_number(name).is_some()
 }
 
 /// The part that a file has in one journal.
@@ -169,8 +170,15 @@ impl Role {
     /// Classifies a file by its name alone.
     #[must_use]
     pub fn of(name: &str, journal: &JournalName) -> Self {
+        // Most names are those of segments or of other journals. They need no full parse.
+        let own = journal.as_str();
+        if !name.get(..own.len()).is_some_and(|start| start == own || start.eq_ignore_ascii_case(own)) {
+            return Self::Ignored;
+        }
+        if let Some((_, segment)) = split_segment(name).filter(|(of, _)| *of == own) {
+            return Self::Segment(segment);
+        }
         match FileName::of(name) {
-            FileName::Segment(of, segment) if of == *journal => Self::Segment(segment),
             FileName::Unnumbered(of) if of == *journal => Self::Unnumbered,
             FileName::Torn(of, _) if of == *journal => Self::Torn,
             FileName::Side(of, ..) if of == *journal => Self::Ignored,
@@ -213,7 +221,7 @@ pub fn journal_of_segment(name: &str) -> Option<JournalName> {
 /// Other programs have manifests too, so only the files of existing journals count.
 #[must_use]
 pub fn has_wrong_case(name: &str, exists: impl FnOnce(&JournalName) -> bool) -> bool {
-    name.bytes().any(|byte| byte.is_ascii_uppercase())
+    has_upper_case(name)
         && match FileName::of(&name.to_ascii_lowercase()) {
             FileName::Kept(journal, _) | FileName::Manifest(journal) => exists(&journal),
             FileName::Unnumbered(journal) => journal.as_str() == EVENT_JOURNAL,

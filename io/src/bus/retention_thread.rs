@@ -14,7 +14,7 @@ use crate::clock::timestamp;
 use crate::disk::Disk;
 use crate::journal::EVENT_JOURNAL;
 use crate::journal::side_files::tend_index;
-use crate::store::files::listing::files_of;
+use crate::store::files::listing::{entries, files_in};
 #[cfg(test)]
 use crate::sync::THREADLESS;
 use crate::sync::{Locked, thread};
@@ -239,7 +239,8 @@ impl Inner {
 /// Returns the size of all files except event segments. Returns `None` if the directory cannot be listed.
 /// The caller can then use 0, because the limit of the event segments leaves room for the other files.
 pub fn other_bytes(disk: &dyn Disk) -> Option<u64> {
-    let files = |name| files_of(disk, &JournalName::own(name)).ok();
+    let entries = entries(disk).ok()?;
+    let files = |name| files_in(&entries, &JournalName::own(name)).ok();
     let (events, records) = (files(EVENT_JOURNAL)?, files(SUBSCRIPTIONS)?);
     Some(events.other_bytes + records.other_bytes + records.listing.bytes())
 }

@@ -2,6 +2,7 @@
 //! that wait for records take turns, as if each had its own thread. In each turn, a journal performs one disk
 //! operation. A seed decides the order.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use rand::seq::IndexedRandom;
@@ -26,6 +27,8 @@ use crate::journal::driven::{Driven, Stopped, stopped};
 /// The process that runs the bus, and its clocks.
 pub(crate) struct Machine {
     disk: SimDisk,
+    /// The version of the disk's listing, and the result of [`other_bytes`] for it.
+    other_bytes: Cell<Option<(u64, u64)>>,
     pub(super) budget: Budget,
     /// The identities that a server would know. `None` until they are first used.
     pub(super) identities: Option<Identities>,
@@ -115,6 +118,7 @@ impl Machine {
         let turns = ChaCha8Rng::seed_from_u64(limits.turns);
         let mut machine = Self {
             disk,
+            other_bytes: Cell::new(None),
             budget,
             identities: None,
             events,
@@ -170,7 +174,8 @@ impl Machine {
 
     /// Wakes all participants, because each of them may have work now.
     pub(crate) fn wake(&mut self) {
-        self.awake = Turn::ALL.to_vec();
+        self.awake.clear();
+        self.awake.extend(Turn::ALL);
     }
 
     /// Returns whether no participant has work.
@@ -350,7 +355,10 @@ impl Machine {
     }
 
     fn other_bytes(&self) -> u64 {
-        other_bytes(&self.disk).unwrap_or(0)
+        let version = self.disk.listing_version();
+        let known = self.other_bytes.get().filter(|(listed, _)| *listed == version);
+        self.other_bytes.set(known.or_else(|| Some((version, other_bytes(&self.disk)?))));
+        self.other_bytes.get().map_or(0, |(_, bytes)| bytes)
     }
 }
 

@@ -48,8 +48,7 @@ impl Directory {
 
     /// Makes every entry operation durable.
     pub(crate) fn sync(&mut self) {
-        self.unsynced.clear();
-        self.synced.clone_from(&self.listed);
+        self.fail_sync(usize::MAX);
     }
 
     /// Simulates a failed directory sync. The first `durable` operations become durable. The others stay

@@ -256,9 +256,9 @@ impl FileState {
             Landing::Shifted(by) => position(by),
         };
         let start = sectors.start * self.sector_bytes;
-        let mut bytes = vec![0; zeros - start];
-        self.cache.read(start, &mut bytes);
-        let change = Change::Sectors { sectors: sectors.start + by..sectors.end + by, bytes: bytes.into() };
+        let mut bytes: Arc<[u8]> = std::iter::repeat_n(0, zeros - start).collect();
+        self.cache.read(start, Arc::make_mut(&mut bytes));
+        let change = Change::Sectors { sectors: sectors.start + by..sectors.end + by, bytes };
         self.unsynced.push(Unsynced { stamp, change });
     }
 }

@@ -231,6 +231,11 @@ impl SimDisk {
         self.inner().state.clone()
     }
 
+    /// Returns a number that changes whenever a name or a length of a file does.
+    pub(crate) fn listing_version(&self) -> u64 {
+        self.inner().state.listing_version()
+    }
+
     fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -240,7 +245,9 @@ impl Disk for SimDisk {
     fn list(&self) -> io::Result<Vec<Entry>> {
         let mut inner = self.inner();
         inner.call(Call::List)?;
-        Ok(inner.state.entries().filter(|entry| !is_removed_name(&entry.name)).collect())
+        let mut entries: Vec<_> = inner.state.entries().collect();
+        entries.retain(|entry| !is_removed_name(&entry.name));
+        Ok(entries)
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {

@@ -37,6 +37,7 @@ pub struct DiskState {
     directory: Arc<Directory>,
     next_inode: Inode,
     next_stamp: u64,
+    listing_version: u64,
     capacity: Option<u64>,
     /// Whether a planned fault has stopped a write early.
     has_torn: bool,
@@ -63,6 +64,7 @@ impl DiskState {
             directory: Arc::default(),
             next_inode: 1,
             next_stamp: 0,
+            listing_version: 0,
             capacity: None,
             has_torn: false,
             lies: 0,
@@ -229,10 +231,16 @@ impl DiskState {
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry> {
-        let entry = |(name, inode): (&str, Inode)| {
-            Some(Entry { name: name.into(), len: self.find(inode)?.len(), is_file: true })
+        let entry = |(name, inode): (&str, Inode)| Entry {
+            name: name.into(),
+            len: self.file_state(inode).len(),
+            is_file: true,
         };
-        self.directory.entries().filter_map(entry)
+        self.directory.entries().map(entry)
+    }
+
+    pub(super) const fn listing_version(&self) -> u64 {
+        self.listing_version
     }
 
     pub(super) const fn next_stamp(&self) -> u64 {
@@ -266,7 +274,9 @@ impl DiskState {
     }
 
     pub(super) fn sync_directory(&mut self) {
-        self.directory_mut().sync();
+        if self.directory.stamps().next().is_some() {
+            self.directory_mut().sync();
+        }
     }
 
     /// Simulates a failed directory sync: only a prefix of the entry operations becomes durable.
@@ -277,7 +287,9 @@ impl DiskState {
     }
 
     pub(super) fn sync(&mut self, inode: Inode) {
-        self.file_mut(inode).sync();
+        if self.file_state(inode).stamps().next().is_some() {
+            self.file_mut(inode).sync();
+        }
     }
 
     /// Simulates a failed sync: some changes become durable, and all pages are marked clean.
@@ -287,6 +299,7 @@ impl DiskState {
 
     pub(super) fn set_len(&mut self, inode: Inode, len: u64) {
         let stamp = self.stamp();
+        self.listing_version += 1;
         self.file_mut(inode).set_len(len, stamp);
     }
 
@@ -294,6 +307,7 @@ impl DiskState {
     pub(super) fn write_piece(&mut self, inode: Inode, offset: u64, piece: &[u8], landing: Landing) {
         if !piece.is_empty() {
             let stamp = self.stamp();
+            self.listing_version += u64::from(offset + piece.len() as u64 > self.file_state(inode).len());
             self.file_mut(inode).write_piece(offset, piece, landing, stamp);
         }
     }
@@ -301,6 +315,7 @@ impl DiskState {
     pub(super) fn append_zeros(&mut self, inode: Inode, len: usize) {
         if len > 0 {
             let stamp = self.stamp();
+            self.listing_version += 1;
             self.file_mut(inode).append_zeros(len, stamp);
         }
     }
@@ -335,6 +350,7 @@ impl DiskState {
     }
 
     fn directory_mut(&mut self) -> &mut Directory {
+        self.listing_version += 1;
         Arc::make_mut(&mut self.directory)
     }
 

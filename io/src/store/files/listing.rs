@@ -191,8 +191,12 @@ pub fn files_to_write<F: Framing>(
 /// Returns a [`ListingError`] if the directory cannot be listed, or contains a file that may be a segment of
 /// this journal.
 pub fn files_of(disk: &dyn Disk, journal: &JournalName) -> Result<JournalFiles, ListingError> {
-    let entries = entries(disk)?;
-    check_finished(&entries)?;
+    files_in(&entries(disk)?, journal)
+}
+
+/// Works like [`files_of`] on the result of [`entries`].
+pub(crate) fn files_in(entries: &[Entry], journal: &JournalName) -> Result<JournalFiles, ListingError> {
+    check_finished(entries)?;
     if entries.iter().any(|entry| entry.name == names::INTERRUPTED) {
         return Err(ListingError::Incomplete);
     }
@@ -201,26 +205,28 @@ pub fn files_of(disk: &dyn Disk, journal: &JournalName) -> Result<JournalFiles, 
 
 /// Finds the files of a journal in an earlier backup, which may be incomplete.
 pub(crate) fn files_of_backup(disk: &dyn Disk, journal: &JournalName) -> Result<JournalFiles, ListingError> {
-    classify(entries(disk)?, journal)
+    classify(&entries(disk)?, journal)
 }
 
-fn classify(entries: Vec<Entry>, journal: &JournalName) -> Result<JournalFiles, ListingError> {
-    check_case(&entries, Some(journal))?;
+fn classify(entries: &[Entry], journal: &JournalName) -> Result<JournalFiles, ListingError> {
+    check_case(entries, Some(journal))?;
     let mut segments = Vec::new();
     let mut warnings = Vec::new();
     let (mut other_bytes, mut torn_bytes, mut has_unnumbered) = (0, 0, false);
-    for Entry { name, len, is_file } in entries {
-        match (Role::of(&name, journal), is_file) {
+    for &Entry { ref name, len, is_file } in entries {
+        match (Role::of(name, journal), is_file) {
             (Role::Segment(id), true) => segments.push(SegmentFile { id, len }),
             (Role::Doubtful, true) => {
-                return Err(ListingError::Doubtful { journal: journal.clone(), file: name });
+                return Err(ListingError::Doubtful { journal: journal.clone(), file: name.clone() });
             }
-            (Role::Segment(_) | Role::Doubtful, false) => warnings.push(ListingWarning::NotAFile { name }),
+            (Role::Segment(_) | Role::Doubtful, false) => {
+                warnings.push(ListingWarning::NotAFile { name: name.clone() })
+            }
             (Role::Ignored, _) | (_, false) => {}
             (Role::Unnumbered, true) => has_unnumbered = true,
             (Role::Torn, true) => torn_bytes += len,
             (Role::Temporary, true) => other_bytes += len,
-            (Role::Unknown, true) => warnings.push(ListingWarning::Unknown { name }),
+            (Role::Unknown, true) => warnings.push(ListingWarning::Unknown { name: name.clone() }),
         }
     }
     Ok(JournalFiles {
