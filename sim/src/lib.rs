@@ -43,7 +43,7 @@ mod violation;
 
 pub use journal::explorer::{
     Application, BrokenPromise, Options, Promises, Statistics, exhaust, explore, explore_application,
-    explore_application_on, shrink, small_scopes,
+    explore_application_on, explore_chosen, shrink, small_scopes,
 };
 pub use journal::oracle::{Oracle, Recovered};
 pub use journal::workload::{

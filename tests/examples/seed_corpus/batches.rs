@@ -34,7 +34,11 @@ pub(super) fn all(root: &Path) -> Outcome {
         }
         let (append, step, drain) = ([0, 9, 2], [12, 0, 0], [8, 0, 0]);
         let script = [append, drain, append, step, [21, 2, 1]];
-        seed("operations", "power-loss", &[&[2, kind | 4, 2, 3, 2, 3, 1, 2], script.as_flattened()])?;
+        seed(
+            "operations",
+            "power-loss",
+            &[&[1; 12], &[2, kind | 4, 2, 3, 2, 3, 1, 2], script.as_flattened()],
+        )?;
 
         let written = [[3, 5, b'a', 10], [6, 0, 0, 0], [0, 5, b'b', 20], [2, 5, b'c', 30]];
         let end = if kind == EVENTS { [150, 1] } else { [210, 0] };

@@ -350,7 +350,7 @@ fn lines(folder: &Path) -> Outcome {
     write(folder, "long-lines", &[&[5, 2], b"12345\n123456\n12345\r\n123456\r\n1234567890123\n1"])
 }
 
-/// Writes scripts for `operations`: eight bytes of settings, followed by operations of three bytes each.
+/// Writes scripts for `operations`: twelve bytes that choose a crash, eight of settings, and three for each operation.
 fn operations(folder: &Path) -> Outcome {
     let (append, drain) = ([0, 9, 1], [8, 0, 0]);
     let scripts: [(&str, Vec<[u8; 3]>); 10] = [
@@ -368,7 +368,7 @@ fn operations(folder: &Path) -> Outcome {
     for (name, script) in scripts {
         for (framing, kind) in [("records", 0), ("events", 1)] {
             let settings = [3, kind, 2, 1, 2, 3, 1, 1];
-            write(folder, &format!("{framing}-{name}"), &[&settings, script.as_flattened()])?;
+            write(folder, &format!("{framing}-{name}"), &[&[1; 12], &settings, script.as_flattened()])?;
         }
     }
     Ok(())

@@ -1,27 +1,24 @@
-//! Runs scripts in the simulator, which crashes a journal at every step of each script.
+//! Runs scripts in the simulator, which crashes a journal at the step that the input chooses.
 
 use arbitrary::{Result, Unstructured};
 use strandline::core::{FramingKind, RecoveryPolicy, Seq, SyncPolicy};
 use strandline_sim::disk::Survivors;
-use strandline_sim::{Forgery, Operation, Options, Script, Settings, Trace, explore};
+use strandline_sim::{Forgery, Operation, Script, Settings, explore_chosen};
 
-/// A longer script would take seconds, because the simulator crashes the journal at every step.
-const OPERATIONS_MAX: usize = 6;
+/// Many short scripts find more than a few long ones.
+const OPERATIONS_MAX: usize = 10;
 
 pub(super) fn run(bytes: &[u8]) {
     let mut input = Unstructured::new(bytes);
+    let Ok(choices) = input.arbitrary() else { return };
     let Ok(settings) = settings(&mut input) else { return };
     let mut script = Script::default();
     while !input.is_empty() && script.operations.len() < OPERATIONS_MAX {
         let Ok(operation) = operation(&mut input, settings.payload_bytes_max) else { break };
         script.operations.push(operation);
     }
-    // A fuzzer should try many different scripts, so each one gets fewer crashes than in the simulator's own
-    // runs.
-    let options =
-        Options { random_subsets: 0, deeper_every: 64, depth_max: 2, faults_every: 16, ..Options::smoke() };
-    if let Err(violation) = explore(&settings, &script, options, &mut Trace::silent()) {
-        panic!("{violation}\nscript {script}\n{settings}");
+    if let Err(broken) = explore_chosen(&settings, &script, choices) {
+        panic!("violation of {broken}\nscript {script}\nchoices {choices:?}\n{settings}");
     }
 }
 

@@ -47,6 +47,8 @@ pub(crate) struct Crashes<'a, F> {
     /// The crashes that led to the current state, or to the violation if there is one.
     pub(crate) path: Vec<CrashPoint>,
     pub(crate) options: Options,
+    /// The only step and loss with which a recovery crashes. `None` for all of them.
+    pub(crate) chosen_deeper: Option<[u16; 2]>,
     seen: HashSet<u64>,
     /// The states after an opening on which the journal was used further.
     continued: HashSet<u64>,
@@ -61,6 +63,7 @@ impl<'a, F: SimFraming> Crashes<'a, F> {
             statistics: Statistics::default(),
             path: Vec::new(),
             options,
+            chosen_deeper: None,
             seen: HashSet::new(),
             continued: HashSet::new(),
             kind: PhantomData,
@@ -85,8 +88,20 @@ impl<'a, F: SimFraming> Crashes<'a, F> {
         Ok(())
     }
 
+    /// Crashes the machine at one snapshot in one way. Any two numbers select such a crash.
+    pub(crate) fn visit_one(&mut self, moments: &[Moment], [step, loss]: [u16; 2]) -> Result<(), Broken> {
+        let steps = moments.iter().flat_map(|moment| moment.snapshots.iter().map(move |it| (moment, it)));
+        let Some((moment, snapshot)) = pick(steps, step) else { return Ok(()) };
+        let losses =
+            every_survivors(snapshot, self.options.random_subsets).map(Loss::Power).chain([Loss::Kill]);
+        pick(losses, loss).map_or(Ok(()), |loss| self.crash(&moment.world, snapshot, loss))
+    }
+
     /// Crashes the machine at every snapshot that was recorded during a recovery.
     fn visit_deeper(&mut self, moments: &[Moment]) -> Result<(), Broken> {
+        if let Some(choice) = self.chosen_deeper {
+            return self.visit_one(moments, choice);
+        }
         for moment in moments {
             for snapshot in &moment.snapshots {
                 self.statistics.steps += 1;
@@ -216,6 +231,11 @@ impl<'a, F: SimFraming> Crashes<'a, F> {
         let machine = Machine::start(self.settings, state, world, self.buffer.clone());
         Machine { canary: self.options.canary, ..machine }
     }
+}
+
+fn pick<T>(items: impl Iterator<Item = T>, choice: u16) -> Option<T> {
+    let mut items: Vec<_> = items.collect();
+    usize::from(choice).checked_rem(items.len()).map(|at| items.swap_remove(at))
 }
 
 /// Returns the slots that a reader accepts, if the file is a manifest or will become one. An opening sees no other

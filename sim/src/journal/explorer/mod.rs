@@ -10,6 +10,7 @@
 //! crashes leave states that no reader can distinguish, the explorer checks only one of them.
 
 mod application;
+mod chosen;
 mod conditions;
 mod crash;
 mod damage;
@@ -27,6 +28,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use strandline_core::{EventFraming, FramingKind, RecordFraming};
 
 pub use application::{Application, BrokenPromise, Promises, explore_application, explore_application_on};
+pub use chosen::explore_chosen;
 use crash::Crashes;
 pub use exhaustive::{exhaust, small_scopes};
 use machine::{Machine, shared_buffer};
