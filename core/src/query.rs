@@ -144,7 +144,7 @@ impl<'a> Wanted<'a> {
         })
     }
 
-    /// Iterates over the items, each as a query of its own.
+    /// Iterates over the items, each as a separate query.
     pub(crate) fn each(self) -> impl Iterator<Item = Self> {
         self.items().map(|first| Self { first, others: &[] })
     }

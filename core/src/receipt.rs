@@ -24,7 +24,7 @@ pub struct Receipt {
     pub time: Timestamp,
 }
 
-/// What has happened to an append.
+/// The outcome of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It is durable, under the numbers of its receipt.

@@ -114,7 +114,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        // Each append has its own answer, so an error here would tell nobody anything new.
+        // Each append has its own answer, so an error here would add nothing.
         _ = self.open.journal.close();
     }
 }

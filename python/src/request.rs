@@ -46,7 +46,7 @@ pub struct Read {
 pub enum Call {
     Read(Read),
     Append(Vec<Draft>, Option<Scope>),
-    /// Begins a decision. With a ticket, it asks for the turn on a query, for a rule of so many milliseconds.
+    /// Begins a decision. With a ticket, it asks for the turn on a query, for a rule of this duration in ms.
     Begin(Vec<Item>, u64),
     /// Ends a turn without an append.
     Leave,

@@ -120,7 +120,7 @@ class Threads(_Gathering):
 
 
 class Tasks(_Gathering):
-    """A task of its own works for the group, so that any caller can be cancelled."""
+    """A separate task works for the group, so that any caller can be cancelled."""
 
     _task: asyncio.Task[None]
 

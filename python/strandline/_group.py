@@ -165,7 +165,7 @@ class Group:
             return not was_sealed
 
     def doubt(self) -> None:
-        """Keeps all calls from being repeated, because nobody knows the result of the append."""
+        """Keeps all calls from being repeated, because the result of the append is unknown."""
         self._fail(unconfirmed("the thread or task that appended for this call was interrupted"))
 
     def store(self) -> None:

@@ -12,7 +12,7 @@ static SEQUENCE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"se
 /// The command that has printed a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OwnLine {
-    /// `export`, or `cat`, `tail` or `replay` for an event that is no CloudEvent.
+    /// `export`, or `cat`, `tail` or `replay` for an event that is not a CloudEvent.
     Export,
     /// One of these three for a CloudEvent.
     Cat,
@@ -39,7 +39,7 @@ impl OwnLine {
         }
     }
 
-    /// Warns once if such a line becomes a payload. Programs may rely on that, so it is no error.
+    /// Warns once if such a line becomes a payload. Programs may rely on that, so it is not an error.
     pub(crate) fn warn_of_payload(line: &[u8]) {
         static WARNED: Once = Once::new();
         let (commands, way) = match (!WARNED.is_completed()).then(|| Self::of(line)).flatten() {

@@ -12,7 +12,7 @@ use crate::{EventFraming, Framing, ReadError, SelectionEnd, Seq};
 #[doc(hidden)]
 pub const OPEN_END: Seq = Seq::new(u64::MAX);
 
-/// What a reader does with trimmed events.
+/// The way in which a reader treats trimmed events.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trims {

@@ -91,7 +91,7 @@ impl Decision<'_> {
             journal.wait = commit.map(Wait::Durable);
             self.is_indexed = journal.core.view().is_indexed();
         };
-        // The rollback of other writers is no failure of this one.
+        // The rollback of other writers is not a failure of this one.
         while self.turn.perform(&mut sync).await?.1.is_err() {}
         let Running { journal, waits } = *self.turn.host;
         if waits == Waits::AsTask && !self.is_indexed {
@@ -134,7 +134,7 @@ impl Decision<'_> {
             }
             result
         };
-        // While nobody else has a turn, one that begins and ends under the same lock would change nothing.
+        // While no other caller has a turn, one that begins and ends under the same lock would change nothing.
         let caller = &mut self.turn.caller;
         let alone = perform(host, |journal| journal.turns.is_idle().then(|| offer(journal, caller))).await?;
         if !matches!(alone, (Some(Ok(_)), _)) {
