@@ -273,8 +273,10 @@ impl<F: Framing> Shared<F> {
 
 /// Decides when to prepare a spare file, which becomes the next segment.
 pub(crate) struct SparePlan {
-    /// The length in bytes of the spare for the next segment, or 0 if the segment needs none.
-    pub(crate) len: u64,
+    /// Whether segments get zeros at all. How many the last one got does not matter, because the next can get more.
+    pub(crate) is_useful: bool,
+    /// The length of a spare in bytes.
+    len: u64,
     /// The thread prepares a spare when the active segment is longer than this, in bytes.
     from_bytes: u64,
     /// The segment that was active when the thread last tried to prepare a spare. There is one attempt for
@@ -287,7 +289,7 @@ impl SparePlan {
     /// preallocated space need no spare.
     pub(crate) fn new(config: &Config) -> Self {
         let len = config.preallocate_bytes.min(config.segment_bytes);
-        Self { len, from_bytes: config.segment_bytes / 2, done_for: None }
+        Self { is_useful: len > 0, len, from_bytes: config.segment_bytes / 2, done_for: None }
     }
 }
 
@@ -316,7 +318,7 @@ impl<F: Framing> State<F> {
     fn wanted_spare(&mut self) -> Option<u64> {
         let active = self.view().segments().next_back()?;
         let (id, is_large) = (active.id(), active.bytes() > self.spare.from_bytes);
-        let wanted = is_large && self.spare.len > 0 && self.spare.done_for != Some(id);
+        let wanted = is_large && self.spare.is_useful && self.spare.done_for != Some(id);
         if !wanted || self.closing || self.poisoned().is_some() || !self.core().ok()?.profits_from_zeros() {
             return None;
         }

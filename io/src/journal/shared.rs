@@ -480,7 +480,7 @@ impl<F: Framing> State<F> {
                 if let Effect::Create { file_len, head, .. } = &effect {
                     // A spare file is prepared with zeros for the next segment. If segments have no zeros
                     // after their head, they need no spare.
-                    self.spare.len = if *file_len > head.len() as u64 { *file_len } else { 0 };
+                    self.spare.is_useful = *file_len > head.len() as u64;
                     self.retention.segment_created = true;
                 }
                 return Some((id, effect));
