@@ -180,6 +180,9 @@ fn check_journal(bus: &EventBus, root: &std::path::Path) {
     refused(block_on(journal.close_async()));
     refused(block_on(journal.collect_async(journal.events(..))));
     refused(journal.check(event()));
+    let rule = |_: &strandline::Loaded| panic!("no rule runs after a fork");
+    let decided = [journal.decide(Filter::all(), rule), block_on(journal.decide_async(Filter::all(), rule))];
+    assert_eq!(decided, [(); 2].map(|()| Err(AppendError::Poisoned(Poisoned::Forked))));
     for results in [journal.events(..).collect::<Vec<_>>(), journal.select(Filter::all()).rev().collect()] {
         let [result] = results.try_into().unwrap();
         refused(result);

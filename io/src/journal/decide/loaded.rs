@@ -59,7 +59,7 @@ pub(super) async fn decide<E: From<AppendError>>(
     let loaded = Loaded { events: Vec::new(), position: after.unwrap_or(Position::START) };
     let mut decision = Decision { turn: Turn::new(&host), query, loaded, is_indexed: false };
     loop {
-        decision.load().await?;
+        decision.load().await.map_err(|error| journal.shared().unless_forked(error))?;
         let (new, last_seen) = (as_rule(|| rule(&decision.loaded))?, decision.loaded.position.seq());
         if new.is_empty() {
             return Ok(batch_range(last_seen, 0));
