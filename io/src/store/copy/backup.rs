@@ -220,7 +220,7 @@ impl CopyRequest {
         }
         let until = if let CopyKind::Restore(until) = self.kind { until } else { None };
         let scanned = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
-        let opaque = if self.is_live() { moment::opaque_ends(&from, &names) } else { Ends::new() };
+        let opaque = self.is_live().then(|| moment::opaque_ends(&from, &names));
         let (surveyed, ends) = self.scan(&from, &(Arc::clone(&scanned) as Arc<dyn Disk>), &mut names)?;
         let may_cut = until.is_some() || ends.as_ref().is_some_and(|ends| !ends.is_empty());
         let (surveys, mut scans): (Vec<_>, Vec<_>) = surveyed.into_iter().unzip();
@@ -230,7 +230,7 @@ impl CopyRequest {
             from: listed_once(&from),
             scanned: &scanned,
             switch: Switch::default(),
-            notes: moment::opaque_notes(&from, &names, &opaque),
+            notes: opaque.map(|ends| moment::opaque_notes(&from, &names, &ends)).unwrap_or_default(),
         };
         let (all, mut plans): (Vec<_>, _) = (surveys.iter().collect(), Vec::new());
         for (survey, scan) in surveys.iter().zip(&scans) {

@@ -1,13 +1,12 @@
 //! Reads the journals of events for a [`Moment`], or for a restore up to a time.
 
-use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use strandline_core::copy::{Clocks, Cut, Moment};
-use strandline_core::directory::partners;
+use strandline_core::directory::{SUBSCRIPTIONS, partners};
 use strandline_core::{
     EventFraming, Framing as _, FramingKind, JournalName, ReadUpTo, RecordFraming, ScanOptions, Seq,
     Timestamp, Verify,
@@ -57,26 +56,28 @@ pub(super) fn has_events(disk: &Arc<dyn Disk>, name: &JournalName) -> bool {
     kind_of(disk, name) != Ok(FramingKind::Record)
 }
 
-/// Returns the ends of the journals that neither times nor an order of reading keep consistent with the others.
-pub(super) fn opaque_ends(disk: &Arc<dyn Disk>, names: &[JournalName]) -> Ends {
+/// The ends of some journals. An end is `None` if it could not be read.
+pub(super) type OpaqueEnds = BTreeMap<JournalName, Option<Seq>>;
+
+/// Returns the ends of the journals that neither times nor an order of reading keep consistent with all others.
+pub(super) fn opaque_ends(disk: &Arc<dyn Disk>, names: &[JournalName]) -> OpaqueEnds {
     let (once, options) = (listed_once(disk), ScanOptions { verify: Verify::Tail, ..ScanOptions::default() });
-    let is_alone = |name| !partners(name).any(|partner| names.contains(&partner));
+    // Subscriptions are read first, and may be behind any journal.
+    let is_ordered = |name: &JournalName| {
+        name.as_str() == SUBSCRIPTIONS
+            || names.iter().all(|other| other == name || partners(name).any(|it| it == *other))
+    };
     let end = |name: &JournalName| {
         let found =
             inspect_within::<RecordFraming>(Arc::clone(&once), Target::Journal(name.clone()), options, 1);
-        Some((name.clone(), found.ok()?.report.end))
+        (name.clone(), found.ok().map(|found| found.report.end))
     };
-    names
-        .iter()
-        .filter(|name| names.len() > 1 && is_alone(name) && !has_events(&once, name))
-        .filter_map(end)
-        .collect()
+    names.iter().filter(|name| !is_ordered(name) && !has_events(&once, name)).map(end).collect()
 }
 
-/// Warns about the journals that have changed since [`opaque_ends`] returned `before`.
-pub(super) fn opaque_notes(disk: &Arc<dyn Disk>, names: &[JournalName], before: &Ends) -> Vec<String> {
-    let after = LazyCell::new(|| opaque_ends(disk, names));
-    let changed = before.iter().filter(|(name, end)| after.get(name) != Some(end));
+/// Warns about the journals that may have changed since [`opaque_ends`] returned `before`.
+pub(super) fn opaque_notes(disk: &Arc<dyn Disk>, names: &[JournalName], before: &OpaqueEnds) -> Vec<String> {
+    let changed = opaque_ends(disk, names).into_iter().filter(|(name, end)| before.get(name) != Some(end));
     Vec::from_iter(changed.map(|(name, _)| format!(
         "the journal {name} was written during the backup, and its records have no times, so its copy can be ahead of the other journals or behind them; if they refer to each other, pause the writer and repeat the backup"
     )))
