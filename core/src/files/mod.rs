@@ -2,6 +2,7 @@
 
 pub mod names;
 
+use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -25,7 +26,7 @@ pub const STATE: &str = "state";
 
 /// The name of a journal in its directory. It matches `[a-z0-9][a-z0-9._-]{0,63}`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct JournalName(String);
+pub struct JournalName(Cow<'static, str>);
 
 /// A text that is not a valid name of a journal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,7 +44,12 @@ impl JournalName {
     /// # Errors
     /// Returns [`InvalidName`] if the name does not match the pattern of [`JournalName`].
     pub fn parse(name: &str) -> Result<Self, InvalidName> {
-        if Self::is_valid(name) { Ok(Self(name.into())) } else { Err(InvalidName(name.into())) }
+        // Each listing parses the usual names once for each file, so they need no allocation.
+        match [EVENT_JOURNAL, SUBSCRIPTIONS, INPUT, EVENTS, STATE].into_iter().find(|usual| *usual == name) {
+            Some(usual) => Ok(Self(Cow::Borrowed(usual))),
+            None if Self::is_valid(name) => Ok(Self(Cow::Owned(name.into()))),
+            None => Err(InvalidName(name.into())),
+        }
     }
 
     fn is_valid(name: &str) -> bool {
@@ -78,7 +84,7 @@ impl JournalName {
         for digit in digits.iter_mut().rev() {
             (*digit, rest) = (*digit + (rest % 10) as u8, rest / 10);
         }
-        [&self.0, "-", str::from_utf8(&digits).expect("digits are ASCII"), SUFFIX].concat()
+        [self.as_str(), "-", str::from_utf8(&digits).expect("digits are ASCII"), SUFFIX].concat()
     }
 }
 

@@ -19,6 +19,7 @@
 
 mod check;
 pub(crate) mod machine;
+mod once;
 mod positions;
 mod run;
 pub(crate) mod scenario;
@@ -47,7 +48,10 @@ pub fn explore_bus(scenario: &BusScenario, options: Options) -> Result<Statistic
     let explored = guarded(|| {
         let positions = positions::check(scenario, &SimDisk::from_state(start.clone()));
         let broken = |Stopped(detail)| BrokenPromise { promised: 0, crashes: Vec::new(), detail };
-        Ok(positions.map_err(broken).and_then(|()| explore_application_on(scenario, start, options)))
+        let checked = once::CheckedOnce::new(scenario);
+        let explored =
+            positions.map_err(broken).and_then(|()| explore_application_on(&checked, start, options));
+        Ok(explored.map(|statistics| Statistics { openings: checked.openings.get(), ..statistics }))
     });
     explored.unwrap_or_else(|Broken { detail, .. }| {
         Err(BrokenPromise { promised: 0, crashes: Vec::new(), detail })

@@ -74,7 +74,19 @@ impl Application for BusScenario {
     }
 
     fn check(&self, disk: SimDisk, promised: &[BusPromise]) -> Result<(), String> {
-        self.check_limits(&disk)?;
+        let acknowledged = self.check_recovery(&disk, promised)?;
+        self.check_restart(disk, acknowledged)
+    }
+}
+
+impl BusScenario {
+    /// Opens the bus after a crash, and lets all subscribers catch up. Returns their acknowledged positions.
+    pub(super) fn check_recovery(
+        &self,
+        disk: &SimDisk,
+        promised: &[BusPromise],
+    ) -> Result<Vec<Option<u64>>, String> {
+        self.check_limits(disk)?;
         // Open the bus at a later time than any in the scenario. No event may be trimmed for its age, because
         // ages count from the opening.
         let mut machine =
@@ -94,10 +106,11 @@ impl Application for BusScenario {
         if !has_acknowledged {
             disk.create(CHECKED).and_then(|_| disk.sync_directory()).map_err(|error| error.to_string())?;
         }
-        let mut acknowledged = Vec::new();
-        for who in 0..NAMES.len() {
-            acknowledged.push(check.subscriber(who)?);
-        }
+        (0..NAMES.len()).map(|who| check.subscriber(who)).collect()
+    }
+
+    /// Opens the bus once more, and closes it.
+    pub(super) fn check_restart(&self, disk: SimDisk, acknowledged: Vec<Option<u64>>) -> Result<(), String> {
         let mut again =
             Machine::open(disk, self.limits, 2_000_000, -2_000_000).map_err(|Stopped(why)| why)?;
         for (who, acknowledged) in acknowledged.into_iter().enumerate() {
@@ -111,9 +124,7 @@ impl Application for BusScenario {
         }
         again.close().map_err(|Stopped(why)| why)
     }
-}
 
-impl BusScenario {
     fn check_limits(&self, disk: &SimDisk) -> Result<(), String> {
         let all = ("all files", bytes(disk), self.limits.bytes_max());
         let events = ("the segments of events", segment_bytes(disk), self.limits.segments_max());

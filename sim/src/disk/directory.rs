@@ -61,14 +61,17 @@ impl Directory {
 
     /// Returns the entries after a power loss. `keep` chooses the surviving unsynced operations by their
     /// stamps.
-    pub(crate) fn after_power_loss(&self, mut keep: impl FnMut(u64) -> bool) -> Self {
+    pub(crate) fn after_power_loss(self: &Arc<Self>, mut keep: impl FnMut(u64) -> bool) -> Arc<Self> {
+        if self.unsynced.is_empty() {
+            return Arc::clone(self);
+        }
         let mut synced = self.synced.clone();
         for (stamp, change) in &self.unsynced {
             if keep(*stamp) {
                 change.apply(&mut synced);
             }
         }
-        Self { listed: synced.clone(), synced, unsynced: Vec::new() }
+        Arc::new(Self { listed: synced.clone(), synced, unsynced: Vec::new() })
     }
 
     /// Returns the file with this name.

@@ -1,5 +1,6 @@
 //! One file: its cache, its platter, and the unsynced changes between them.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
@@ -19,11 +20,21 @@ pub(crate) struct FileState {
     cache: SparseBytes,
     /// The cache of a large file in one piece, once a caller has requested it.
     whole: OnceLock<Arc<Vec<u8>>>,
+    /// The disk clears this before each change.
+    pub(super) derived: Derived,
     platter: Platter,
     unsynced: Vec<Unsynced>,
     allocated: Space,
     /// Whether the last two unsynced changes are a run of zeros at the end of the file, and its length.
     ends_with_run: bool,
+}
+
+/// Results that are computed once, because thousands of crashes share an unchanged file.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Derived {
+    digest: OnceLock<u64>,
+    /// The synced file after a power loss, if it differs.
+    survivor: OnceLock<Option<Arc<FileState>>>,
 }
 
 /// The place on the platter where the sectors of a write end up. Only a planned fault misplaces them.
@@ -70,6 +81,7 @@ impl FileState {
             sector_bytes,
             cache: SparseBytes::default(),
             whole: OnceLock::new(),
+            derived: Derived::default(),
             platter: Platter::default(),
             unsynced: Vec::new(),
             allocated: Space::default(),
@@ -218,13 +230,25 @@ impl FileState {
 
     /// Hashes everything that can affect later reads: the cache, the unsynced changes, and the platter if it
     /// differs.
-    pub(crate) fn hash_state(&self, hasher: &mut impl std::hash::Hasher) {
-        use std::hash::Hash;
-        self.cache.hash(hasher);
-        self.unsynced.iter().for_each(|unsynced| unsynced.change.hash(hasher));
-        if self.platter.bytes != self.cache {
-            self.platter.hash(hasher);
+    pub(crate) fn hash_state(&self, hasher: &mut impl Hasher) {
+        hasher.write_u64(*self.derived.digest.get_or_init(|| {
+            let hasher = &mut DefaultHasher::new();
+            self.cache.hash(hasher);
+            self.unsynced.iter().for_each(|unsynced| unsynced.change.hash(hasher));
+            if self.platter.bytes != self.cache {
+                self.platter.hash(hasher);
+            }
+            hasher.finish()
+        }));
+    }
+
+    /// Works like [`after_power_loss`](Self::after_power_loss), and computes the result only once for a synced file.
+    pub(crate) fn survivor(self: &Arc<Self>, keep: impl Fn(u64) -> bool) -> Arc<Self> {
+        if !self.unsynced.is_empty() {
+            return Arc::new(self.after_power_loss(keep));
         }
+        let changed = || (!self.is_durable()).then(|| Arc::new(self.after_power_loss(keep)));
+        Arc::clone(self.derived.survivor.get_or_init(changed).as_ref().unwrap_or(self))
     }
 
     fn begin_change(&mut self) {

@@ -231,6 +231,12 @@ impl SimDisk {
         self.inner().state.clone()
     }
 
+    /// Returns the [running digest](DiskState::running_digest), or `None` if crashes are being recorded.
+    pub(crate) fn digest_unless_crashed(&self, unread: fn(&str) -> bool) -> Option<u64> {
+        let inner = self.inner();
+        inner.recorder.is_none().then(|| inner.state.running_digest(unread))
+    }
+
     /// Returns a number that changes whenever a name or a length of a file does.
     pub(crate) fn listing_version(&self) -> u64 {
         self.inner().state.listing_version()

@@ -9,7 +9,7 @@ use strandline::core::names::is_removed_name;
 
 use super::Survivors;
 use super::directory::{Directory, Inode};
-use super::file::{FileState, Landing};
+use super::file::{Derived, FileState, Landing};
 
 /// The number of stamps that one call may use. A stamp is the position of a change in the order of all
 /// changes. A write can need two: for the new length and for the sector.
@@ -97,14 +97,10 @@ impl DiskState {
             keep
         });
         let listed: Vec<Inode> = directory.entries().map(|(_, inode)| inode).collect();
-        let survives = |file: &Arc<FileState>| match file.is_durable() {
-            true => Arc::clone(file),
-            false => Arc::new(file.after_power_loss(|stamp| kept(&stamp))),
-        };
         let files = self.files.iter().filter(|(inode, _)| listed.contains(inode));
-        let files = files.map(|(inode, file)| (*inode, survives(file))).collect();
+        let files = files.map(|(inode, file)| (*inode, file.survivor(|stamp| kept(&stamp)))).collect();
         let exposed_lies = self.exposed_lies + self.lies;
-        Self { files, directory: Arc::new(directory), lies: 0, exposed_lies, ..*self }
+        Self { files, directory, lies: 0, exposed_lies, ..*self }
     }
 
     /// Flips one bit of a file, in the cache and on the platter. Returns whether the file has a byte at
@@ -199,6 +195,19 @@ impl DiskState {
             }
         }
         (self.capacity, self.has_torn, self.lies, self.exposed_lies).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    /// Returns a hash that is equal for disks that behave alike until the next power loss. It leaves out the contents
+    /// of the files that are `unread`.
+    pub(crate) fn running_digest(&self, unread: fn(&str) -> bool) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        for (name, inode) in self.directory.entries() {
+            let file = self.file_state(inode);
+            let space = self.capacity.map(|_| file.allocated_bytes());
+            (name, space, (!unread(name)).then(|| file.bytes())).hash(&mut hasher);
+        }
+        self.capacity.hash(&mut hasher);
         hasher.finish()
     }
 
@@ -357,7 +366,9 @@ impl DiskState {
     fn file_mut(&mut self, inode: Inode) -> &mut FileState {
         let at = self.files.binary_search_by_key(&inode, |(inode, _)| *inode).ok();
         let file = at.and_then(|at| self.files.get_mut(at)).expect("a handle of this disk");
-        Arc::make_mut(&mut file.1)
+        let file = Arc::make_mut(&mut file.1);
+        file.derived = Derived::default();
+        file
     }
 
     fn stamp(&mut self) -> u64 {
