@@ -29,7 +29,9 @@ done
 # With --target, build scripts and macros do not get these flags. They could not be linked without libFuzzer.
 host=$(rustc -vV | sed -n 's/^host: //p')
 coverage=(-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-{level=3,inline-8bit-counters,pc-table,trace-compares})
-RUSTFLAGS="${coverage[*]}" cargo build --locked --target "$host" --target-dir "$build" || exit 1
+profile=dev
+((seconds <= 60)) || profile=long
+RUSTFLAGS="${coverage[*]}" cargo build --profile "$profile" --locked --target "$host" --target-dir "$build" || exit 1
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
@@ -42,7 +44,7 @@ fuzz() {
     local words=()
     [[ ! -f "dictionaries/$target" ]] || words=("-dict=dictionaries/$target")
     rm -f "$scratch/stop"
-    FUZZ_TARGET=$target "$build/$host/debug/strandline-fuzz" "$found/$target" "corpus/$target" "${words[@]}" \
+    FUZZ_TARGET=$target "$build/$host/${profile/dev/debug}/strandline-fuzz" "$found/$target" "corpus/$target" "${words[@]}" \
         -max_len=4096 -timeout=60 -report_slow_units=60 -rss_limit_mb=1024 \
         -artifact_prefix="artifacts/$target/" -stop_file="$scratch/stop" 2>&1 | tee "$log" | {
         # The fuzzer prints INITED after the corpus. If it ends early, so does its output.

@@ -77,17 +77,27 @@ run_threads() {
     fi
 }
 
+# Starts without a corpus, so that the fuzzer has to find the bug itself.
+run_fuzzer() {
+    rm -f "fuzz/corpus/$1"/*
+    if ! CARGO_TARGET_DIR=$work/fuzz fuzz/run.sh 60 "$1" >"$out" 2>&1; then
+        check=$(grep -aoPm1 '^violation of \K\w+' "$out") || return 0
+        place="after $(awk '$NF == "FAULT" { runs = $2 } END { print runs }' "$out") inputs"
+    fi
+}
+
 planted=0 found=0
 while IFS=$'\t' read -r -u 3 name search checks _; do
     case $name in '#'* | '') continue ;; esac
     IFS=: read -r search detail <<<"$search"
     [[ $# = 0 || " $* " == *" $name "* || " $* " == *" $search "* ]] || continue
-    [[ $search =~ ^(test|threads)$ || -f sound-$search ]] || build "$search" "sound-$search" ||
+    [[ $search =~ ^(test|threads|fuzz)$ || -f sound-$search ]] || build "$search" "sound-$search" ||
         { cat "$out" && exit 2; }
     started=$SECONDS check='' place='' planted=$((planted + 1))
     git apply "sim/planted/$name.patch"
     case $search in
         test) run_test "$detail" ;;
+        fuzz) run_fuzzer "$detail" ;;
         threads) run_threads "$detail" ;;
         *) simulate "$search" "${detail:-0}" ;;
     esac

@@ -45,5 +45,7 @@ fn explore_as<F: SimFraming>(settings: &Settings, script: &Script, choices: [u16
         }
         running = running.execute(operation)?;
     }
-    Ok(crashes.visit_one(&running.close()?.0.moments, [step / 7, loss])?)
+    let (machine, closed) = running.close()?;
+    crashes.visit_one(&machine.moments, [step / 7, loss])?;
+    machine.open_after_close(closed).map(drop)
 }

@@ -34,7 +34,7 @@ pub use exhaustive::{exhaust, small_scopes};
 use machine::{Machine, shared_buffer};
 pub use shrink::shrink;
 
-use crate::disk::{Detail, Survivors};
+use crate::disk::Detail;
 use crate::journal::workload::{Script, Settings, SimFraming};
 use crate::trace::Trace;
 use crate::violation::{Broken, Check, Loss, Stop, Violation};
@@ -201,10 +201,7 @@ impl<'a, F: SimFraming> Run<'a, '_, F> {
         self.trace.line("final close");
         let (mut machine, closed) = guarded(|| running.close())?;
         self.visit(&mut machine)?;
-        // A clean close leaves everything durable. So even a power loss that keeps no unsynced change must
-        // lose nothing.
-        let loss = if closed { Loss::Power(Survivors::None) } else { Loss::Kill };
-        let (mut running, _) = guarded(|| machine.recording(None).lose(loss).open(loss))?;
+        let mut running = guarded(|| machine.open_after_close(closed))?;
         self.visit(&mut running.machine)?;
         self.crashes.statistics.openings += running.machine.world.openings;
         Ok(())

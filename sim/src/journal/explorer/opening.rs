@@ -13,7 +13,7 @@ use strandline_core::{
 use super::machine::{Machine, journal_name, read_into};
 use super::reading::{check_starts, read_all};
 use super::running::Running;
-use crate::disk::DiskState;
+use crate::disk::{DiskState, Survivors};
 use crate::journal::oracle::Recovered;
 use crate::journal::workload::SimFraming;
 use crate::violation::{Broken, Check, Loss, Stop};
@@ -54,6 +54,13 @@ impl<'a, F: SimFraming> Machine<'a, F> {
         let mut running = Running::new(self, performer, Box::new(journal));
         running.read_everything()?;
         Ok((running, report))
+    }
+
+    /// Opens the journal at the end of a script. A clean close leaves everything durable. So even a power loss that
+    /// keeps no unsynced change must lose nothing.
+    pub(super) fn open_after_close(self, is_clean: bool) -> Result<Running<'a, F>, Stop> {
+        let loss = if is_clean { Loss::Power(Survivors::None) } else { Loss::Kill };
+        Ok(self.recording(None).lose(loss).open(loss)?.0)
     }
 
     /// Decides what follows a failed opening. Returns the policy for another attempt if a fault of the disk
