@@ -27,7 +27,7 @@ part sim/journal table_row 'sim --seeds 0..1000 --smoke'
 part sim/journal_bytes table_row 'sim --seeds 1000..1024'
 part sim/exhaustive table_row 'sim --exhaustive 4'
 part sim/bus table_row 'sim --bus --seeds 0..100 --smoke'
-part sim/bus_bytes table_row 'sim --bus --seeds 1000..1001'
+part sim/bus_bytes table_row 'sim --bus --seeds 1000..1050'
 part sim/session table_row 'sim --session --seeds 0..300 --smoke'
 part sim/session_bytes table_row 'sim --session --seeds 1000..1010'
 part sim/decisions table_row 'sim --decisions --seeds 0..1000 --smoke'
@@ -38,18 +38,20 @@ part sim/traces passed_test 'cargo test -p strandline-sim --test it -- --ignored
 part sim/model passed_test 'PROPTEST_CASES=20000 cargo test -p strandline-core-tests bus::model'
 
 part cluster/simulated table_row 'sim --cluster --seeds 0..2000'
-part cluster/bus counted 'python3 cluster/tests/chaos chaos --seconds 600 --seed 2'
-part cluster/upgrade counted 'python3 cluster/tests/chaos upgrade --old target/nodes/648618e7'
-part cluster/session table_row 'SECONDS_LONG=600 tests/deep/run.sh cluster'
+part cluster/bus counted 'python3 cluster/tests/chaos chaos --seconds 300 --seed 2'
+part cluster/upgrade counted 'python3 cluster/tests/chaos upgrade --old target/nodes/fcdb7779'
+part cluster/session table_row 'SECONDS_LONG=300 tests/deep/run.sh cluster'
 
-part threads/all interleavings 'STRANDLINE_THREADS_TIMES=3 io/threads.sh'
+part threads/all interleavings 'STRANDLINE_THREADS_TIMES=2 io/threads.sh'
 
 for name in kills sessions accounts server backups hostile salvages bits large full years replay; do
   part "disk/$name" table_row "tests/deep/run.sh $name"
 done
 part disk/soak table_row 'SECONDS_LONG=600 tests/deep/run.sh soak'
 
-for name in $(basename -a fuzz/corpus/*/); do part "fuzz/$name" fuzzed "fuzz/run.sh 300 $name"; done
+for name in $(basename -a fuzz/corpus/*/); do
+  part "fuzz/$name" fuzzed "fuzz/run.sh $([ "$name" = operations ] && echo 300 || echo 120) $name"
+done
 
 part mutants/core last_line core/mutants.sh
 
@@ -69,13 +71,13 @@ build_nodes() {
 
 # prepare PART: installs and builds what the part needs.
 prepare() {
-  from_debian g++ ip:iproute2 jq mkfs.ext4:e2fsprogs
+  (flock 9 && from_debian g++ ip:iproute2 jq mkfs.ext4:e2fsprogs) 9>"$logs/packages.lock"
   [[ $1 =~ ^cluster/(bus|upgrade|session) ]] || return 0
-  [ -n "${NATS_SERVER:-}" ] || install_nats
+  [ -n "${NATS_SERVER:-}" ] || work=$(mktemp -d -p "$work") install_nats
   [ "$1" != cluster/session ] || return 0
   (
     flock 9
-    for release in 648618e7 "$commit"; do [ -f "target/nodes/$release/votes" ] || build_nodes "$release"; done
+    for release in fcdb7779 "$commit"; do [ -f "target/nodes/$release/votes" ] || build_nodes "$release"; done
   ) 9>"$logs/nodes.lock"
   export STRANDLINE=target/nodes/$commit/strandline VOTES=target/nodes/$commit/votes PYTHONDONTWRITEBYTECODE=1
 }

@@ -21,7 +21,7 @@ $0 == "<!-- end -->" { is_old = 0; print; next }
   is_old = 1
   group = substr($0, 6, length($0) - 9)
   if (group != "commit") { printf "| command | result |\n|---|---|\n%s\n", text[group]; next }
-  printf "**%d of %d parts have passed,** in %.1f hours.\n", passed, parts, seconds / 3600
+  printf "**%d of %d parts have passed.** Their times add up to %.1f hours, and two run at a time.\n", passed, parts, seconds / 3600
   if (main) printf "%d of them ran on %s.\n", most, main
   for (i = 1; i <= distinct; i++)
     if (commits[i] != main) printf "These ran on %s: %s.\n", commits[i], substr(names[commits[i]], 3)

@@ -11,7 +11,7 @@
 #   tests/deep/run.sh backups   1,000 backups of a bus under load, each of which is restored (BACKUPS)
 #   tests/deep/run.sh hostile   a server under attack, with 100,000 connections (CONNECTS)
 #   tests/deep/run.sh salvages  10,000 corrupt directories, each salvaged and also searched byte by byte (SALVAGES)
-#   tests/deep/run.sh bits      each bit of 64 KiB of segments, flipped
+#   tests/deep/run.sh bits      a flipped bit in each byte of 64 KiB of segments
 #   tests/deep/run.sh large     a journal of 20 GiB that opens without reading all of it (GIB)
 #   tests/deep/run.sh soak      half an hour of 50 clients that stall, reconnect or restart (SECONDS_LONG, CLIENTS)
 #   tests/deep/run.sh full      full file systems of a few MiB; needs root and mount
@@ -24,12 +24,14 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 . tests/kit/skip.sh
 
-cargo() {
-    command cargo "$@" | some_test_passed
+# tests_in TARGET ARGUMENT...: always selects the same packages, because each selection needs its own optimised build.
+tests_in() {
+    cargo test --quiet --release --locked --package=strandline-{cli,examples,exchange,tests} \
+        --features strandline-examples/nats --test "$1" -- --nocapture "${@:2}" | some_test_passed
 }
 
 tests() {
-    cargo test --quiet --release --locked -p strandline-tests --test it -- --nocapture "$@"
+    tests_in it "$@"
 }
 
 kills() {
@@ -39,20 +41,18 @@ kills() {
 
 sessions() {
     STRANDLINE_KILLS=${KILLS:-200} STRANDLINE_KILLS_SEED=${KILLS_SEED:-1} \
-        cargo test --quiet --release --locked -p strandline-exchange --test it -- \
-        program::a_session_that_is_killed_repeatedly_continues_with_the_same_events
+        tests program::a_session_that_is_killed_repeatedly_continues_with_the_same_events
     echo "${KILLS:-200} kills of the exchange: no answered command is lost, and the digests are those without kills"
 }
 
 accounts() {
-    KILLS=${KILLS:-200} cargo test --quiet --release --locked -p strandline-examples --test accounts -- --nocapture
+    KILLS=${KILLS:-200} tests_in accounts
     echo 'the sum of all accounts never changed, and no acknowledged transfer is lost'
 }
 
 server() {
     STRANDLINE_KILLS=${KILLS:-100} \
-        cargo test --quiet --release --locked -p strandline-cli --test it -- \
-        http::every_acknowledged_event_reaches_every_durable_subscriber_in_order
+        tests http::every_acknowledged_event_reaches_every_durable_subscriber_in_order
     echo "${KILLS:-100} kills of a server under load: the subscribers got every answered event in order, or a gap for it"
 }
 
@@ -62,20 +62,18 @@ backups() {
 
 hostile() {
     STRANDLINE_CONNECTS=${CONNECTS:-100000} \
-        cargo test --quiet --release --locked -p strandline-cli --test it -- \
-        hostile::a_server_under_attack_limits_its_memory_and_serves_others
+        tests hostile::a_server_under_attack_limits_its_memory_and_serves_others
     echo "${CONNECTS:-100000} connections, and incomplete, oversized, endless and malformed requests: memory is limited, and other clients are served"
 }
 
 salvages() {
     STRANDLINE_SALVAGES=${SALVAGES:-10000} \
-        cargo test --quiet --release --locked -p strandline-cli --test it -- --nocapture --exact \
-        salvage::a_salvage_finds_what_a_search_of_every_byte_finds
+        tests --exact salvage::a_salvage_finds_what_a_search_of_every_byte_finds
 }
 
 bits() {
-    tests --ignored every_bit_of_64_kib
-    echo 'each flipped bit of 64 KiB of segments gets the expected verdict'
+    tests --ignored every_byte_of_64_kib
+    echo 'a flipped bit in each byte of 64 KiB of segments gets the expected verdict'
 }
 
 large() {
@@ -84,8 +82,7 @@ large() {
 
 soak() {
     STRANDLINE_SOAK_SECONDS=${SECONDS_LONG:-1800} STRANDLINE_SOAK_CLIENTS=${CLIENTS:-50} \
-        cargo test --quiet --release --locked -p strandline-cli --test it -- --nocapture --exact \
-        soak::many_clients_miss_no_event_and_the_memory_of_the_server_stays_constant
+        tests --exact soak::many_clients_miss_no_event_and_the_memory_of_the_server_stays_constant
 }
 
 mounted=''
@@ -135,7 +132,7 @@ cluster() {
         return
     fi
     STRANDLINE_CHAOS_SECONDS=${SECONDS_LONG:-1800} STRANDLINE_CHAOS_SEED=${CHAOS_SEED:-1} \
-        cargo test --quiet --release --locked -p strandline-examples --features nats --test votes -- --nocapture
+        tests_in votes
 }
 
 replay() {

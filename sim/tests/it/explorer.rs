@@ -208,7 +208,7 @@ fn a_seed_gives_the_same_settings_and_script_on_every_machine() {
 fn debug_and_release_give_the_same_trace() {
     let last_line = |profile: &[&str]| {
         let mut command = std::process::Command::new(env!("CARGO"));
-        command.args(["run", "--quiet", "-p", "strandline-sim"]).args(profile);
+        command.args(["run", "--quiet", "-p", "strandline-sim", "--no-default-features"]).args(profile);
         let output = command.args(["--", "--seeds", "0..40", "--smoke"]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap().lines().last().unwrap().to_owned()

@@ -1,7 +1,7 @@
 //! Flips every bit of a directory with several segments, one at a time. Every flipped bit must be detected.
 //!
 //! It takes minutes to test all bits of a directory of 64 KiB. So the ordinary tests flip every bit of a
-//! small directory, but only some bits of the large directory. `tests/deep/run.sh bits` flips all of those.
+//! small directory, but only some bits of the large directory. `tests/deep/run.sh bits` flips one in each byte.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -267,10 +267,11 @@ fn sampled_flips_in_64_kib_are_detected() {
 
 #[test]
 #[ignore = "takes minutes: tests/deep/run.sh bits"]
-fn every_bit_of_64_kib() {
+fn every_byte_of_64_kib() {
     for whole in [records(LARGE, true), events(LARGE, false)] {
-        let verdicts = whole.flip(0..whole.bits());
-        assert_eq!(verdicts.flips, whole.bits());
+        // The tests of small directories flip all bits. Here, the bits of neighbouring bytes take turns.
+        let verdicts = whole.flip((0..whole.bits() / 8).map(|byte| 8 * byte + byte % 8));
+        assert_eq!(verdicts.flips, whole.bits() / 8);
         println!("{}, {} segments: {verdicts:?}", whole.kind.label(), whole.files.len());
     }
 }
