@@ -610,7 +610,7 @@ fn closing_removes_the_spare_file() {
 #[test]
 fn small_commits_after_large_ones_get_a_whole_spare_file() {
     let config = Config { segment_bytes: 2 << 20, ..Config::default() };
-    let (journal, _) = crate::RecordJournal::open_with(&Directory::in_memory(), "a", config).unwrap();
+    let (journal, _) = RecordJournal::open_with(&Directory::in_memory(), "a", config).unwrap();
     let spare = || journal.shared().performer.spare_bytes();
     for _ in 0..2 {
         journal.append(&vec![7; 1_200_000]).unwrap();
@@ -619,7 +619,7 @@ fn small_commits_after_large_ones_get_a_whole_spare_file() {
     for _ in 0..10 {
         journal.append(b"small").unwrap();
     }
-    strandline_testkit::wait_until("there is a spare", || spare() > 0);
+    wait_until("there is a spare", || spare() > 0);
     assert_eq!(spare(), 2 << 20);
 }
 
