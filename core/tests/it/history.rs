@@ -1,6 +1,6 @@
 //! Histories, and the positions in them.
 
-use strandline_core::{History, HistoryId, Position, ReadError, Seq};
+use strandline_core::{History, HistoryId, Position, ReadError, RecordFraming, Seq};
 
 fn history(branches: &[(u64, u64)]) -> History {
     let mut history = History::default();
@@ -59,4 +59,12 @@ fn a_journal_remembers_its_last_thousand_histories() {
     let history = history(&Vec::from_iter((0..=1_000).zip(0..)));
     assert_eq!([0, 1].map(|it| history.shared_end(id(it))), [None, Some(Seq::new(2))]);
     assert_eq!(history.current(), Some(id(1_000)));
+}
+
+#[test]
+fn a_reader_continues_only_at_the_start_or_after_a_shared_record() {
+    let current = history(&[(1, 0), (2, 5)]);
+    for (followed, next, fits) in [(1, 5, true), (1, 6, false), (9, 0, true), (9, 1, false)] {
+        assert_eq!(current.fits_before::<RecordFraming>(id(followed), Seq::new(next)), fits, "{next}");
+    }
 }

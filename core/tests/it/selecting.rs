@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use strandline_core::directory::{Intent, Opening, Survey};
 use strandline_core::{
-    Answer, Condition, Config, Cursor, CursorStep, EventDraft, EventFraming, Filter, Framing, History,
-    IndexBuilder, IoCause, IoFailure, IoOperation, Journal, JournalName, LOST_TYPE, ReadError, ReadRequest,
-    ReadUpTo, RecoveryStep, SelectionCursor, SelectionEnd, SelectionStep, Seq, Unmet, Verify,
+    Condition, Config, Cursor, CursorStep, EventDraft, EventFraming, Filter, Framing, History, IndexBuilder,
+    IoCause, IoFailure, IoOperation, Journal, LOST_TYPE, ReadError, ReadRequest, ReadUpTo, SelectionCursor,
+    SelectionEnd, SelectionStep, Seq, Unmet,
 };
 
-use crate::disk::{Disk, at, drain, open, scan_all, small};
+use crate::disk::{Disk, at, drain, open, small};
+use crate::store::open_after_loss;
 
 const SOURCES: [&str; 4] = ["a", "b", "c", "rare"];
 const TYPES: [&str; 2] = ["t", "u"];
@@ -417,22 +417,7 @@ fn a_selection_tells_a_shorter_file_from_a_wrong_length_and_from_another_event()
 #[test]
 fn an_unaccepted_loss_fails_every_condition_and_the_selections_that_cover_its_number() {
     let (mut world, from) = (indexed(0), Seq::new(3));
-    world.disk = Disk::default();
-    let mut survey = Survey::new(JournalName::parse("a").unwrap(), world.disk.listing(), None);
-    let (mut view, mut report) = scan_all::<EventFraming>(&world.disk);
-    survey.add_scan(&mut view, &mut report, Verify::All);
-    let mut opening = Opening::plan::<EventFraming>(&survey, &[], &world.config, Intent::default()).unwrap();
-    opening.manifest.unaccepted.push(from..from);
-    let mut step = opening.recover(world.config.clone(), *view, *report);
-    world.journal = loop {
-        match step {
-            RecoveryStep::Done(journal, _) => break journal,
-            RecoveryStep::Perform(effect, recovery) => {
-                world.disk.perform(&effect).unwrap();
-                step = recovery.resume(Answer::Done).unwrap();
-            }
-        }
-    };
+    world.journal = open_after_loss(&mut world.disk, from.get());
     world.append(&[(0, 0); 5], 1, false);
     let condition = Condition::unchanged(Filter::all(), Seq::new(5));
     assert_eq!(condition.check(world.journal.view()), Err(Unmet::Unaccepted { from }));
@@ -517,5 +502,33 @@ fn plans_and_reads_grow_with_the_events_that_the_caller_has_taken() {
             }
         }
         assert_eq!((taken, &plans[..], &reads[..]), (80, planned_after, events_read));
+    }
+}
+
+#[test]
+fn a_plan_shows_without_a_read_whether_an_event_matches() {
+    let world = indexed(1);
+    for end in [SelectionEnd::Oldest, SelectionEnd::Newest] {
+        for (source, matches) in [("a", true), ("b", false)] {
+            let mut cursor = world.source(source);
+            cursor.plan(end, world.journal.view()).unwrap();
+            assert_eq!((cursor.needs_plan(end), cursor.has_planned()), (false, matches));
+        }
+        assert!(!indexed(0).source("a").needs_plan(end), "an empty journal needs no plan");
+    }
+}
+
+#[test]
+fn an_event_keeps_the_buffer_of_its_read_only_if_all_events_in_it_match() {
+    for (between, is_kept) in [(0, true), (1, false)] {
+        let (mut world, end) = (indexed(1), SelectionEnd::Oldest);
+        world.append(&[(0, 0), (between, 0), (0, 0)], 10, false);
+        let mut cursor = world.source("a");
+        assert_eq!(world.next(&mut cursor, end), Ok(Some(1)));
+        let SelectionStep::Read(read) = cursor.poll(end) else { panic!("no read") };
+        let buffer = world.read(read).unwrap();
+        cursor.handle_read(end, Ok(buffer.clone()));
+        let SelectionStep::Event(frame) = cursor.poll(end) else { panic!("no event") };
+        assert_eq!(buffer.as_ptr_range().contains(&frame.as_ptr()), is_kept);
     }
 }

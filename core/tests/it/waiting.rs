@@ -221,3 +221,11 @@ fn a_trimmed_segment_is_replaced_although_the_next_header_exceeds_the_limit() {
     assert_eq!(disk.files.keys().map(|id| id.0).collect::<Vec<_>>(), [Seq::new(2)]);
     assert!(fits(&mut journal, &mut disk, 10));
 }
+
+#[test]
+fn a_close_rolls_back_a_waiting_record() {
+    let mut disk = Disk::default();
+    let mut journal = full(&mut disk);
+    journal.close();
+    assert!(matches!(drain(&mut journal, &mut disk)[..], [Output::RolledBack { .. }, Output::Closed]));
+}

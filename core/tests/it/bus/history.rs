@@ -6,6 +6,7 @@ use strandline_core::{History, HistoryId, Seq};
 
 use super::harness::{Harness, Seen, gap, settings, wall};
 use crate::disk::drain;
+use crate::store::open_after_loss;
 
 const OLD: usize = 1;
 const NEW: usize = 2;
@@ -303,5 +304,25 @@ fn while_subscriptions_may_be_lost_an_unknown_name_starts_with_the_first_event()
         let mut bus = reopen_with(acknowledged(3), |restore| restore.set_own_manifest(&manifest));
         assert_eq!(bus.first_seen(SubscribeRequest::durable("unknown")), expected);
         assert_eq!(bus.first_seen(SubscribeRequest::default()), Seen::CaughtUp);
+    }
+}
+
+#[test]
+fn a_new_subscriber_from_before_an_unaccepted_loss_gets_a_gap_unless_it_was_told() {
+    let (old, new) = (history(OLD).current(), history(NEW).current());
+    for (published, followed, last, has_gap) in [
+        (3, old, 5, true),
+        (3, new, 5, false),
+        (3, None, 5, true),
+        (3, None, 6, false),
+        (3, None, 0, false),
+        (0, None, 4, true),
+        (0, None, 5, false),
+    ] {
+        let mut bus = reopen(acknowledged(5), NEW, Some(6));
+        bus.events = open_after_loss(&mut bus.events_disk, 6);
+        bus.publish(published);
+        let (_, got_gap) = connect(&mut bus, SubscribeRequest::default().after(last), followed);
+        assert_eq!(got_gap, has_gap, "{published} {followed:?} {last}");
     }
 }

@@ -1,6 +1,6 @@
 //! The faults of a directory, and their consequences.
 
-use strandline_core::directory::{Fault, describe_records, judge};
+use strandline_core::directory::{Accepts, Fault, describe_records, judge, judge_parts};
 
 use super::notation::{brief, check, surveys};
 
@@ -95,6 +95,8 @@ fn a_manifest_is_missing_only_if_the_files_show_that_they_had_one() {
         a manifest=none foreign=4 =>
         a manifest=none same_salt =>
         a manifest=none files=0 open =>
+        a manifest=none files=0 v3 => Manifest,Missing
+        a manifest=none files=0 to=0 v3 =>
         a manifest=none files=0 backup =>
         a manifest=none files=0 backup open => Manifest,Missing
         a manifest=none files=0 backup torn=9 => Manifest,Missing
@@ -175,5 +177,16 @@ fn a_fault_names_its_lost_records_and_a_way_out() {
         let fault = faults(directory).remove(0);
         assert_eq!(fault.kind.lost().as_ref().map(describe_records).as_deref(), lost);
         assert!(fault.to_string().contains(remedy), "{fault}");
+    }
+}
+
+#[test]
+fn only_a_sign_of_an_incomplete_transfer_stops_the_first_writer() {
+    for (fault, expected) in [
+        (&judge_parts(&[&surveys("a part=1,b")[0]], true)[0], [true; 2]),
+        (&faults("a manifest=none")[0], [true, false]),
+        (&faults("a to=7")[0], [false; 2]),
+    ] {
+        assert_eq!([Accepts::Nothing, Accepts::LostEvents].map(|it| fault.stops_first_writer(it)), expected);
     }
 }

@@ -5,4 +5,5 @@ mod keeper;
 mod limits;
 mod notation;
 mod opening;
+mod parts;
 mod survey;

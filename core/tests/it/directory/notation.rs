@@ -9,18 +9,20 @@
 //! | `empty=6`, `foreign=4`, `corrupt=0` | files without bytes, with another tag, or with a changed byte |
 //! | `marks=4` | the start that the marks state |
 //! | `v1`, `same_salt` | no marks, or one salt for all files |
+//! | `v3` | the format of atomic batches |
 //! | `open`, `torn=9` | no mark at the end, or this number of invalid bytes |
 //! | `backup`, `unscanned` | a backup has written the directory, or only the names were read |
 //! | `manifest=none`, `manifest=corrupt`, `manifest=newer` | no usable manifest |
 //! | `new` | neither files nor a manifest |
 //! | `trimmed=4`, `newest=`, `lost=1,3`, `is_session` | a field of the manifest |
+//! | `part=1,b` | a copy in the backup 1, whose next journal is `b` |
 //! | `needs=9`, `events_end=9` | the resume position of a subscription, or the recorded end of the events |
 //! | `snapshot=3,5` | the last command of a snapshot, and its next event |
 
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use strandline_core::directory::{Manifest, ManifestError, References, Survey};
+use strandline_core::directory::{Manifest, ManifestError, Part, References, Survey};
 use strandline_core::session::{EventDigest, Position, Snapshot};
 use strandline_core::{Framing, JournalName, Mark, RecordFraming, SegmentId, Seq, Verify};
 
@@ -45,9 +47,12 @@ impl<'a> Words<'a> {
         self.name().starts_with("event").into()
     }
 
+    fn value(self, key: &str) -> Option<&'a str> {
+        self.0.split_whitespace().find_map(|word| word.strip_prefix(key)?.strip_prefix('='))
+    }
+
     fn list(self, key: &str, default: &[u64]) -> Vec<u64> {
-        let list = self.0.split_whitespace().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
-        list.map_or(default.to_vec(), |list| {
+        self.value(key).map_or(default.to_vec(), |list| {
             list.split_terminator(',').map(|it| it.parse().unwrap()).collect()
         })
     }
@@ -65,7 +70,8 @@ impl<'a> Words<'a> {
 
     fn file(self, first: u64, end: u64) -> Vec<u8> {
         let is = |key| self.list(key, &[]).contains(&first);
-        let (version, mut out) = (if self.has("v1") { 1 } else { 2 }, BytesMut::new());
+        let (version, mut out) =
+            (if self.has("v1") { 1 } else { 2 + u8::from(self.has("v3")) }, BytesMut::new());
         let tag = if is("foreign") { 100 + first } else { TAG.into() };
         let salt = if self.has("same_salt") { tag } else { first << 24 | tag };
         let mark = |end, out: &mut BytesMut| {
@@ -100,6 +106,10 @@ impl<'a> Words<'a> {
         [it.is_session, it.is_salvaged, it.has_subscriptions, it.keeps_old] =
             ["is_session", "is_salvaged", "has_subscriptions", "keeps_old"].map(|flag| self.has(flag));
         (it.directory, it.tag) = (self.list("directory", &[5])[0], TAG);
+        if let Some((backup, next)) = self.value("part").and_then(|part| part.split_once(',')) {
+            it.part = Some(Part { backup: backup.parse().unwrap(), next: name(next) });
+            it.copied_from = Some(Seq::new(start));
+        }
         it.history.branch(1, Seq::ZERO);
         it
     }

@@ -33,7 +33,7 @@ fn fields(manifest: &Manifest) -> Vec<String> {
     macro_rules! fields {
         ($($field:ident)*) => { vec![$(format!("{}={}", stringify!($field), brief(&manifest.$field))),*] };
     }
-    fields!(origin trimmed oldest undone newest end tagged_from lost unaccepted is_original is_session keeps_old)
+    fields!(origin trimmed oldest undone newest end tagged_from lost unaccepted is_original is_session keeps_old part)
 }
 
 /// Returns the changes of the manifest. A `!` means that the journal opens only once they are stored.
@@ -88,6 +88,7 @@ fn opening_makes_the_manifest_describe_the_files_and_the_settings() {
         a unaccepted=0,4 => unaccepted= !
         a lost=1,2,7,9 => lost=1,2,7,8
         a lost=8,9 => lost=
+        a part=1,b => part= !
         a +v1 => tagged_from= !
         a tagged_from= => tagged_from=7 !
         a foreign=6 newest=4 => newest=6 tagged_from=7 !
@@ -242,4 +243,15 @@ fn the_recovered_journal_has_the_stored_trim_tag_and_settings() {
     assert!(disk.log.iter().any(|effect| matches!(effect, Effect::Remove { keep: true, .. })));
     let mark = RecordFraming::parse_mark(&disk.last_file()[RecordFraming::HEADER_LEN..]).unwrap();
     assert_eq!(mark.salt & 0xff_ffff, u64::from(TAG));
+}
+
+#[test]
+fn each_possible_first_writer_but_the_operator_checks_the_whole_backup() {
+    let table = "a => false
+        a new => true
+        a copied_from=1 => true
+        a copied_from=1 +operator => false";
+    check(table, |journal| {
+        Opening::checks_parts(&Words(journal).survey(), intent(Words(journal))).to_string()
+    });
 }

@@ -35,6 +35,7 @@ fn a_quick_look_suspects_each_fault_but_no_journal_that_fits_its_manifest() {
         a trimmed=2 newest=4 end=4 => false
         a manifest=none files=0 => false
         a manifest=none files=0 backup open => true
+        a manifest=none files=0 v3 => true
         a manifest=none => true
         a manifest=corrupt => true
         a to=7 => true
