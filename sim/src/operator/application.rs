@@ -86,7 +86,11 @@ impl DiskLayer for Busy {
     }
 }
 
-pub(super) fn check_application(seed: u64) -> Checked {
+/// A backup, and the number of its batches.
+type Backup = (DiskState, usize);
+
+/// Makes and checks two backups. Also returns the times of all batches.
+fn back_up_twice(seed: u64) -> Checked<(Vec<Backup>, Vec<Timestamp>)> {
     CLOCKS.set(Clocks { wall: 1 << 40, monotonic: 0 });
     let [live, backup] = [(); 2].map(|()| SimDisk::new(SECTOR_BYTES));
     let random = ChaCha8Rng::seed_from_u64(seed);
@@ -112,7 +116,12 @@ pub(super) fn check_application(seed: u64) -> Checked {
         let count = batches(&backup.state())?.filter(|count| *count >= before);
         backups.push((backup.state(), count.ok_or("D10: the backup is no moment since its start")?));
     }
-    let ([(old, _), (new, count)], times) = ([&backups[0], &backups[1]], &lock().times);
+    Ok((backups, lock().times.clone()))
+}
+
+pub(super) fn check_application(seed: u64) -> Checked {
+    let (backups, times) = back_up_twice(seed)?;
+    let [(old, _), (new, count)] = [&backups[0], &backups[1]];
     for time in times[..*count].iter().step_by(5).filter(|time| times.is_sorted() && **time > times[0]) {
         let cut = restored(new, CopyKind::RestoreBefore(*time)).ok_or("D10: no restore up to a time")?;
         if batches(&cut)? != Some(times.partition_point(|it| it < time)) {
@@ -164,4 +173,14 @@ fn batches(state: &DiskState) -> Checked<Option<usize>> {
         })?;
     }
     Ok((events == 2 * found.len() && found.iter().copied().eq(0..found.len())).then_some(found.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_backup_is_one_moment_although_the_clock_is_set_back() {
+        for seed in (1..).step_by(4).take(if cfg!(feature = "slow") { 600 } else { 40 }) {
+            assert_eq!(super::back_up_twice(seed).err(), None, "seed {seed}");
+        }
+    }
 }

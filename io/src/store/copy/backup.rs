@@ -325,7 +325,7 @@ impl CopyRequest {
         let early = names.iter().find(|name| name.as_str() == SUBSCRIPTIONS && !events.contains(name));
         let early =
             early.map(|name| survey(scanned, name, ScanOptions::default(), self.tries())).transpose()?;
-        let Some(mut found) = moment::find(from, &events, self) else {
+        let Some(mut found) = moment::find(from, self) else {
             return Ok((scan(names, false)?, None));
         };
         names.clone_from(&found.names);

@@ -84,7 +84,7 @@ pub(super) fn opaque_notes(disk: &Arc<dyn Disk>, names: &[JournalName], before: 
 }
 
 /// Returns `None` if no moment is proven. That includes damaged journals, which the caller's own scan reports.
-pub(super) fn find(disk: &Arc<dyn Disk>, events: &[&JournalName], request: &CopyRequest) -> Option<Found> {
+pub(super) fn find(disk: &Arc<dyn Disk>, request: &CopyRequest) -> Option<Found> {
     let follow = |name: &JournalName, from| {
         Follower::on(Arc::clone(disk), Target::Journal(name.clone()), from, ReadUpTo::Written).ok().map(
             |mut follower| {
@@ -97,19 +97,22 @@ pub(super) fn find(disk: &Arc<dyn Disk>, events: &[&JournalName], request: &Copy
         (ScanOptions { verify: Verify::Tail, ..ScanOptions::default() }, BTreeMap::new());
     let (now, mut began) = (request.clocks, (request.clocks)());
     let once = listed_once(disk);
-    for &name in events {
+    for name in known_journals(&*once).ok()?.iter().filter(|name| has_events(&once, name)) {
         let found =
             inspect_within::<EventFraming>(Arc::clone(&once), Target::Journal(name.clone()), options, 1)
                 .ok()?;
         // The follower notices a rollback of the events that it has read itself.
-        followers.insert(name.clone(), follow(name, found.report.proven_end)?);
+        let follower = followers.entry(name.clone()).or_insert(follow(name, found.report.proven_end)?);
+        while follower.next_seq() < found.report.end {
+            let ReadStep::Records(_) = follower.next_batch(Some(Duration::ZERO)).ok()? else { break };
+        }
     }
-    for _ in 0..3 + READINGS_MAX / events.len() {
+    for _ in 0..3 + READINGS_MAX / followers.len().max(1) {
         let moment = Moment::new(began, now());
         for _ in (0..20).take_while(|_| !moment.has_come(now())).filter(|_| request.waits_for_writer) {
             std::thread::sleep(Duration::from_micros(200));
         }
-        began = now();
+        let listed = now();
         let names = known_journals(&**disk).ok()?;
         for name in &names {
             if let Entry::Vacant(new) = followers.entry(name.clone())
@@ -122,27 +125,39 @@ pub(super) fn find(disk: &Arc<dyn Disk>, events: &[&JournalName], request: &Copy
             .values_mut()
             .map(|follower| read_on(follower, moment.time()))
             .collect::<Option<Vec<_>>>()?;
-        if cuts.iter().all(|(_, is_read)| *is_read)
-            && moment.is_proven(cuts.iter().map(|(cut, _)| cut), (began, now()))
+        if cuts.iter().all(|(_, reached)| *reached != Reached::Neither)
+            && moment.is_proven(cuts.iter().map(|(cut, _)| cut), (listed, now()))
         {
             let ends = followers.keys().cloned().zip(cuts.iter().map(|(cut, _)| cut.end())).collect();
             return Some(Found { names, ends, followers });
+        }
+        // An unread event could have its time from before a step of the clock.
+        if cuts.iter().all(|(_, reached)| *reached == Reached::End) {
+            began = listed;
         }
     }
     None
 }
 
-/// Also returns whether the reading has reached the cut.
-fn read_on(follower: &mut Follower<EventFraming>, time: Timestamp) -> Option<(Cut, bool)> {
+/// The place at which a reading has stopped.
+#[derive(PartialEq, Eq)]
+enum Reached {
+    End,
+    Cut,
+    Neither,
+}
+
+fn read_on(follower: &mut Follower<EventFraming>, time: Timestamp) -> Option<(Cut, Reached)> {
     let mut cut = Cut::new(time, follower.next_seq().max(EventFraming::FIRST_SEQ));
     for _ in 0..READS_MAX {
         match follower.next_batch(Some(Duration::ZERO)).ok()? {
             ReadStep::Records(batch) if batch.records().all(|event| cut.add(event.seq, event.timestamp)) => {}
-            ReadStep::Records(_) | ReadStep::TimedOut => return Some((cut, true)),
+            ReadStep::Records(_) => return Some((cut, Reached::Cut)),
+            ReadStep::TimedOut => return Some((cut, Reached::End)),
             _ => break,
         }
     }
-    Some((cut, false))
+    Some((cut, Reached::Neither))
 }
 
 /// Returns the end of an indexed journal at a time.

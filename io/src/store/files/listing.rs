@@ -220,7 +220,7 @@ fn classify(entries: &[Entry], journal: &JournalName) -> Result<JournalFiles, Li
                 return Err(ListingError::Doubtful { journal: journal.clone(), file: name.clone() });
             }
             (Role::Segment(_) | Role::Doubtful, false) => {
-                warnings.push(ListingWarning::NotAFile { name: name.clone() })
+                warnings.push(ListingWarning::NotAFile { name: name.clone() });
             }
             (Role::Ignored, _) | (_, false) => {}
             (Role::Unnumbered, true) => has_unnumbered = true,
