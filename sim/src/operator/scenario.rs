@@ -91,6 +91,12 @@ impl OperatorScenario {
             true => vec![Step::OlderRelease { is_single_file: choice.random() }],
             false => vec![Step::Work(write(&mut choice))],
         };
+        if seed % 60 == 57 {
+            // Another journal at the same path trims past a short backup. Random steps rarely get there.
+            let short = Work::Write { count: 4, has_large_segments: false, trims: false };
+            steps = vec![Step::Work(short), Step::Backup { during: None }, Step::Backup { during: None }];
+            steps.extend([Step::Accident(Accident::Replace, WayOut::Ignore); 4]);
+        }
         for _ in 0..if smoke { 16 } else { 40 } {
             match step(&mut choice, is_bus, session.is_none()) {
                 // The subscriber is ahead of the backup, and returns only after new events.
