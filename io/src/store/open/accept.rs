@@ -11,6 +11,7 @@ use strandline_core::{
 
 use crate::disk::Disk;
 use crate::store::files::manifest::manifest_of;
+use crate::store::files::switch::finish_switch;
 use crate::store::inspect::segment_reader::Target;
 use crate::store::inspect::survey::{Scanned, faults_of, kind_of, known_journals, survey};
 use crate::store::inspect::{InspectError, inspect_on};
@@ -69,6 +70,7 @@ pub fn accept_lost_events(
     name: &JournalName,
     config: &Config,
 ) -> Result<Vec<Range<Seq>>, OpenError> {
+    finish_switch(&**disk)?;
     let mut lost = lost_events(disk, name, config.salt_seed)?;
     if !lost.is_empty() {
         let config = Config { preallocate_bytes: 0, index_events: true, ..config.clone() };
