@@ -80,6 +80,8 @@ run_threads() {
 # Starts without a corpus, so that the fuzzer has to find the bug itself.
 run_fuzzer() {
     rm -f "fuzz/corpus/$1"/*
+    # From an empty input, the fuzzer would stay below the length of a script for too long.
+    head -c 50 /dev/zero >"fuzz/corpus/$1/zeros"
     if ! CARGO_TARGET_DIR=$work/fuzz fuzz/run.sh 60 "$1" >"$out" 2>&1; then
         check=$(grep -aoPm1 '^violation of \K\w+' "$out") || return 0
         place="after $(awk '$NF == "FAULT" { runs = $2 } END { print runs }' "$out") inputs"
