@@ -237,6 +237,8 @@ fn a_worker_builds_a_missing_index_and_collects_a_selection() {
     drop(held);
     assert_eq!(block_on(appended), Ok(Seq::new(2_049)..Seq::new(2_050)));
     for len in [1, 1_024, 2_049] {
+        // A file that an earlier selection has left open would not be opened again.
+        journal.shared().performer.close_read_files();
         let held = hold_read(&disk);
         let mut collected = pin!(journal.collect_async(journal.select(Filter::all()).take(len)));
         assert!(is_pending(collected.as_mut()));
