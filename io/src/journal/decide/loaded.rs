@@ -134,9 +134,14 @@ impl Decision<'_> {
             }
             result
         };
-        // While no other caller has a turn, one that begins and ends under the same lock would change nothing.
+        // While no other caller has a turn, the entities of the new events do not matter.
         let caller = &mut self.turn.caller;
-        let alone = perform(host, |journal| journal.turns.is_idle().then(|| offer(journal, caller))).await?;
+        let alone = perform(host, |journal| {
+            // Asking also measures the rule, so that the next turn of a slow one lasts long enough.
+            let is_alone = journal.turns.is_idle() && journal.turns.take(caller, journal.now).is_ok();
+            is_alone.then(|| offer(journal, caller))
+        });
+        let alone = alone.await?;
         if !matches!(alone, (Some(Ok(_)), _)) {
             caller.add_changed(query, drafts);
         }
