@@ -6,7 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Waker};
 use std::thread;
+use std::time::Duration;
 
+use strandline_core::Monotonic;
+use strandline_core::decide::Caller;
 use strandline_testkit::wait_until;
 
 use crate::bus::{BusSettings, EventBus};
@@ -308,6 +311,27 @@ fn decide_holds_a_turn_only_after_a_conflict() {
         Ok::<_, AppendError>(event("b").unwrap())
     });
     assert_eq!((stored.unwrap().start, has_turn), (Seq::new(3), vec![false, true]));
+}
+
+#[test]
+fn the_turn_after_a_conflict_is_long_enough_for_a_slow_rule() {
+    let ((_disk, journal), mut first_end) = (open(config()), None::<Monotonic>);
+    let stored = journal.decide(Query::tagged("a"), |_| {
+        if let Some(end) = first_end {
+            let mut other = Caller::default();
+            other.add(&Query::tagged("a"));
+            let turns = &mut journal.shared().lock().deciders.turns;
+            assert!(turns.take(&mut other, end.after(390)).is_err(), "the turn has expired");
+            turns.leave(&mut other, end);
+        } else {
+            // A slower machine only makes the turn longer.
+            thread::sleep(Duration::from_millis(100));
+            add(&journal, "a");
+            first_end = Some(journal.shared().clock.monotonic());
+        }
+        Ok::<_, AppendError>(event("a").unwrap())
+    });
+    assert_eq!(stored.unwrap().start, Seq::new(3));
 }
 
 #[test]
