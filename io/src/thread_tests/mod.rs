@@ -41,12 +41,9 @@ const PRIORITY_CHANGES: usize = 4;
 /// Runs the scenario in `times` random interleavings, and in as many prioritised ones, which are nearly
 /// sequential.
 fn explore(name: &str, times: usize, scenario: impl Fn() + Copy + Send + Sync + 'static) {
-    let setting = |variable: &str, default: u64| match std::env::var(variable) {
-        Ok(value) => value.parse().unwrap(),
-        Err(_) => default,
-    };
-    let seed = setting("STRANDLINE_THREADS_SEED", 0x5eed);
-    let times = times * usize::try_from(setting("STRANDLINE_THREADS_TIMES", 1)).unwrap();
+    let seed = std::env::var("STRANDLINE_THREADS_SEED").map_or(0x5eed, |it| it.parse().unwrap());
+    let factor: f64 = std::env::var("STRANDLINE_THREADS_TIMES").map_or(1.0, |it| it.parse().unwrap());
+    let times = (times as f64 * factor).ceil() as usize;
     run(RandomScheduler::new_from_seed(seed, times), scenario);
     run(PctScheduler::new_from_seed(seed, PRIORITY_CHANGES, times), scenario);
     println!("{name}: {times} random and {times} prioritised interleavings, seed {seed}");
