@@ -27,7 +27,7 @@ pub(crate) mod side_files;
 
 pub use scenario::BusScenario;
 
-use crate::disk::{DiskState, SimDisk};
+use crate::disk::{Detail, DiskState, SimDisk};
 use crate::journal::driven::Stopped;
 use crate::journal::explorer::{BrokenPromise, Options, Statistics, explore_application_on, guarded};
 use crate::violation::Broken;
@@ -42,8 +42,9 @@ pub use crate::deprecated::BusStory;
 /// Returns the first invariant that a crash breaks.
 pub fn explore_bus(scenario: &BusScenario, options: Options) -> Result<Statistics, BrokenPromise> {
     // The checks of a bus take many steps. With the usual number of crashes inside the checks, the run would
-    // take too long.
-    let options = Options { deeper_every: options.deeper_every * 16, ..options };
+    // take too long. Crashes at neighbouring bytes have nearly the same recovery, so they need even fewer.
+    let rarer = if options.detail == Detail::EveryStep { 256 } else { 16 };
+    let options = Options { deeper_every: options.deeper_every * rarer, ..options };
     let start = DiskState::of_seed(scenario.seed, scenario.sector_bytes());
     let explored = guarded(|| {
         let positions = positions::check(scenario, &SimDisk::from_state(start.clone()));

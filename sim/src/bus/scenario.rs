@@ -150,7 +150,8 @@ pub struct BusScenario {
 }
 
 impl BusScenario {
-    /// Creates the scenario of a seed. A smoke run has a shorter one.
+    /// Creates the scenario of a seed. Many short scenarios find more than a few long ones, so only every
+    /// seventh is long, and none in a smoke run.
     #[must_use]
     pub fn from_seed(seed: u64, smoke: bool) -> Self {
         let mut choice = ChaCha8Rng::seed_from_u64(seed);
@@ -176,7 +177,7 @@ impl BusScenario {
             salt: choice.random(),
             bus: small_bus(bus),
         };
-        let len = if smoke { choice.random_range(8..20) } else { choice.random_range(20..60) };
+        let len = choice.random_range(if smoke || seed % 7 != 6 { 8..20 } else { 20..60 });
         let mut steps: Vec<_> = (0..len).map(|_| step(&mut choice)).collect();
         for _ in (0..len / 4).filter(|_| has_side_files) {
             steps.insert(choice.random_range(len / 3..=steps.len()), Step::DamageSideFile(choice.random()));
