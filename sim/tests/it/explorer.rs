@@ -113,6 +113,22 @@ fn short_sequences_of_operations_survive_crashes() {
 }
 
 #[test]
+#[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
+fn a_journal_survives_crashes_while_large_commits_pause_its_preallocation() {
+    // The large sectors keep the number of states small.
+    let settings = Settings {
+        sector_bytes: 1 << 18,
+        segment_bytes: 1 << 21,
+        commit_bytes_max: 1 << 21,
+        ..settings(FramingKind::Record, 2, SyncPolicy::Always)
+    };
+    let script = "append:9 drain append:600000,600000 drain append:9 drain append:9 drain append:9 drain";
+    let (result, _) = explore_script(&settings, script, Options { deeper_every: 0, ..Options::smoke() });
+    let statistics = result.unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(statistics.states > 50, "{statistics}");
+}
+
+#[test]
 fn a_journal_survives_disk_faults() {
     let scripts = [
         "append:9,70 drain space:30 append:100 drain space-back append:5 drain read",
