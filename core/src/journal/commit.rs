@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::segments::{NewSegment, Preallocation, Room, in_proportion, marks_len};
 use super::{Journal, Output};
 use crate::index::TailCommit;
-use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy};
+use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy, Timestamp};
 
 /// The number of zeros that the journal preallocates in one step. The steps are small for two reasons. A
 /// commit that would overlap a running step waits for it, and each sync also flushes the new zeros.
@@ -176,7 +176,8 @@ impl<F: Framing> Journal<F> {
         let id = self.write_commit(frames.clone());
         let (commit, first, end) = (gathered.id, gathered.first, gathered.end);
         let batches = gathered.batches;
-        let in_flight = InFlight { commit, first, end, frames, record_bytes, points, batches, last_mark };
+        let in_flight =
+            InFlight { commit, first, end, frames, record_bytes, points, batches, last_mark, times };
         self.phase = Phase::Writing(id, in_flight);
     }
 
@@ -274,6 +275,8 @@ pub(super) struct InFlight {
     pub(super) batches: Vec<Range<Seq>>,
     /// The mark at the end of `frames`, if there is one.
     pub(super) last_mark: Option<Mark>,
+    /// The times for the marks before and after the records.
+    pub(super) times: [Timestamp; 2],
 }
 
 impl InFlight {

@@ -136,6 +136,6 @@ impl Queue {
 }
 
 /// Bytes at the beginning of a commit that are left free for its mark.
-const fn mark_room<F: Framing>(layout: Layout) -> usize {
+pub(super) const fn mark_room<F: Framing>(layout: Layout) -> usize {
     if layout.has_marks() { F::MARK_LEN } else { 0 }
 }

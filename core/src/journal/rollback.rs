@@ -5,7 +5,10 @@
 //! A commit also fails if its file cannot be opened, because there is no free file descriptor. Nothing was
 //! written then, so the commit is rolled back without a truncation.
 
+use bytes::BytesMut;
+
 use super::commit::{InFlight, Phase, Rollback, Unwritten};
+use super::queue::mark_room;
 use super::segments::Preallocation;
 use super::{Journal, Output};
 use crate::{Effect, Framing, IoFailure, Shortage};
@@ -58,11 +61,30 @@ impl<F: Framing> Journal<F> {
 
     /// Writes a commit again at the same offset. This segment gets no more zeros, because they would use up
     /// the space again.
-    fn write_again(&mut self, commit: InFlight) {
+    fn write_again(&mut self, mut commit: InFlight) {
+        self.renew_marks(&mut commit);
         self.active.preallocation = Preallocation::Disabled;
         let (segment, offset, data) = (self.active.id, self.active.end, commit.frames.clone());
         let id = self.emit(Effect::Write { segment, offset, data });
         self.phase = Phase::Writing(id, commit);
+    }
+
+    /// The sync of the truncation may have made earlier commits durable, and the marks of this one must prove that.
+    fn renew_marks(&self, commit: &mut InFlight) {
+        let room = mark_room::<F>(self.active.layout);
+        let mut frames = BytesMut::zeroed(room);
+        frames.extend_from_slice(commit.records());
+        let (last_mark, dropped) = self.active.add_marks::<F>(
+            self.view.durable_end(),
+            self.view.trimmed(),
+            commit.times,
+            &mut frames,
+        );
+        let old_start = commit.points.first().map_or(0, |(_, at)| *at);
+        for (_, at) in &mut commit.points {
+            *at = *at - old_start + (room - dropped) as u64;
+        }
+        (commit.frames, commit.last_mark) = (frames.freeze(), last_mark);
     }
 
     /// Rolls back the waiting records, none of which was written. Returns whether there were any.

@@ -6,7 +6,7 @@ use strandline_core::{
     Seq, Shortage, SyncPolicy,
 };
 
-use crate::disk::{Disk, at, close, drain, effects_of, open, payloads, small};
+use crate::disk::{Disk, at, close, drain, effects_of, open, payloads, scan_all, small};
 
 const NO_SPACE: IoFailure = IoFailure::new(IoOperation::Write, IoCause::NoSpace);
 const NO_FILE: IoFailure = IoFailure::new(IoOperation::Open, IoCause::TooManyFiles);
@@ -270,5 +270,38 @@ fn a_commit_without_space_gets_that_of_the_zeros_and_no_new_zeros_follow_a_short
         }
         assert_eq!(payloads(&disk).len(), if failure == NO_SPACE { 20 } else { 19 });
         assert!(!disk.log.iter().any(|effect| matches!(effect, Effect::Preallocate { .. })));
+    }
+}
+
+#[test]
+fn a_commit_that_is_repeated_on_a_full_disk_equals_one_after_a_sync() {
+    // A long commit ends with a mark, so the next one begins with none unless there was a sync between them.
+    for sync in [SyncPolicy::Never, SyncPolicy::Always] {
+        for lengths in [&[9][..], &[9, 9], &[9, 5_000], &[5_000, 9], &[5_000, 5_000]] {
+            let [repeated, plain] = [true, false].map(|is_full| {
+                let mut disk = Disk::default();
+                let config = Config { sync, segment_bytes: 1 << 16, preallocate_bytes: 1 << 15, ..small(2) };
+                let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
+                let (last, earlier) = lengths.split_last().unwrap();
+                for len in earlier {
+                    journal.append(at(1), &vec![1; *len]).unwrap();
+                    drain(&mut journal, &mut disk);
+                }
+                if is_full {
+                    let mut failure = Some(NO_SPACE);
+                    disk.fault =
+                        Some(Box::new(move |it| failure.take_if(|_| matches!(it, Effect::Write { .. }))));
+                } else {
+                    journal.request_sync();
+                    drain(&mut journal, &mut disk);
+                }
+                journal.append(at(2), &vec![2; *last]).unwrap();
+                drain(&mut journal, &mut disk);
+                let (_, report) = scan_all::<RecordFraming>(&disk);
+                assert_eq!(report.proven_end.get(), earlier.len() as u64, "{sync:?} {lengths:?}");
+                format!("{:?}", journal.view())
+            });
+            assert_eq!(repeated, plain, "{sync:?} {lengths:?}");
+        }
     }
 }
