@@ -167,17 +167,14 @@ impl<F: Framing> Journal<F> {
         let before = self.latest();
         self.latest = self.latest.max(gathered.latest);
         let times = [before, self.latest()];
-        let (last_mark, dropped) =
-            self.active.add_marks::<F>(durable_end, first, times, &mut gathered.frames);
-        let points =
-            gathered.points.iter().map(|(seq, at)| (*seq, at.saturating_sub(dropped) as u64)).collect();
+        let (last_mark, start) = self.active.add_marks::<F>(durable_end, first, times, &mut gathered.frames);
         assert_eq!(gathered.layout.version, self.active.layout.version, "a segment has one version");
         let frames = gathered.frames.freeze();
         let id = self.write_commit(frames.clone());
         let (commit, first, end) = (gathered.id, gathered.first, gathered.end);
-        let batches = gathered.batches;
+        let (points, batches) = (gathered.points, gathered.batches);
         let in_flight =
-            InFlight { commit, first, end, frames, record_bytes, points, batches, last_mark, times };
+            InFlight { commit, first, end, frames, start, record_bytes, points, batches, last_mark, times };
         self.phase = Phase::Writing(id, in_flight);
     }
 
@@ -205,7 +202,7 @@ impl<F: Framing> Journal<F> {
         self.active.unsynced = true;
         if let Some(last) = self.view.last_mut() {
             for (seq, at) in &commit.points {
-                last.note_record(*seq, offset + at);
+                last.note_record(*seq, offset + (commit.start + at) as u64);
             }
             for batch in &commit.batches {
                 (batch.start.get() + 1..batch.end.get()).for_each(|seq| last.note_linked(Seq::new(seq)));
@@ -267,10 +264,12 @@ pub(super) struct InFlight {
     pub(super) first: Seq,
     pub(super) end: Seq,
     pub(super) frames: Bytes,
+    /// The position of the first record in `frames`.
+    pub(super) start: usize,
     /// Bytes of the records without marks.
     pub(super) record_bytes: usize,
-    /// The positions of some records in `frames`.
-    pub(super) points: Vec<(Seq, u64)>,
+    /// The distances of some records from the first one, in bytes.
+    pub(super) points: Vec<(Seq, usize)>,
     /// The atomic batches of several records.
     pub(super) batches: Vec<Range<Seq>>,
     /// The mark at the end of `frames`, if there is one.
@@ -282,9 +281,7 @@ pub(super) struct InFlight {
 impl InFlight {
     /// The frames of the records, without the marks.
     pub(super) fn records(&self) -> &[u8] {
-        let start = self.points.first().and_then(|(_, at)| usize::try_from(*at).ok());
-        let records = start.and_then(|start| self.frames.get(start..start + self.record_bytes));
-        records.expect("the first point of a commit is its first record")
+        self.frames.get(self.start..self.start + self.record_bytes).expect("a commit contains its records")
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) struct PendingCommit {
     pub(super) first: Seq,
     pub(super) end: Seq,
     pub(super) frames: BytesMut,
-    /// The positions of some records in `frames`.
+    /// The distances of some records from the first one, in bytes.
     pub(super) points: Vec<(Seq, usize)>,
     /// The atomic batches of several records.
     pub(super) batches: Vec<Range<Seq>>,
@@ -100,14 +100,14 @@ impl Queue {
         debug_assert_eq!(open.end, seq, "the records of a commit have no gap");
         let count = drafts.len();
         for (index, draft) in drafts.enumerate() {
-            let at = open.frames.len();
+            let at = open.records::<F>().len();
             if open.points.last().is_none_or(|(_, last)| at - last >= POINT_STRIDE) {
                 open.points.push((open.end, at));
             }
             F::encode_linked((layout, Links::at(index, count)), open.end, now, draft, &mut open.frames);
             open.end = open.end.next();
             open.latest = open.latest.max(Some(F::time(draft.0, now)));
-            self.pending += open.frames.len() - at;
+            self.pending += open.records::<F>().len() - at;
         }
         if count > 1 {
             open.batches.push(seq..open.end);

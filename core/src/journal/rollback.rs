@@ -71,20 +71,12 @@ impl<F: Framing> Journal<F> {
 
     /// The sync of the truncation may have made earlier commits durable, and the marks of this one must prove that.
     fn renew_marks(&self, commit: &mut InFlight) {
-        let room = mark_room::<F>(self.active.layout);
-        let mut frames = BytesMut::zeroed(room);
+        let mut frames = BytesMut::zeroed(mark_room::<F>(self.active.layout));
         frames.extend_from_slice(commit.records());
-        let (last_mark, dropped) = self.active.add_marks::<F>(
-            self.view.durable_end(),
-            self.view.trimmed(),
-            commit.times,
-            &mut frames,
-        );
-        let old_start = commit.points.first().map_or(0, |(_, at)| *at);
-        for (_, at) in &mut commit.points {
-            *at = *at - old_start + (room - dropped) as u64;
-        }
-        (commit.frames, commit.last_mark) = (frames.freeze(), last_mark);
+        let (durable_end, first) = (self.view.durable_end(), self.view.trimmed());
+        (commit.last_mark, commit.start) =
+            self.active.add_marks::<F>(durable_end, first, commit.times, &mut frames);
+        commit.frames = frames.freeze();
     }
 
     /// Rolls back the waiting records, none of which was written. Returns whether there were any.

@@ -145,8 +145,7 @@ impl Active {
     /// `latest` contains two upper limits for the times of events. The first covers all events before the
     /// commit, and the second also covers the events of the commit.
     ///
-    /// Returns the mark at the end, if there is one, and the number of bytes that were removed from the
-    /// beginning.
+    /// Returns the mark at the end, if there is one, and the position of the first record.
     pub(crate) fn add_marks<F: Framing>(
         &self,
         durable_end: Seq,
@@ -159,22 +158,22 @@ impl Active {
         }
         let [before, after] = latest;
         let mark = self.mark(durable_end, first);
-        let dropped = if self.states(durable_end, first) {
+        let start = if self.states(durable_end, first) {
             let _room = frames.split_to(F::MARK_LEN);
-            F::MARK_LEN
+            0
         } else {
             if let Some(room) = frames.get_mut(..F::MARK_LEN) {
                 F::encode_mark_in(self.layout, &mark, before, room);
             }
-            0
+            F::MARK_LEN
         };
         let end = self.end + frames.len() as u64;
         if self.end / PAGE_BYTES == end.saturating_sub(1) / PAGE_BYTES {
-            return (None, dropped);
+            return (None, start);
         }
         let again = Mark { offset: end, ..mark };
         push_mark::<F>(self.layout, &again, after, frames);
-        (Some(again), dropped)
+        (Some(again), start)
     }
 }
 
@@ -249,7 +248,7 @@ impl<F: Framing> Journal<F> {
     }
 
     /// Bytes of a commit with its marks, and with the later mark that proves it.
-    const fn commit_len(&self, record_bytes: u64) -> u64 {
+    pub(super) const fn commit_len(&self, record_bytes: u64) -> u64 {
         let proof = if self.layout.has_marks() { F::MARK_LEN as u64 } else { 0 };
         record_bytes.saturating_add(marks_len::<F>(self.layout) + proof)
     }

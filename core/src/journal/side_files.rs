@@ -2,7 +2,7 @@
 //! the last segment cannot need.
 
 use super::Journal;
-use super::commit::Phase;
+use super::commit::{Phase, Unwritten};
 use crate::side::{Fingerprint, SideFile, StoredIndex};
 use crate::{Framing, SegmentId, SegmentView};
 
@@ -46,7 +46,12 @@ impl<F: Framing> Journal<F> {
         let last = match &self.phase {
             // The next segment was promised its room.
             Phase::Sealing(..) | Phase::Creating(..) => u64::MAX,
-            Phase::Writing(_, commit) => self.active.end.saturating_add(commit.frames.len() as u64),
+            // So was this commit, which may be written again with other marks.
+            Phase::Writing(_, commit)
+            | Phase::RollbackPending(Unwritten { commit, .. })
+            | Phase::RollingBack { unwritten: Unwritten { commit, .. }, .. } => {
+                self.active.end.saturating_add(self.commit_len(commit.record_bytes as u64))
+            }
             _ => self.active.end,
         };
         let last = last.max(self.active.extent).max(self.config.segment_bytes);

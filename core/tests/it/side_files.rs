@@ -10,8 +10,9 @@ use strandline_core::side::{
     Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable, SideFile, StoredIndex,
 };
 use strandline_core::{
-    Config, DiskUsage, EventDraft, EventFraming, Filter, Journal, LOST_TYPE, Monotonic, Report, Scan,
-    ScanOptions, ScanStep, SegmentId, SegmentView, Seq, Verify, View,
+    Config, DiskUsage, Effect, EventDraft, EventFraming, Filter, Framing, IoCause, IoFailure, IoOperation,
+    Journal, LOST_TYPE, Monotonic, Report, Scan, ScanOptions, ScanStep, SegmentId, SegmentView, Seq, Verify,
+    View,
 };
 
 use crate::disk::{Disk, answer, at, drain, open, scan, small, take, take_one};
@@ -455,7 +456,28 @@ fn a_side_file_leaves_exactly_the_room_of_an_oversized_commit() {
         answer(&mut journal, disk, effect);
     }
     disk.perform(&take_one(&mut journal).1).unwrap();
-    let room = 5_000 - disk.files.values().map(|file| file.len() as u64).sum::<u64>();
+    // The commit has no mark here, but keeps the room for one at each end, and for the one that proves it.
+    let marks = 3 * EventFraming::MARK_LEN as u64;
+    let room = 5_000 - marks - disk.files.values().map(|file| file.len() as u64).sum::<u64>();
     assert!(!journal.reserve_side_file(first, SideFile::Index, room + 1));
     assert!(journal.reserve_side_file(first, SideFile::Index, room));
+}
+
+#[test]
+fn a_side_file_never_takes_the_room_of_a_commit_that_is_repeated_on_a_full_disk() {
+    let (disk, first) = (&mut three_segments(12).0, SegmentId(Seq::new(1)));
+    let limited = Config { segments_bytes_max: 5_000, preallocate_bytes: 200, ..config(200) };
+    let (mut journal, _) = open::<EventFraming>(disk, limited).unwrap();
+    let mut failure = Some(IoFailure::new(IoOperation::Write, IoCause::NoSpace));
+    disk.fault = Some(Box::new(move |it| failure.take_if(|_| matches!(it, Effect::Write { .. }))));
+    let end = journal.view().written_end();
+    journal.append(at(0), EventDraft::new("t", "s", &[0; 1_000])).unwrap();
+    let mut side = 0;
+    while journal.view().written_end() == end {
+        let effect = take_one(&mut journal);
+        side = (1..5_000).rfind(|len| journal.reserve_side_file(first, SideFile::Index, *len)).unwrap_or(0);
+        answer(&mut journal, disk, effect);
+    }
+    let used = side + disk.files.values().map(|file| file.len() as u64).sum::<u64>();
+    assert!((4_500..=5_000).contains(&used), "{used}");
 }
