@@ -4,7 +4,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/../../../.."
 
-# CI has already built the library in this profile.
 cargo build --profile sim --locked -q -p strandline-exchange
 exchange=${CARGO_TARGET_DIR:-target}/sim/strandline-exchange
 work=$(mktemp -d)
