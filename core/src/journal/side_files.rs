@@ -52,7 +52,8 @@ impl<F: Framing> Journal<F> {
             | Phase::RollingBack { unwritten: Unwritten { commit, .. }, .. } => {
                 self.active.end.saturating_add(self.commit_len(commit.record_bytes as u64))
             }
-            _ => self.active.end,
+            // A mark may still have to prove the last commit.
+            _ => self.active.end.saturating_add(F::MARK_LEN as u64),
         };
         let last = last.max(self.active.extent).max(self.config.segment_bytes);
         let earlier = self.view.sealed_mut(segment).and_then(|segment| segment.side_file(kind)).unwrap_or(0);

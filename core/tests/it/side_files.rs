@@ -15,7 +15,7 @@ use strandline_core::{
     View,
 };
 
-use crate::disk::{Disk, answer, at, drain, open, scan, small, take, take_one};
+use crate::disk::{Disk, answer, at, close, drain, open, scan, scan_all, small, take, take_one};
 
 type Events = View<EventFraming>;
 
@@ -464,7 +464,7 @@ fn a_side_file_leaves_exactly_the_room_of_an_oversized_commit() {
 }
 
 #[test]
-fn a_side_file_never_takes_the_room_of_a_commit_that_is_repeated_on_a_full_disk() {
+fn a_side_file_never_takes_the_room_of_a_repeated_commit_or_of_its_proof() {
     let (disk, first) = (&mut three_segments(12).0, SegmentId(Seq::new(1)));
     let limited = Config { segments_bytes_max: 5_000, preallocate_bytes: 200, ..config(200) };
     let (mut journal, _) = open::<EventFraming>(disk, limited).unwrap();
@@ -473,11 +473,12 @@ fn a_side_file_never_takes_the_room_of_a_commit_that_is_repeated_on_a_full_disk(
     let end = journal.view().written_end();
     journal.append(at(0), EventDraft::new("t", "s", &[0; 1_000])).unwrap();
     let mut side = 0;
-    while journal.view().written_end() == end {
+    while journal.view().durable_end() == end {
         let effect = take_one(&mut journal);
         side = (1..5_000).rfind(|len| journal.reserve_side_file(first, SideFile::Index, *len)).unwrap_or(0);
         answer(&mut journal, disk, effect);
     }
-    let used = side + disk.files.values().map(|file| file.len() as u64).sum::<u64>();
-    assert!((4_500..=5_000).contains(&used), "{used}");
+    close(journal, disk);
+    assert_eq!(side + disk.files.values().map(|file| file.len() as u64).sum::<u64>(), 5_000);
+    assert_eq!(scan_all::<EventFraming>(disk).1.proven_end, end.next());
 }
