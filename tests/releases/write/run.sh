@@ -4,6 +4,7 @@
 #   tests/releases/write/run.sh COMMIT      all but 249e39d need curl, nats-server and the ports 24001 to 24009;
 #                                           from fcdb7779 on, also Python 3.11
 #   tests/releases/write/run.sh COMMIT PROGRAM      only the directories of write/PROGRAM.rs
+#   tests/releases/write/run.sh COMMIT --commands   only directories that need no program in Rust and no NATS
 set -euo pipefail
 release=$1
 program=${2:-}
@@ -17,12 +18,22 @@ PATH=$CARGO_TARGET_DIR/debug:$PATH
 
 has_batches() { git -C "$here" merge-base --is-ancestor 648618e7 "$release"; }
 has_tags() { git -C "$here" merge-base --is-ancestor fcdb7779 "$release"; }
+has_disorder() { git -C "$here" merge-base --is-ancestor 994045b2 "$release"; }
+
+install_module() {
+  python3 -m venv "$work/python"
+  CARGO_TARGET_DIR=$CARGO_TARGET_DIR/python MATURIN_PEP517_ARGS='--locked --profile dev' \
+    "$work/python/bin/pip" install -q -c python/tests/requirements.txt './python[eventsourcing]'
+}
 
 build() (
   mkdir -p "$work/source/cli/src/bin"
   git -C "$here/../../.." archive "$release" | tar -x -m -C "$work/source"
   cd "$work/source"
-  if [ "$release" = 249e39d ] || [ -n "$program" ]; then
+  if [ "$program" = --commands ]; then
+    install_module
+    cargo build -q --locked --package=strandline-{cli,exchange}
+  elif [ "$release" = 249e39d ] || [ -n "$program" ]; then
     cp "$here/${program:-$release}.rs" cli/src/bin/write-release.rs
     cargo build -q --locked -p strandline-cli
   else
@@ -30,9 +41,7 @@ build() (
     if has_batches; then cp "$here"/{batches,indexed}.rs examples/src/bin; fi
     if has_tags; then
       cp "$here"/{positions,tagged}.rs examples/src/bin
-      python3 -m venv "$work/python"
-      CARGO_TARGET_DIR=$CARGO_TARGET_DIR/python MATURIN_PEP517_ARGS='--locked --profile dev' \
-        "$work/python/bin/pip" install -q -c python/tests/requirements.txt './python[eventsourcing]'
+      install_module
     fi
     sed -i -e '/^tokio\./d' -e '/^\[dependencies]/a strandline-exchange.workspace = true\ntokio.workspace = true' \
       examples/Cargo.toml
@@ -156,6 +165,16 @@ others() {
   fi
 }
 
+# Writes a copy of `recorded` that has lost its first event.
+salvaged() {
+  cp -r recorded "$work/corrupt"
+  printf xx | dd of="$work/corrupt/event-journal-00000000000000000001.seg" bs=1 seek=110 conv=notrunc status=none
+  strandline salvage "$work/corrupt" --to salvaged || [ $? = 1 ]
+}
+
+# write_with MODULE: calls the function `write` of a Python module in this folder.
+write_with() { PYTHONPATH=$here "$work/python/bin/python" -B -c "import $1; $1.write()"; }
+
 # Writes atomic batches, side files, and the manifests and records that only a repair leaves.
 since_batches() {
   batches
@@ -168,9 +187,7 @@ since_batches() {
   events 31 34 | strandline pub "$address"
   strandline sub "$address" --durable billing --after 20 --limit 2
   stop -TERM
-  cp -r recorded "$work/corrupt"
-  printf xx | dd of="$work/corrupt/event-journal-00000000000000000001.seg" bs=1 seek=110 conv=notrunc status=none
-  strandline salvage "$work/corrupt" --to salvaged || [ $? = 1 ]
+  salvaged
   strandline-exchange run session-withdrawn --commands 250 --snapshot-every 70 --deterministic
   strandline-exchange replay-check session-withdrawn --withdraw-snapshot | grep withdrew
 }
@@ -196,7 +213,25 @@ since_tags() {
     cp -r "$directory" "$work"
     positions "$work/$directory" >"$directory.positions"
   done
-  PYTHONPATH=$here "$work/python/bin/python" -B -c 'import dog_school; dog_school.write()'
+  write_with dog_school
+}
+
+# Writes a manifest of version 3, and events with the member `disorder`.
+since_disorder() {
+  cp -r salvaged lost-accepted
+  strandline accept-loss lost-accepted
+  write_with ledger
+}
+
+# Writes what the commands and the Python module can write alone. The backups have manifests of version 4.
+with_commands() {
+  events 1 60 | strandline record recorded --segment-size 4KiB
+  killed_bus
+  strandline-exchange run session --commands 250 --snapshot-every 70 --deterministic
+  strandline backup session --to session-backup
+  salvaged
+  write_with dog_school
+  since_disorder
 }
 
 # Removes the end of the last record of both journals.
@@ -209,10 +244,11 @@ tear() {
 build
 mkdir "$work/data"
 cd "$work/data"
-write-release
+if [ "$program" = --commands ]; then with_commands >/dev/null; else write-release; fi
 [ -n "$program" ] || others >/dev/null
 if [ -z "$program" ] && has_batches; then since_batches >/dev/null; fi
 if [ -z "$program" ] && has_tags; then since_tags >/dev/null; fi
+if [ -z "$program" ] && has_disorder; then since_disorder >/dev/null; fi
 [ ! -d torn-batch ] || tear torn-batch
 for directory in */; do
   # `cat` fails on a torn tail, and on a lost event.
