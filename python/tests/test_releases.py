@@ -1,6 +1,8 @@
 """The programs, the interface and the data of releases keep working. See tests/releases/README.md."""
 
+import contextlib
 import importlib
+import json
 import os
 import re
 import shutil
@@ -18,7 +20,7 @@ import strandline
 PINNED = Path(__file__).resolve().parents[2] / "tests/releases"
 
 
-@pytest.fixture(params=["fcdb7779"])
+@pytest.fixture(params=["fcdb7779", "994045b2"])
 def release(request):
     return request.param
 
@@ -125,3 +127,20 @@ def test_dcb_events_keep_their_tags_and_decide_conditions(factory):
     with pytest.raises(IntegrityError):
         recorder.append([joined], DCBAppendCondition(course))
     assert recorder.append([joined], DCBAppendCondition(course, after=1)) == 3
+
+
+@pytest.mark.parametrize("release", ["994045b2"])
+@pytest.mark.usefixtures("writer")
+def test_a_long_aggregate_finds_its_late_version_and_keeps_its_disorder():
+    ledger = importlib.import_module("ledger")
+    with contextlib.closing(ledger.recorders()) as factory:
+        recorder = factory.application_recorder()
+        first = [ledger.entry(version) for version in range(1, 11)]
+        assert recorder.select_events("account", lte=10) == first
+        assert recorder.select_events("account", limit=10) == first
+        with pytest.raises(IntegrityError):
+            recorder.insert_events([ledger.entry(5)])
+        recorder.insert_events([ledger.entry(201)])
+    with strandline.open("python-ledger", name="ledger.events") as journal:
+        stated = [json.loads(event.data).get("disorder") for event in journal.select()]
+    assert stated == [None] * 126 + [0] * 23 + [145] * 52

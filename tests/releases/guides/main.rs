@@ -108,6 +108,22 @@ fn since_tags(name: &str) -> Outcome {
             },
             use crate::redirected as strandline_cluster;
         ),
+        other => since_states(other),
+    }
+}
+
+fn since_states(name: &str) -> Outcome {
+    match name {
+        "tickets" => guide!("994045b2/readme.rs", main().map_err(|error| error as _)),
+        "claim" => guide!("994045b2/claim.rs"),
+        "decide_on" => guide!("994045b2/decide_on.rs", main().map_err(|error| error as _)),
+        "decide_on_once" => guide!("994045b2/decide_on_once.rs", main().map_err(|error| error as _)),
+        "start_from" => guide!("994045b2/start_from.rs"),
+        "follow_query" => guide!("994045b2/follow_query.rs", {
+            let saved = std::env::args().nth(2).unwrap_or_default().parse()?;
+            let journal = EventJournal::open("tickets")?;
+            Ok(tokio::runtime::Runtime::new()?.block_on(list_sales(journal, saved))?)
+        }),
         other => {
             Err(format!("there is no program {other:?}; tests/releases/guides/main.rs lists them").into())
         }

@@ -2,13 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use strandline::{EventJournal, OwnedDraft};
+
 use crate::place::{PATIENCE, Place};
 
 #[test]
 fn the_programs_of_the_guides_run_and_continue() {
     const FIRST: &str = "1 order.placed {\"id\":7}\n";
     const SECOND: &str = "2 order.placed {\"id\":7}\n";
-    let runs: [&[(&str, &[&str])]; 9] = [
+    let runs: [&[(&str, &[&str])]; 11] = [
         &[
             ("readme", &["event 1 is durable\n", FIRST]),
             ("journal", &[FIRST, SECOND]),
@@ -25,6 +27,8 @@ fn the_programs_of_the_guides_run_and_continue() {
         &[("transfer", &[]), ("in_memory", &[])],
         &[("decide", &[]), ("decide_once", &[]), ("saved_state", &[]), ("session_restore", &["5 1\n"])],
         &[("cluster_tags", &["30\n"]), ("cluster_token", &["buy 7\n"])],
+        &[("tickets", &["event 1 is durable\n"]), ("tickets", &["event 2 is durable\n"])],
+        &[("claim", &[]), ("decide_on", &[]), ("decide_on_once", &[]), ("start_from", &[])],
     ];
     for programs in runs {
         let place = Place::new();
@@ -65,6 +69,20 @@ fn the_read_model_of_the_guide_continues_after_a_position_that_python_saved() {
     let model = place.start(&format!("guide read_model {}", saved[1]));
     assert_eq!(model.line().unwrap(), r#"ordered ["tea"]"#);
     assert_eq!(model.line().unwrap(), format!("now at {}", saved[2]));
+}
+
+#[test]
+fn the_follower_of_a_query_gets_only_the_matching_events_after_its_position() {
+    let place = Place::new();
+    let journal = EventJournal::open(place.path("tickets")).unwrap();
+    let sales = ["concert:9", "concert:8", "concert:9"];
+    let sales = sales.map(|concert| OwnedDraft::new("sold", "/shop", "{}").tag(concert));
+    journal.append_tagged(None, &sales).unwrap();
+    let [saved, last] = [1, 3].map(|seq| journal.position(seq.into()));
+    journal.close().unwrap();
+    let follower = place.start(&format!("guide follow_query {saved}"));
+    assert_eq!(follower.line().unwrap(), "3 sold");
+    assert_eq!(follower.line().unwrap(), format!("now at {last}"));
 }
 
 /// Waits until the subscriber in the directory `bus` has acknowledged event 1.

@@ -6,6 +6,7 @@ use serde_json::json;
 use strandline::bus::EventBus;
 
 use crate::place::{Place, files, json_lines};
+use crate::stored::{WRITER_OF_DISORDER, WRITER_OF_TIES};
 
 #[test]
 fn the_manifest_or_two_older_segments_reveal_that_the_newest_one_is_missing() {
@@ -74,7 +75,7 @@ fn a_manifest_of_version_2_keeps_a_loss_on_record_until_it_is_accepted() {
 
 #[test]
 fn an_accepted_loss_and_the_journals_of_a_backup_are_still_known() {
-    let place = Place::with_data(crate::stored::WRITER_OF_TIES);
+    let place = Place::with_data(WRITER_OF_TIES);
     place.run("strandline restore lost-backup --to restored");
     for directory in ["lost-accepted", "restored"] {
         let events =
@@ -85,4 +86,32 @@ fn an_accepted_loss_and_the_journals_of_a_backup_are_still_known() {
         fs::remove_file(place.path("lost-backup").join(file)).unwrap();
     }
     assert_eq!(place.output("strandline verify lost-backup", "").status.code(), Some(1));
+}
+
+/// `salvaged` has the same events as `lost-accepted`, but nobody has accepted its loss.
+#[test]
+fn a_manifest_of_version_3_lets_a_filter_skip_the_lost_event() {
+    let place = Place::with_data(WRITER_OF_DISORDER);
+    let manifest = fs::read(place.path("lost-accepted/event-journal.manifest")).unwrap();
+    assert!(manifest.starts_with(b"SLMF\x03"));
+    assert_eq!(place.output("strandline cat salvaged --type t1", "").status.code(), Some(1));
+    let recorded = json_lines(&place.feed("strandline record lost-accepted --type t1", "1\n"));
+    assert_eq!(recorded[0]["first"], 61);
+    let events = json_lines(&place.run("strandline cat lost-accepted --type t1"));
+    let numbers = Vec::from_iter(events.iter().map(|event| event["sequence"].clone()));
+    assert_eq!(numbers, Vec::from_iter((3..=61).step_by(2)));
+}
+
+/// `bus` has continued after its backup, so a new backup has another identity.
+#[test]
+fn a_manifest_of_version_4_reveals_a_journal_of_another_backup() {
+    let place = Place::with_data(WRITER_OF_DISORDER);
+    let manifest = fs::read(place.path("bus-backup/event-journal.manifest")).unwrap();
+    assert!(manifest.starts_with(b"SLMF\x04"));
+    place.run("strandline backup bus --to later");
+    for file in files(&place.path("later")).iter().filter(|file| file.starts_with("subscriptions")) {
+        fs::copy(place.path("later").join(file), place.path("bus-backup").join(file)).unwrap();
+    }
+    let found = place.output("strandline verify bus-backup", "");
+    assert_eq!(found.status.code(), Some(1), "{found:?}");
 }

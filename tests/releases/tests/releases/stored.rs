@@ -18,6 +18,8 @@ pub(crate) const WRITER_OF_BATCHES: &str = "9a7a4a9";
 pub(crate) const WRITER_OF_TAGS: &str = "2e68b999";
 /// The commit that wrote only manifests of versions 3 and 4.
 pub(crate) const WRITER_OF_TIES: &str = "6e3c7d69";
+/// The release that wrote only a bus, a session, their backups, an accepted loss, and the directories of Python.
+pub(crate) const WRITER_OF_DISORDER: &str = "994045b2";
 
 /// Returns whether `found` is `expected`, perhaps with more members.
 fn extends(found: &Value, expected: &Value) -> bool {
@@ -62,7 +64,8 @@ fn directories(release: &str) -> Vec<String> {
 
 #[test]
 fn no_byte_that_a_release_wrote_has_changed() {
-    for release in WRITERS.into_iter().chain([WRITER_OF_BATCHES, WRITER_OF_TAGS, WRITER_OF_TIES]) {
+    let others = [WRITER_OF_BATCHES, WRITER_OF_TAGS, WRITER_OF_TIES, WRITER_OF_DISORDER];
+    for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
         let sums = fs::read_to_string(data.join("SHA256SUMS")).unwrap();
         assert_eq!(sums.lines().count() + 1, files(&data).len());
@@ -76,9 +79,8 @@ fn no_byte_that_a_release_wrote_has_changed() {
 
 #[test]
 fn every_directory_has_the_contents_that_its_release_read() {
-    for (release, count) in
-        WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain([(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1)])
-    {
+    let others = [(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1), (WRITER_OF_DISORDER, 8)];
+    for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));
         assert_eq!(directories.len(), count);
         directories.iter().for_each(|directory| assert_whole(&place, directory));
@@ -143,14 +145,14 @@ fn assert_bus_continues(place: &Place, directory: &str, last: u64) {
 
 #[test]
 fn a_killed_bus_continues_with_its_positions_and_its_gap() {
-    for place in WRITERS.map(Place::with_data) {
-        assert_bus_continues(&place, "bus", 24);
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER]) {
+        assert_bus_continues(&Place::with_data(release), "bus", 24);
     }
 }
 
 #[test]
 fn every_backup_is_restored_whole() {
-    for release in WRITERS {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER]) {
         let place = Place::with_data(release);
         for backup in directories(release).iter().filter(|name| name.ends_with("-backup")) {
             fs::rename(place.path(backup), place.path("moved")).unwrap();
@@ -171,7 +173,7 @@ fn every_backup_is_restored_whole() {
 
 #[test]
 fn a_backup_opens_like_its_original() {
-    for release in WRITERS {
+    for release in WRITERS.into_iter().chain([WRITER_OF_DISORDER]) {
         let place = Place::with_data(release);
         for backup in directories(release) {
             match &*backup {
@@ -194,6 +196,7 @@ fn a_backup_is_updated_with_new_events() {
         ("648618e7", "bus"),
         ("fcdb7779", "version-2"),
         ("fcdb7779", "bus"),
+        (WRITER_OF_DISORDER, "bus"),
     ] {
         let place = Place::with_data(release);
         place.feed(&format!("strandline record {directory}"), "\"new\"\n");
@@ -231,4 +234,12 @@ fn a_session_does_not_use_its_withdrawn_snapshot() {
     for release in ["648618e7", "fcdb7779"] {
         continue_session(&Place::with_data(release), "session-withdrawn", false);
     }
+}
+
+#[test]
+fn a_session_with_its_whole_history_continues_from_its_snapshot() {
+    let place = Place::with_data(WRITER_OF_DISORDER);
+    continue_session(&place, "session", true);
+    let checked = json_lines(&place.run("strandline replay-check session --json"));
+    assert!(extends(&checked[0], &json!({"verdict": "same", "commands": 251})), "{checked:?}");
 }
