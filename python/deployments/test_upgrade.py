@@ -1,37 +1,57 @@
-"""Processes of the last release and of this one share a directory, and hand it to each other under load."""
+"""Processes of earlier releases and of this one share a directory, and hand it to each other under load."""
 
 import contextlib
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 import strandline
 
+RELEASES = ["fcdb7779", "994045b2"]
+NEW = "installed"
+
 WORKER = """
 import os, select, sys, strandline
 from strandline import Event, Query
-is_new = hasattr(strandline, "States")
+has_states = hasattr(strandline, "States")
 journal, count = strandline.open(sys.argv[1], timeout=120), 0
-print(is_new)
+print(strandline.__file__)
 def rule(sold):
     return [Event("sold", str(os.getpid()), str(sold + n)) for n in (0, 1)]
-state, follower = is_new and strandline.States(0, lambda sold, _: sold + 1).of(Query()), journal.follow()
+state, follower = has_states and strandline.States(0, lambda sold, _: sold + 1).of(Query()), journal.follow()
 while not select.select([0], [], [], 0.02)[0]:
-    if is_new and count % 4:
+    if has_states and count % 4:
         numbers = journal.decide_on(state, rule)
     else:
         numbers = journal.decide(Query(), lambda events: rule(len(events)))
     while (event := next(follower)).seq < numbers[-1]:
-        assert not is_new or event.continues_batch or event.seq % 2 == 0
+        assert not has_states or event.continues_batch or event.seq % 2 == 0
     if (count := count + 2) == 20:
         print("works")
 print(count)
 """
 
 
-@pytest.mark.parametrize("releases", [[0, 0, 1, 1, 1], [1, 0, 0, 1, 0, 1]], ids=["old owner", "new owner"])
+def orders():
+    """Yields the releases of the workers, in the order of their starts. The first worker is the first owner."""
+    for old in RELEASES:
+        yield pytest.param([old, old, NEW, NEW, NEW], id=f"owner of {old}")
+        yield pytest.param([NEW, old, old, NEW, old, NEW], id=f"guests of {old}")
+    yield pytest.param([*RELEASES, NEW] * 2, id="all, oldest first")
+    yield pytest.param([NEW, *reversed(RELEASES)] * 2, id="all, newest first")
+
+
+def folder_of(release):
+    """Returns the folder that has the package `strandline` of a release."""
+    if release == NEW:
+        return Path(strandline.__file__).parents[1]
+    return Path(os.environ["STRANDLINE_RELEASES"]).absolute() / f"{release}-python"
+
+
+@pytest.mark.parametrize("releases", list(orders()))
 def test_a_rolling_upgrade_stores_each_decision_once(tmp_path, releases):
     running, counts = [], {}
 
@@ -40,13 +60,15 @@ def test_a_rolling_upgrade_stores_each_decision_once(tmp_path, releases):
         counts[worker.pid] = int(worker.communicate()[0])
 
     with contextlib.ExitStack() as stack:
-        for is_new in releases:
-            settings = os.environ | {"PYTHONPATH": "" if is_new else os.environ["STRANDLINE_RELEASED_MODULE"]}
+        for release in releases:
+            folder = folder_of(release)
+            settings = os.environ | {"PYTHONPATH": "" if release == NEW else str(folder)}
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
             worker = stack.enter_context(
                 subprocess.Popen([sys.executable, "-uc", WORKER, tmp_path], env=settings, **pipes)
             )
-            assert [worker.stdout.readline(), worker.stdout.readline()] == [f"{bool(is_new)}\n", "works\n"]
+            assert worker.stdout.readline() == f"{folder / 'strandline/__init__.py'}\n"
+            assert worker.stdout.readline() == "works\n"
             running.append(worker)
             if len(running) == 3:
                 stop_oldest()
