@@ -3,11 +3,13 @@
 //! After each commit, the journal moves every feed over the events that do not match it. So a feed is woken only by
 //! its own events, and a trim of other events does not fail it.
 
+mod interests;
 mod part;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+pub use interests::Interests;
 pub use part::{Part, PartStep};
 
 use crate::{EventFraming, History, Monotonic, OPEN_END, Position, Query, ReadError, Seq, Trims, View};

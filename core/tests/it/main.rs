@@ -5,6 +5,7 @@
 mod arbitrary_bytes;
 mod batches;
 mod bus;
+mod choices;
 mod commit;
 mod damage;
 mod deciding;
@@ -21,6 +22,7 @@ mod framing;
 mod golden;
 mod history;
 mod indexes;
+mod interests;
 mod losses;
 mod manifest;
 mod marks;
