@@ -1,6 +1,6 @@
 //! Answers other processes on a Unix socket. Its threads need no GIL, so a busy owner delays no guest.
 
-use std::io::{self, BufReader, Read as _, Write as _};
+use std::io::{self, BufReader, Read as _};
 use std::mem::ManuallyDrop;
 use std::net::Shutdown;
 use std::os::fd::OwnedFd;
@@ -13,6 +13,8 @@ use std::{fs, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{Mode, chmod, fchmod};
+use rustix::io::retry_on_intr;
+use rustix::net::SendFlags;
 use socket2::{Domain, SockAddr, Socket, Type};
 use strandline::core::receipt::Receipt;
 
@@ -106,10 +108,10 @@ fn dismiss((guest, _): &(Weak<UnixStream>, Instant)) {
     _ = guest.upgrade().map(|guest| guest.shutdown(Shutdown::Read));
 }
 
-fn answer(mut guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> {
+fn answer(guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<()> {
     guest.set_nonblocking(false)?;
     guest.set_write_timeout(Some(WRITE_TIMEOUT))?;
-    guest.write_all(&[&(greeting.len() as u64).to_le_bytes(), greeting].concat())?;
+    send(guest, &[&(greeting.len() as u64).to_le_bytes(), greeting].concat())?;
     let (mut input, mut length) = (BufReader::new(guest), [0; 8]);
     while input.read_exact(&mut length).is_ok() {
         let mut bytes = Vec::new();
@@ -120,16 +122,27 @@ fn answer(mut guest: &UnixStream, calls: &Calls, greeting: &[u8]) -> io::Result<
         // The guest has read all earlier messages, so this does not block. It fails if the guest has left.
         let announce = |Receipt { first, time }| {
             if request.options.process != 0 {
-                _ = { guest }.write_all(&frame(&(
-                    RECEIPT,
-                    first.get().to_le_bytes(),
-                    time.as_millis().to_le_bytes(),
-                )));
+                let receipt = (RECEIPT, first.get().to_le_bytes(), time.as_millis().to_le_bytes());
+                _ = send(guest, &frame(&receipt));
             }
         };
         let answer = calls.call(&request, announce);
-        guest.write_all(&frame(&answer))?;
+        send(guest, &frame(&answer))?;
     }
     // This answers a request that is on its way, so that the guest can repeat it.
-    guest.write_all(&frame(&Err::<Answer, _>(Kind::OwnerLeft.with(""))))
+    send(guest, &frame(&Err::<Answer, _>(Kind::OwnerLeft.with(""))))
+}
+
+/// Works like `write_all`. With Rust 1.89, that raises SIGPIPE if the guest has left, which can end the owner.
+fn send(guest: &UnixStream, mut unsent: &[u8]) -> io::Result<()> {
+    // Apple's systems lack the flag.
+    #[cfg(target_vendor = "apple")]
+    let flags = SendFlags::empty();
+    #[cfg(not(target_vendor = "apple"))]
+    let flags = SendFlags::NOSIGNAL;
+    while !unsent.is_empty() {
+        let sent = retry_on_intr(|| rustix::net::send(guest, unsent, flags))?;
+        unsent = &unsent[sent..];
+    }
+    Ok(())
 }
