@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use strandline::core::receipt::Receipt;
-use strandline::{Condition, Directory, EventJournal, Position, Query, ReadError, ReadUpTo, Seq};
+use strandline::{Condition, Directory, EventJournal, OwnedDraft, Position, Query, ReadError, ReadUpTo, Seq};
 
 use crate::failure::{Failure, Kind};
 use crate::journals::{Found, Journals};
-use crate::notices::{Notices, Ticket, WAIT_MS};
-use crate::request::{Answer, Call, Draft, Item, Read, Request, Row, Scope, checked, query_of};
+use crate::notices::{Notices, Permission, Ticket, WAIT_MS};
+use crate::request::{Answer, Call, Item, Read, Request, Revision, Row, Scope, checked, query_of};
 
 /// The bytes of payloads after which a page ends.
 const PAGE_BYTES: usize = 1 << 20;
@@ -31,23 +31,27 @@ impl Calls {
 
     /// `announce` gets the receipt of an append before its events can be written.
     pub fn call(&self, request: &Request, announce: impl Fn(Receipt)) -> Result<Answer, Failure> {
-        let Request { journal: name, call, options } = request;
+        let Request { journal: name, call, options, revision } = request;
         let ticket = options.ticket.map(|caller| (options.process, caller));
         let find = |creates| self.journals.get(name, options.process, creates);
         match call {
             _ if options.is_hello => {}
             Call::Read(call) => {
-                ticket.into_iter().for_each(|ticket| self.notices.watch(name, ticket));
+                if let Some(ticket) = ticket {
+                    self.notices.watch(name, ticket, &query_of(&call.scope.0));
+                }
                 // A guest of 0.3.0 creates its journal with a read.
                 return match (find(Some(options.process == 0))?, Seq::new(call.scope.1)) {
-                    (Found::Open(open), _) => read(&open.journal, call, options.links),
+                    (Found::Open(open), _) => read(&open.journal, call, options.links, *revision),
                     (_, Seq::ZERO) => Ok(Answer::Page(Vec::new(), false, 0, Position::START.to_string())),
                     (_, after) => Err(ReadError::PastEnd { after, last: Seq::ZERO }.into()),
                 };
             }
             Call::Append(events, condition) => {
-                let result = self.append(request, (events, condition.as_ref()), ticket, announce);
-                self.notices.finish(name, ticket, true);
+                let drafts = checked(events).inspect_err(|_| self.notices.finish(name, ticket, &[]))?;
+                let result = self.append(request, &drafts, condition.as_ref(), ticket, announce).transpose();
+                let Some(result) = result else { return Ok(Answer::Appended(0, 0)) };
+                self.notices.finish(name, ticket, &drafts);
                 return result;
             }
             Call::Begin(query, ms) => {
@@ -63,7 +67,7 @@ impl Calls {
                 };
                 return Ok(Answer::Begun(has_turn.then(|| (id, end.seq().get(), end.to_string()))));
             }
-            Call::Leave => self.notices.finish(name, ticket, false),
+            Call::Leave => self.notices.finish(name, ticket, &[]),
             Call::Notices(known, waits) => return self.notices.fetch(options.process, *known, *waits),
             Call::Open(creates) => {
                 return Ok(Answer::Opened(if let Found::Absent(others) = find(*creates)? {
@@ -77,26 +81,30 @@ impl Calls {
         Ok(Answer::Done(true))
     }
 
+    /// Returns `None` if the caller must wait for a turn.
     fn append(
         &self,
-        Request { journal: name, options, .. }: &Request,
-        (events, condition): (&[Draft], Option<&Scope>),
+        Request { journal: name, options, revision, .. }: &Request,
+        drafts: &[OwnedDraft],
+        condition: Option<&Scope>,
         ticket: Option<Ticket>,
         announce: impl Fn(Receipt),
-    ) -> Result<Answer, Failure> {
-        let drafts = checked(events)?;
+    ) -> Result<Option<Answer>, Failure> {
         let Found::Open(open) = self.journals.get(name, options.process, Some(true))? else {
             unreachable!("an append creates its journal");
         };
         let condition = condition.map(|scope| resolve(&open.journal, scope)).transpose()?;
-        if let Some((ticket, (query, _))) = ticket.zip(condition.as_ref())
-            && !self.notices.take_turn(name, ticket, |caller| caller.add_changed(query, &drafts))
-        {
-            return Err(Kind::Conflict.with("another caller has the turn"));
+        if let Some((ticket, (query, _))) = ticket.zip(condition.as_ref()) {
+            let can_wait = *revision >= Revision::BatchEnds;
+            match self.notices.ask_to_append(name, ticket, query, drafts, can_wait) {
+                Permission::Granted => {}
+                Permission::Wait => return Ok(None),
+                Permission::Refused => return Err(Kind::Conflict.with("another caller has the turn")),
+            }
         }
         let condition = condition.map(|(query, after)| Condition::unmatched(query, after));
-        let numbers = open.journal.append_with_receipt(condition.as_ref(), &drafts, announce)?;
-        Ok(Answer::Appended(numbers.start.get(), numbers.end.get()))
+        let numbers = open.journal.append_with_receipt(condition.as_ref(), drafts, announce)?;
+        Ok(Some(Answer::Appended(numbers.start.get(), numbers.end.get())))
     }
 }
 
@@ -107,7 +115,7 @@ fn resolve(journal: &EventJournal, (items, after, known): &Scope) -> Result<(Que
     Ok((query_of(items), Seq::new(*after)))
 }
 
-fn read(journal: &EventJournal, call: &Read, links: bool) -> Result<Answer, Failure> {
+fn read(journal: &EventJournal, call: &Read, links: bool, revision: Revision) -> Result<Answer, Failure> {
     let (query, after) = resolve(journal, &call.scope)?;
     // A page without room for events would not notice this.
     let last = journal.durable_end().previous();
@@ -121,7 +129,9 @@ fn read(journal: &EventJournal, call: &Read, links: bool) -> Result<Answer, Fail
     if let Some(before) = call.before {
         selection = selection.before(Seq::new(before));
     }
-    let (end, mut rows, mut bytes, mut continued) = (selection.position(), Vec::new(), 0, Vec::new());
+    let (end, mut rows, mut bytes) = (selection.position(), Vec::new(), 0);
+    let mut batch = Seq::ZERO..Seq::ZERO;
+    let mut ends = Vec::new();
     let has_more = loop {
         if rows.len() >= call.limit || bytes >= PAGE_BYTES {
             break true;
@@ -133,33 +143,46 @@ fn read(journal: &EventJournal, call: &Read, links: bool) -> Result<Answer, Fail
             // The next page begins with this error.
             Some(Err(_)) => break true,
         };
-        continued.extend((links && event.continues_batch()).then(|| event.seq().get()));
+        if links {
+            if !batch.contains(&event.seq()) {
+                let next = event.seq().next();
+                batch = event.seq()..if event.continues_batch() { journal.batch_end(next) } else { next };
+            }
+            ends.push(batch.end.previous().get());
+        }
         let (tags, event) = (event.tags().iter().map(String::from).collect(), event.as_event());
         let (name, source, time) =
             (event.event_type.into(), event.source.into(), event.timestamp.as_millis());
         rows.push(Row(event.seq.get(), name, source, event.payload.into(), tags, time));
         bytes += event.payload.len();
     };
-    if links {
-        let linked = linked(journal, &call.scope.0, &rows, continued);
+    if !links {
+        return Ok(Answer::Page(rows, has_more, end.seq().get(), end.to_string()));
+    }
+    let linked = linked(journal, &call.scope.0, &rows, &ends);
+    if revision < Revision::BatchEnds {
         return Ok(Answer::LinkedPage(rows, has_more, end.seq().get(), end.to_string(), linked));
     }
-    Ok(Answer::Page(rows, has_more, end.seq().get(), end.to_string()))
+    Ok(Answer::BatchedPage(rows, has_more, end.seq().get(), end.to_string(), linked, ends))
 }
 
-/// Keeps those of some continued events after which another event of the same atomic batch matches.
-fn linked(journal: &EventJournal, items: &[Item], rows: &[Row], mut continued: Vec<u64>) -> Vec<u64> {
-    let (mut numbers, mut batch_end) = (Vec::from_iter(rows.iter().map(|row| row.0)), Seq::ZERO);
+/// Returns the events after which another event of the same atomic batch matches. `ends` has the last number of the
+/// batch of each row.
+fn linked(journal: &EventJournal, items: &[Item], rows: &[Row], ends: &[u64]) -> Vec<u64> {
+    let mut numbers = Vec::from_iter(rows.iter().map(|row| row.0));
     numbers.sort_unstable();
-    continued.sort_unstable();
-    continued.retain(|&seq| {
-        if batch_end.get() <= seq {
-            batch_end = journal.batch_end(Seq::new(seq).next());
+    let has_later_match = |seq: u64, last: u64| match numbers.get(numbers.partition_point(|it| *it <= seq)) {
+        Some(next) => *next <= last,
+        None => {
+            let rest = journal.matching(query_of(items)).after(Seq::new(seq));
+            rest.before(Seq::new(last).next()).next().is_some()
         }
-        match numbers.get(numbers.partition_point(|number| *number <= seq)) {
-            Some(next) => *next < batch_end.get(),
-            None => journal.matching(query_of(items)).after(Seq::new(seq)).before(batch_end).next().is_some(),
+    };
+    let mut linked = Vec::new();
+    for (&Row(seq, ..), &last) in rows.iter().zip(ends) {
+        if seq < last && has_later_match(seq, last) {
+            linked.push(seq);
         }
-    });
-    continued
+    }
+    linked
 }

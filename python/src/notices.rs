@@ -1,4 +1,4 @@
-//! Tells callers when their journal has a new event, or their turn has come. One request of each process fetches
+//! Tells callers when a new event matches their query, or their turn has come. One request of each process fetches
 //! these notices, so a waiting caller costs the owner no thread and no connection.
 //!
 //! No result depends on this state, so a new owner starts without it.
@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use strandline::core::Monotonic;
 use strandline::core::decide::{Caller, CallerId, Turns};
+use strandline::core::feed::Interests;
+use strandline::{OwnedDraft, Query};
 
 use crate::failure::{Failure, Kind};
 use crate::journals::locked;
@@ -42,9 +44,27 @@ struct State {
 #[derive(Default)]
 struct Waiting {
     followers: BTreeMap<Ticket, Monotonic>,
+    queries: Interests<Ticket>,
     turns: Turns,
-    deciders: BTreeMap<Ticket, (Caller, Monotonic)>,
+    deciders: BTreeMap<Ticket, Decider>,
     in_line: BTreeMap<CallerId, Ticket>,
+}
+
+#[derive(Default)]
+struct Decider {
+    caller: Caller,
+    forgotten: Monotonic,
+    /// Whether the caller has announced its events.
+    is_appending: bool,
+}
+
+/// Whether a decision may append.
+pub enum Permission {
+    Granted,
+    /// Another caller decides on an entity of the events. This one will get a notice.
+    Wait,
+    /// Another caller decides on an entity that this one has read, so the events are probably outdated.
+    Refused,
 }
 
 impl Notices {
@@ -53,29 +73,61 @@ impl Notices {
         Self { id, origin: Instant::now(), state: Mutex::default(), changed: Condvar::new() }
     }
 
-    /// Asks for a notice of the next append.
-    pub fn watch(&self, journal: &str, ticket: Ticket) {
-        self.change(journal, |waiting, _, now| waiting.followers.insert(ticket, now.after(FORGET_MS)));
+    /// Asks for a notice of the next append that matches a query.
+    pub fn watch(&self, journal: &str, ticket: Ticket, query: &Query) {
+        self.change(journal, |waiting, _, now| {
+            waiting.followers.insert(ticket, now.after(FORGET_MS));
+            waiting.queries.insert(ticket, query);
+        });
     }
 
     /// Returns whether the caller has its turn. Otherwise, it will get a notice.
     pub fn take_turn(&self, journal: &str, ticket: Ticket, describe: impl FnOnce(&mut Caller)) -> bool {
+        self.change(journal, |waiting, _, now| waiting.take_turn(ticket, now, |it| describe(&mut it.caller)))
+    }
+
+    /// Takes the turns for the events of a decision on a query. A caller that cannot wait needs only those of its query.
+    pub fn ask_to_append(
+        &self,
+        journal: &str,
+        ticket: Ticket,
+        query: &Query,
+        drafts: &[OwnedDraft],
+        can_wait: bool,
+    ) -> Permission {
         self.change(journal, |waiting, _, now| {
-            let (caller, forgotten) = waiting.deciders.entry(ticket).or_default();
-            *forgotten = now.after(FORGET_MS);
-            describe(caller);
-            waiting.turns.take(caller, now).map_err(|id| waiting.in_line.insert(id, ticket)).is_ok()
+            let is_repeated = waiting.deciders.get(&ticket).is_some_and(|it| it.is_appending);
+            if !is_repeated && !waiting.take_turn(ticket, now, |it| it.caller.add_changed(query, drafts)) {
+                return Permission::Refused;
+            }
+            let announce = |decider: &mut Decider| {
+                if !is_repeated {
+                    decider.caller.will_append(drafts);
+                    decider.is_appending = true;
+                }
+            };
+            if !can_wait || waiting.take_turn(ticket, now, announce) {
+                Permission::Granted
+            } else {
+                Permission::Wait
+            }
         })
     }
 
-    /// Ends the turn of a caller, if it has one.
-    pub fn finish(&self, journal: &str, ticket: Option<Ticket>, may_have_appended: bool) {
+    /// Ends the turn of a caller, if it has one, and tells the followers of the events that it may have appended.
+    pub fn finish(&self, journal: &str, ticket: Option<Ticket>, appended: &[OwnedDraft]) {
         self.change(journal, |waiting, ready, now| {
-            if let Some((mut caller, _)) = ticket.and_then(|ticket| waiting.deciders.remove(&ticket)) {
-                waiting.turns.leave(&mut caller, now);
+            if let Some(mut decider) = ticket.and_then(|ticket| waiting.deciders.remove(&ticket)) {
+                waiting.turns.leave(&mut decider.caller, now);
             }
-            if may_have_appended {
-                ready.extend(std::mem::take(&mut waiting.followers));
+            for (event, tags) in appended.iter().map(OwnedDraft::parts) {
+                if waiting.followers.is_empty() {
+                    break;
+                }
+                for follower in waiting.queries.matching(event.domain, event.source, event.event_type, tags) {
+                    waiting.queries.remove(follower);
+                    ready.extend(waiting.followers.remove_entry(&follower));
+                }
             }
         });
     }
@@ -134,6 +186,15 @@ impl Notices {
 }
 
 impl Waiting {
+    fn take_turn(&mut self, ticket: Ticket, now: Monotonic, describe: impl FnOnce(&mut Decider)) -> bool {
+        let decider = self.deciders.entry(ticket).or_default();
+        decider.forgotten = now.after(FORGET_MS);
+        describe(decider);
+        let Err(id) = self.turns.take(&mut decider.caller, now) else { return true };
+        self.in_line.insert(id, ticket);
+        false
+    }
+
     fn tick(&mut self, now: Monotonic, ready: &mut BTreeMap<Ticket, Monotonic>) {
         self.turns.tick(now);
         while let Some(id) = self.turns.poll_woken() {
@@ -144,11 +205,14 @@ impl Waiting {
 
     /// Forgets old tickets, and returns whether any are left.
     fn sweep(&mut self, now: Monotonic) -> bool {
-        self.followers.retain(|_, forgotten| now < *forgotten);
-        for (caller, _) in self.deciders.values_mut().filter(|(_, forgotten)| now >= *forgotten) {
-            self.turns.leave(caller, now);
+        for (ticket, _) in self.followers.iter().filter(|(_, forgotten)| now >= **forgotten) {
+            self.queries.remove(*ticket);
         }
-        self.deciders.retain(|_, (_, forgotten)| now < *forgotten);
+        self.followers.retain(|_, forgotten| now < *forgotten);
+        for decider in self.deciders.values_mut().filter(|decider| now >= decider.forgotten) {
+            self.turns.leave(&mut decider.caller, now);
+        }
+        self.deciders.retain(|_, decider| now < decider.forgotten);
         self.in_line.retain(|_, ticket| self.deciders.contains_key(ticket));
         !self.followers.is_empty() || !self.deciders.is_empty()
     }

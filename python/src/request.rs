@@ -1,7 +1,8 @@
 //! The calls of a journal, and their answers. They are the same within a process and between processes.
 //!
 //! Processes of different releases share a directory during an upgrade. So add variants and members only at the
-//! end. An owner of 0.3.0 ignores the [`Options`] after a request, and knows only the first two calls.
+//! end. An owner of 0.3.0 ignores the [`Options`] after a request, and knows only the first two calls. An owner
+//! of 0.4.0 ignores the [`Revision`] after those.
 
 use std::sync::LazyLock;
 
@@ -62,12 +63,22 @@ pub enum Call {
 pub struct Options {
     /// A random number for the calling process, or 0 for one of 0.3.0.
     pub process: u64,
-    /// Identifies a caller that takes a turn, or that wants a notice of the next append after its read.
+    /// Identifies a caller that takes a turn, or that wants a notice of the next match after its read.
     pub ticket: Option<u64>,
     /// Whether a page states which events continue their atomic batch.
     pub links: bool,
     /// Whether the request only tests that the owner knows these options.
     pub is_hello: bool,
+}
+
+/// The newest answers that a caller understands.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Revision {
+    /// Those of 0.4.0 or 0.3.0, which state no revision.
+    #[default]
+    Unstated,
+    /// Also [`Answer::BatchedPage`], and an append that must wait for a turn.
+    BatchEnds,
 }
 
 #[pyclass(frozen)]
@@ -77,13 +88,15 @@ pub struct Request {
     pub call: Call,
     #[serde(skip)]
     pub options: Options,
+    #[serde(skip)]
+    pub revision: Revision,
 }
 
 #[derive(IntoPyObject, Serialize, Deserialize)]
 pub enum Answer {
     /// Events, whether more may follow, and the number and the position at which the whole selection ends.
     Page(Vec<Row>, bool, u64, String),
-    /// The first new number, and the one after the last.
+    /// The first new number, and the one after the last. They are equal if the caller must wait for a turn.
     Appended(u64, u64),
     /// A page, and those of its events after which another event of the same atomic batch matches.
     LinkedPage(Vec<Row>, bool, u64, String, Vec<u64>),
@@ -95,6 +108,8 @@ pub enum Answer {
     /// `None` if the journal exists, and otherwise the journals that do.
     Opened(Option<Vec<String>>),
     Done(bool),
+    /// A linked page, and for each of its events the last number of its atomic batch.
+    BatchedPage(Vec<Row>, bool, u64, String, Vec<u64>, Vec<u64>),
 }
 
 impl Request {
@@ -102,13 +117,21 @@ impl Request {
         // Containers can have equal process ids, and a fork copies the seed.
         static SEED: LazyLock<u64> = LazyLock::new(strandline::random_seed);
         let process = *SEED << 32 | u64::from(std::process::id());
-        Self { journal, call, options: Options { process, ticket, ..Options::default() } }
+        let options = Options { process, ticket, ..Options::default() };
+        Self { journal, call, options, revision: Revision::BatchEnds }
     }
 
     #[cfg(unix)]
     pub fn decode(bytes: &[u8]) -> postcard::Result<Self> {
-        let (request, rest) = postcard::take_from_bytes(bytes)?;
-        Ok(if rest.is_empty() { request } else { Self { options: postcard::from_bytes(rest)?, ..request } })
+        let (mut request, mut rest) = postcard::take_from_bytes::<Self>(bytes)?;
+        if !rest.is_empty() {
+            (request.options, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            // A later revision includes this one.
+            request.revision = postcard::from_bytes(rest).unwrap_or(Revision::BatchEnds);
+        }
+        Ok(request)
     }
 }
 
@@ -179,7 +202,7 @@ impl Request {
     }
 
     fn encode(&self) -> Vec<u8> {
-        frame(&(self, self.options))
+        frame(&(self, self.options, self.revision))
     }
 }
 

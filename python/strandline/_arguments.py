@@ -11,10 +11,24 @@ T = TypeVar("T")
 NUMBER_MAX = 2**63 - 1
 # More than thirty years, and still a valid timeout of a socket.
 SECONDS_MAX = 1e9
+# Anything above this is refused before it is copied. The journal checks the exact limit of a batch, which is lower.
+BYTES_MAX = 17 << 20
 
 
 def wrong(name: str, expected: str, value: object) -> TypeError:
     return TypeError(f"{name} must be {expected}, not {type(value).__name__}")
+
+
+def too_large(name: str) -> ValueError:
+    return ValueError(f"{name}: an atomic batch may have at most 16 MiB; append fewer or smaller events at once")
+
+
+def event_size(type: str, source: str, data: bytes, tags: Iterable[str]) -> int:
+    """Returns a lower limit for the stored size of an event."""
+    size = 34 + len(type) + len(source) + (data.nbytes if isinstance(data, memoryview) else len(data))
+    for tag in tags:
+        size += len(tag) or 1
+    return size
 
 
 def instance(name: str, value: object, kind: type[T]) -> T:
@@ -29,9 +43,11 @@ def function(name: str, value: object) -> None:
 
 
 def text(name: str, value: object) -> str:
-    if type(value) is str and value.isascii():
+    if type(value) is str and value.isascii() and len(value) <= BYTES_MAX:
         return value
     checked = instance(name, value, str)
+    if len(checked) > BYTES_MAX:
+        raise ValueError(f"{name} has {len(checked)} characters, which no event can hold; shorten it")
     try:
         checked.encode()
     except UnicodeEncodeError as error:

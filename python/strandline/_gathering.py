@@ -1,178 +1,330 @@
-"""Gathers the `decide_on` calls on one entity into a group, while the group before them is at work.
+"""Lines up the `decide_on` calls on one entity, and serves them in groups.
 
-No result depends on which calls share a group. Each rule runs in the thread and the context of its caller.
+No caller works for another, because a timeout, an interrupt or a cancellation can end it at any moment. A separate
+thread or task loads and appends for a line. Each rule runs in the thread and the context of its caller.
+
+No result depends on which calls share a line or a group, so callers share no lock either.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
+import copy
 import os
+import queue
 import threading
-from typing import Any, TypeVar
+from collections import deque
+from typing import Any, Generic, TypeVar
 
-from ._group import Call, Group
-from ._store import in_thread
+from ._group import Answer, Call, Group
 
-G = TypeVar("G", bound="_Gathering")
+P = TypeVar("P", bound="_Place")
 
 CALLS_MAX = 256
-# The seconds for which a thread waits for the rules of others, and for their load.
-RULE_PATIENCE, LOAD_PATIENCE = 0.05, 5
+# The seconds for which the thread of a line waits for a rule.
+RULE_PATIENCE = 0.05
+# The seconds for which a caller waits for that thread to begin with its call.
+LINE_PATIENCE = 5
+# The seconds for which that thread waits for the next calls of several callers, before it ends.
+LINGER = 0.005
 
-# Signal handlers can enter it again.
-_lock = threading.RLock()
-# The newest group for each journal, event loop and query.
+# The newest place for each journal, event loop and query.
 _newest: dict[object, Any] = {}
 
 
-class _Gathering(Group):
-    def __init__(self, first: Call) -> None:
-        super().__init__(first)
-        self.keys: list[object] = []
-        self.is_open = True
+class _Place:
+    """One attempt of a call in a line."""
 
-    @classmethod
-    def join(cls: type[G], call: Call, loop: object) -> tuple[G, G | None]:  # noqa: PYI019 (Python 3.10)
-        """Returns the group of a call, and the group that a new one should wait for."""
+    line: Any = None
+    # Whether its caller has stopped waiting.
+    is_abandoned = False
+    # Whether a group has asked for the answer of its rule.
+    is_asked = False
+
+    def __init__(self, call: Call, loop: object) -> None:
         call.store.check_open()
-        with _lock:
-            group, previous, keys = None, None, []
-            for state in () if call.is_alone else call.states:
-                known = _newest.get(key := (call.store.key, loop, state._query._items))
-                if known and not group and known.is_open and len(known.calls) < CALLS_MAX:
-                    (group := known).calls.append(call)
-                else:
-                    previous = known or previous
-                    keys.append(key)
-            joined: G = group or cls(call)
-            for key in keys:
-                _newest[key] = joined
-                joined.keys.append(key)
-            return joined, previous
+        self.call = call
+        # A handle with a short timeout must not fail the calls of other handles.
+        journal = call.store.key, call.store.timeout, loop
+        self._keys = [] if call.is_alone else [(journal, state._query._items) for state in call.states]
 
-    def close(self) -> None:
-        """Admits no more calls. The load comes later, so each call sees all that was stored before it began."""
-        with _lock:
-            self.is_open = False
+    def find_line(self) -> Any:
+        """Returns the line of an earlier call on one of the states, unless it is idle."""
+        for key in self._keys:
+            earlier = _newest.get(key)
+            if earlier and earlier.line.is_active():
+                return earlier.line
+        return None
+
+    def announce(self, line: _Line[Any]) -> None:
+        self.line = line
+        for key in self._keys:
+            _newest[key] = self
 
     def forget(self) -> None:
-        with _lock:
-            for key in self.keys:
-                if _newest.get(key) is self:
-                    del _newest[key]
+        for key in self._keys:
+            if _newest.get(key) is self:
+                _newest.pop(key, None)
+
+    def release(self) -> None:
+        """Wakes the caller, who has an outcome or needs another place."""
+        raise NotImplementedError
 
 
-class Threads(_Gathering):
-    """The first thread loads. The last one appends, or any that has waited too long for a rule."""
+class _Line(Generic[P]):
+    def __init__(self) -> None:
+        self._waiting: deque[P] = deque()
+        # The places that have left the line. They stay announced for a while, so that their callers find it again.
+        self._served: list[P] = []
+        self._group_size = CALLS_MAX
 
-    def __init__(self, first: Call) -> None:
-        super().__init__(first)
-        self._loaded, self._ended, self._in_rule = threading.Event(), threading.Event(), threading.Lock()
-        self._decided = 0
+    def _add(self, place: P, is_retry: bool) -> None:
+        place.announce(self)
+        # New calls must not starve those that need another attempt.
+        if is_retry:
+            self._waiting.appendleft(place)
+        else:
+            self._waiting.append(place)
+
+    def _next_places(self) -> list[P]:
+        """Returns the next group. Its load comes later, so each call sees all that was stored before it began."""
+        self._forget_served()
+        places: list[P] = []
+        while self._waiting and len(places) < self._group_size:
+            place = self._waiting.popleft()
+            if place.is_abandoned:
+                place.forget()
+            else:
+                places.append(place)
+        return places
+
+    def _settle(self, places: list[P]) -> None:
+        unasked = []
+        for place in places:
+            if place.is_asked or place.call.outcome is not None:
+                self._served.append(place)
+            else:
+                unasked.append(place)
+        self._waiting.extendleft(reversed(unasked))
+        # A group can end early. The next one then loads the states of only as many calls as it is likely to serve.
+        if unasked:
+            self._group_size = max(len(self._served), 1)
+        else:
+            self._group_size = min(2 * self._group_size, CALLS_MAX)
+        for place in self._served:
+            place.release()
+
+    def _forget_served(self) -> None:
+        for place in self._served:
+            place.forget()
+        self._served = []
+
+
+class _ThreadPlace(_Place):
+    def __init__(self, call: Call) -> None:
+        super().__init__(call, None)
+        # A group that wants an answer, or `None` at the end.
+        self._inbox: queue.SimpleQueue[Group | None] = queue.SimpleQueue()
+        self._answers: queue.SimpleQueue[Answer | None] = queue.SimpleQueue()
+
+    def wait(self) -> bool:
+        """Runs the rule when the line asks for it, and waits for the end. Returns `False` if the line is stuck."""
+        try:
+            group = self._inbox.get(timeout=LINE_PATIENCE)
+        except queue.Empty:
+            return False
+        if group:
+            self._answers.put(group.answer(self.call))
+            self._inbox.get()
+        return True
+
+    def abandon(self) -> None:
+        self.is_abandoned = True
+        self._answers.put(None)
+
+    def ask(self, group: Group) -> Answer | None:
+        self._inbox.put(group)
+        try:
+            return self._answers.get(timeout=RULE_PATIENCE)
+        except queue.Empty:
+            return None
+
+    def release(self) -> None:
+        self._inbox.put(None)
+
+
+class Threads(_Line[_ThreadPlace]):
+    """The first caller decides by itself. A thread is started only if further calls arrive meanwhile."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._is_stuck = False
+        # Held while the first caller decides.
+        self._first = threading.Lock()
+        # Held by the thread of the line.
+        self._worker = threading.Lock()
+        # Released for each new place.
+        self._bell = threading.Lock()
 
     @classmethod
     def decide_on(cls, call: Call) -> range:
-        # Ctrl-C and other signals raise their exceptions in the main thread, so that never works for others.
+        # In a group, the exception of a signal handler would pass for a refusal, which a conflict discards.
         call.is_alone = threading.current_thread() is threading.main_thread()
+        is_retry = False
         while call.outcome is None:
-            group, previous = cls.join(call, None)
-            try:
-                if group.calls[0] is call:
-                    group._lead(previous)
-                group._take_part(call)
-            finally:
-                group._end()
-            group._ended.wait()
+            place = _ThreadPlace(call)
+            if not (line := place.find_line()):
+                cls()._decide_first(place)
+            elif not line._wait(place, is_retry):
+                # The line can still write to the old object, but will get no events for it.
+                call = copy.copy(call)
+                call.is_alone = True
+            is_retry = True
         return call.result()
 
-    def _lead(self, previous: Threads | None) -> None:
+    def is_active(self) -> bool:
+        return not self._is_stuck and (self._first.locked() or self._worker.locked())
+
+    def _decide_first(self, place: _ThreadPlace) -> None:
+        call = place.call
+        group = Group([call], caught=())
+        with self._first:
+            try:
+                place.announce(self)
+                group.turn.take(group.load)
+                if group.wants(call):
+                    group.accept(call, group.answer(call))
+                group.turn.take(group.store)
+            finally:
+                place.forget()
+                group.turn.leave(call.store)
+
+    def _wait(self, place: _ThreadPlace, is_retry: bool) -> bool:
         try:
-            if previous and previous._loaded.wait(LOAD_PATIENCE):
-                previous._ended.wait(RULE_PATIENCE)
-            self.close()
-            self.turn.take(self.load)
+            self._add(place, is_retry)
+            with contextlib.suppress(RuntimeError):
+                self._bell.release()
+            if (self._worker.locked() or self._start_worker()) and place.wait():
+                return True
+            self._is_stuck = True
+            place.forget()
+            return False
         finally:
-            self._loaded.set()
+            place.abandon()
 
-    def _take_part(self, call: Call) -> None:
-        self._loaded.wait()
-        if self._in_rule.acquire(timeout=RULE_PATIENCE):
+    def _start_worker(self) -> bool:
+        context = contextvars.copy_context()
+        try:
+            threading.Thread(target=context.run, args=[self._work], name="strandline-line", daemon=True).start()
+        except RuntimeError:
+            # No thread can be started, for example during the exit.
+            return False
+        return True
+
+    def _work(self) -> None:
+        # A caller adds its place before it looks at the lock, so either it or this loop notices the other.
+        while self._waiting and self._worker.acquire(blocking=False):
             try:
-                self.decide(call)
-                self._decided += 1
+                if self._first.acquire(timeout=RULE_PATIENCE):
+                    self._first.release()
+                while places := self._next_places():
+                    self._serve(places)
+                    self._bell.acquire(blocking=False)
+                    if len(places) > 1 and not self._waiting:
+                        self._bell.acquire(timeout=LINGER)
             finally:
-                self._in_rule.release()
-            if self._decided < len(self.calls):
-                self._ended.wait(RULE_PATIENCE)
+                self._worker.release()
 
-    def _end(self) -> None:
-        # Until the load has ended, only the first thread may touch the calls.
-        if self._loaded.is_set() and self.seal():
-            try:
-                self.store()
-            except BaseException:
-                self.doubt()
-                raise
-            finally:
-                self.forget()
-                self._ended.set()
+    def _serve(self, places: list[_ThreadPlace]) -> None:
+        group = Group([place.call for place in places], caught=(BaseException,))
+        try:
+            group.turn.take(group.load)
+            for place in places:
+                if not place.is_abandoned and group.wants(place.call):
+                    place.is_asked = True
+                    group.accept(place.call, place.ask(group))
+            group.turn.take(group.store)
+        except BaseException as error:  # noqa: BLE001 (the callers get it)
+            group.abort(error)
+        self._settle(places)
 
 
-class Tasks(_Gathering):
-    """A separate task works for the group, so that any caller can be cancelled."""
+class _TaskPlace(_Place):
+    def __init__(self, call: Call, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(call, loop)
+        self.context = contextvars.copy_context()
+        self.released: asyncio.Future[None] = loop.create_future()
 
-    _task: asyncio.Task[None]
+    @property
+    def is_abandoned(self) -> bool:  # type: ignore[override]
+        return self.released.cancelled()
 
-    def __init__(self, first: Call) -> None:
-        super().__init__(first)
-        self._callers: list[tuple[Call, contextvars.Context, asyncio.Future[None]]] = []
+    def release(self) -> None:
+        if not self.released.done():
+            self.released.set_result(None)
+
+
+class Tasks(_Line[_TaskPlace]):
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__()
+        self._task = loop.create_task(self._work())
+        self._task.add_done_callback(self._end)
 
     @classmethod
     async def decide_on(cls, call: Call) -> range:
         loop = asyncio.get_running_loop()
+        is_retry = False
         while call.outcome is None:
-            group, previous = cls.join(call, loop)
-            group._callers.append((call, contextvars.copy_context(), ended := loop.create_future()))
-            if group.calls[0] is call:
-                group._task = loop.create_task(group._run(previous))
-                group._task.add_done_callback(group._end)
-            await ended
+            place = _TaskPlace(call, loop)
+            line = place.find_line() or cls(loop)
+            line._add(place, is_retry)
+            await place.released
+            is_retry = True
         return call.result()
 
-    async def _run(self, previous: Tasks | None) -> None:
-        if previous:
-            # Its callers wake first, so their next calls can still join.
-            await asyncio.wait([previous._task])
-        self.close()
-        if not self.guess():
-            await self.turn.take_async(self.load)
-        for call, context, ended in self._callers:
+    def is_active(self) -> bool:
+        return not self._task.done()
+
+    async def _work(self) -> None:
+        while places := self._next_places():
+            group = Group([place.call for place in places], caught=(BaseException,))
             try:
-                if not ended.cancelled():
-                    context.run(self.decide, call)
-            except BaseException as error:  # noqa: BLE001 (its caller gets it)
-                call.outcome = error
-        await in_thread(self.store)
+                await self._serve(group, places)
+            except BaseException as error:
+                group.abort(error)
+                raise
+            finally:
+                self._settle(places)
+            # The callers wake first, so their next calls can join the next group.
+            await asyncio.sleep(0)
+
+    async def _serve(self, group: Group, places: list[_TaskPlace]) -> None:
+        if not group.guess():
+            await group.turn.take_async(group.load)
+        for place in places:
+            if not place.is_abandoned and group.wants(place.call):
+                place.is_asked = True
+                answer = None
+                try:
+                    answer = place.context.run(group.answer, place.call)
+                except BaseException as error:  # noqa: BLE001 (its caller gets it)
+                    place.call.outcome = error
+                group.accept(place.call, answer)
+        await group.turn.take_async(group.store)
 
     def _end(self, task: asyncio.Task[None]) -> None:
-        self.forget()
-        if failure := asyncio.CancelledError() if task.cancelled() else task.exception():
-            self.doubt()
-        # Calls that need another attempt wake first, so that new calls cannot starve them.
-        for call, _, ended in sorted(self._callers, key=lambda caller: caller[0].outcome is not None):
-            if call.outcome is None:
-                call.outcome = failure
-            if not ended.cancelled():
-                ended.set_result(None)
-
-
-def _reset() -> None:
-    """A forked child lacks the threads that work for these groups."""
-    global _lock
-    _lock = threading.RLock()
-    _newest.clear()
+        """If the task has failed or was cancelled, the callers that still wait begin another line."""
+        if not task.cancelled():
+            # The calls of its group have the exception already.
+            task.exception()
+        self._served += self._waiting
+        for place in self._served:
+            place.release()
+        self._forget_served()
 
 
 if os.name == "posix":
-    os.register_at_fork(after_in_child=_reset)
+    # A forked child lacks the threads that work for these lines.
+    os.register_at_fork(after_in_child=_newest.clear)

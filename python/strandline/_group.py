@@ -1,22 +1,24 @@
 """One attempt of several `decide_on` calls: one load, their rules in order, and one append under one condition.
 
 Each rule sees the events of the rules before it. So its answer, even a refusal, counts only once these are stored.
+Only `answer` runs user code in the thread of a caller, and it changes nothing on which another answer depends.
 """
 
 from __future__ import annotations
 
-import threading
+import time
 from collections.abc import Callable, Sequence
-from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from . import _arguments as check
+from ._copies import copied
 from ._errors import Closed, Conflict, Error, unconfirmed
+from ._loading import Caught, Slot, load
 from ._native import Matcher
-from ._states import Slot, State, copied, load
+from ._states import State
 from ._store import Draft, Moment, Scope, Store, position_of
 from ._turns import Turn
-from ._values import Event, NotStored, drafts_of, listed
+from ._values import Event, Provisional, drafts_of, listed
 
 ATTEMPTS_MAX = 32
 # After this many conflicts, a call decides alone, so that the states of other calls cannot defeat it.
@@ -24,16 +26,16 @@ GROUPED_ATTEMPTS_MAX = 8
 # Only the events of a single call can be larger, so a batch that is too large fails no other call.
 BYTES_MAX = 1 << 20
 
-_VALUE = attrgetter("value")
-
 
 class Call:
     """A call of `decide_on`."""
 
     # The numbers of its events, or its exception. `None` as long as it needs another attempt.
     outcome: range | BaseException | None = None
-    slots: Sequence[Slot] = ()
-    conflicts, seconds, is_alone = 0, 0.0, False
+    conflicts = 0
+    # The duration of its slowest attempt.
+    seconds = 0.0
+    is_alone = False
 
     def __init__(self, store: Store, states: object, rule: Callable[..., object]) -> None:
         if isinstance(states, State):
@@ -43,7 +45,9 @@ class Call:
         else:
             raise check.wrong("states", "a result of States.of, or a list of at least one", states)
         check.function("rule", rule)
-        self.store, self.rule = store, rule
+        self.store = store
+        self.rule = rule
+        self.entries = [state._entry(store) for state in self.states]
 
     def result(self) -> range:
         if isinstance(self.outcome, BaseException):
@@ -52,29 +56,55 @@ class Call:
         return self.outcome
 
 
+class Answer:
+    """The result of a rule, and of the folds of its events."""
+
+    drafts: Sequence[Draft] = ()
+    size = 0
+    refusal: Exception | None = None
+    # Whether the events are too large for this group.
+    must_wait = False
+
+    def __init__(self) -> None:
+        # The new value of each changed state, and whether it is immutable.
+        self.values: list[tuple[Slot, Any, bool]] = []
+        # The states whose values cannot be trusted any more.
+        self.spoiled: set[Slot] = set()
+
+
+class _Pending(NamedTuple):
+    """An answer that waits for the append."""
+
+    call: Call
+    # The indexes of the call's events among the drafts, or its exception.
+    result: range | Exception
+
+
 class Group:
-    def __init__(self, first: Call) -> None:
-        self.calls, self.turn = [first], Turn(first.store)
+    def __init__(self, calls: Sequence[Call], caught: Caught) -> None:
+        self.calls = calls
+        self.turn = Turn(calls[0].store)
+        self._caught = caught
         self._moment: Moment | None = None
         self._drafts: list[Draft] = []
-        self._bytes, self._is_guess, self._is_only_writer = 0, False, False
-        # Each answer is the range of a call's events among the drafts, or its exception.
-        self._answers: list[tuple[Call, range | Exception]] = []
-        # A slow rule in another thread can end after the group has stopped waiting for it.
-        self._lock, self._is_sealed = threading.Lock(), False
+        self._bytes = 0
+        self._pending: list[_Pending] = []
+        self._changed: set[Slot] = set()
+        self._spoiled: set[Slot] = set()
+        self._is_guess = False
+        self._is_only_writer = False
+        self._find_states()
 
     def _find_states(self) -> None:
         slots: dict[object, Slot] = {}
+        self._slots_of: dict[Call, list[Slot]] = {}
         for call in self.calls:
-            own = []
-            for index, state in enumerate(call.states):
-                slot = slots.get(state._key)
-                if not (slot and state._starts_as(slot.state._initial)):
-                    new = Slot(state, call.store, call.slots[index].folded if call.slots else None)
-                    slots[new if slot else state._key] = new
-                    slot = new
+            own = self._slots_of[call] = []
+            for state, entry in zip(call.states, call.entries):
+                key = state._kind, state._query._items, entry.start.identity
+                if not (slot := slots.get(key)):
+                    slot = slots[key] = Slot(state, entry, is_for_decision=True)
                 own.append(slot)
-            call.slots = own
         self._slots = list(slots.values())
         self._matcher = Matcher([slot.query for slot in self._slots])
         self._query = [item for slot in self._slots for item in slot.query]
@@ -83,122 +113,185 @@ class Group:
         """Skips the load if this process has just been the only writer. The append's condition checks the guess."""
         link = self._store().link
         # Only a successful append allows another guess.
-        moment, link.undisturbed_at = link.undisturbed_at, None
-        if moment is None:
+        moment = link.undisturbed_at
+        link.undisturbed_at = None
+        originals = [slot.entry.original.peek() for slot in self._slots]
+        # An original has the moment of an append only if it is immutable.
+        current = [folded for folded in originals if folded and folded.moment is moment]
+        if len(current) < len(originals):
             return False
-        self._find_states()
-        for slot in self._slots:
-            if not slot.folded or slot.folded.moment is not moment:
-                return False
-            slot.value, self._moment = slot.folded.value, slot.folded.moment
-        self._is_guess = self._is_only_writer = True
+        for slot, folded in zip(self._slots, current):
+            slot.advance(folded.value, is_immutable=True)
+        self._moment = current[0].moment
+        self._is_guess = True
+        self._is_only_writer = True
         return True
 
     def load(self) -> bool | None:
         """Loads the states of all calls. Returns `None` if the turn has not come yet."""
-        self._find_states()
-        store, self._moment = self._store(), None
+        store = self._store()
         self.turn.seconds = max(call.seconds for call in self.calls)
         try:
             if not (moment := self.turn.ask(store, self._query)):
                 return None
+            originals = [slot.entry.original.peek() for slot in self._slots]
+            self._is_only_writer = all(folded and folded.moment == moment for folded in originals)
+            self._moment = load(store, self._slots, moment, self._caught)
         except Error as error:
             for call in self.calls:
                 self._refuse(call, error)
             return False
-        self._is_only_writer = all(slot.folded and slot.folded.moment == moment for slot in self._slots)
-        load(store, self._slots, moment)
-        self._moment = moment
+        for call, slots in self._slots_of.items():
+            for slot in slots:
+                if slot.error and call.outcome is None:
+                    self._refuse(call, slot.error)
         return True
 
-    def decide(self, call: Call) -> None:
-        """Runs the rule of a call, unless that must wait for the next attempt. Only one rule may run at a time."""
-        if not self._moment or self._is_sealed or self._bytes > BYTES_MAX:
-            return
-        for slot in call.slots:
-            if slot.error or slot.is_outdated:
-                return self._refuse(call, slot.error)
-        answer: range | Exception
+    def wants(self, call: Call) -> bool:
+        """Whether the rule of a call can run now. A call without an outcome otherwise needs the next attempt."""
+        if not self._moment or self._spoiled or self._bytes > BYTES_MAX:
+            return False
+        for slot in self._slots_of[call]:
+            if slot.error:
+                return False
+        return True
+
+    def answer(self, call: Call) -> Answer:
+        """Runs the rule of a call, and tries its events on the states. The next rule must wait for `accept`."""
+        answer = Answer()
         try:
-            events = listed("the result of rule", call.rule(*map(copied, map(_VALUE, call.slots))))
+            call.store.check_open()
+            events = listed("the result of rule", call.rule(*[slot.copy() for slot in self._slots_of[call]]))
             drafts = drafts_of(events)
             matches, size = self._matcher.of_new(drafts)
-            values = self._folded(call, events, matches)
-            answer = range(len(self._drafts), len(self._drafts) + len(drafts))
+            if self._drafts and self._bytes + size > BYTES_MAX:
+                answer.must_wait = True
+                return answer
+            self._try_events(call, events, matches, answer)
         except Exception as error:  # noqa: BLE001 (its caller gets it)
-            drafts, size, values, answer = [], 0, {}, error
-        with self._lock:
-            if self._is_sealed or (self._drafts and self._bytes + size > BYTES_MAX):
-                call.is_alone = True
-            elif not (drafts or self._drafts or self._is_guess):
-                call.outcome = answer
-            else:
-                self._drafts += drafts
-                self._bytes += size
-                self._answers.append((call, answer))
-                for slot, value in values.items():
-                    slot.value, slot.is_outdated = value, value is NotStored
+            answer.refusal = error
+            return answer
+        answer.drafts = drafts
+        answer.size = size
+        return answer
 
-    def _folded(self, call: Call, events: list[Event], matches: list[list[int]]) -> dict[Slot, Any]:
-        """Returns the values that new events change. A value is `NotStored` if it must be loaded after the append."""
-        changes: dict[Slot, list[Event]] = {}
-        for event, indexes in zip(events, matches):
-            for index in indexes:
-                changes.setdefault(self._slots[index], []).append(event)
-        values = {}
-        for slot, own in changes.items():
-            try:
-                values[slot] = NotStored if slot.error or slot.is_outdated else slot.after(own)
-            except NotStored:
-                values[slot] = NotStored
-            except Exception:
-                # Once stored, such an event would fail every later decision on this state.
-                if slot in call.slots:
-                    raise
-                values[slot] = NotStored
-        return values
+    def _try_events(self, call: Call, events: list[Event], matches: list[list[int]], answer: Answer) -> None:
+        changes: dict[Slot, list[int]] = {}
+        for index, slot_indexes in enumerate(matches):
+            for slot_index in slot_indexes:
+                changes.setdefault(self._slots[slot_index], []).append(index)
+        try:
+            for slot, indexes in changes.items():
+                try:
+                    if not slot.error:
+                        self._try_on(slot, events, indexes, answer)
+                except Exception:
+                    # Once stored, such an event would fail every later decision on this state.
+                    if slot in self._slots_of[call]:
+                        raise
+                    answer.spoiled.add(slot)
+        except Exception:
+            answer.values.clear()
+            answer.spoiled = {slot for slot in changes if not slot.is_immutable}
+            raise
 
-    def seal(self) -> bool:
-        """Accepts no more answers. The one caller that gets `True` must call `store`."""
-        with self._lock:
-            was_sealed, self._is_sealed = self._is_sealed, True
-            return not was_sealed
+    def _try_on(self, slot: Slot, events: list[Event], indexes: list[int], answer: Answer) -> None:
+        assert self._moment
+        first = self._moment.end + len(self._drafts) + 1
+        now = time.time_ns() // 1_000_000
+        value = slot.value
+        for index in indexes:
+            new = Provisional(events[index], first + index, self._moment.position, now, index != indexes[-1])
+            value = slot.fold(value, [new.take()], is_stored=False)
+            if new.may_matter():
+                answer.spoiled.add(slot)
+        if slot not in answer.spoiled:
+            answer.values.append((slot, value, slot.is_immutable and copied(value) is value))
 
-    def doubt(self) -> None:
-        """Keeps all calls from being repeated, because the result of the append is unknown."""
-        self._fail(unconfirmed("the thread or task that appended for this call was interrupted"))
+    def accept(self, call: Call, answer: Answer | None) -> None:
+        """Takes the answer of a call. Without one, its rule was interrupted or is still running."""
+        if not answer or answer.must_wait:
+            call.is_alone = True
+            if not answer:
+                self._spoiled.update(self._slots)
+            return
+        self._spoiled |= answer.spoiled
+        for slot, value, is_immutable in answer.values:
+            slot.advance(value, is_immutable)
+            self._changed.add(slot)
+        first = len(self._drafts)
+        self._drafts += answer.drafts
+        self._bytes += answer.size
+        result = range(first, len(self._drafts)) if answer.refusal is None else answer.refusal
+        if self._drafts or self._is_guess:
+            self._pending.append(_Pending(call, result))
+        else:
+            call.outcome = result
 
-    def store(self) -> None:
-        """Appends the events, and gives each call its outcome, unless it needs another attempt."""
-        if not (self._drafts and (moment := self._moment)):
-            return self.turn.leave(self._store())
+    def store(self) -> bool | None:
+        """Appends the events, and gives each call its outcome, unless it needs another attempt.
+
+        Returns `None` if the append must wait for the turn of an entity that it changes.
+        """
+        moment = self._moment
+        if not (self._drafts and moment):
+            self.turn.leave(self._store())
+            self._keep_unchanged()
+            return False
         try:
             numbers = self.turn.append(self._store(), self._drafts, Scope(self._query, moment.end, moment.position))
         except Conflict:
-            return self._note_conflict(moment)
+            self._note_conflict(moment)
         except (Error, ValueError) as error:
-            return self._fail(error)
-        for call, answer in self._answers:
-            call.outcome = (numbers[answer.start : answer.stop] or range(0)) if isinstance(answer, range) else answer
-        # The condition proves that no other event matches. An empty journal may have had no history yet.
+            self._fail(error)
+        else:
+            if numbers is None:
+                return None
+            self._succeed(numbers, moment)
+            return True
+        self._keep_unchanged()
+        return False
+
+    def abort(self, error: BaseException) -> None:
+        """Ends all calls, because the thread or task of the group has failed. The append may still succeed."""
+        self._fail(unconfirmed("the thread or task that appended for this call was interrupted"))
+        for call in self.calls:
+            if call.outcome is None:
+                call.outcome = error
+
+    def _succeed(self, numbers: range, moment: Moment) -> None:
+        for call, result in self._pending:
+            call.outcome = (numbers[result.start : result.stop] or range(0)) if isinstance(result, range) else result
+        # An empty journal may have had no history yet.
+        if not moment.end:
+            return
+        # The condition proves that no other event matches.
         later = moment._replace(end=numbers[-1], position=position_of(numbers[-1], moment.position))
         for slot in self._slots:
-            if moment.end and not slot.error and not slot.is_outdated:
+            if not slot.error and slot not in self._spoiled:
                 slot.keep(later)
         self._store().link.undisturbed_at = later if self._is_only_writer else None
 
+    def _keep_unchanged(self) -> None:
+        """Saves the next decision a copy. The original of an immutable value is in the cache already."""
+        for slot in self._slots:
+            is_unchanged = slot not in self._changed and slot not in self._spoiled
+            if self._moment and is_unchanged and not slot.error and not slot.is_immutable:
+                slot.keep(self._moment)
+
     def _fail(self, error: Exception) -> None:
-        for call, answer in self._answers:
-            if call.outcome is None and isinstance(answer, range) and answer:
+        for call, result in self._pending:
+            if call.outcome is None and isinstance(result, range) and result:
                 self._refuse(call, error)
 
-    def _refuse(self, call: Call, error: Exception | None) -> None:
-        # The group may have used the handle of another call. The next attempt checks the call's own.
-        if not (isinstance(error, Closed) and any(other.store.is_closed for other in self.calls)):
+    def _refuse(self, call: Call, error: BaseException) -> None:
+        # The group may have used the handle of another call.
+        is_foreign = isinstance(error, Closed) and any(other.store.is_closed for other in self.calls)
+        if call.store.is_closed or not is_foreign:
             call.outcome = error
 
     def _note_conflict(self, moment: Moment) -> None:
-        for call, _ in self._answers:
+        for call, _ in self._pending:
             call.conflicts += moment.has_turns
             call.seconds = max(call.seconds, self.turn.seconds)
             call.is_alone |= call.conflicts >= GROUPED_ATTEMPTS_MAX

@@ -15,8 +15,9 @@ from . import _arguments as check
 from ._errors import Conflict
 from ._gathering import Tasks, Threads
 from ._group import Call
+from ._loading import Slot, load
 from ._reading import Follower, Selection
-from ._states import Slot, State, copied, load
+from ._states import State
 from ._store import Cursor, Scope, Store, in_thread
 from ._turns import Turn
 from ._values import Condition, Event, Query, Texts, drafts_of, listed
@@ -97,7 +98,7 @@ class Journal:
         try:
             while events := listed("the result of rule", rule(history)):
                 with contextlib.suppress(Conflict):
-                    return self._append_decided(turn, events, history)
+                    return turn.take(partial(self._append_decided, turn, events, history))
                 history = turn.take(partial(self._reload, turn, history))
             return range(0)
         finally:
@@ -114,12 +115,10 @@ class Journal:
     def read_state(self, state: State[S]) -> tuple[S, str]:
         """Returns the current value of a state, and its position. You can save both, and pass them to `start_from`."""
         self._warn_if_absent()
-        slot, moment = Slot(check.instance("state", state, State), self._store), self._store.begin()
-        assert moment, "only a ticket can wait"
-        load(self._store, [slot], moment)
-        if slot.error:
-            raise slot.error
-        return copied(slot.value), moment.position
+        check.instance("state", state, State)
+        slot = Slot(state, state._entry(self._store), is_for_decision=False)
+        moment = load(self._store, [slot], self._store.now())
+        return slot.copy(), moment.position
 
     def follow(
         self,
@@ -157,7 +156,7 @@ class Journal:
                 ):
                     return range(0)
                 with contextlib.suppress(Conflict):
-                    return await in_thread(partial(self._append_decided, turn, events, history))
+                    return await turn.take_async(partial(self._append_decided, turn, events, history))
                 history = await turn.take_async(partial(self._reload, turn, history))
         finally:
             await turn.leave_async(self._store)
@@ -197,7 +196,7 @@ class Journal:
     def _reload(self, turn: Turn, history: Selection) -> Selection | None:
         return history._extended() if turn.ask(self._store, history._query._items) else None
 
-    def _append_decided(self, turn: Turn, events: list[Event], history: Selection) -> range:
+    def _append_decided(self, turn: Turn, events: list[Event], history: Selection) -> range | None:
         return turn.append(self._store, drafts_of(events), Scope(history._query._items, *check.start(history.position)))
 
     def _warn_if_absent(self) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import errno
 import functools
 import os
 import sys
@@ -66,6 +67,8 @@ class Link:
         self.notices, self.has_listed_journals = Notices(), False
         # The moment of the last decision, if no other writer came just before it.
         self.undisturbed_at: object = None
+        # Replaced whenever the last handle is closed.
+        self.epoch = object()
         self._process = os.getpid()
         self._owner: _native.Owner | None = None
         self._idle: list[Connection] = []
@@ -156,8 +159,10 @@ class Link:
                     owner.serve(self._address, self._greeting)
                 self._owner = owner
             except OSError as error:
+                is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+                advice = "free some space" if is_full else "use another directory"
                 raise StorageError(
-                    f"{self.path}: {SOCKET} cannot be created: {error}; use another directory, or shared=False"
+                    f"{self.path}: {SOCKET} cannot be created: {error}; {advice}, or pass shared=False"
                 ) from error
             finally:
                 if not self._owner:
@@ -196,6 +201,7 @@ class Link:
         try:
             if not self._users:
                 self.release()
+                self.epoch = object()
                 folder, self._folder = self._folder, None
                 if folder is not None:
                     os.close(folder)

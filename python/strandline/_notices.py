@@ -19,7 +19,7 @@ from ._native import Request
 if TYPE_CHECKING:
     from ._link import Link
 
-# The longest wait of one call, in seconds.
+# The usual wait of one call, in seconds.
 SLICE = 0.1
 # The pause between requests where the owner cannot be asked to wait.
 POLL = 0.02
@@ -36,11 +36,13 @@ class Notices:
         self.tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
         self.process, self._owner, self._needed_until = os.getpid(), 0, 0.0
         self._thread: threading.Thread | None = None
+        # Wakes each ticket that waits now.
+        self.sleepers: dict[int, Callable[[], object]] = {}
 
     def keep_fetching(self, link: Link) -> None:
         self._needed_until = time.monotonic() + 2 * SLICE
         if not (self._thread and self._thread.is_alive()):
-            self._thread = thread = threading.Thread(target=self._fetch, args=[link], name="strandline", daemon=True)
+            self._thread = thread = threading.Thread(target=self._work, args=[link], name="strandline", daemon=True)
             thread.start()
 
     def pause(self) -> None:
@@ -49,9 +51,30 @@ class Notices:
         if thread and thread.is_alive() and "gevent.monkey" not in sys.modules:
             thread.join(2 * SLICE)
 
-    def _fetch(self, link: Link) -> None:
+    def wake(self, number: int) -> None:
+        if wake := self.sleepers.get(number):
+            # The caller may be awake already, or its loop may be closed.
+            with contextlib.suppress(RuntimeError):
+                wake()
+
+    def _work(self, link: Link) -> None:
+        try:
+            self._fetch(link)
+        finally:
+            if self._thread is threading.current_thread():
+                self._thread = None
+            # A caller that still waits starts the next thread.
+            for number in self.sleepers.copy():
+                self.wake(number)
+
+    def _is_needed(self) -> bool:
         # If two callers have started a thread at once, only one continues.
-        while time.monotonic() < self._needed_until and self._thread is threading.current_thread():
+        if self._thread is not threading.current_thread():
+            return False
+        return bool(self.sleepers) or time.monotonic() < self._needed_until
+
+    def _fetch(self, link: Link) -> None:
+        while self._is_needed():
             # A wait in Rust would stop all greenlets of an owner.
             waits, known = "gevent.monkey" not in sys.modules, self._owner
             try:
@@ -75,7 +98,6 @@ class Ticket:
     def __init__(self, link: Link) -> None:
         self._link, self._notices, self.number = link, link.notices, next(_numbers)
         self._due = 0.0
-        self._wake: Callable[[], object] | None = None
 
     def arm(self) -> int:
         """Forgets earlier notices, and returns the number for the next request."""
@@ -85,30 +107,40 @@ class Ticket:
 
     def notify(self) -> None:
         self._due = 0
-        if wake := self._wake:
-            # The caller may be awake already, or its loop may be closed.
-            with contextlib.suppress(RuntimeError):
-                wake()
+        self._notices.wake(self.number)
 
-    def wait(self) -> bool:
-        """Waits a moment, and returns whether to ask again."""
+    def wait(self, seconds: float = SLICE) -> bool:
+        """Waits at most this long, and returns whether to ask again."""
+        if threading.current_thread() is threading.main_thread():
+            # A signal does not always end the wait for a lock.
+            seconds = min(seconds, SLICE)
         (asleep := threading.Lock()).acquire()
-        if self._must_wait(asleep.release):
-            asleep.acquire(timeout=SLICE)
-        self._wake = None
+        try:
+            if self._must_wait(asleep.release):
+                asleep.acquire(timeout=self._limited(seconds))
+        finally:
+            self._notices.sleepers.pop(self.number, None)
         return self._is_due()
 
-    async def wait_async(self) -> bool:
+    async def wait_async(self, seconds: float = SLICE) -> bool:
         loop, awake = asyncio.get_running_loop(), asyncio.Event()
-        if self._must_wait(lambda: loop.call_soon_threadsafe(awake.set)):
-            timer = loop.call_later(SLICE, awake.set)
-            await awake.wait()
-            timer.cancel()
-        self._wake = None
+        timer = None
+        try:
+            if self._must_wait(lambda: loop.call_soon_threadsafe(awake.set)):
+                timer = loop.call_later(self._limited(seconds), awake.set)
+                await awake.wait()
+        finally:
+            self._notices.sleepers.pop(self.number, None)
+            if timer:
+                timer.cancel()
         return self._is_due()
+
+    def _limited(self, seconds: float) -> float:
+        left = self._due - time.monotonic()
+        return min(seconds, left if left > 0 else POLL)
 
     def _must_wait(self, wake: Callable[[], object]) -> bool:
-        self._wake = wake
+        self._notices.sleepers[self.number] = wake
         if self._is_due():
             return False
         try:

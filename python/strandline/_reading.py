@@ -8,7 +8,7 @@ import time
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
-from typing import final, overload
+from typing import NamedTuple, final, overload
 
 from . import _arguments as check
 from ._errors import Closed
@@ -76,31 +76,43 @@ class Selection(Sequence[StoredEvent]):
         return f"<strandline.Selection of {self._query!r} up to {self.position}>"
 
 
+class _Step(NamedTuple):
+    event: StoredEvent
+    # The number up to which nothing else matches, if the event is the last match of its atomic batch.
+    batch_end: int
+
+
 @final
 class Follower:
     """Yields old events, and then new ones as they become durable, to one `for` or `async for` loop at a time.
 
-    The loop ends when the follower or its journal is closed, or after the timeout. A cancelled wait loses no event.
+    The loop ends when the follower or its journal is closed, or after the timeout, but never inside an atomic batch. A
+    cancelled wait loses no event.
     """
 
     def __init__(self, cursor: Cursor, timeout: float) -> None:
-        self._cursor, self._timeout, self._is_closed = cursor, timeout, False
+        self._cursor = cursor
+        self._timeout = timeout
+        self._is_closed = False
         self._in_use = threading.Lock()
-        self._events: deque[StoredEvent] = deque()
+        self._steps: deque[_Step] = deque()
+        # Whether the last yielded event continues its batch.
+        self._is_inside = False
+        self._after = cursor.scope.after
+        self._position = cursor.scope.position
 
     @property
     def position(self) -> str:
-        """The position up to which all matches were yielded. It also advances over events that do not match."""
-        scope = self._cursor.scope
-        # Another thread may take the first event, or may have replaced the scope.
-        with contextlib.suppress(IndexError):
-            first = self._events[0]
-            return position_of(first.seq - 1, first.position)
-        return scope.position or position_of(scope.after, self._cursor.store.page(scope, 0).position)
+        """The position up to which all matches were yielded. It is never inside an atomic batch.
+
+        It also advances over events that do not match.
+        """
+        return self._position or position_of(self._after, self._cursor.store.page(self._cursor.scope, 0).position)
 
     def close(self) -> None:
-        """Ends the loop, also from another thread."""
+        """Ends the loop after the current atomic batch, also from another thread."""
         self._is_closed = True
+        self._cursor.ticket.notify()
 
     def __enter__(self) -> Follower:
         return self
@@ -114,43 +126,70 @@ class Follower:
     def __aiter__(self) -> Follower:
         return self
 
-    def _attempts(self) -> Iterator[bool]:
-        """Yields as long as a page is needed, and says whether to wait for it."""
-        deadline, waits = time.monotonic() + self._timeout, False
-        while not (self._events or self._is_closed or (waits and time.monotonic() >= deadline)):
-            self._cursor.store.check_open()
-            yield waits
-            waits = True
+    def _is_over(self) -> bool:
+        return (self._is_closed or self._cursor.store.is_closed) and not self._is_inside
+
+    def _attempts(self) -> Iterator[float]:
+        """Yields as long as a page is needed: 0 to read it now, or the seconds for which to wait for a notice."""
+        deadline = time.monotonic() + self._timeout
+        seconds = 0.0
+        while not (self._steps or self._is_over()):
+            yield seconds
+            if seconds == 0 and time.monotonic() >= deadline and not self._is_inside:
+                return
+            # The last read comes after the timeout, so that the position passes all events that do not match.
+            seconds = max(deadline - time.monotonic(), 0)
 
     @contextlib.contextmanager
     def _alone(self) -> Iterator[None]:
         if self._in_use.locked():
             raise RuntimeError("another thread or task waits for this follower; give each its own")
-        with self._in_use, contextlib.suppress(Closed):
-            yield
+        with self._in_use:
+            try:
+                yield
+            except Closed:
+                # Only an owner of 0.3.0 returns part of a batch. An end would hide that.
+                if self._is_inside:
+                    raise
 
     def _read(self) -> Page:
         return self._cursor.read(links=True, waits=self._timeout > 0)
 
     def _take(self, page: Page) -> None:
-        self._events, self._cursor.scope = deque(stored_events(page)), self._cursor.after(page)
+        scope = self._cursor.after(page)
+        ends = page.batch_ends()
+        if ends and not page.has_more:
+            ends = [*ends[:-1], scope.after]
+        steps = deque(map(_Step, stored_events(page), ends))
+        self._position = self._position or position_of(self._after, page.position)
+        if not steps:
+            self._is_inside = False
+            self._position = scope.position
+        # In one statement, so that an interrupt can neither skip nor repeat the page.
+        self._steps, self._cursor.scope = steps, scope
 
     def _next(self, end: type[Exception]) -> StoredEvent:
-        if self._is_closed or self._cursor.store.is_closed or not self._events:
+        if self._is_over() or not self._steps:
             raise end
-        return self._events.popleft()
+        event, batch_end = self._steps[0]
+        is_inside = event.continues_batch
+        if not is_inside:
+            self._position = position_of(batch_end, event.position)
+        self._is_inside = is_inside
+        del self._steps[0]
+        return event
 
     def __next__(self) -> StoredEvent:
-        if not self._events:
+        if not self._steps:
             with self._alone():
-                for waits in self._attempts():
-                    if not waits or self._cursor.ticket.wait():
+                for seconds in self._attempts():
+                    if not seconds or self._cursor.ticket.wait(seconds):
                         self._take(self._read())
         return self._next(StopIteration)
 
     async def __anext__(self) -> StoredEvent:
         with self._alone():
-            for waits in self._attempts():
-                if not waits or await self._cursor.ticket.wait_async():
+            for seconds in self._attempts():
+                if not seconds or await self._cursor.ticket.wait_async(seconds):
                     self._take(await in_thread(self._read))
         return self._next(StopAsyncIteration)

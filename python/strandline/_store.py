@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
+import weakref
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
@@ -45,11 +46,31 @@ class Page(NamedTuple):
     position: str
     # The events after which another event of the same atomic batch matches, if the owner has stated them.
     linked: list[int] | None = None
+    # For each event, the last number of its atomic batch, if the owner has stated them.
+    ends: list[int] | None = None
+
+    def links(self) -> set[int]:
+        if self.linked is not None:
+            return set(self.linked)
+        # An owner of 0.3.0 does not state batches. But the end of the journal is never inside one.
+        return {row[0] for row in (self.rows if self.has_more else self.rows[:-1])}
+
+    def batch_ends(self) -> list[int]:
+        """Returns `ends`. With an older owner, a batch seems to end at its last match, or at the end of the page."""
+        if self.ends is not None:
+            return self.ends
+        linked = self.links()
+        ends: list[int] = []
+        for row in reversed(self.rows):
+            ends.append(ends[-1] if ends and row[0] in linked else row[0])
+        return ends[::-1]
 
 
 class Moment(NamedTuple):
     """The end of a journal at the start of a decision."""
 
+    # Differs after this process has closed the directory.
+    epoch: object
     # Differs after the journal was opened again.
     opening: object
     end: int
@@ -62,9 +83,17 @@ async def in_thread(call: Callable[[], T]) -> T:
     context, is_over = contextvars.copy_context(), threading.Event()
     context.run(cancellation.set, is_over)
     try:
-        return await asyncio.get_running_loop().run_in_executor(None, context.run, call)
+        return await asyncio.get_running_loop().run_in_executor(None, context.run, _without_stop, call)
     finally:
         is_over.set()
+
+
+def _without_stop(call: Callable[[], T]) -> T:
+    """A future cannot hold `StopIteration`, so its task would wait for ever."""
+    try:
+        return call()
+    except StopIteration as error:
+        raise RuntimeError("a fold or an iterator has raised StopIteration") from error
 
 
 def position_of(seq: int, later: str) -> str:
@@ -78,6 +107,8 @@ class Store:
     def __init__(self, path: str, name: str, shared: bool, timeout: float, creates: bool | None = None) -> None:
         # Even a healthy owner or a takeover needs a moment.
         self.name, self._timeout, self.is_closed = name, max(timeout, 1), False
+        # The tickets of its followers.
+        self.tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
         self.link = Link.join(path, shared, self, name)
         self.key = f"{self.link.key} {name}"
         # The journals of the directory, if this one was not among them when it was opened.
@@ -93,7 +124,14 @@ class Store:
 
     def close(self) -> None:
         self.is_closed = True
+        for reference in self.tickets.valuerefs():
+            if ticket := reference():
+                ticket.notify()
         self.link.leave(self)
+
+    @property
+    def timeout(self) -> float:
+        return self._timeout
 
     def check_open(self) -> None:
         if self.is_closed:
@@ -104,6 +142,7 @@ class Store:
         return self.link.call(request, self._timeout)
 
     def append(self, events: Sequence[Draft], condition: Scope | None, ticket: int | None = None) -> range:
+        """Returns the new numbers. There are none if the ticket must wait for the turn of an entity of the events."""
         while True:
             offset = clock_offset()
             try:
@@ -131,8 +170,14 @@ class Store:
             begun = self._call(Request.begin(self.name, query, int(seconds * 1000), ticket))
         except OlderOwner:
             page = self.page(Scope(()), 0)
-            return Moment((self.link.notices, position_of(0, page.position)), page.end, page.position, False)
-        return Moment(*begun) if begun else None
+            opening = self.link.notices, position_of(0, page.position)
+            return Moment(self.link.epoch, opening, page.end, page.position, has_turns=False)
+        return Moment(self.link.epoch, *begun) if begun else None
+
+    def now(self) -> Moment:
+        moment = self.begin()
+        assert moment, "only a ticket can wait"
+        return moment
 
     def page(
         self,
@@ -144,6 +189,27 @@ class Store:
         ticket: int | None = None,
     ) -> Page:
         return Page(*self._call(Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)))
+
+    def batches(self, scope: Scope, before: int | None = None, ticket: int | None = None) -> Page:
+        """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
+        page = self.page(scope, PAGE, before, links=True, ticket=ticket)
+        if not (page.rows and page.linked):
+            return page
+        whole = Page([], True, page.end, page.position, [], [])
+        assert whole.linked is not None and whole.ends is not None
+        while True:
+            linked = page.links()
+            # Rows after the last complete batch are left to the next page.
+            count = len(page.rows)
+            while count and page.rows[count - 1][0] in linked:
+                count -= 1
+            whole.rows.extend(page.rows[: count or None])
+            whole.ends.extend(page.batch_ends()[: count or None])
+            whole.linked.extend(linked)
+            if count or not page.rows:
+                return whole._replace(has_more=page.has_more or count < len(page.rows))
+            rest = Scope(scope.query, page.rows[-1][0], whole.position)
+            page = self.page(rest, PAGE, whole.end + 1, links=True)
 
     def pages(self, scope: Scope, first: Page, backwards: bool = False, links: bool = False) -> Iterator[Page]:
         """Yields a page, and then the rest of its selection, in growing pages."""
@@ -169,10 +235,14 @@ class Cursor:
 
     def __init__(self, store: Store, scope: Scope) -> None:
         self.store, self.scope, self.ticket = store, scope, Ticket(store.link)
+        store.tickets[self.ticket.number] = self.ticket
 
     def read(self, links: bool, waits: bool = True) -> Page:
-        """Returns the next page. If the caller `waits`, the ticket gets a notice of the next append."""
-        return self.store.page(self.scope, links=links, ticket=self.ticket.arm() if waits else None)
+        """Returns the next page. If the caller `waits`, the ticket gets a notice of the next match."""
+        ticket = self.ticket.arm() if waits else None
+        if links:
+            return self.store.batches(self.scope, ticket=ticket)
+        return self.store.page(self.scope, ticket=ticket)
 
     def after(self, page: Page) -> Scope:
         after = page.rows[-1][0] if page.has_more else max(page.end, self.scope.after)

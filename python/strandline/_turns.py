@@ -27,7 +27,7 @@ class Turn:
         return moment
 
     def take(self, attempt: Callable[[], T | None]) -> T:
-        """Repeats an attempt, which calls `ask`, until it has a result."""
+        """Repeats an attempt, which calls `ask` or `append`, until it has a result."""
         while (result := attempt()) is None:
             while not self.ticket.wait():
                 pass
@@ -39,10 +39,16 @@ class Turn:
                 pass
         return result
 
-    def append(self, store: Store, drafts: Sequence[Draft], condition: Scope) -> range:
-        """Ends the turn with an append. Also raises `Conflict` if another caller has the turn."""
-        self._has_asked, self.seconds = False, time.monotonic() - self._since
-        return store.append(drafts, condition, self.ticket.number)
+    def append(self, store: Store, drafts: Sequence[Draft], condition: Scope) -> range | None:
+        """Ends the turn with an append. Also raises `Conflict` if another caller has the turn of the condition.
+
+        Returns `None` while another caller has the turn of an entity that the events change. Use it with `take`.
+        """
+        self._has_asked = False
+        self.seconds = time.monotonic() - self._since
+        numbers = store.append(drafts, condition, self.ticket.arm())
+        self._has_asked = not numbers
+        return numbers or None
 
     def leave(self, store: Store) -> None:
         if self._has_asked:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import weakref
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
-from typing import NoReturn
+from typing import TYPE_CHECKING, Any
 
 from . import _arguments as check
-from ._store import Draft, Item, Page
+from ._store import Draft, Item, Page, position_of
 
 Texts = str | Iterable[str]
 
@@ -32,8 +33,20 @@ class Event:
             raise check.wrong("data", "bytes or str, such as the result of json.dumps", data)
         fields = self.__dict__
         fields["type"], fields["source"] = check.text("type", type), check.text("source", source)
-        fields["data"] = check.text("data", data).encode() if isinstance(data, str) else bytes(data)
+        fields["data"] = data if data.__class__ is bytes else _payload(data)
         fields["tags"] = check.texts("tags", tags)
+
+
+def _payload(data: bytes | bytearray | memoryview | str) -> object:
+    size = data.nbytes if isinstance(data, memoryview) else len(data)
+    if size > check.BYTES_MAX:
+        # Each append refuses this event, so a copy would only waste memory.
+        return data
+    return check.text("data", data).encode() if isinstance(data, str) else bytes(data)
+
+
+# Returns the attributes of an event as they are, also for a provisional one.
+_fields: Callable[[Event], dict[str, Any]] = vars(Event)["__dict__"].__get__
 
 
 @dataclass(frozen=True, init=False)
@@ -53,15 +66,61 @@ class StoredEvent(Event):
         """Whether a later event of the same atomic batch also matches the query. If not, a read model can commit."""
         return bool(self.__dict__.get("_continues"))
 
+    @property
+    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
+        """Every way to the fields that a `Provisional` event hides leads through here."""
+        fields = _fields(self)
+        if "_hidden" in fields:
+            seq, position, time, continues = fields.pop("_hidden")
+            fields.update(seq=seq, position=position_of(seq, position), _time=time, _continues=continues)
+        return fields
 
-def stored_events(page: Page, is_linked: bool = True) -> list[StoredEvent]:
-    events, history, linked = [], page.position.partition("@")[2], set(page.linked or ())
-    if is_linked and page.linked is None:
-        # An owner of 0.3.0 does not state batches. But the end of the journal is never inside one.
-        linked = {row[0] for row in (page.rows if page.has_more else page.rows[:-1])}
+    def __getstate__(self) -> dict[str, Any]:
+        return self.__dict__
+
+    if not TYPE_CHECKING:
+        # Unlike a property, this also keeps libraries such as msgspec from reading the dictionary directly.
+        def __getattr__(self, name):
+            if name in ("seq", "position", "_time", "_continues") and name in self.__dict__:
+                return self.__dict__[name]
+            raise AttributeError(f"'StoredEvent' object has no attribute {name!r}", name=name, obj=self)
+
+
+class Provisional:
+    """Lets a fold try an event before it is stored.
+
+    The fold gets an ordinary `StoredEvent` with a likely number and time. If it neither looks at those nor keeps the
+    event, it would have done the same with the stored event.
+    """
+
+    def __init__(self, new: Event, seq: int, position: str, time: int, continues: bool) -> None:
+        event = object.__new__(StoredEvent)
+        self._fields = fields = _fields(event)
+        # A stored event has plain text in place of a subclass, such as an enum.
+        plain = str.__str__
+        fields["type"] = plain(new.type)
+        fields["source"] = plain(new.source)
+        fields["data"] = new.data
+        fields["tags"] = (*map(plain, new.tags),)
+        fields["_hidden"] = seq, position, time, continues
+        self._untaken = [event]
+        self._event = weakref.ref(event)
+
+    def take(self) -> StoredEvent:
+        return self._untaken.pop()
+
+    def may_matter(self) -> bool:
+        """Whether the fold has read a provisional field, or can still do so."""
+        return "_hidden" not in self._fields or self._event() is not None
+
+
+def stored_events(page: Page) -> list[StoredEvent]:
+    events = []
+    history = page.position.partition("@")[2]
+    linked = page.links()
     for seq, type, source, data, tags, time in page.rows:
         events.append(event := object.__new__(StoredEvent))
-        event.__dict__.update(
+        _fields(event).update(
             type=type,
             source=source,
             data=data,
@@ -74,36 +133,21 @@ def stored_events(page: Page, is_linked: bool = True) -> list[StoredEvent]:
     return events
 
 
-class NotStored(BaseException):
-    """A fold needs the number or the time of an event that has none yet. It will get the stored event later."""
-
-
-class _Unstored(StoredEvent):
-    def _refuse(self, *_: object) -> NoReturn:
-        raise NotStored
-
-    seq = position = time = property(_refuse)
-    __eq__ = __hash__ = __reduce_ex__ = _refuse
-
-
-def unstored(event: Event) -> StoredEvent:
-    new = object.__new__(_Unstored)
-    # A stored event has plain text in place of a subclass, such as an enum.
-    fields, plain = new.__dict__, str.__str__
-    fields["type"], fields["source"] = plain(event.type), plain(event.source)
-    fields["data"], fields["tags"] = event.data, (*map(plain, event.tags),)
-    return new
-
-
 def listed(name: str, events: object) -> list[Event]:
+    """Checks new events. Stops at the first one that makes the batch too large, because they may be endless."""
     if isinstance(events, Event):
-        return [events]
-    if not isinstance(events, (list, Iterable)):
+        events = [events]
+    elif not isinstance(events, (list, Iterable)):
         raise check.wrong(name, "an Event or a list of them", events)
-    found = list(events)
-    for index, event in enumerate(found):
+    found: list[Event] = []
+    size = 0
+    for event in events:
         if not isinstance(event, Event):
-            raise check.wrong(f"{name}[{index}]", "Event", event)
+            raise check.wrong(f"{name}[{len(found)}]", "Event", event)
+        size += check.event_size(event.type, event.source, event.data, event.tags)
+        if size > check.BYTES_MAX:
+            raise check.too_large(name)
+        found.append(event)
     return found
 
 

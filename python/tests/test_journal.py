@@ -154,7 +154,8 @@ def test_an_event_shows_whether_its_batch_has_another_match(journal):
 
 
 def test_the_position_of_a_follower_passes_only_yielded_and_other_events(journal):
-    journal.append([EVENT, Event("other", "/shop")] * 2)
+    for _ in range(2):
+        journal.append([EVENT, Event("other", "/shop")])
     follower = journal.follow(tags="seat", timeout=0)
     for rest in [1, 2, 3, 4], [3, 4], []:
         assert numbers(journal.select(after=follower.position)) == rest
