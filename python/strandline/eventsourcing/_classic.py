@@ -69,6 +69,8 @@ class _Versioned(Recorder):
             records.append(((name, TRACKING), es.StoredEvent(name, tracking.notification_id, "tracking", b"null")))
         if not records:
             return range(0)
+        if sum(check.event_size(event.topic, key[0], event.state, ()) for key, event in records) > check.BYTES_MAX:
+            raise check.too_large("events")
         versions: dict[Key, set[int]] = {}
         for key, event in records:
             if event.originator_version in versions.setdefault(key, set()):

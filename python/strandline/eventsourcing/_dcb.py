@@ -8,6 +8,7 @@ from typing import Any
 from eventsourcing.dcb import api as dcb
 from eventsourcing.persistence import ProgrammingError
 
+from .. import _arguments as check
 from .._native import pack, unpack
 from .._store import Item, Row, Scope
 from ._recorder import Feed, Recorder, clamped, translated
@@ -31,6 +32,8 @@ class DCBRecorder(Recorder, dcb.DCBRecorder):
         if not events:
             raise ProgrammingError("events is empty; append at least one event")
         scope = Scope(_items(condition.fail_if_events_match), clamped(condition.after)) if condition else None
+        if sum(check.event_size(event.type, "/", event.data, event.tags) for event in events) > check.BYTES_MAX:
+            raise check.too_large("events")
         return self._store.append([(event.type, "/", pack(event.data), event.tags, 1) for event in events], scope)[-1]
 
     @translated
