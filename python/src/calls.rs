@@ -129,7 +129,9 @@ fn read(journal: &EventJournal, call: &Read, links: bool, revision: Revision) ->
     if let Some(before) = call.before {
         selection = selection.before(Seq::new(before));
     }
-    let (end, mut rows, mut bytes) = (selection.position(), Vec::new(), 0);
+    let end = selection.position();
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     let mut batch = Seq::ZERO..Seq::ZERO;
     let mut ends = Vec::new();
     let has_more = loop {

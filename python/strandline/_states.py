@@ -44,7 +44,7 @@ class States(Generic[S]):
 
     def of(self, query: Query) -> State[S]:
         """Names the state that results from the events that match `query`. This reads nothing yet."""
-        return State(self, check.instance("query", query, Query), self._start)
+        return State(self, check.instance("query", query, Query), self._start.value, 0)
 
     def _entries(self, key: object) -> list[Entry]:
         """Returns the cached states of one query in one journal."""
@@ -65,10 +65,11 @@ class States(Generic[S]):
 class State(Generic[S]):
     """The name of one state, from `States.of`."""
 
-    def __init__(self, kind: States[S], query: Query, start: Start) -> None:
+    def __init__(self, kind: States[S], query: Query, initial: S, after: int | str) -> None:
         self._kind = kind
         self._query = query
-        self._start = start
+        is_usual = initial is kind._start.value and after == 0
+        self._start = kind._start if is_usual else Start(initial, after)
 
     def start_from(self, value: S, position: int | str) -> State[S]:
         """Starts from a result of `read_state`, and folds only later events. With 0, sets the initial value.
@@ -77,7 +78,8 @@ class State(Generic[S]):
         """
         if not isinstance(position, (int, str)):
             raise check.wrong("position", "a str from read_state, or 0", position)
-        return State(self._kind, self._query, Start(value, position))
+        check.start(position)
+        return State(self._kind, self._query, value, position)
 
     def _entry(self, store: Store) -> Entry:
         """Finds or creates the place of this state in the cache."""
