@@ -97,6 +97,10 @@ impl<Id: Ord + Copy> Interests<Id> {
             .retain(|id| self.queries.get(id).is_some_and(|it| it.selects(domain, source, event_type, tags)));
         found
     }
+
+    pub(super) fn ids(&self) -> impl ExactSizeIterator<Item = Id> {
+        self.queries.keys().copied()
+    }
 }
 
 impl<Id: Ord + Copy> Node<Id> {

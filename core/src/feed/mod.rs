@@ -1,21 +1,32 @@
 //! Readers that follow a query in an open journal.
 //!
-//! After each commit, the journal moves every feed over the events that do not match it. So a feed is woken only by
-//! its own events, and a trim of other events does not fail it.
+//! A feed is *behind* if it may have a match to read, and otherwise *idle*. All idle feeds share one position, which
+//! moves after each commit. Only the feeds that the commit may match stay back. So a feed is woken only by its own
+//! events, a trim of other events does not fail it, and a commit does no work for it.
 
 mod interests;
 mod part;
+#[cfg(test)]
+mod search_tests;
+mod waiting;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::ops::Range;
 
 pub use interests::Interests;
 pub use part::{Part, PartStep};
+use waiting::{News, Waiting};
 
-use crate::{EventFraming, History, Monotonic, OPEN_END, Position, Query, ReadError, Seq, Trims, View};
+use crate::framing::records_in;
+use crate::{
+    EventFraming, Framing as _, History, Monotonic, OPEN_END, Position, Query, ReadError, Seq, Trims, View,
+};
 
 /// A feed reports progress without a match at most this often, because its caller may store each position.
 const PROGRESS_MS: u64 = 200;
+
+const REMOVED: &str = "a feed is not used after its removal";
 
 /// Identifies a feed of one journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,13 +37,17 @@ pub struct FeedId(u64);
 pub struct Feeds<W> {
     feeds: BTreeMap<FeedId, Feed<W>>,
     last_id: FeedId,
-    deadline: Option<Monotonic>,
+    /// The queries of the idle feeds.
+    idle: Interests<FeedId>,
+    /// No idle feed has a match before this number that it has not returned.
+    searched: Seq,
+    waiting: Waiting,
 }
 
 #[derive(Debug)]
 struct Feed<W> {
     query: Query,
-    /// All matches before this number were returned.
+    /// All matches before this number were returned. An idle feed may be further; see [`Feed::next`].
     next: Seq,
     /// The value of `next` when the caller last got a position.
     reported: Seq,
@@ -57,7 +72,13 @@ pub enum FeedStep {
 
 impl<W> Default for Feeds<W> {
     fn default() -> Self {
-        Self { feeds: BTreeMap::new(), last_id: FeedId::default(), deadline: None }
+        Self {
+            feeds: BTreeMap::new(),
+            last_id: FeedId::default(),
+            idle: Interests::default(),
+            searched: Seq::ZERO,
+            waiting: Waiting::default(),
+        }
     }
 }
 
@@ -74,27 +95,35 @@ impl<W> Feeds<W> {
     ) -> Result<FeedId, ReadError> {
         let next = history.first_after(after, view.durable_end().previous())?;
         view.check_files(next..OPEN_END, Trims::Reported)?;
-        let (next, due) = (next.max(view.origin()), Monotonic::default());
+        let next = next.max(view.origin());
+        self.search(view);
+        let is_behind = next < view.durable_end();
         self.last_id.0 += 1;
-        self.feeds.insert(
-            self.last_id,
-            Feed { query, next, reported: next, is_behind: next < view.durable_end(), due, waker: None },
-        );
+        if !is_behind {
+            self.idle.insert(self.last_id, &query);
+        }
+        let feed =
+            Feed { query, next, reported: next, is_behind, due: self.waiting.first_due(), waker: None };
+        self.feeds.insert(self.last_id, feed);
         Ok(self.last_id)
     }
 
     /// Removes a feed, and returns its waker.
     pub fn remove(&mut self, id: FeedId) -> Option<W> {
-        self.feeds.remove(&id)?.waker
+        let feed = self.feeds.remove(&id)?;
+        self.idle.remove(id);
+        self.waiting.remove(id, feed.due);
+        feed.waker
     }
 
     /// Returns the next step of a feed. `now` is `None` if the journal is over.
     pub fn poll(&mut self, id: FeedId, view: &View<EventFraming>, now: Option<Monotonic>) -> FeedStep {
+        self.search(view);
+        let searched = self.searched;
         let feed = self.feed(id);
-        feed.advance(view);
         if feed.is_behind {
             FeedStep::Read(Part::new(feed.query.clone(), feed.next, view))
-        } else if feed.reported < feed.next && now.is_none_or(|now| feed.due <= now) {
+        } else if feed.reported < feed.next(searched) && now.is_none_or(|now| feed.due <= now) {
             FeedStep::Progress
         } else {
             FeedStep::CaughtUp
@@ -103,12 +132,17 @@ impl<W> Feeds<W> {
 
     /// Moves a feed past a part that is completely read, and returns its frames.
     pub fn finish(&mut self, id: FeedId, part: Part, view: &View<EventFraming>) -> Vec<bytes::Bytes> {
-        let (feed, (events, frames)) = (self.feed(id), part.into_frames());
+        self.search(view);
+        let (events, frames) = part.into_frames();
+        let feed = self.feeds.get_mut(&id).expect(REMOVED);
         assert!(feed.is_behind && feed.next == events.start, "a feed skips no event");
+        feed.next = events.end;
         // The events that have arrived during the read are usually few. A long search is left to the next part.
-        let is_near = events.end == view.durable_end() || view.tail().has(events.end);
-        (feed.next, feed.is_behind) = (events.end, !is_near);
-        feed.advance(view);
+        let new = events.end..view.durable_end();
+        if new.is_empty() || view.tail().has(new.start) && !feed.may_match(view, new) {
+            self.idle.insert(id, &feed.query);
+            self.change(id, |feed| feed.is_behind = false);
+        }
         frames
     }
 
@@ -119,61 +153,132 @@ impl<W> Feeds<W> {
         (view, history): (&View<EventFraming>, &History),
         now: Monotonic,
     ) -> Position {
-        let feed = self.feed(id);
-        (feed.reported, feed.due) = (feed.next, now.after(PROGRESS_MS));
-        history.position_before(feed.next, view.origin())
+        let searched = self.searched;
+        let next = self.feed(id).next(searched);
+        self.change(id, |feed| {
+            feed.reported = next;
+            feed.due = now.after(PROGRESS_MS);
+        });
+        history.position_before(next, view.origin())
     }
 
     /// Stores the waker of a feed that has caught up, and returns its previous one.
     pub fn wait(&mut self, id: FeedId, waker: W) -> Option<W> {
-        let feed = self.feed(id);
-        let (previous, deadline) = (feed.waker.replace(waker), feed.deadline());
-        self.deadline = self.deadline.into_iter().chain(deadline).min();
-        previous
+        self.change(id, |feed| feed.waker.replace(waker))
     }
 
     /// Searches the new durable events, and collects the wakers of the feeds that have a match. If the journal is
     /// over, it collects all.
     pub fn advance(&mut self, view: &View<EventFraming>, is_over: bool, woken: &mut Vec<W>) {
-        self.feeds.values_mut().for_each(|feed| feed.advance(view));
-        self.wake(|feed| feed.is_behind || is_over, woken);
+        self.search(view);
+        let ids = if is_over { self.waiting.take_all() } else { self.waiting.take_behind() };
+        woken.extend(ids.into_iter().filter_map(|id| self.feed(id).waker.take()));
     }
 
-    /// Collects the wakers of the feeds whose progress is due.
+    /// Collects the wakers of the feeds whose progress is due, as far as the limit for all feeds allows.
     pub fn tick(&mut self, now: Monotonic, woken: &mut Vec<W>) {
-        if self.deadline.is_some_and(|deadline| deadline <= now) {
-            self.wake(|feed| feed.deadline().is_some_and(|deadline| deadline <= now), woken);
+        while let Some(id) = self.waiting.take_due(now) {
+            woken.extend(self.feed(id).waker.take());
         }
     }
 
     /// Returns when the next [`tick`](Self::tick) is needed.
     #[must_use]
-    pub const fn next_deadline(&self) -> Option<Monotonic> {
-        self.deadline
+    pub fn next_deadline(&self) -> Option<Monotonic> {
+        self.waiting.next_deadline()
     }
 
-    fn wake(&mut self, is_woken: impl Fn(&Feed<W>) -> bool, woken: &mut Vec<W>) {
-        woken.extend(
-            self.feeds.values_mut().filter(|feed| is_woken(feed)).filter_map(|feed| feed.waker.take()),
-        );
-        self.deadline = self.feeds.values().filter_map(Feed::deadline).min();
+    /// Moves the idle feeds to the durable end, except those that may have a match on the way.
+    fn search(&mut self, view: &View<EventFraming>) {
+        let new = self.searched..view.durable_end();
+        if new.is_empty() {
+            return;
+        }
+        for id in self.candidates(view, &new) {
+            let feed = self.feed(id);
+            let next = feed.next(new.start);
+            if feed.may_match(view, next..new.end) {
+                self.idle.remove(id);
+                self.change(id, |feed| {
+                    feed.next = next;
+                    feed.is_behind = true;
+                });
+            }
+        }
+        self.searched = new.end;
+        self.waiting.note_progress();
+    }
+
+    /// Returns the idle feeds that have to search the index, because they may match one of the new events.
+    fn candidates(&self, view: &View<EventFraming>, new: &Range<Seq>) -> BTreeSet<FeedId> {
+        // A few feeds search the index faster than many events search the feeds.
+        let are_few = new.start.until(new.end) < self.idle.ids().len() as u64;
+        if are_few
+            && view.is_indexed()
+            && view.unknown(new.clone()).next().is_none()
+            && let Some(matched) = self.matched_in_tail(view, new)
+        {
+            return matched;
+        }
+        self.idle.ids().collect()
+    }
+
+    /// Returns the idle feeds that match one of the new events. `None` if an event has left the memory, or if the
+    /// events have more matches than there are idle feeds.
+    fn matched_in_tail(&self, view: &View<EventFraming>, new: &Range<Seq>) -> Option<BTreeSet<FeedId>> {
+        let mut matched = BTreeSet::new();
+        let mut matches_left = self.idle.ids().len();
+        let mut next = new.start;
+        while next < new.end {
+            let commit = view.tail().find_even_oversized(next)?;
+            for (_, frame, event) in records_in::<EventFraming>(&commit.frames) {
+                let ids = self.idle.matching(
+                    event.domain,
+                    event.source,
+                    event.event_type,
+                    EventFraming::tags(frame),
+                );
+                matches_left = matches_left.checked_sub(ids.len())?;
+                matched.extend(ids);
+            }
+            next = commit.end;
+        }
+        Some(matched)
+    }
+
+    /// Changes a feed, and keeps its place among the waiting feeds correct.
+    fn change<T>(&mut self, id: FeedId, change: impl FnOnce(&mut Feed<W>) -> T) -> T {
+        let feed = self.feeds.get_mut(&id).expect(REMOVED);
+        self.waiting.remove(id, feed.due);
+        let result = change(feed);
+        if feed.waker.is_some() {
+            self.waiting.insert(id, feed.due, feed.news(self.searched));
+        }
+        result
     }
 
     fn feed(&mut self, id: FeedId) -> &mut Feed<W> {
-        self.feeds.get_mut(&id).expect("a feed is not used after its removal")
+        self.feeds.get_mut(&id).expect(REMOVED)
     }
 }
 
 impl<W> Feed<W> {
-    fn advance(&mut self, view: &View<EventFraming>) {
-        let new = self.next..view.durable_end();
-        if !self.is_behind && !new.is_empty() {
-            self.is_behind = !view.is_indexed() || view.may_match((&self.query).into(), new.clone());
-            self.next = if self.is_behind { new.start } else { new.end };
-        }
+    /// Returns the number before which all matches were returned.
+    fn next(&self, searched: Seq) -> Seq {
+        if self.is_behind { self.next } else { self.next.max(searched) }
     }
 
-    fn deadline(&self) -> Option<Monotonic> {
-        (self.waker.is_some() && self.reported < self.next).then_some(self.due)
+    fn may_match(&self, view: &View<EventFraming>, events: Range<Seq>) -> bool {
+        !events.is_empty() && (!view.is_indexed() || view.may_match((&self.query).into(), events))
+    }
+
+    fn news(&self, searched: Seq) -> News {
+        if self.is_behind {
+            News::Match
+        } else if self.reported < self.next(searched) {
+            News::Progress
+        } else {
+            News::Nothing
+        }
     }
 }

@@ -25,8 +25,8 @@ use crate::{Framing, Layout, SegmentId, Seq};
 
 use batches::Batches;
 pub use build::IndexBuilder;
-pub(crate) use events::EventIndex;
 pub use events::EventPlace;
+pub(crate) use events::EventIndex;
 pub(crate) use places::{Extent, ReadSpan};
 use stored::SideBytes;
 pub use stored::{Fingerprint, SideFile, StoredIndex};
@@ -191,6 +191,10 @@ impl<F: Framing> View<F> {
 
     pub(crate) fn keep_in_tail(&mut self, commit: TailCommit) {
         self.tail.push(commit);
+    }
+
+    pub(crate) fn drop_oversized_commit(&mut self) {
+        self.tail.oversized = None;
     }
 
     pub(crate) fn set_first(&mut self, first: Seq) {
@@ -460,17 +464,20 @@ pub(crate) struct Tail {
     commits: VecDeque<TailCommit>,
     bytes: usize,
     bytes_max: usize,
+    /// The newest commit, if it alone exceeds the limit. It stays until the feeds have searched it.
+    oversized: Option<TailCommit>,
 }
 
 impl Tail {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { commits: VecDeque::new(), bytes: 0, bytes_max }
+        Self { commits: VecDeque::new(), bytes: 0, bytes_max, oversized: None }
     }
 
     /// Adds the newest commit. Drops the oldest ones if the limit is exceeded.
     pub(crate) fn push(&mut self, commit: TailCommit) {
         debug_assert!(self.commits.back().is_none_or(|last| last.end == commit.first), "the tail has no gap");
         self.bytes += commit.frames.len();
+        self.oversized = (commit.frames.len() > self.bytes_max).then(|| commit.clone());
         self.commits.push_back(commit);
         while self.bytes > self.bytes_max {
             let Some(oldest) = self.commits.pop_front() else { break };
@@ -487,6 +494,12 @@ impl Tail {
     pub(crate) fn find(&self, seq: Seq) -> Option<&TailCommit> {
         let position = self.commits.partition_point(|commit| commit.end <= seq);
         self.commits.get(position).filter(|commit| commit.first <= seq)
+    }
+
+    /// Works like [`find`](Self::find), but also returns a commit that is about to be dropped.
+    pub(crate) fn find_even_oversized(&self, seq: Seq) -> Option<&TailCommit> {
+        let oversized = self.oversized.as_ref().filter(|commit| (commit.first..commit.end).contains(&seq));
+        oversized.or_else(|| self.find(seq))
     }
 }
 

@@ -33,6 +33,8 @@ impl<F: Framing> Journal<F> {
     }
 
     fn advance_commits(&mut self) {
+        // The caller has handled all outputs of the last commit.
+        self.view.drop_oversized_commit();
         if self.sync_is_wanted() {
             self.start_sync();
         } else if !self.queue.is_empty() {

@@ -21,6 +21,7 @@ mod frames;
 mod framing;
 mod golden;
 mod history;
+mod idle_feeds;
 mod indexes;
 mod interests;
 mod losses;
