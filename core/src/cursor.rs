@@ -127,6 +127,22 @@ pub enum ReadError {
         /// The first lost number, which a new event may have by now.
         from: Seq,
     },
+    /// A feed has returned all its durable matches, and gets no more, because the journal stopped after a failure.
+    #[error(
+        "the feed gets no more events, because the journal stopped: {}; reopen the journal, and follow it after the last position",
+        cause_of_stop(failure.as_ref())
+    )]
+    Poisoned {
+        /// The disk operation that failed. `None` if a thread panicked during a commit.
+        failure: Option<IoFailure>,
+    },
+}
+
+fn cause_of_stop(failure: Option<&IoFailure>) -> &dyn core::fmt::Display {
+    match failure {
+        Some(failure) => failure,
+        None => &"a thread panicked during a commit",
+    }
 }
 
 /// The position of a reader in a journal. The reader owns the cursor and passes the current [`View`] to each

@@ -9,7 +9,8 @@ use crate::bank::Posting;
 
 pub(crate) type Balances = BTreeMap<String, i64>;
 
-/// Applies every event from the first one on. Ends when the journal is closed and all events are applied.
+/// Applies every event from the first one on. Ends when the journal is closed and all events are applied, and
+/// fails if the journal has stopped after a failure.
 pub(crate) async fn follow(journal: EventJournal, table: watch::Sender<Balances>) -> anyhow::Result<()> {
     let mut feed = journal.follow(Filter::all());
     while let Some(batch) = feed.next_batch_async().await? {

@@ -17,6 +17,7 @@ use crate::journal::read::reader::forked;
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::journal::read::selection::PART_BYTES;
 use crate::journal::shared::{Shared, State};
+use crate::poisoned::Poisoned;
 use crate::sync::{Condvar, Instant, Locked as _, Mutex};
 use crate::threads::workers::Job;
 
@@ -28,6 +29,9 @@ use crate::threads::workers::Job;
 ///
 /// The position also advances over events that do not match. To report that, a feed returns an empty batch, at most
 /// five times a second. Store its position too, or a trim of those events will keep you from continuing.
+///
+/// A commit wakes only the feeds that it matches, so idle feeds cost a writer little. A journal wakes at most 1,000
+/// feeds a second for an empty batch, beginning with those that have waited longest.
 #[must_use = "a feed returns nothing until you ask for a batch"]
 pub struct Feed {
     shared: Arc<Shared<EventFraming>>,
@@ -40,7 +44,7 @@ pub struct Feed {
 #[allow(clippy::large_enum_variant, reason = "the value is not stored")]
 enum Step {
     Read(Part),
-    Return(Option<Loaded>),
+    Return(Result<Option<Loaded>, ReadError>),
     Wait,
 }
 
@@ -72,12 +76,13 @@ impl EventJournal {
 
 impl Feed {
     /// Returns the next batch. If there is none, blocks until there is one, or returns an empty batch after `timeout`.
-    /// Returns `None` when the journal is closed or [poisoned](crate::Journal::poisoned), and all its durable matches
-    /// were returned.
+    /// Returns `None` when the journal is closed, and all its matches were returned.
     ///
     /// # Errors
     /// Returns a [`ReadError`] if the position does not fit the journal, or if the next events are trimmed, lost or
     /// unreadable. The feed keeps its position, so it never skips them.
+    ///
+    /// Returns [`ReadError::Poisoned`] after the last durable match of a [poisoned](crate::Journal::poisoned) journal.
     pub fn next_batch(&mut self, timeout: Option<Duration>) -> Result<Option<Loaded>, ReadError> {
         let (id, signal) = (self.id()?, Arc::new(Signal::default()));
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
@@ -85,7 +90,7 @@ impl Feed {
         loop {
             match self.step(id, &Waker::from(Arc::clone(&signal))) {
                 Step::Read(part) => return Ok(Some(self.finish(id, read(&self.shared, part)?))),
-                Step::Return(batch) => return Ok(batch),
+                Step::Return(result) => return result,
                 Step::Wait if signal.wait(deadline) => {}
                 Step::Wait => return Ok(Some(self.batch(id, &mut self.shared.lock(), Vec::new()))),
             }
@@ -107,7 +112,7 @@ impl Feed {
         let mut job = match self.job.take() {
             Some(job) => job,
             None => match self.step(id, context.waker()) {
-                Step::Return(batch) => return Poll::Ready(Ok(batch)),
+                Step::Return(result) => return Poll::Ready(result),
                 Step::Wait => return Poll::Pending,
                 Step::Read(mut part) => {
                     let is_indexed = self.shared.lock().view().is_indexed();
@@ -142,8 +147,8 @@ impl Feed {
         let (feeds, view) = state.feeds();
         match feeds.poll(id, view, now) {
             FeedStep::Read(part) => Step::Read(part),
-            FeedStep::Progress => Step::Return(Some(self.batch(id, &mut state, Vec::new()))),
-            FeedStep::CaughtUp if now.is_none() => Step::Return(None),
+            FeedStep::Progress => Step::Return(Ok(Some(self.batch(id, &mut state, Vec::new())))),
+            FeedStep::CaughtUp if now.is_none() => Step::Return(check_closed(&state).map(|()| None)),
             FeedStep::CaughtUp => {
                 _replaced = feeds.wait(id, waker.clone());
                 self.shared.watch_deadline(&mut state);
@@ -163,6 +168,18 @@ impl Feed {
         let (feeds, view) = state.feeds();
         let position = feeds.report(id, (view, &self.shared.history), self.shared.clock.monotonic());
         Loaded { events: frames.into_iter().map(|frame| OwnedEvent { frame }).collect(), position }
+    }
+}
+
+/// Fails if a journal that is over was not closed, but has stopped after a failure.
+fn check_closed(state: &State<EventFraming>) -> Result<(), ReadError> {
+    match state.poisoned() {
+        None => Ok(()),
+        Some(Poisoned::Disk(poison) | Poisoned::Subscriptions(poison)) => {
+            Err(ReadError::Poisoned { failure: Some(poison.failure) })
+        }
+        Some(Poisoned::Panicked) => Err(ReadError::Poisoned { failure: None }),
+        Some(Poisoned::Forked) => Err(forked(Seq::ZERO)),
     }
 }
 

@@ -9,10 +9,21 @@ use std::time::Duration;
 use strandline_testkit::wait_until;
 
 use super::selection_tests::counting;
-use crate::disk::test_disk::TestDisk;
+use crate::disk::test_disk::{Fault, TestDisk};
 use crate::{
-    Config, Directory, EventDraft, EventJournal, Feed, Loaded, OwnedDraft, Query, ReadError, Seq, SyncPolicy,
+    Config, Directory, EventDraft, EventJournal, Feed, Loaded, OwnedDraft, Poisoned, Query, ReadError, Seq,
+    SyncPolicy,
 };
+
+/// A waker that counts its calls.
+#[derive(Default)]
+struct Count(AtomicUsize);
+
+impl Wake for Count {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, SeqCst);
+    }
+}
 
 fn open(config: Config) -> EventJournal {
     EventJournal::open_with(&Directory::in_memory(), "a", Config { index_events: true, ..config }).unwrap().0
@@ -50,6 +61,39 @@ fn a_feed_returns_durable_matches_and_ends_with_the_journal() {
 }
 
 #[test]
+fn a_feed_of_a_poisoned_journal_returns_its_durable_matches_and_then_the_cause() {
+    for (fault, cause) in [(Fault::Error(5), "sync failed"), (Fault::Panic, "a thread panicked")] {
+        let disk = TestDisk::new();
+        let config = Config { index_events: true, idle_mark_ms: u64::MAX, ..Config::default() };
+        let (journal, _) = EventJournal::open_with(&Directory::on(disk.clone()), "a", config).unwrap();
+        add(&journal, "ab", 1);
+        let mut feed = journal.follow(Query::tagged("a"));
+        disk.inject("sync", fault, 1);
+        drop(journal.append_nowait(EventDraft::new("t", "/s", b"")).unwrap());
+        wait_until("the journal stops", || journal.poisoned().is_some());
+        assert_eq!(now(&mut feed), Ok((vec![1], 2)));
+        let error = now(&mut feed).unwrap_err();
+        assert!(matches!(error, ReadError::Poisoned { .. }), "{error}");
+        assert!(error.to_string().contains(cause) && error.to_string().contains("reopen"), "{error}");
+        journal.close().unwrap_err();
+        let polled = pin!(feed.next_batch_async()).poll(&mut Context::from_waker(Waker::noop()));
+        assert_eq!(polled.map(Result::err), Poll::Ready(Some(error)));
+    }
+}
+
+#[test]
+fn a_waiting_feed_is_woken_by_the_failure_of_its_journal() {
+    let journal = open(Config::default());
+    let mut feed = journal.follow(Query::tagged("a"));
+    let wakes = Arc::new(Count::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    assert!(pin!(feed.next_batch_async()).poll(&mut Context::from_waker(&waker)).is_pending());
+    journal.shared().stop(Poisoned::Panicked);
+    assert_eq!(wakes.0.load(SeqCst), 1);
+    assert_eq!(now(&mut feed), Err(ReadError::Poisoned { failure: None }));
+}
+
+#[test]
 fn long_results_are_divided_only_between_atomic_batches_and_a_cancellation_loses_none() {
     let config = Config { tail_bytes_max: 0, ..Config::default() };
     let (journal, _) = EventJournal::open_with(&Directory::in_memory(), "a", config).unwrap();
@@ -68,13 +112,6 @@ fn long_results_are_divided_only_between_atomic_batches_and_a_cancellation_loses
 
 #[test]
 fn a_waiting_feed_learns_of_progress_without_a_match() {
-    #[derive(Default)]
-    struct Count(AtomicUsize);
-    impl Wake for Count {
-        fn wake(self: Arc<Self>) {
-            self.0.fetch_add(1, SeqCst);
-        }
-    }
     let (journal, wakes) =
         (open(Config { idle_mark_ms: u64::MAX, ..Config::default() }), Arc::new(Count::default()));
     let (mut feed, waker) = (journal.follow(Query::tagged("a")), Waker::from(Arc::clone(&wakes)));
