@@ -186,6 +186,22 @@ impl EventIndex {
         self.search(wanted, from, to).filter_map(|at| self.place(at))
     }
 
+    /// Iterates over the events in `from..to` that match, or are placeholders for lost events.
+    pub(crate) fn matches_or_lost<'a>(
+        &'a self,
+        wanted: Wanted<'_>,
+        from: Seq,
+        to: Seq,
+    ) -> impl DoubleEndedIterator<Item = Place> + use<'a> {
+        let mut matches = self.search(wanted, from, to);
+        if self.has_lost
+            && let Some(lost) = self.event_types.find(LOST_TYPE.as_bytes())
+        {
+            matches.set = matches.set.or(Set::List(lost.within(&matches.range)));
+        }
+        matches.filter_map(|at| self.place(at))
+    }
+
     /// Returns a limit for the number of steps that [`matches`](Self::matches) takes.
     pub(super) fn steps_max(&self, wanted: Wanted<'_>, from: Seq, to: Seq) -> usize {
         self.search(wanted, from, to).set.len_max()

@@ -26,7 +26,7 @@ use crate::{Framing, Layout, SegmentId, Seq};
 use batches::Batches;
 pub use build::IndexBuilder;
 pub use events::EventPlace;
-pub(crate) use events::EventIndex;
+pub(crate) use events::{EventIndex, Place};
 pub(crate) use places::{Extent, ReadSpan};
 use stored::SideBytes;
 pub use stored::{Fingerprint, SideFile, StoredIndex};

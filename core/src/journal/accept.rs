@@ -180,14 +180,16 @@ impl Journal<EventFraming> {
     /// Works like [`sync_matches`](Self::sync_matches) for the events that are not written yet.
     #[doc(hidden)]
     pub fn sync_unwritten_matches(&mut self, query: &Query) -> Option<CommitId> {
-        let (last, _) = self.unwritten_matches(query.into(), Seq::ZERO).flatten().last()?;
+        self.index_unwritten();
+        let last = self.last_unwritten_match(query.into())?;
         let commit = Some(self.commit_of(last));
         self.sync_after = self.sync_after.max(commit);
         commit
     }
 
     /// Returns an event that contradicts the condition, but is not written yet and so not in the index.
-    fn unwritten_conflict(&self, condition: &Condition) -> Result<Option<(Seq, CommitId)>, Unmet> {
+    fn unwritten_conflict(&mut self, condition: &Condition) -> Result<Option<(Seq, CommitId)>, Unmet> {
+        self.index_unwritten();
         let first = self.unwritten_matches(condition.query().into(), Seq::ZERO).next().transpose();
         Ok(first.map_err(|through| Unmet::Unknown { through })?.map(|(seq, _)| (seq, self.commit_of(seq))))
     }

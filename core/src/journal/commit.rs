@@ -215,7 +215,7 @@ impl<F: Framing> Journal<F> {
         self.view.set_written_end(commit.end);
         let (first, end, frames) = (commit.first, commit.end, commit.frames);
         self.view.keep_in_tail(TailCommit { first, end, frames });
-        self.queue.settle(commit.record_bytes);
+        self.queue.settle(commit.record_bytes, commit.end);
         self.written_commit = commit.commit;
         self.rotation_refused = false;
         self.timers.activity();

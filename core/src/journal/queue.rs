@@ -1,11 +1,13 @@
 //! The accepted records that wait for their commit.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::BytesMut;
 
+use super::unwritten::UnwrittenIndex;
 use crate::{CommitId, Drafts, Framing, Layout, Links, Seq, Timestamp};
 
 /// Minimum distance in bytes between two record positions that a commit stores for the sparse index.
@@ -44,6 +46,8 @@ pub(super) struct Queue {
     /// Size of the previous commit, used as the initial capacity of the next one.
     size_hint: usize,
     last_id: CommitId,
+    /// `None` unless many events were waiting during a search.
+    pub(super) index: Option<Box<UnwrittenIndex>>,
 }
 
 impl Queue {
@@ -64,8 +68,9 @@ impl Queue {
         self.commits.front()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &PendingCommit> {
-        self.commits.iter()
+    /// Iterates over the commits that have a record from `from` on.
+    pub(super) fn iter_from(&self, from: Seq) -> impl Iterator<Item = &PendingCommit> {
+        self.commits.range(self.commits.partition_point(|commit| commit.end <= from)..)
     }
 
     /// Encodes an atomic batch of `len` bytes into the last commit. Starts a new commit if the last one would
@@ -122,16 +127,18 @@ impl Queue {
         Some(taken)
     }
 
-    /// Subtracts the bytes of a written commit from the pending bytes.
-    pub(super) fn settle(&mut self, record_bytes: usize) {
+    /// Subtracts the bytes of a written commit from the pending bytes. The written records end at `end`.
+    pub(super) fn settle(&mut self, record_bytes: usize, end: Seq) {
         debug_assert!(record_bytes <= self.pending, "a commit is pending until it is written");
         self.pending = self.pending.saturating_sub(record_bytes);
+        self.index.take_if(|index| index.is_half_written(end));
     }
 
     /// Discards all waiting records.
     pub(super) fn clear(&mut self) {
         self.commits.clear();
         self.pending = 0;
+        self.index = None;
     }
 }
 

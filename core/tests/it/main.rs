@@ -47,4 +47,5 @@ mod state;
 mod store;
 mod tags;
 mod unmarked;
+mod unwritten;
 mod waiting;

@@ -1,0 +1,124 @@
+//! Searches of the events that wait for their commit, with and without an index of them.
+
+use std::collections::BTreeMap;
+
+use strandline_core::decide::Seen;
+use strandline_core::{
+    CommitId, Condition, ConditionError, Config, Effect, EffectId, EventDraft, LOST_TYPE, Output, OwnedDraft,
+    Position, Query, Seq, Unmet,
+};
+
+use crate::choices::{Choices, matches};
+use crate::disk::{answer, at};
+use crate::store::{Store, indexed, lost, numbers};
+
+struct Accepted {
+    event: OwnedDraft,
+    commit: CommitId,
+}
+
+impl Accepted {
+    fn is_lost(&self) -> bool {
+        self.event.as_draft().event_type == LOST_TYPE
+    }
+}
+
+/// A journal, and a list of its unwritten events.
+struct Model {
+    store: Store,
+    choices: Choices,
+    unwritten: BTreeMap<u64, Accepted>,
+    /// The effect that has begun, and has no result yet.
+    effect: Option<(EffectId, Effect)>,
+}
+
+impl Model {
+    fn written_end(&self) -> Seq {
+        self.store.view().written_end()
+    }
+
+    fn accept(&mut self) {
+        for _ in 0..self.choices.below(30) {
+            let event =
+                if self.choices.below(150) == 0 { EventDraft::lost().into() } else { self.choices.event() };
+            let accepted = self.store.journal.append_tagged(at(1), [event.parts()].into_iter()).unwrap();
+            self.unwritten.insert(accepted.seq.get(), Accepted { event, commit: accepted.commit });
+        }
+    }
+
+    /// Completes one effect, and begins the next one.
+    fn advance(&mut self) {
+        if let Some(effect) = self.effect.take() {
+            answer(&mut self.store.journal, &mut self.store.disk, effect);
+        }
+        while let Some(output) = self.store.journal.poll_output() {
+            if let Output::Effect { id, effect } = output {
+                assert!(self.effect.replace((id, effect)).is_none());
+            }
+        }
+        self.unwritten = self.unwritten.split_off(&self.written_end().get());
+    }
+
+    fn roll_back(&mut self) {
+        if let Some(effect) = self.effect.take() {
+            answer(&mut self.store.journal, &mut self.store.disk, effect);
+        }
+        self.store.roll_back();
+        self.unwritten.clear();
+    }
+
+    fn check_state(&mut self, query: &Query) {
+        let from = self.written_end().get() + self.choices.below(self.unwritten.len() + 1) as u64;
+        let journal = &self.store.journal;
+        let mut seen =
+            journal.check_state(Seen::after(Position::START), &self.store.history).unwrap().unwrap();
+        seen.note_read(None, Seq::new(from));
+        let found = journal.unseen(query, seen).map(|unseen| numbers(&unseen.unwrap().0));
+        let expected = self.unwritten.range(from..).filter_map(|(seq, it)| match it.is_lost() {
+            true => Some(Err(lost(*seq, *seq))),
+            false => matches(query, &it.event).then_some(Ok(*seq)),
+        });
+        assert_eq!(found, expected.collect());
+    }
+
+    fn check_condition(&mut self, query: Query) {
+        let first = self.unwritten.iter().find(|(_, it)| it.is_lost() || matches(&query, &it.event));
+        let expected = first.map(|(seq, it)| match it.is_lost() {
+            true => Unmet::Unknown { through: Seq::new(*seq) }.into(),
+            false => ConditionError::Pending { seq: Seq::new(*seq), commit: it.commit },
+        });
+        let condition = Condition::unmatched(query, self.written_end().previous());
+        let event = self.choices.event();
+        let result = self.store.journal.append_tagged_if(at(1), &condition, [event.parts()].into_iter());
+        assert_eq!(result.err(), expected);
+        if let Ok(accepted) = result {
+            self.unwritten.insert(accepted.seq.get(), Accepted { event, commit: accepted.commit });
+        }
+    }
+
+    fn check_sync(&mut self, query: &Query) {
+        let last = self.unwritten.values().rfind(|it| !it.is_lost() && matches(query, &it.event));
+        assert_eq!(self.store.journal.sync_unwritten_matches(query), last.map(|it| it.commit));
+    }
+}
+
+#[test]
+fn random_searches_of_unwritten_events_equal_a_full_scan() {
+    for seed in 0..24 {
+        let mut choices = Choices::new(seed);
+        let commit_bytes_max = [300, 2_000, 1 << 20][choices.below(3)];
+        let store = Store::with(Config { commit_bytes_max, ..indexed() }, "x");
+        let mut model = Model { store, choices, unwritten: BTreeMap::new(), effect: None };
+        for _ in 0..200 {
+            let query = model.choices.query();
+            match model.choices.below(30) {
+                0 => model.roll_back(),
+                1..=7 => model.accept(),
+                8..=14 => model.advance(),
+                15..=18 => model.check_condition(query),
+                19..=21 => model.check_sync(&query),
+                _ => model.check_state(&query),
+            }
+        }
+    }
+}
