@@ -190,6 +190,7 @@ impl Host for Machine {
         let state = &mut *self.state.borrow_mut();
         let core = &mut state.driven.journal;
         core.poison().map_or(Ok(()), |poison| Err(AppendError::Poisoned((*poison).into())))?;
+        core.index_unwritten();
         let mut locked =
             Locked { core, turns: &mut state.turns, history: &self.history, now: state.now, wait: None };
         let result = step(&mut locked);

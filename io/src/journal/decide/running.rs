@@ -144,6 +144,7 @@ impl Host for Running<'_> {
         let now = shared.clock.monotonic();
         let mut state = shared.try_lock()?;
         let (core, turns) = state.core_and_turns()?;
+        core.index_unwritten();
         let mut locked = Locked { core, turns, history: &shared.history, now, wait: None };
         let result = step(&mut locked);
         let waiting = locked.wait.map(|wait| (wait, self.begin(&mut state, wait)));
