@@ -8,7 +8,7 @@ use crate::Monotonic;
 
 /// The most feeds of a journal that are woken for progress in a round of [`PROGRESS_MS`]. Each of them takes the
 /// journal's lock, so without a limit, many idle feeds would slow the writers.
-const ROUND_WAKES_MAX: usize = 200;
+const ROUND_WAKES_MAX: usize = 100;
 
 /// The next thing that a feed can return to its caller.
 #[derive(Clone, Copy)]

@@ -216,14 +216,14 @@ fn a_match_that_another_call_has_found_first_still_wakes_its_feed() {
 }
 
 #[test]
-fn at_most_200_feeds_are_woken_for_progress_in_200_ms_and_the_oldest_come_first() {
+fn at_most_100_feeds_are_woken_for_progress_in_200_ms_and_the_oldest_come_first() {
     let mut world = World::new(indexed());
-    let ids = Vec::from_iter((0..500).map(|_| world.add(source("a"))));
-    assert_eq!(world.progress_at(1_000), ids[..200]);
+    let ids = Vec::from_iter((0..250).map(|_| world.add(source("a"))));
+    assert_eq!(world.progress_at(1_000), ids[..100]);
     assert_eq!(world.feeds.next_deadline(), Some(Monotonic::from_millis(1_200)));
     assert_eq!(world.progress_at(1_199), []);
-    assert_eq!(world.progress_at(1_200), ids[200..400]);
-    assert_eq!(world.progress_at(1_400), [&ids[400..], &ids[..100]].concat());
+    assert_eq!(world.progress_at(1_200), ids[100..200]);
+    assert_eq!(world.progress_at(1_400), [&ids[200..], &ids[..50]].concat());
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn new_feeds_do_not_keep_an_old_one_from_its_progress() {
     assert_eq!(world.progress_at(1_000), [old]);
     let mut woken = BTreeSet::new();
     for round in 1..=5 {
-        (0..200).for_each(|_| _ = world.add(source("a")));
+        (0..100).for_each(|_| _ = world.add(source("a")));
         woken.extend(world.progress_at(1_000 + round * 200));
     }
     assert!(woken.contains(&old));

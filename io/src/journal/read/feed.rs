@@ -30,7 +30,7 @@ use crate::threads::workers::Job;
 /// The position also advances over events that do not match. To report that, a feed returns an empty batch, at most
 /// five times a second. Store its position too, or a trim of those events will keep you from continuing.
 ///
-/// A commit wakes only the feeds that it matches, so idle feeds cost a writer little. A journal wakes at most 1,000
+/// A commit wakes only the feeds that it matches, so idle feeds cost a writer little. A journal wakes at most 500
 /// feeds a second for an empty batch, beginning with those that have waited longest.
 #[must_use = "a feed returns nothing until you ask for a batch"]
 pub struct Feed {
