@@ -61,7 +61,14 @@ def texts(name: str, value: object) -> tuple[str, ...]:
         return (text(name, value),)
     if not isinstance(value, Iterable) or isinstance(value, (bytes, dict)):
         raise wrong(name, "str or a list of str", value)
-    return tuple(text(f"{name}[{index}]", item) for index, item in enumerate(value))
+    found = []
+    size = 0
+    for index, item in enumerate(value):
+        found.append(text(f"{name}[{index}]", item))
+        size += len(item) + 1
+        if size > BYTES_MAX:
+            raise ValueError(f"{name} has more than 16 MiB of text; pass fewer or shorter values")
+    return tuple(found)
 
 
 def number(name: str, value: object) -> int:

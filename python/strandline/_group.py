@@ -11,7 +11,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from . import _arguments as check
-from ._copies import copied
 from ._errors import Closed, Conflict, Error, unconfirmed
 from ._loading import Caught, Slot, load
 from ._native import Matcher
@@ -206,7 +205,7 @@ class Group:
             if new.may_matter():
                 answer.spoiled.add(slot)
         if slot not in answer.spoiled:
-            answer.values.append((slot, value, slot.is_immutable and copied(value) is value))
+            answer.values.append((slot, value, slot.is_immutable and slot.copied(value) is value))
 
     def accept(self, call: Call, answer: Answer | None) -> None:
         """Takes the answer of a call. Without one, its rule was interrupted or is still running."""
@@ -217,7 +216,7 @@ class Group:
             return
         self._spoiled |= answer.spoiled
         for slot, value, is_immutable in answer.values:
-            slot.advance(value, is_immutable)
+            slot.advance(value, is_immutable=is_immutable)
             self._changed.add(slot)
         first = len(self._drafts)
         self._drafts += answer.drafts

@@ -7,11 +7,12 @@ callers get only copies of it, and events that are not stored yet are tried on a
 from __future__ import annotations
 
 import contextlib
+import copy
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import Any
 
-from ._copies import copied
+from ._copies import copied, is_immutable
 from ._errors import Corrupt, Error
 from ._native import Matcher
 from ._states import Entry, Folded, Shelf, State
@@ -58,9 +59,16 @@ class Slot:
         """Returns a value that user code may keep and change."""
         if self.is_immutable:
             return self.value
-        return self._unused.pop() if self._unused else copied(self.value)
+        return self._unused.pop() if self._unused else self.copied(self.value)
 
-    def advance(self, value: Any, is_immutable: bool) -> None:
+    def copied(self, value: Any) -> Any:
+        try:
+            return copied(value, self._kind._fold)
+        except (TypeError, copy.Error) as error:
+            _add_note(error, "the fold has returned a state that cannot be copied; let it keep only plain data")
+            raise
+
+    def advance(self, value: Any, *, is_immutable: bool) -> None:
         """Continues with a value that has further new events."""
         self.value = value
         self.is_immutable = is_immutable
@@ -72,7 +80,7 @@ class Slot:
         shelf.put(Folded(self.value, moment))
 
     def _begin(self, original: _Catchup, spare: _Catchup | None) -> None:
-        argument = copied(original.value)
+        argument = self.copied(original.value)
         if argument is original.value:
             self.advance(argument, is_immutable=True)
             if spare:
@@ -80,13 +88,13 @@ class Slot:
             return
         self._unused.append(argument)
         if self._is_for_decision:
-            self.value = spare.take() if spare else copied(original.value)
+            self.value = spare.take() if spare else self.copied(original.value)
 
 
 def _add_note(error: Exception, note: str) -> None:
     """Works like `add_note`, which Python 3.10 lacks. A fold can raise the same object again."""
     with contextlib.suppress(AttributeError, TypeError):
-        others = [other for other in getattr(error, "__notes__", ()) if not other.startswith("the fold failed on ")]
+        others = [other for other in getattr(error, "__notes__", ()) if not other.startswith("the fold ")]
         vars(error)["__notes__"] = [*others, note]
 
 
@@ -106,8 +114,12 @@ class _Catchup:
         return self.slot.entry.start.after, self.slot.entry.start.position
 
     def fold(self, page: Page, moment: Moment) -> None:
+        # If the fold fails or is interrupted, a mutable value is lost.
+        if page.rows and not is_immutable(self.value):
+            self.moment = None
+        value = self.slot.fold(self.value, stored_events(page))
         self.moment = None
-        self.value = self.slot.fold(self.value, stored_events(page))
+        self.value = value
         self.moment = moment
         self.slot.entry.pages_read += 1
 
@@ -181,7 +193,7 @@ class _Loader:
         return None
 
     def _restart(self, slot: Slot) -> _Catchup:
-        catchup = _Catchup(slot, slot.entry.original, copied(slot.entry.start.value), None)
+        catchup = _Catchup(slot, slot.entry.original, slot.copied(slot.entry.start.value), None)
         self._taken.append(catchup)
         return catchup
 

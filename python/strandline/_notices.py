@@ -10,7 +10,8 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ._errors import Error, OlderOwner, OwnerLeft
@@ -29,11 +30,31 @@ RENEWAL = 5
 _numbers = itertools.count()
 
 
+class Tickets:
+    """The tickets that are still in use. A `WeakValueDictionary` runs Python code for each, which can swallow Ctrl-C."""
+
+    def __init__(self) -> None:
+        self._references: dict[int, weakref.ref[Ticket]] = {}
+
+    def add(self, ticket: Ticket) -> None:
+        if ticket.number not in self._references:
+            self._references[ticket.number] = weakref.ref(ticket, partial(self._references.pop, ticket.number))
+
+    def notify(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            reference = self._references.get(number)
+            if reference and (ticket := reference()):
+                ticket.notify()
+
+    def notify_all(self) -> None:
+        self.notify(self._references.copy())
+
+
 class Notices:
     """The tickets of one process in one directory."""
 
     def __init__(self) -> None:
-        self.tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
+        self.tickets = Tickets()
         self.process, self._owner, self._needed_until = os.getpid(), 0, 0.0
         self._thread: threading.Thread | None = None
         # Wakes each ticket that waits now.
@@ -83,11 +104,9 @@ class Notices:
                 # Each caller finds the next owner, or gets its error, with its own request.
                 self._owner, numbers, waits = 0, [], False
             if known and known == self._owner:
-                woken = [self.tickets.get(number) for number in numbers]
+                self.tickets.notify(numbers)
             else:
-                woken = [reference() for reference in self.tickets.valuerefs()]
-            for ticket in filter(None, woken):
-                ticket.notify()
+                self.tickets.notify_all()
             if not waits:
                 time.sleep(POLL)
 
@@ -102,7 +121,7 @@ class Ticket:
     def arm(self) -> int:
         """Forgets earlier notices, and returns the number for the next request."""
         self._notices, self._due = self._link.notices, time.monotonic() + RENEWAL
-        self._notices.tickets[self.number] = self
+        self._notices.tickets.add(self)
         return self.number
 
     def notify(self) -> None:

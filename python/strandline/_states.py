@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import threading
+import weakref
 from collections import OrderedDict
 from collections.abc import Callable
 from operator import attrgetter
@@ -18,8 +20,8 @@ from ._values import Query, StoredEvent
 
 S = TypeVar("S")
 
-# The number of starts that the cache keeps for one query. So outdated saved values do not pile up.
-STARTS_MAX = 3
+# For each query, the cache keeps this many starts that the program has dropped. So outdated saved values do not pile up.
+DROPPED_STARTS_MAX = 2
 # A caller stops waiting for the load of another after this many slices without progress.
 SLICE, PATIENCE = 0.1, 50
 
@@ -37,7 +39,7 @@ class States(Generic[S]):
 
     def __init__(self, initial: S, fold: Callable[[S, StoredEvent], S], *, capacity: int = 10_000) -> None:
         check.function("fold", fold)
-        self._start = Start(initial, 0)
+        self._start = Start(initial, 0, fold)
         self._fold = fold
         self._capacity = check.number("capacity", capacity)
         self._cache: OrderedDict[object, list[Entry]] = OrderedDict()
@@ -69,7 +71,7 @@ class State(Generic[S]):
         self._kind = kind
         self._query = query
         is_usual = initial is kind._start.value and after == 0
-        self._start = kind._start if is_usual else Start(initial, after)
+        self._start = kind._start if is_usual else Start(initial, after, kind._fold)
 
     def start_from(self, value: S, position: int | str) -> State[S]:
         """Starts from a result of `read_state`, and folds only later events. With 0, sets the initial value.
@@ -86,14 +88,23 @@ class State(Generic[S]):
         entries = self._kind._entries((store.key, self._query._items))
         entry = self._start.find(entries)
         if not entry:
+            self._evict(entries)
             entry = Entry(self)
             entries.append(entry)
             # Another thread may have added the same state first.
             entry = self._start.find_known(entries) or entry
         entry.last_use = next(_uses)
-        if len(entries) > STARTS_MAX:
-            entries[:] = sorted(entries, key=attrgetter("last_use"))[-STARTS_MAX:]
+        if self._start is not self._kind._start:
+            entry.user = weakref.ref(self)
         return entry
+
+    def _evict(self, entries: list[Entry]) -> None:
+        dropped = [entry for entry in entries if entry.user and not entry.user()]
+        dropped.sort(key=attrgetter("last_use"))
+        for entry in dropped[:-DROPPED_STARTS_MAX]:
+            # Another thread may have removed it.
+            with contextlib.suppress(ValueError):
+                entries.remove(entry)
 
     def __repr__(self) -> str:
         return f"<strandline.State of {self._query!r}>"
@@ -102,9 +113,9 @@ class State(Generic[S]):
 class Start:
     """The value from which a state starts, and the last event that it covers."""
 
-    def __init__(self, value: object, position: int | str) -> None:
+    def __init__(self, value: object, position: int | str, fold: object) -> None:
         self.after, self.position = check.start(position)
-        self.value = copied(value)
+        self.value = copied(value, fold)
         # Starts that were found equal share this object, so their values are compared only once.
         self.identity = object()
 
@@ -163,7 +174,10 @@ class Entry:
         # The copy of a mutable value on which the last decision has tried its events.
         self.spare = Shelf()
         self.last_use = next(_uses)
+        # The last `State` that has used a saved value. The initial value needs none, because `States` holds it.
+        self.user: weakref.ref[State[Any]] | None = None
         self.pages_read = 0
+        self._process = os.getpid()
         self._lock = threading.RLock()
 
     def lock(self) -> None:
@@ -174,8 +188,10 @@ class Entry:
             check_cancellation()
             slices_left = slices_left - 1 if pages_read == self.pages_read else PATIENCE
             pages_read = self.pages_read
-            if slices_left <= 0 and lock is self._lock:
+            # A forked child lacks the thread that has the lock.
+            if (slices_left <= 0 or self._process != os.getpid()) and lock is self._lock:
                 self._lock = threading.RLock()
+                self._process = os.getpid()
                 self.pages_read += 1
 
     def unlock(self) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import threading
-import weakref
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple, TypeVar
 
@@ -13,7 +12,7 @@ from ._connection import cancellation
 from ._errors import Closed, Error, Interrupted, OlderOwner, unconfirmed
 from ._link import Link
 from ._native import Request, clock_offset, is_stored
-from ._notices import Ticket
+from ._notices import Ticket, Tickets
 
 # Sources, types, tags, domain.
 Item = tuple[Sequence[str], Sequence[str], Sequence[str], int | None]
@@ -108,7 +107,7 @@ class Store:
         # Even a healthy owner or a takeover needs a moment.
         self.name, self._timeout, self.is_closed = name, max(timeout, 1), False
         # The tickets of its followers.
-        self.tickets: weakref.WeakValueDictionary[int, Ticket] = weakref.WeakValueDictionary()
+        self.tickets = Tickets()
         self.link = Link.join(path, shared, self, name)
         self.key = f"{self.link.key} {name}"
         # The journals of the directory, if this one was not among them when it was opened.
@@ -124,9 +123,7 @@ class Store:
 
     def close(self) -> None:
         self.is_closed = True
-        for reference in self.tickets.valuerefs():
-            if ticket := reference():
-                ticket.notify()
+        self.tickets.notify_all()
         self.link.leave(self)
 
     @property
@@ -235,7 +232,7 @@ class Cursor:
 
     def __init__(self, store: Store, scope: Scope) -> None:
         self.store, self.scope, self.ticket = store, scope, Ticket(store.link)
-        store.tickets[self.ticket.number] = self.ticket
+        store.tickets.add(self.ticket)
 
     def read(self, links: bool, waits: bool = True) -> Page:
         """Returns the next page. If the caller `waits`, the ticket gets a notice of the next match."""

@@ -151,6 +151,7 @@ def test_an_append_waits_for_the_turn_of_an_entity_that_it_changes(journal):
         "journal.append(Event('t', '/s', 'x' * (600 << 20)))",
         "journal.append(Event('t', '/s', tags=['x' * (1 << 20)] * 2000))",
         "journal.select(tags='x' * (600 << 20))",
+        "journal.select(source=['x' * (1 << 20)] * 2000)",
         "journal.decide(Query(), lambda _: Event('t', '/s', bytes(600 << 20)))",
         "journal.decide_on(strandline.States(0, max).of(Query()), lambda _: Event('t', '/s', bytes(600 << 20)))",
     ],

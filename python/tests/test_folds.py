@@ -50,6 +50,16 @@ def converting(event):
         raise ValueError("invalid") from error
 
 
+class Invalid(Exception):
+    """Like many exceptions, it cannot be copied."""
+
+    def __init__(self, field, value):
+        super().__init__(f"{field} is {value}")
+
+    def __call__(self):
+        return str(self)
+
+
 # Each returns the part of an event that a fold keeps.
 READINGS = {
     "data": lambda event: event.data,
@@ -68,6 +78,7 @@ READINGS = {
     "copy": copy.copy,
     "pickle": lambda event: pickle.loads(pickle.dumps(event)),
     "event": lambda event: event,
+    "exception": lambda event: Invalid("data", event.data),
     "closure": lambda event: lambda: event.seq,
 }
 
@@ -92,6 +103,15 @@ def add_to_sentinel(value, item):
     return value
 
 
+def items_of_sentinel(value):
+    return [] if value["items"] is NOTHING else value["items"]
+
+
+class SelfCopying(dict):
+    def __deepcopy__(self, memo):
+        return SelfCopying(copy.deepcopy(dict(self), memo))
+
+
 def add_to_alias(pair, item):
     pair[0].append(item)
     return pair
@@ -106,11 +126,7 @@ SHAPES = {
     "frozenset": Shape(lambda: frozenset({Box()}), add_to_member, lambda boxes: next(iter(boxes)).items),
     "key": Shape(lambda: {Box(): 1}, add_to_member, lambda boxes: next(iter(boxes)).items),
     "alias": Shape(lambda: [[]] * 2, add_to_alias, lambda pair: pair[1]),
-    "sentinel": Shape(
-        lambda: {"items": NOTHING, "unset": NOTHING},
-        add_to_sentinel,
-        lambda value: [] if value["items"] is NOTHING else value["items"],
-    ),
+    "sentinel": Shape(lambda: {"items": NOTHING, "unset": NOTHING}, add_to_sentinel, items_of_sentinel),
 }
 
 
@@ -292,7 +308,67 @@ def test_saving_often_fills_no_cache(journal):
         state = state.start_from(*journal.read_state(state))
     assert journal.read_state(other)[0] == 50
     assert len(calls) == 50 + 30
-    assert sorted(map(len, states._cache.values())) == [1, 3]
+    assert sorted(map(len, states._cache.values())) == [1, 4]
+
+
+def test_a_start_stays_cached_while_the_program_keeps_it(journal):
+    states, calls = counting(0, lambda count, _: count + 1)
+    journal.append([SOLD] * 10)
+    kept = [states.of(SEAT).start_from(count, 0) for count in range(1, 7)]
+    for turn in range(2):
+        assert [journal.read_state(state)[0] for state in [states.of(SEAT), *kept]] == list(range(10, 17))
+        for count in range(4):
+            journal.read_state(states.of(SEAT).start_from(100 + 4 * turn + count, 0))
+    assert len(calls) == (7 + 8) * 10
+
+
+def test_a_failed_fold_keeps_an_immutable_state_and_no_half_changed_one(journal):
+    failures = []
+
+    def add(items, event):
+        items += [event.seq]
+        if failures:
+            raise failures.pop()
+        return items
+
+    journal.append([SOLD] * 10)
+    numbers, calls = counting(0, lambda count, event: len(add([], event)) + count)
+    lists = States([], add)
+    for states, size in (numbers, int), (lists, len):
+        before = size(journal.read_state(states.of(SEAT))[0])
+        journal.append(SOLD)
+        failures.append(KeyboardInterrupt)
+        with pytest.raises(KeyboardInterrupt):
+            journal.read_state(states.of(SEAT))
+        assert size(journal.read_state(states.of(SEAT))[0]) == before + 1
+    assert len(calls) == 12
+
+
+def test_a_sentinel_survives_in_an_object_that_copies_itself(journal):
+    journal.append(SOLD)
+    state = States(SelfCopying(items=NOTHING, unset=NOTHING), lambda value, event: add_to_sentinel(value, event.seq))
+    assert journal.read_state(state.of(SEAT))[0] == {"items": [1], "unset": NOTHING}
+
+
+PRO = Box()
+PLANS = {"basic": Box()}
+
+
+@pytest.mark.parametrize("kind", [frozenset, set, dict.fromkeys])
+def test_a_rule_finds_the_constants_that_a_fold_has_used_as_keys(journal, kind):
+    state = States(kind(()), lambda plans, _: kind([*plans, PRO, PLANS["basic"]])).of(SEAT)
+    results = together(journal, [(state, lambda plans: [] if PRO in plans and PLANS["basic"] in plans else SOLD)] * 2)
+    results.append(journal.decide_on(state, lambda plans: [] if PRO in plans else SOLD))
+    assert list(map(len, results)) == [1, 0, 0]
+
+
+def test_an_immutable_state_is_shared_and_a_state_without_a_copy_is_explained(journal):
+    journal.append(SOLD)
+    nested = Shape(frozenset({(1, "a")}), (NOTHING,), None)
+    assert journal.read_state(States(None, lambda *_: nested).of(SEAT))[0] is nested
+    with pytest.raises(TypeError) as caught:
+        journal.read_state(States(None, lambda *_: [threading.Lock()]).of(SEAT))
+    assert "cannot be copied" in caught.value.__notes__[0]
 
 
 def test_cold_readers_share_one_load(journal):
