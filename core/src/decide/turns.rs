@@ -3,12 +3,16 @@
 //! A caller takes the turns of all its entities at once. While it waits, it holds up only callers that came later,
 //! so callers never wait in a cycle. A turn expires, so a caller that blocks or is never polled again only delays
 //! the others.
+//!
+//! An event changes each entity whose tags are a subset of its own. The key of an entity is the sum of the sorted
+//! hashes of its tags, and a *prefix* is the sum of only the first ones. A search for the subsets extends only
+//! the prefixes that some caller has, so it neither tries all subsets nor visits all callers.
 
 use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher as _};
-use core::ops::RangeInclusive;
+use core::ops::{Range, RangeInclusive};
 
 use siphasher::sip::SipHasher13;
 
@@ -38,9 +42,15 @@ pub struct CallerId(u64);
 pub struct Caller {
     /// The hashes of the entities. A collision only makes callers wait.
     entities: Vec<u64>,
-    /// The entities of the events that the caller is about to append.
+    /// The prefixes of the entities that have several tags.
+    prefixes: Vec<u64>,
+    /// How many of `prefixes` the [`Turns`] have counted.
+    counted_prefixes: usize,
+    /// The hashes of the tags, sources and types of the events that the caller is about to append.
     changed: Vec<u64>,
-    /// The entities that the caller needs only to append to them.
+    /// For each of these events that has several tags, the part of `changed` with their sorted hashes.
+    tag_sets: Vec<Range<usize>>,
+    /// The entities that the caller needs only to append to them, sorted.
     joined: Vec<u64>,
     /// The id, and when the caller first asked. `None` after the caller has left.
     asked: Option<(CallerId, Monotonic)>,
@@ -73,9 +83,13 @@ impl Caller {
         self.changed.reserve(8 * drafts.len());
         self.changed.push(EVERYTHING);
         for (draft, tags) in drafts.iter().map(OwnedDraft::parts) {
-            let all_tags =
-                tags.iter().map(hash).inspect(|tag| self.changed.push(*tag)).fold(0, u64::wrapping_add);
-            self.changed.extend([all_tags, hash(draft.source), hash(draft.event_type)]);
+            let start = self.changed.len();
+            self.changed.extend(tags.iter().map(hash));
+            if self.changed.len() > start + 1 {
+                self.changed[start..].sort_unstable();
+                self.tag_sets.push(start..self.changed.len());
+            }
+            self.changed.extend([hash(draft.source), hash(draft.event_type)]);
         }
     }
 
@@ -93,14 +107,46 @@ impl Caller {
     /// types of one tag share a turn.
     pub(crate) fn add_items(&mut self, wanted: Wanted<'_>) {
         for (filter, tags) in wanted.items() {
-            let mut add = |entity| insert(&mut self.entities, entity);
-            match (tags.len(), filter.sources().len()) {
-                (0, 0) if filter.event_types().len() == 0 => add(EVERYTHING),
-                (0, 0) => filter.event_types().map(hash).for_each(add),
-                (0, _) => filter.sources().map(hash).for_each(add),
-                _ => add(tags.iter().map(hash).fold(0, u64::wrapping_add)),
+            match tags {
+                [] if filter.sources().len() > 0 => filter.sources().for_each(|it| _ = self.add_entity(hash(it))),
+                [] if filter.event_types().len() > 0 => {
+                    filter.event_types().for_each(|it| _ = self.add_entity(hash(it)));
+                }
+                [] => _ = self.add_entity(EVERYTHING),
+                [tag] => _ = self.add_entity(hash(tag)),
+                _ => self.add_tag_set(tags.iter().map(hash).collect()),
             }
         }
+    }
+
+    fn add_tag_set(&mut self, mut tags: Vec<u64>) {
+        tags.sort_unstable();
+        tags.dedup();
+        let known = self.prefixes.len();
+        let mut sum = 0_u64;
+        for tag in tags {
+            sum = sum.wrapping_add(tag);
+            self.prefixes.push(sum);
+        }
+        // The sum of all tags is the entity itself.
+        self.prefixes.pop();
+        if !self.add_entity(sum) {
+            self.prefixes.truncate(known);
+        }
+    }
+
+    /// Adds an entity on which the caller decides. Returns whether the caller has not decided on it so far.
+    fn add_entity(&mut self, entity: u64) -> bool {
+        if let Ok(at) = self.joined.binary_search(&entity) {
+            self.joined.remove(at);
+            return true;
+        }
+        insert(&mut self.entities, entity)
+    }
+
+    /// Returns when a turn that begins now expires.
+    fn expiry(&self, now: Monotonic) -> Monotonic {
+        now.after(self.slowest_step_ms.saturating_mul(4).clamp(*TURN_MS.start(), *TURN_MS.end()))
     }
 
     /// Whether the caller still has to [leave](Turns::leave).
@@ -110,10 +156,11 @@ impl Caller {
     }
 }
 
-fn insert(sorted: &mut Vec<u64>, entity: u64) {
-    if let Err(at) = sorted.binary_search(&entity) {
-        sorted.insert(at, entity);
-    }
+/// Returns whether the entity is new.
+fn insert(sorted: &mut Vec<u64>, entity: u64) -> bool {
+    let Err(at) = sorted.binary_search(&entity) else { return false };
+    sorted.insert(at, entity);
+    true
 }
 
 fn hash(value: impl Hash) -> u64 {
@@ -126,7 +173,13 @@ fn hash(value: impl Hash) -> u64 {
 #[derive(Debug, Default)]
 pub struct Turns {
     lines: BTreeMap<u64, Line>,
+    /// How often each prefix occurs among the callers that have asked.
+    prefixes: BTreeMap<u64, usize>,
     waiters: BTreeMap<CallerId, Waiter>,
+    /// Includes each entity that has both a holder and a waiter. A tick checks only these for expiry.
+    contested: Vec<u64>,
+    /// Includes each waiter that is woken but has not come yet. A tick checks only these for absence.
+    expected: Vec<CallerId>,
     woken: Vec<CallerId>,
     last_id: u64,
     next_tick: Monotonic,
@@ -141,6 +194,12 @@ struct Line {
     /// Whether the last holder has decided on the entity. Callers that only append must not keep each other in line.
     is_read: bool,
     waiting: BTreeSet<CallerId>,
+}
+
+impl Line {
+    fn is_contested(&self) -> bool {
+        self.holder.is_some() && !self.waiting.is_empty()
+    }
 }
 
 #[derive(Debug)]
@@ -164,12 +223,7 @@ impl Turns {
         } else if caller.asked.is_some_and(|(id, _)| !self.waiters.contains_key(&id)) {
             caller.misses = MISSES_MAX.min(caller.misses + 1);
         }
-        for entity in &caller.changed {
-            if self.lines.get(entity).is_some_and(|line| line.is_read) && !caller.entities.contains(entity) {
-                insert(&mut caller.entities, *entity);
-                caller.joined.push(*entity);
-            }
-        }
+        self.join_changed(caller);
         if caller.entities.is_empty() || self.is_closed {
             return Ok(());
         }
@@ -177,19 +231,24 @@ impl Turns {
             self.last_id += 1;
             (CallerId(self.last_id), now)
         });
+        self.count_prefixes(caller);
         if self.is_free(id, &caller.entities, now) {
-            let expiry =
-                now.after(caller.slowest_step_ms.saturating_mul(4).clamp(*TURN_MS.start(), *TURN_MS.end()));
             self.waiters.remove(&id);
             for entity in &caller.entities {
                 let line = self.lines.entry(*entity).or_default();
-                (line.holder, line.is_read) = (Some((id, expiry)), !caller.joined.contains(entity));
+                line.holder = Some((id, caller.expiry(now)));
+                line.is_read = caller.joined.binary_search(entity).is_err();
                 line.waiting.remove(&id);
+                if !line.waiting.is_empty() {
+                    self.contested.push(*entity);
+                }
             }
             return Ok(());
         }
         if self.waiters.is_empty() {
             self.next_tick = now.after(TICK_MS);
+            self.contested.clear();
+            self.expected.clear();
         }
         caller.running_since = None;
         self.waiters.insert(
@@ -205,6 +264,9 @@ impl Turns {
             let line = self.lines.entry(*entity).or_default();
             line.holder.take_if(|(holder, _)| *holder == id);
             line.waiting.insert(id);
+            if line.holder.is_some() {
+                self.contested.push(*entity);
+            }
         }
         caller.entities.iter().for_each(|entity| self.wake_first(*entity, now));
         Err(id)
@@ -214,7 +276,9 @@ impl Turns {
     pub fn leave(&mut self, caller: &mut Caller, now: Monotonic) {
         caller.running_since = None;
         caller.changed.clear();
+        caller.tag_sets.clear();
         let Some((id, _)) = caller.asked.take() else { return };
+        self.release_prefixes(caller);
         // The adapter must release the waker of this wait.
         if self.waiters.remove(&id).is_some_and(|waiter| waiter.woken_at.is_none()) {
             self.woken.push(id);
@@ -228,24 +292,31 @@ impl Turns {
             return;
         }
         self.next_tick = now.after(TICK_MS);
-        let firsts = self.lines.iter().filter_map(|(entity, line)| Some((*entity, *line.waiting.first()?)));
-        for (entity, id) in firsts.collect::<Vec<_>>() {
-            match self.waiters.entry(id) {
-                Entry::Occupied(absent)
-                    if absent.get().woken_at.is_some_and(|at| at.after(absent.get().grace_ms) <= now) =>
-                {
-                    let absent = absent.remove();
-                    self.remove(id, &absent.entities, now);
-                }
-                _ => self.wake_first(entity, now),
+        for id in core::mem::take(&mut self.expected) {
+            let Entry::Occupied(waiter) = self.waiters.entry(id) else { continue };
+            let Some(woken_at) = waiter.get().woken_at else { continue };
+            if now < woken_at.after(waiter.get().grace_ms) {
+                self.expected.push(id);
+            } else {
+                let absent = waiter.remove();
+                self.remove(id, &absent.entities, now);
             }
         }
+        let mut contested = core::mem::take(&mut self.contested);
+        contested.sort_unstable();
+        contested.dedup();
+        contested.retain(|entity| self.lines.get(entity).is_some_and(Line::is_contested));
+        for entity in &contested {
+            self.wake_first(*entity, now);
+        }
+        self.contested = contested;
     }
 
     /// Wakes all callers, and lets none wait from now on. Call this when there will be no more ticks.
     pub fn close(&mut self) {
         self.is_closed = true;
         self.lines.clear();
+        self.prefixes.clear();
         self.woken.extend(core::mem::take(&mut self.waiters).into_keys());
     }
 
@@ -263,7 +334,62 @@ impl Turns {
     /// Whether no caller has a turn or waits for one.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.lines.is_empty() && self.waiters.is_empty()
+        self.lines.is_empty() && self.waiters.is_empty() && self.prefixes.is_empty()
+    }
+
+    /// Returns how many entities and waiters the next tick will check.
+    #[cfg(test)]
+    pub(super) const fn tick_work(&self) -> usize {
+        self.contested.len() + self.expected.len()
+    }
+
+    /// Adds the entities that the caller's events change, and on which another caller is deciding.
+    fn join_changed(&self, caller: &mut Caller) {
+        let mut join = |entity: u64| {
+            if self.lines.get(&entity).is_some_and(|line| line.is_read) && insert(&mut caller.entities, entity) {
+                insert(&mut caller.joined, entity);
+            }
+        };
+        caller.changed.iter().copied().for_each(&mut join);
+        if !self.prefixes.is_empty() {
+            for tags in &caller.tag_sets {
+                self.visit_subsets(&caller.changed[tags.clone()], &mut join);
+            }
+        }
+    }
+
+    /// Visits each subset of these sorted tags that may be the entity of a caller.
+    fn visit_subsets(&self, tags: &[u64], mut visit: impl FnMut(u64)) {
+        let mut open = Vec::from([(0_u64, tags)]);
+        while let Some((prefix, mut rest)) = open.pop() {
+            while let Some(tag) = rest.first() {
+                // An event can have a tag several times.
+                rest = &rest[rest.partition_point(|it| it == tag)..];
+                let subset = prefix.wrapping_add(*tag);
+                visit(subset);
+                if self.prefixes.contains_key(&subset) {
+                    open.push((subset, rest));
+                }
+            }
+        }
+    }
+
+    fn count_prefixes(&mut self, caller: &mut Caller) {
+        for prefix in &caller.prefixes[caller.counted_prefixes..] {
+            *self.prefixes.entry(*prefix).or_default() += 1;
+        }
+        caller.counted_prefixes = caller.prefixes.len();
+    }
+
+    fn release_prefixes(&mut self, caller: &mut Caller) {
+        for prefix in &caller.prefixes[..caller.counted_prefixes] {
+            let Entry::Occupied(mut count) = self.prefixes.entry(*prefix) else { continue };
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+        caller.counted_prefixes = 0;
     }
 
     fn is_free(&self, id: CallerId, entities: &[u64], now: Monotonic) -> bool {
@@ -301,6 +427,7 @@ impl Turns {
         {
             self.waiters.entry(id).and_modify(|waiter| waiter.woken_at = Some(now));
             self.woken.push(id);
+            self.expected.push(id);
         }
     }
 }

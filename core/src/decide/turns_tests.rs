@@ -1,5 +1,7 @@
 //! Tests of the order and the expiry of turns.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{Caller, CallerId, Defeats, Retry, Turns};
@@ -116,6 +118,114 @@ fn queries_compete_if_they_name_the_same_entity() {
         turns.take(&mut holder, at(0)).unwrap();
         assert_eq!(turns.take(&mut writer, at(0)).is_err(), competes, "{held:?} and {query:?}");
     }
+}
+
+/// Returns a caller with one entity that has all these tags.
+fn deciding_on(tags: &str) -> Caller {
+    let mut caller = Caller::default();
+    caller.add(&tags.split(' ').fold(Query::of(Filter::all()), Query::tag));
+    caller
+}
+
+/// Returns a caller without an entity. Commas separate the tags of its events.
+fn appending(events: &str) -> Caller {
+    let event = |tags: &str| tags.split(' ').fold(OwnedDraft::new("t", "s", ""), |event, tag| event.tag(tag));
+    let mut caller = Caller::default();
+    caller.will_append(&events.split(',').map(event).collect::<Vec<_>>());
+    caller
+}
+
+fn competes(mut holder: Caller, mut other: Caller) -> bool {
+    let mut turns = Turns::default();
+    turns.take(&mut holder, at(0)).unwrap();
+    let waits = turns.take(&mut other, at(0)).is_err();
+    turns.leave(&mut holder, at(0));
+    turns.leave(&mut other, at(0));
+    assert!(turns.is_idle());
+    waits
+}
+
+#[test]
+fn an_append_waits_exactly_for_the_entities_with_a_subset_of_its_tags() {
+    let tags = |set: u32| (0..5).filter(move |bit| set >> bit & 1 == 1).map(|bit| format!("tag{bit}"));
+    for entity in 1..32 {
+        for event in 1..32 {
+            let held = tags(entity).collect::<Vec<_>>().join(" ");
+            let changed = tags(event).rev().collect::<Vec<_>>().join(" ");
+            let is_subset = entity & event == entity;
+            assert_eq!(competes(deciding_on(&held), appending(&changed)), is_subset, "{held}, {changed}");
+        }
+    }
+}
+
+#[test]
+fn repeated_tags_count_once_and_the_tags_of_two_events_do_not_combine() {
+    assert!(competes(deciding_on("a b a"), deciding_on("b a")));
+    assert!(competes(deciding_on("a a"), appending("a")));
+    assert!(competes(deciding_on("a b b"), appending("c d,b a c a b")));
+    assert!(!competes(deciding_on("a b"), appending("a c,b c")));
+    assert!(!competes(deciding_on("a b"), deciding_on("a c")));
+}
+
+#[test]
+fn the_search_among_many_tags_does_not_try_all_subsets() {
+    let tags: Vec<String> = (0..64).map(|n| format!("tag{n}")).collect();
+    let held = tags.join(" ");
+    assert!(competes(deciding_on(&held), appending(&format!("{held} {held}"))));
+    assert!(!competes(deciding_on(&format!("{held} other")), appending(&format!("{held} {held}"))));
+}
+
+#[test]
+fn an_entity_is_found_after_callers_with_some_of_its_tags_have_left() {
+    let mut turns = Turns::default();
+    let mut holder = deciding_on("a b c");
+    turns.take(&mut holder, at(0)).unwrap();
+    for mut other in ["a b", "a c", "b c", "a b c", "a b c d"].map(deciding_on) {
+        for _ in 0..2 {
+            _ = turns.take(&mut other, at(0));
+            turns.leave(&mut other, at(0));
+        }
+    }
+    assert!(turns.take(&mut appending("a b c e"), at(0)).is_err());
+}
+
+#[test]
+fn a_caller_that_has_only_appended_to_an_entity_can_decide_on_it_later() {
+    let mut turns = Turns::default();
+    let mut first = deciding_on("a b");
+    let mut second = appending("a b c");
+    turns.take(&mut first, at(0)).unwrap();
+    turns.take(&mut second, at(0)).unwrap_err();
+    turns.leave(&mut first, at(0));
+    second.add(&Query::tagged("a").tag("b"));
+    turns.take(&mut second, at(0)).unwrap();
+    assert!(turns.take(&mut appending("a b d"), at(0)).is_err());
+}
+
+#[test]
+fn a_tick_does_not_visit_each_waiting_caller() {
+    let mut turns = Turns::default();
+    turns.take(&mut caller("a"), at(0)).unwrap();
+    let waiting: Vec<_> =
+        (0..100).map(|n| turns.take(&mut caller(&format!("a request{n}")), at(0)).unwrap_err()).collect();
+    assert_eq!(woken_at(&mut turns, 10), []);
+    assert_eq!(turns.tick_work(), 1);
+    assert_eq!(woken_at(&mut turns, 50), waiting[..1]);
+    assert_eq!(woken_at(&mut turns, 60), waiting[1..2]);
+    assert_eq!(turns.tick_work(), 2);
+}
+
+#[test]
+fn a_turn_that_was_taken_before_earlier_waiters_expires_too() {
+    let mut turns = Turns::default();
+    let [mut first, mut second, mut third] = ["a"; 3].map(caller);
+    turns.take(&mut first, at(0)).unwrap();
+    turns.take(&mut second, at(0)).unwrap_err();
+    let waiting = turns.take(&mut third, at(0)).unwrap_err();
+    turns.leave(&mut first, at(5));
+    assert_eq!(woken_at(&mut turns, 10).len(), 1);
+    turns.take(&mut second, at(10)).unwrap();
+    assert_eq!(woken_at(&mut turns, 60), [waiting]);
 }
 
 #[test]
