@@ -1,41 +1,83 @@
 //! The bounded cache of folded states.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use strandline_core::decide::Seen;
 use strandline_core::{Position, Query};
 
 use crate::sync::{Locked as _, Mutex};
 
-/// Everything on which a state depends, except its fold and its initial value.
+/// How many starts the cache keeps for each query. Some callers still use an older start after a state is saved.
+pub(super) const STARTS_MAX: usize = 3;
+
+/// Everything on which a state depends, except its fold and its start.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Key {
     pub(super) journal: u64,
     pub(super) query: Query,
-    /// The position of a saved initial value.
-    pub(super) start: Option<Position>,
 }
 
-impl Key {
-    fn initial(&self) -> Seen {
-        Seen::after(self.start.unwrap_or(Position::START))
+/// The value and the position from which a state is folded. The clones of a `State` share it.
+pub(super) struct Start<S> {
+    value: Arc<S>,
+    pub(super) position: Position,
+    /// `None` for the initial value of a kind, which equals only itself.
+    equals: Option<fn(&S, &S) -> bool>,
+    /// The starts that a comparison has found equal. A weak reference keeps their addresses from being reused.
+    equal_starts: Mutex<Vec<Weak<Self>>>,
+}
+
+impl<S> Start<S> {
+    pub(super) fn new(value: S, position: Position, equals: Option<fn(&S, &S) -> bool>) -> Arc<Self> {
+        Arc::new(Self { value: Arc::new(value), position, equals, equal_starts: Mutex::new(Vec::new()) })
+    }
+
+    const fn is_saved(&self) -> bool {
+        self.equals.is_some()
+    }
+
+    /// Whether two starts are known to be equal. This runs no code of the user.
+    fn is_same(self: &Arc<Self>, other: &Arc<Self>) -> bool {
+        Arc::ptr_eq(self, other) || self.remembers(other) || other.remembers(self)
+    }
+
+    fn remembers(&self, other: &Arc<Self>) -> bool {
+        self.equal_starts.locked().iter().any(|known| known.as_ptr() == Arc::as_ptr(other))
+    }
+
+    /// Whether only a comparison of the values can show that two starts differ.
+    pub(super) fn may_equal(&self, other: &Self) -> bool {
+        self.is_saved() && other.is_saved() && self.position == other.position
+    }
+
+    /// Compares the value with that of a start that [may be equal](Self::may_equal), and remembers a success.
+    pub(super) fn compare(&self, other: &Arc<Self>) {
+        if self.equals.is_some_and(|equals| equals(&self.value, &other.value)) {
+            let mut known = self.equal_starts.locked();
+            known.retain(|start| start.strong_count() > 0);
+            known.push(Arc::downgrade(other));
+        }
+    }
+
+    fn seen(&self) -> Seen {
+        Seen::after(self.position)
     }
 }
 
 /// The place of one state. A decision keeps its slots, even if the cache drops them meanwhile.
 pub(super) struct Slot<S> {
     pub(super) key: Arc<Key>,
-    pub(super) initial: Arc<S>,
+    pub(super) start: Arc<Start<S>>,
     /// The value is `None` while a caller folds it, and after a fold has failed. No code of the user runs under this
     /// lock, not even a `Drop`.
     newest: Mutex<(Option<Arc<S>>, Seen)>,
 }
 
 impl<S> Slot<S> {
-    pub(super) fn new(key: Arc<Key>, initial: Arc<S>) -> Arc<Self> {
-        let seen = key.initial();
-        Arc::new(Self { key, initial, newest: Mutex::new((None, seen)) })
+    pub(super) fn new(key: Arc<Key>, start: Arc<Start<S>>) -> Arc<Self> {
+        let newest = Mutex::new((None, start.seen()));
+        Arc::new(Self { key, start, newest })
     }
 
     pub(super) fn seen(&self) -> Seen {
@@ -52,8 +94,8 @@ impl<S> Slot<S> {
         {
             return Ok((Arc::clone(value), seen));
         }
-        let seen = check(self.key.initial())?;
-        Ok((Arc::clone(&self.initial), seen.expect("no rollback affects an initial value")))
+        let seen = check(self.start.seen())?;
+        Ok((Arc::clone(&self.start.value), seen.expect("no rollback affects an initial value")))
     }
 
     /// Changes a fetched value. The slot releases its own reference first, which saves a clone. So it never keeps a
@@ -70,7 +112,7 @@ impl<S> Slot<S> {
         impl<S> Drop for Reset<'_, S> {
             fn drop(&mut self) {
                 if let (None, seen) = &mut *self.0.newest.locked() {
-                    *seen = self.0.key.initial();
+                    *seen = self.0.start.seen();
                 }
             }
         }
@@ -88,38 +130,55 @@ impl<S> Slot<S> {
     }
 }
 
-/// A cache with second-chance eviction: it drops the oldest slot that was not used again since the last sweep.
+/// The states of one query.
+struct Entry<S> {
+    /// One slot for each start, the most recently used first.
+    slots: Vec<Arc<Slot<S>>>,
+    is_used: bool,
+}
+
+/// A cache with second-chance eviction: it drops the oldest query that was not used again since the last sweep.
 pub(super) struct Cache<S> {
-    slots: HashMap<Arc<Key>, (Arc<Slot<S>>, bool)>,
+    entries: HashMap<Arc<Key>, Entry<S>>,
     oldest_first: VecDeque<Arc<Key>>,
 }
 
 impl<S> Cache<S> {
     pub(super) fn new() -> Self {
-        Self { slots: HashMap::new(), oldest_first: VecDeque::new() }
+        Self { entries: HashMap::new(), oldest_first: VecDeque::new() }
     }
 
-    pub(super) fn get(&mut self, key: &Key) -> Option<Arc<Slot<S>>> {
-        let (slot, is_used) = self.slots.get_mut(key)?;
-        *is_used = true;
-        Some(Arc::clone(slot))
+    /// Returns the slot whose start is known to equal this one.
+    pub(super) fn get(&mut self, key: &Key, start: &Arc<Start<S>>) -> Option<Arc<Slot<S>>> {
+        let entry = self.entries.get_mut(key)?;
+        entry.is_used = true;
+        let at = entry.slots.iter().position(|slot| start.is_same(&slot.start))?;
+        entry.slots[..=at].rotate_right(1);
+        entry.slots.first().cloned()
     }
 
-    /// Adds a slot. Returns the slot that it replaces or evicts, which the caller drops without the lock.
-    pub(super) fn insert(&mut self, slot: &Arc<Slot<S>>, capacity: usize) -> Option<Arc<Slot<S>>> {
-        if let Some((replaced, _)) = self.slots.insert(Arc::clone(&slot.key), (Arc::clone(slot), false)) {
-            return Some(replaced);
+    /// Iterates over the cached starts of a query.
+    pub(super) fn starts(&self, key: &Key) -> impl Iterator<Item = &Arc<Start<S>>> {
+        self.entries.get(key).into_iter().flat_map(|entry| &entry.slots).map(|slot| &slot.start)
+    }
+
+    /// Adds a slot. Returns the slots that it evicts, which the caller drops without the lock.
+    pub(super) fn insert(&mut self, slot: &Arc<Slot<S>>, capacity: usize) -> Vec<Arc<Slot<S>>> {
+        if let Some(Entry { slots, .. }) = self.entries.get_mut(&slot.key) {
+            slots.insert(0, Arc::clone(slot));
+            return slots.split_off(slots.len().min(STARTS_MAX));
         }
+        self.entries.insert(Arc::clone(&slot.key), Entry { slots: vec![Arc::clone(slot)], is_used: false });
         let evicted = self.evict(capacity);
         self.oldest_first.push_back(Arc::clone(&slot.key));
-        evicted
+        evicted.map_or_else(Vec::new, |entry| entry.slots)
     }
 
-    fn evict(&mut self, capacity: usize) -> Option<Arc<Slot<S>>> {
-        while self.slots.len() > capacity {
+    fn evict(&mut self, capacity: usize) -> Option<Entry<S>> {
+        while self.entries.len() > capacity {
             let oldest = self.oldest_first.pop_front()?;
-            if !std::mem::take(&mut self.slots.get_mut(&oldest)?.1) {
-                return self.slots.remove(&oldest).map(|(evicted, _)| evicted);
+            if !std::mem::take(&mut self.entries.get_mut(&oldest)?.is_used) {
+                return self.entries.remove(&oldest);
             }
             self.oldest_first.push_back(oldest);
         }

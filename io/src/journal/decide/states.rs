@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use strandline_core::{Position, Query};
 
-use super::cache::{Cache, Key, Slot};
+use super::cache::{Cache, Key, STARTS_MAX, Slot, Start};
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::sync::{Locked as _, Mutex};
 
@@ -23,14 +23,15 @@ pub struct States<S> {
 
 pub(super) struct Kind<S> {
     pub(super) fold: Box<Fold<S>>,
-    initial: Arc<S>,
+    initial: Arc<Start<S>>,
     pub(super) capacity: usize,
     cache: Mutex<Cache<S>>,
 }
 
 impl<S: Clone + Send + Sync + 'static> States<S> {
-    /// Creates a kind of state that starts as `initial`. `fold` applies one event to it. Up to `capacity` recently
-    /// used states stay in memory.
+    /// Creates a kind of state that starts as `initial`. `fold` applies one event to it. The states of up to
+    /// `capacity` recently used queries stay in memory. A query has one state for each of its three most recently
+    /// used [starts](State::start_from).
     ///
     /// The fold must have no side effects, and must not change data that clones of a state share. It can see an
     /// event several times, and it can see events that are not durable yet. It runs in the thread or task of a
@@ -40,8 +41,9 @@ impl<S: Clone + Send + Sync + 'static> States<S> {
         initial: S,
         fold: impl Fn(&mut S, &OwnedEvent) -> Result<(), Box<dyn Error + Send + Sync>> + Send + Sync + 'static,
     ) -> Self {
-        let (fold, initial, cache) = (Box::new(fold), Arc::new(initial), Mutex::new(Cache::new()));
-        Self { kind: Arc::new(Kind { fold, initial, capacity, cache }) }
+        let initial = Start::new(initial, Position::START, None);
+        let cache = Mutex::new(Cache::new());
+        Self { kind: Arc::new(Kind { fold: Box::new(fold), initial, capacity, cache }) }
     }
 
     /// Names the state that results from the events that match a query. This reads nothing yet.
@@ -50,20 +52,13 @@ impl<S: Clone + Send + Sync + 'static> States<S> {
     }
 }
 
-/// The name of one state, which [`States::of`] returns.
+/// The name of one state, which [`States::of`] returns. Its clones share the [saved value](Self::start_from).
 #[derive(Clone)]
 #[must_use = "pass the state to `decide_on` or `read_state`"]
 pub struct State<S> {
     kind: Arc<Kind<S>>,
     query: Query,
-    saved: Option<Saved<S>>,
-}
-
-#[derive(Clone)]
-struct Saved<S> {
-    value: Arc<S>,
-    position: Position,
-    equals: fn(&S, &S) -> bool,
+    saved: Option<Arc<Start<S>>>,
 }
 
 impl<S> State<S> {
@@ -71,36 +66,53 @@ impl<S> State<S> {
     /// events after its position. Earlier events may be trimmed. Calls with an equal value and position share a
     /// cached state, so `==` must compare everything that the fold or a rule uses.
     ///
+    /// Build the state once for each saved value, and pass a clone of it to each call. That neither copies nor
+    /// compares the value, whereas a state that you build again is compared with the cached start.
+    ///
     /// With [`Position::START`], this gives one entity its own initial value.
     pub fn start_from(self, value: S, position: Position) -> Self
     where
         S: PartialEq,
     {
-        Self { saved: Some(Saved { value: Arc::new(value), position, equals: S::eq }), ..self }
+        Self { saved: Some(Start::new(value, position, Some(S::eq))), ..self }
     }
 
     /// Finds or creates the slot of this state in a journal.
     pub(super) fn into_slot(self, journal: u64) -> (Arc<Slot<S>>, Arc<Kind<S>>) {
         let Self { kind, query, saved } = self;
-        let key = Key { journal, query, start: saved.as_ref().map(|saved| saved.position) };
-        let new =
-            |key| Slot::new(key, Arc::clone(saved.as_ref().map_or(&kind.initial, |saved| &saved.value)));
-        if kind.capacity == 0 {
-            return (new(Arc::new(key)), kind);
-        }
-        let mut cache = kind.cache.locked();
-        let known = cache.get(&key);
-        if let Some(slot) = &known {
-            drop(cache);
-            if saved.as_ref().is_none_or(|saved| (saved.equals)(&saved.value, &slot.initial)) {
-                return (Arc::clone(slot), kind);
-            }
-            cache = kind.cache.locked();
-        }
-        let slot = new(Arc::new(key));
-        let _evicted = cache.insert(&slot, kind.capacity);
-        drop(cache);
+        let slot = kind.slot(Key { journal, query }, saved.as_ref().unwrap_or(&kind.initial));
         (slot, kind)
+    }
+}
+
+impl<S> Kind<S> {
+    fn slot(&self, key: Key, start: &Arc<Start<S>>) -> Arc<Slot<S>> {
+        if self.capacity == 0 {
+            return Slot::new(Arc::new(key), Arc::clone(start));
+        }
+        // Values are compared and dropped without the lock. Other callers can add starts meanwhile, so the number of
+        // comparisons needs a limit.
+        let mut compared = Vec::new();
+        loop {
+            let mut cache = self.cache.locked();
+            if let Some(slot) = cache.get(&key, start) {
+                return slot;
+            }
+            let is_new = |other: &Arc<Start<S>>| !compared.iter().any(|it| Arc::ptr_eq(it, other));
+            let candidate = cache.starts(&key).find(|other| start.may_equal(other) && is_new(other));
+            if compared.len() < STARTS_MAX
+                && let Some(other) = candidate.cloned()
+            {
+                drop(cache);
+                start.compare(&other);
+                compared.push(other);
+            } else {
+                let slot = Slot::new(Arc::new(key), Arc::clone(start));
+                let _evicted = cache.insert(&slot, self.capacity);
+                drop(cache);
+                return slot;
+            }
+        }
     }
 }
 
