@@ -7,6 +7,9 @@
 //! 2. A rollback invalidates each state that may contain a discarded event.
 //! 3. Any other answer waits until the newest event in its states is acknowledged.
 //!
+//! After a rollback, states get only written events until the journal writes an event again. Otherwise, each failed
+//! append on a full disk would invalidate them, and they would be folded again from their start.
+//!
 //! [`Turns`] only prevent wasted attempts. No result depends on them.
 
 mod turns;

@@ -70,6 +70,8 @@ pub struct Journal<F: Framing> {
     rotation_refused: bool,
     /// The number of rollbacks since the journal was opened.
     rollbacks: u64,
+    /// The written end at the last rollback.
+    rolled_back_to: Option<Seq>,
     /// The value of `rollbacks` at the last pause for receipts.
     paused_after: Option<u64>,
     closing: bool,
@@ -110,6 +112,7 @@ impl<F: Framing> Journal<F> {
             sync_after: None,
             rotation_refused: false,
             rollbacks: 0,
+            rolled_back_to: None,
             paused_after: None,
             closing: false,
             poison: None,

@@ -106,6 +106,7 @@ impl<F: Framing> Journal<F> {
         // A requested sync now covers only written commits, because the others were rolled back.
         self.sync_after = self.sync_after.map(|after| after.min(self.written_commit));
         self.rollbacks += 1;
+        self.rolled_back_to = Some(rollback.first);
         self.timers.activity();
         self.outputs.push_back(Output::RolledBack {
             from: rollback.first,

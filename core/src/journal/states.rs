@@ -35,6 +35,12 @@ impl Journal<EventFraming> {
         self.closing
     }
 
+    /// Whether no event was written since the last rollback, so that the unwritten events will probably be discarded.
+    #[must_use]
+    pub fn expects_rollback(&self) -> bool {
+        self.rolled_back_to == Some(self.view.written_end())
+    }
+
     /// Whether all events that a state may lack are in memory.
     #[must_use]
     pub fn is_recent(&self, seen: Seen) -> bool {
@@ -48,31 +54,41 @@ impl Journal<EventFraming> {
         SelectionCursor::written(query.clone(), seen.end..end, &self.view)
     }
 
-    /// Returns the accepted events that a [checked](Self::check_state) state lacks, and describes the state
-    /// after them. Returns `None` if some must be [read from the files](Self::select_unseen) first.
-    ///
-    /// # Errors
-    /// Fails if one of these events is lost.
-    pub fn unseen(&self, query: &Query, seen: Seen) -> Result<Option<(Vec<Bytes>, Seen)>, ReadError> {
+    /// Returns the written events that a [checked](Self::check_state) state lacks, and describes the state after
+    /// them. Returns `None` if some must be [read from the files](Self::select_unseen) first.
+    #[must_use]
+    pub fn unseen_written(&self, query: &Query, mut seen: Seen) -> Option<(Vec<Bytes>, Seen)> {
         assert_eq!(seen.rollbacks, self.rollbacks, "a state is checked before it is extended");
-        let (written_end, mut matched_end) = (self.view.written_end(), seen.matched_end);
+        let written_end = self.view.written_end();
         let mut frames = Vec::new();
         if seen.end < written_end {
             if self.view.first_lost(seen.end, written_end).is_some() {
-                return Ok(None);
+                return None;
             }
             for seq in self.view.matching(query, seen.end, written_end) {
-                let Some(frame) = self.view.frame_in_memory(seq) else { return Ok(None) };
-                frames.push(Bytes::copy_from_slice(&frame));
-                matched_end = seq.next();
+                frames.push(Bytes::copy_from_slice(&self.view.frame_in_memory(seq)?));
+                seen.matched_end = seq.next();
             }
+        }
+        Some((frames, Seen { end: seen.end.max(written_end), written_end, ..seen }))
+    }
+
+    /// Works like [`unseen_written`](Self::unseen_written), but adds the unwritten events, unless the journal
+    /// [expects a rollback](Self::expects_rollback).
+    ///
+    /// # Errors
+    /// Fails if one of the unwritten events is lost.
+    pub fn unseen(&self, query: &Query, seen: Seen) -> Result<Option<(Vec<Bytes>, Seen)>, ReadError> {
+        let Some((mut frames, mut seen)) = self.unseen_written(query, seen) else { return Ok(None) };
+        if self.expects_rollback() {
+            return Ok(Some((frames, seen)));
         }
         for found in self.unwritten_matches(query.into(), seen.end) {
             let (seq, frame) = found.map_err(|lost| ReadError::Lost { from: lost, to: lost })?;
             frames.push(Bytes::copy_from_slice(frame));
-            matched_end = seq.next();
+            seen.matched_end = seq.next();
         }
-        Ok(Some((frames, Seen { end: self.next, matched_end, written_end, ..seen })))
+        Ok(Some((frames, Seen { end: self.next, ..seen })))
     }
 
     /// Accepts an atomic batch if each state still contains exactly the accepted events that match its query.

@@ -136,6 +136,34 @@ fn a_rollback_invalidates_only_a_state_with_a_discarded_event() {
 }
 
 #[test]
+fn a_read_gets_only_written_events_and_survives_a_rollback() {
+    let mut store = Store::new("ab");
+    store.accept("a");
+    let start = check(&store, Seen::after(Position::START)).unwrap().unwrap();
+    let (frames, seen) = store.journal.unseen_written(&source("a"), start).unwrap();
+    assert_eq!(numbers(&frames), [1]);
+    assert_eq!(extend(&store, seen).0, [3]);
+    let ahead = current(&store);
+    assert_eq!(store.journal.unseen_written(&source("a"), ahead), Some((vec![], ahead)));
+    store.roll_back();
+    assert!(check(&store, seen).unwrap().is_some());
+}
+
+#[test]
+fn after_a_rollback_a_state_gets_no_unwritten_event_until_one_is_written() {
+    let mut store = Store::new("a");
+    store.accept("a");
+    store.roll_back();
+    store.accept("a");
+    let (events, seen) = extend(&store, Seen::after(Position::START));
+    assert_eq!(events, [1]);
+    assert!(!decide(&mut store, seen), "the unwritten event may still be stored");
+    store.run();
+    store.accept("a");
+    assert_eq!(extend(&store, seen).0, [2, 3]);
+}
+
+#[test]
 fn an_answer_waits_until_the_events_of_its_state_are_acknowledged_or_saved() {
     use SyncPolicy::{Always, Never};
     for (sync, written, queued, is_saved, (awaited, last, durable)) in [

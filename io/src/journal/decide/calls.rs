@@ -71,6 +71,8 @@ impl EventJournal {
     /// Returns the current value of a state, and its position. You can save both, and pass them to
     /// [`State::start_from`] later. The call waits until all events in the value are durable, under any sync policy.
     ///
+    /// The value contains all events that were acknowledged before the call. The call also works on a full disk.
+    ///
     /// # Errors
     /// Returns a [`DecideError`] if the state cannot be computed, or the journal is poisoned.
     pub fn read_state<S: Clone + Send + Sync + 'static>(

@@ -6,7 +6,7 @@ use strandline_core::decide::{Caller, Defeats, Retry, Seen};
 use strandline_core::{EventFraming, Framing as _, OwnedDraft, Position, Seq};
 
 use super::host::{Host, Turn, Wait, perform};
-use super::member::Member;
+use super::member::{Member, Needs};
 use super::sets::StateSet;
 use super::states::State;
 use crate::journal::atomic::batch_range;
@@ -23,23 +23,24 @@ pub async fn decide_on<T: StateSet, E: From<DecideError>>(
 ) -> Result<Range<Seq>, E> {
     let (mut decision, shape) = Decision::new(host, states);
     loop {
-        let updated = decision.update(Needs::Accepted).await.map_err(E::from);
+        let updated = decision.update(Purpose::Decide).await.map_err(E::from);
         let answer = updated.and_then(|()| rule(T::values(&shape, &mut decision.members.iter())));
         decision.release();
         let unstored = match answer {
             Ok(drafts) if !drafts.is_empty() => match decision.append(&drafts).await? {
                 Offer::Stored(last) => return Ok(batch_range(last, drafts.len())),
-                Offer::Refused(error) => Some(Err(DecideError::Append(error).into())),
-                Offer::Outdated => None,
+                Offer::Refused(error) => Err(DecideError::Append(error).into()),
+                Offer::Outdated => {
+                    decision.note_defeat().await?;
+                    continue;
+                }
             },
-            answer => Some(answer.map(drop)),
+            answer => answer.map(drop),
         };
-        if let Some(answer) = unstored
-            && let Some(position) = decision.confirm(false).await?
-        {
-            return answer.map(|()| batch_range(position.seq(), 0));
+        // A rollback is not a defeat, because the next attempt sees only written events while the disk is full.
+        if let Some(position) = decision.confirm(Until::Acknowledged).await? {
+            return unstored.map(|()| batch_range(position.seq(), 0));
         }
-        decision.note_defeat().await?;
     }
 }
 
@@ -53,25 +54,30 @@ pub async fn read_state<S: Clone + Send + Sync + 'static>(
 ) -> Result<(S, Position), DecideError> {
     let (mut decision, ()) = Decision::new(host, state);
     loop {
-        let value = decision.update(Needs::Written).await.map(|()| decision.members[0].value::<S>().clone());
+        let value = decision.update(Purpose::Read).await.map(|()| decision.members[0].value::<S>().clone());
         decision.release();
+        // A decision may have folded unwritten events into the cached value.
         // A request to sync an unwritten event would postpone the syncs that other callers wait for.
-        if decision.confirm(false).await?.is_some()
-            && let Some(position) = decision.confirm(true).await?
+        if decision.confirm(Until::Acknowledged).await?.is_some()
+            && let Some(position) = decision.confirm(Until::Durable).await?
         {
             return Ok((value?, position));
         }
-        decision.note_defeat().await?;
     }
 }
 
-/// The events that a state must contain.
+/// Why a caller needs its states.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Decide,
+    Read,
+}
+
+/// How long an answer waits for the events in its states.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Needs {
-    /// All accepted events, so that the journal accepts those of the rule.
-    Accepted,
-    /// Those that were written before the call. So no writer can defeat a read.
-    Written,
+enum Until {
+    Acknowledged,
+    Durable,
 }
 
 /// The journal's answer to the events of a rule.
@@ -101,15 +107,19 @@ impl<'a, H: Host> Decision<'a, H> {
     }
 
     /// Takes the turns, and brings all states to the same moment.
-    async fn update(&mut self, needs: Needs) -> Result<(), DecideError> {
+    async fn update(&mut self, purpose: Purpose) -> Result<(), DecideError> {
         self.basis = Seen::after(Position::START);
-        let enough = Some(self.preload().await?).filter(|_| needs == Needs::Written);
+        let written_end = self.preload().await?;
+        let needs = match purpose {
+            Purpose::Decide => Needs::Accepted,
+            Purpose::Read => Needs::WrittenBefore(written_end),
+        };
         loop {
             let look = self.turn.perform(|journal, _| {
                 if needs == Needs::Accepted && journal.core.is_closing() {
                     return Err(DecideError::Append(AppendError::Closed));
                 }
-                Ok(self.members.iter_mut().try_for_each(|it| it.look(journal, enough))?)
+                Ok(self.members.iter_mut().try_for_each(|it| it.look(journal, needs))?)
             });
             look.await?.0?;
             if !self.members.iter().any(|member| member.is_behind) {
@@ -118,7 +128,9 @@ impl<'a, H: Host> Decision<'a, H> {
             }
             // New events have already left the memory. The caller keeps its turn, or that would happen again.
             self.release();
-            self.note_defeat().await?;
+            if needs == Needs::Accepted {
+                self.note_defeat().await?;
+            }
             for member in &mut self.members {
                 load(&mut self.turn, member, &mut self.basis).await?;
             }
@@ -160,6 +172,11 @@ impl<'a, H: Host> Decision<'a, H> {
                 journal.wait = result.ok().flatten().map(|accepted| Wait::Acknowledged(accepted.commit));
                 match result {
                     Err(AppendError::Full { .. }) => journal.wait_for_next_commit(),
+                    // The states lack the unwritten events, and the new events would share their fate.
+                    Ok(None) if journal.core.expects_rollback() => {
+                        journal.turns.leave(caller, journal.now);
+                        journal.wait_for_next_commit();
+                    }
                     _ => journal.turns.leave(caller, journal.now),
                 }
                 result
@@ -167,14 +184,15 @@ impl<'a, H: Host> Decision<'a, H> {
             return Ok(match offer.await? {
                 (Err(AppendError::Full { .. }), _) => continue,
                 (Err(error), _) => Offer::Refused(error),
-                (Ok(None), _) => Offer::Outdated,
+                (Ok(None), waited) => waited.map(|()| Offer::Outdated)?,
                 (Ok(Some(accepted)), waited) => waited.map(|()| Offer::Stored(accepted.seq))?,
             });
         }
     }
 
     /// Ends the turn, and waits until an answer without new events may be given. Returns `None` after a rollback.
-    async fn confirm(&mut self, is_saved: bool) -> Result<Option<Position>, DecideError> {
+    async fn confirm(&mut self, until: Until) -> Result<Option<Position>, DecideError> {
+        let is_saved = until == Until::Durable;
         let confirm = perform(self.turn.host, |journal| {
             journal.turns.leave(&mut self.turn.caller, journal.now);
             let confirmation = journal.core.confirm(self.basis, journal.history, is_saved)?;

@@ -13,6 +13,15 @@ use super::states::{Kind, State};
 use crate::journal::error::DecideError;
 use crate::journal::read::record_iter::OwnedEvent;
 
+/// The events that a state must contain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Needs {
+    /// All accepted events, so that the journal accepts those of the rule.
+    Accepted,
+    /// The events before this number, which were written when the call began. So no writer can defeat a read.
+    WrittenBefore(Seq),
+}
+
 /// One state during a decision.
 #[allow(unreachable_pub, reason = "a type that no program can name seals `StateSet`")]
 pub struct Member {
@@ -39,11 +48,15 @@ impl Member {
     }
 
     /// Fetches the value, and the events that it lacks if they are in memory. Otherwise the state is behind, unless
-    /// it reaches the number `enough`.
-    pub(super) fn look(&mut self, journal: &Locked<'_>, enough: Option<Seq>) -> Result<(), ReadError> {
+    /// it needs no more events.
+    pub(super) fn look(&mut self, journal: &Locked<'_>, needs: Needs) -> Result<(), ReadError> {
         let seen = self.state.fetch(journal)?;
-        let current = journal.core.unseen(self.state.query(), seen)?;
-        self.is_behind = current.is_none() && !enough.is_some_and(|end| seen.reaches(end));
+        let current = match needs {
+            Needs::Accepted => journal.core.unseen(self.state.query(), seen)?,
+            Needs::WrittenBefore(_) => journal.core.unseen_written(self.state.query(), seen),
+        };
+        let has_enough = matches!(needs, Needs::WrittenBefore(end) if seen.reaches(end));
+        self.is_behind = current.is_none() && !has_enough;
         (self.unseen, self.seen) = current.unwrap_or((Vec::new(), seen));
         Ok(())
     }
