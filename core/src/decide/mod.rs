@@ -61,6 +61,12 @@ impl Seen {
         self.end >= end
     }
 
+    /// Whether two checked states of one query lack the same events.
+    #[must_use]
+    pub fn ends_like(&self, other: &Self) -> bool {
+        self.end == other.end
+    }
+
     /// Of two states from the same moment, returns the one with the newest event.
     #[must_use]
     pub fn newest(self, other: Self) -> Self {

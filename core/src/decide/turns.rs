@@ -108,7 +108,9 @@ impl Caller {
     pub(crate) fn add_items(&mut self, wanted: Wanted<'_>) {
         for (filter, tags) in wanted.items() {
             match tags {
-                [] if filter.sources().len() > 0 => filter.sources().for_each(|it| _ = self.add_entity(hash(it))),
+                [] if filter.sources().len() > 0 => {
+                    filter.sources().for_each(|it| _ = self.add_entity(hash(it)))
+                }
                 [] if filter.event_types().len() > 0 => {
                     filter.event_types().for_each(|it| _ = self.add_entity(hash(it)));
                 }
@@ -272,6 +274,20 @@ impl Turns {
         Err(id)
     }
 
+    /// Lets the turns that a caller still has last as long as possible, until it [takes](Self::take) them again.
+    /// This suits a fold, because the next caller would only repeat that work.
+    pub fn prolong(&mut self, caller: &mut Caller, now: Monotonic) {
+        let Some((id, _)) = caller.asked else { return };
+        caller.running_since = Some(now);
+        for entity in &caller.entities {
+            if let Some(Line { holder: Some((holder, expiry)), .. }) = self.lines.get_mut(entity)
+                && *holder == id
+            {
+                *expiry = now.after(*TURN_MS.end());
+            }
+        }
+    }
+
     /// Ends the turns or the wait of a caller. If it asks again, it comes after all others.
     pub fn leave(&mut self, caller: &mut Caller, now: Monotonic) {
         caller.running_since = None;
@@ -346,7 +362,9 @@ impl Turns {
     /// Adds the entities that the caller's events change, and on which another caller is deciding.
     fn join_changed(&self, caller: &mut Caller) {
         let mut join = |entity: u64| {
-            if self.lines.get(&entity).is_some_and(|line| line.is_read) && insert(&mut caller.entities, entity) {
+            if self.lines.get(&entity).is_some_and(|line| line.is_read)
+                && insert(&mut caller.entities, entity)
+            {
                 insert(&mut caller.joined, entity);
             }
         };

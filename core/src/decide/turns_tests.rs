@@ -70,6 +70,22 @@ fn a_turn_lasts_longer_after_a_slow_step() {
 }
 
 #[test]
+fn a_prolonged_turn_lasts_for_five_seconds_or_until_it_is_taken_again() {
+    let mut turns = Turns::default();
+    let [mut folding, mut next] = ["a"; 2].map(caller);
+    turns.take(&mut folding, at(0)).unwrap();
+    let waiting = turns.take(&mut next, at(0)).unwrap_err();
+    turns.prolong(&mut folding, at(0));
+    assert_eq!(woken_at(&mut turns, 4_990), []);
+    turns.prolong(&mut folding, at(5_000));
+    turns.take(&mut folding, at(5_000)).unwrap();
+    assert_eq!(woken_at(&mut turns, 5_050), [waiting]);
+    turns.take(&mut next, at(5_050)).unwrap();
+    turns.prolong(&mut folding, at(5_050));
+    assert!(turns.take(&mut folding, at(5_100)).is_ok(), "only the holder can prolong a turn");
+}
+
+#[test]
 fn an_absent_caller_is_passed_over_but_keeps_its_place() {
     let (mut turns, [mut first, mut absent, mut third, mut last]) = (Turns::default(), ["a"; 4].map(caller));
     turns.take(&mut first, at(0)).unwrap();

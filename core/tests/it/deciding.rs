@@ -203,6 +203,7 @@ fn only_an_unwritten_match_requests_a_sync_of_its_commit() {
 fn of_two_states_the_later_one_is_preferred() {
     let [old, searched, new] = ["a", "a b", "a a"].map(|events| current(&Store::new(events)));
     assert_eq!([old, searched, new].map(|it| it.is_ahead_of(&searched)), [false, true, true]);
+    assert_eq!([old, searched, new].map(|it| it.ends_like(&searched)), [false, true, true]);
     assert_eq!([searched.newest(new), new.newest(searched), old.newest(searched)], [new, new, searched]);
 }
 

@@ -1,6 +1,7 @@
 //! The bounded cache of folded states.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 use strandline_core::decide::Seen;
@@ -69,6 +70,8 @@ impl<S> Start<S> {
 pub(super) struct Slot<S> {
     pub(super) key: Arc<Key>,
     pub(super) start: Arc<Start<S>>,
+    /// Whether a load from the files has begun and not ended. Later callers then wait for that load.
+    pub(super) is_loading: AtomicBool,
     /// The value is `None` while a caller folds it, and after a fold has failed. No code of the user runs under this
     /// lock, not even a `Drop`.
     newest: Mutex<(Option<Arc<S>>, Seen)>,
@@ -77,11 +80,15 @@ pub(super) struct Slot<S> {
 impl<S> Slot<S> {
     pub(super) fn new(key: Arc<Key>, start: Arc<Start<S>>) -> Arc<Self> {
         let newest = Mutex::new((None, start.seen()));
-        Arc::new(Self { key, start, newest })
+        Arc::new(Self { key, start, is_loading: AtomicBool::new(false), newest })
     }
 
     pub(super) fn seen(&self) -> Seen {
         self.newest.locked().1
+    }
+
+    pub(super) fn is_initial(&self, value: &Arc<S>) -> bool {
+        Arc::ptr_eq(value, &self.start.value)
     }
 
     /// Returns the newest value that passes `check`, or else the initial one.

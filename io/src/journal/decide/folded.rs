@@ -115,16 +115,20 @@ impl<'a, H: Host> Decision<'a, H> {
             Purpose::Read => Needs::WrittenBefore(written_end),
         };
         loop {
-            let look = self.turn.perform(|journal, _| {
+            let look = self.turn.perform(|journal, caller| {
                 if needs == Needs::Accepted && journal.core.is_closing() {
                     return Err(DecideError::Append(AppendError::Closed));
                 }
-                Ok(self.members.iter_mut().try_for_each(|it| it.look(journal, needs))?)
+                self.members.iter_mut().try_for_each(|it| it.look(journal, needs))?;
+                if self.members.iter().any(Member::has_long_fold) {
+                    journal.turns.prolong(caller, journal.now);
+                }
+                Ok(())
             });
             look.await?.0?;
             if !self.members.iter().any(|member| member.is_behind) {
                 self.basis = self.members.iter().map(|member| member.seen).fold(self.basis, Seen::newest);
-                return self.members.iter_mut().try_for_each(Member::fold);
+                return self.fold().await;
             }
             // New events have already left the memory. The caller keeps its turn, or that would happen again.
             self.release();
@@ -137,6 +141,18 @@ impl<'a, H: Host> Decision<'a, H> {
         }
     }
 
+    async fn fold(&mut self) -> Result<(), DecideError> {
+        let is_prolonged = self.members.iter().any(Member::has_long_fold);
+        for member in &mut self.members {
+            member.fold(&mut self.turn)?;
+        }
+        if is_prolonged {
+            // A rule can block, so it gets a turn of the usual length.
+            self.turn.perform(|_, _| ()).await?.1?;
+        }
+        Ok(())
+    }
+
     /// Loads states before the turn, so that no other decision waits for these reads. Returns the written end.
     async fn preload(&mut self) -> Result<Seq, DecideError> {
         let host = self.turn.host;
@@ -146,11 +162,15 @@ impl<'a, H: Host> Decision<'a, H> {
         })?;
         for member in &mut self.members {
             let mut turn = Turn::new(host);
-            if member.is_behind && member.is_shared {
-                turn.caller = Caller::loading(member.state.query());
-                turn.perform(|journal, _| member.check_cache(journal)).await?.1?;
+            if !member.shares_load() {
+                load(&mut turn, member, &mut self.basis).await?;
+                continue;
             }
+            turn.caller = Caller::loading(member.state.query());
+            turn.perform(|journal, _| member.check_cache(journal)).await?.1?;
+            member.set_loading(member.is_behind);
             load(&mut turn, member, &mut self.basis).await?;
+            member.set_loading(false);
         }
         Ok(written_end)
     }
@@ -232,11 +252,31 @@ async fn load(
         });
         let (cursor, end) = select.await?.0?;
         let (frames, is_complete) = turn.host.read(cursor).await?;
+        if member.is_shared && !frames.is_empty() && !resume_load(turn, member).await? {
+            member.is_behind = !member.seen.reaches(end);
+            member.state.release();
+            continue;
+        }
         let last = frames.last().and_then(|frame| EventFraming::stated_seq(frame));
         member.seen.note_read(last, if is_complete { end } else { last.map_or(Seq::ZERO, Seq::next) });
-        (member.unseen, member.is_behind) = (frames, !is_complete);
-        member.fold().inspect_err(|_| *basis = member.seen)?;
+        member.unseen = frames;
+        member.is_behind = !is_complete;
+        member.fold(turn).inspect_err(|_| *basis = member.seen)?;
         member.state.release();
     }
     Ok(())
+}
+
+/// Takes the turn for a fold, and fetches the value again, because the turn may have expired during the read. Returns
+/// whether the events that were read still continue the value.
+async fn resume_load(turn: &mut Turn<'_, impl Host>, member: &mut Member) -> Result<bool, DecideError> {
+    let selected = member.seen;
+    member.state.release();
+    let fetch = turn.perform(|journal, caller| {
+        journal.turns.prolong(caller, journal.now);
+        member.state.fetch(journal)
+    });
+    let (fetched, _) = fetch.await?;
+    member.seen = fetched?;
+    Ok(member.seen.ends_like(&selected))
 }

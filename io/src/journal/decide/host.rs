@@ -95,6 +95,14 @@ impl<'a, H: Host> Turn<'a, H> {
         Self { host, caller: Caller::default() }
     }
 
+    /// [Prolongs](Turns::prolong) the turn, if the caller has one.
+    pub(super) fn prolong(&mut self) {
+        if self.caller.has_asked() {
+            // A poisoned journal has no turns.
+            let _ = self.host.lock(|journal| journal.turns.prolong(&mut self.caller, journal.now));
+        }
+    }
+
     /// Waits for the turn unless the caller still has it, and then works like [`perform`].
     pub(super) async fn perform<R>(
         &mut self,

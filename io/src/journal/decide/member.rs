@@ -2,16 +2,22 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use strandline_core::decide::Seen;
 use strandline_core::{Position, Query, ReadError, Seq};
 
 use super::cache::Slot;
-use super::host::Locked;
+use super::host::{Host, Locked, Turn};
 use super::states::{Kind, State};
 use crate::journal::error::DecideError;
 use crate::journal::read::record_iter::OwnedEvent;
+
+/// A fold of up to this many events into a cached value is not worth the lock that prolongs its turn.
+const SHORT_FOLD_EVENTS: usize = 16;
+/// A fold prolongs its turn whenever it has applied this many events.
+const PROLONG_EVENTS: usize = 128;
 
 /// The events that a state must contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,6 +53,22 @@ impl Member {
         self.is_behind = !journal.core.is_recent(self.state.cached());
     }
 
+    /// Whether the caller should wait for the loads of other callers, before it loads the rest itself.
+    pub(super) fn shares_load(&self) -> bool {
+        self.is_shared && (self.is_behind || self.state.is_loading().load(Ordering::Relaxed))
+    }
+
+    pub(super) fn set_loading(&self, is_loading: bool) {
+        self.state.is_loading().store(is_loading, Ordering::Relaxed);
+    }
+
+    /// Whether other callers should wait for the next fold instead of repeating it. The first fold clones the initial
+    /// value, which can be large.
+    pub(super) fn has_long_fold(&self) -> bool {
+        let short = if self.state.is_initial() { 0 } else { SHORT_FOLD_EVENTS };
+        self.is_shared && self.unseen.len() > short
+    }
+
     /// Fetches the value, and the events that it lacks if they are in memory. Otherwise the state is behind, unless
     /// it needs no more events.
     pub(super) fn look(&mut self, journal: &Locked<'_>, needs: Needs) -> Result<(), ReadError> {
@@ -61,8 +83,13 @@ impl Member {
         Ok(())
     }
 
-    pub(super) fn fold(&mut self) -> Result<(), DecideError> {
-        self.state.fold(std::mem::take(&mut self.unseen), self.seen)
+    pub(super) fn fold(&mut self, turn: &mut Turn<'_, impl Host>) -> Result<(), DecideError> {
+        let mut progress = |folded: usize| {
+            if self.is_shared && folded.is_multiple_of(PROLONG_EVENTS) {
+                turn.prolong();
+            }
+        };
+        self.state.fold(std::mem::take(&mut self.unseen), self.seen, &mut progress)
     }
 
     pub(super) fn value<S: 'static>(&self) -> &S {
@@ -82,8 +109,19 @@ pub(super) trait AnyState: Send + Sync {
     /// Takes a reference to the newest valid value.
     fn fetch(&mut self, journal: &Locked<'_>) -> Result<Seen, ReadError>;
 
-    /// Applies events to the fetched value, and caches the result.
-    fn fold(&mut self, frames: Vec<Bytes>, seen: Seen) -> Result<(), DecideError>;
+    /// Returns the flag [`Slot::is_loading`].
+    fn is_loading(&self) -> &AtomicBool;
+
+    /// Whether the fetched value is the initial one.
+    fn is_initial(&self) -> bool;
+
+    /// Applies events to the fetched value, and caches the result. Calls `progress` with the count after each event.
+    fn fold(
+        &mut self,
+        frames: Vec<Bytes>,
+        seen: Seen,
+        progress: &mut dyn FnMut(usize),
+    ) -> Result<(), DecideError>;
 
     fn value(&self) -> Option<&dyn Any>;
 
@@ -113,14 +151,30 @@ impl<S: Clone + Send + Sync + 'static> AnyState for Typed<S> {
         Ok(seen)
     }
 
-    fn fold(&mut self, frames: Vec<Bytes>, seen: Seen) -> Result<(), DecideError> {
+    fn is_loading(&self) -> &AtomicBool {
+        &self.slot.is_loading
+    }
+
+    fn is_initial(&self) -> bool {
+        self.value.as_ref().is_some_and(|value| self.slot.is_initial(value))
+    }
+
+    fn fold(
+        &mut self,
+        frames: Vec<Bytes>,
+        seen: Seen,
+        progress: &mut dyn FnMut(usize),
+    ) -> Result<(), DecideError> {
         let value = self.value.as_mut().expect("a state is fetched before it is folded");
         if !frames.is_empty() {
             self.slot.change(value, |value| {
-                frames.into_iter().map(|frame| OwnedEvent { frame }).try_for_each(|event| {
+                for (count, frame) in (1..).zip(frames) {
+                    let event = OwnedEvent { frame };
                     (self.kind.fold)(value, &event)
-                        .map_err(|error| DecideError::Fold { seq: event.seq(), error })
-                })
+                        .map_err(|error| DecideError::Fold { seq: event.seq(), error })?;
+                    progress(count);
+                }
+                Ok::<_, DecideError>(())
             })?;
         }
         self.slot.store(value, seen);
