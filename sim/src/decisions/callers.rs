@@ -57,7 +57,9 @@ impl Callers {
     }
 
     fn state(&self, machine: &Machine, tag: usize) -> State<u64> {
-        let state = self.states.of(Query::tagged(TAGS[tag]));
+        // The second alternative adds no events, but gives the turns an entity with several tags.
+        let query = Query::tagged(TAGS[tag]).or(Query::tagged(TAGS[tag]).tag(TAGS[0]));
+        let state = self.states.of(query);
         match self.saved.borrow()[tag].filter(|_| machine.below(3) == 0) {
             Some((value, position)) => state.start_from(value, position),
             None => state,
