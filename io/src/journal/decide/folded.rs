@@ -148,7 +148,7 @@ impl<'a, H: Host> Decision<'a, H> {
         }
         if is_prolonged {
             // A rule can block, so it gets a turn of the usual length.
-            self.turn.perform(|_, _| ()).await?.1?;
+            _ = self.turn.perform(|_, _| ()).await?;
         }
         Ok(())
     }
@@ -167,7 +167,7 @@ impl<'a, H: Host> Decision<'a, H> {
                 continue;
             }
             turn.caller = Caller::loading(member.state.query());
-            turn.perform(|journal, _| member.check_cache(journal)).await?.1?;
+            _ = turn.perform(|journal, _| member.check_cache(journal)).await?;
             member.set_loading(member.is_behind);
             load(&mut turn, member, &mut self.basis).await?;
             member.set_loading(false);

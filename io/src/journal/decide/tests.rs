@@ -1,5 +1,9 @@
 //! Tests of decisions on folded states, on real files.
 
+mod full_disk;
+mod loads;
+mod starts;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -77,6 +81,14 @@ fn complete<T>(mut future: Pin<&mut impl Future<Output = T>>) -> T {
     });
     let Poll::Ready(result) = result else { unreachable!() };
     result
+}
+
+/// Completes a call, unless an earlier poll has already returned its result.
+fn complete_after<T>(early: Poll<T>, future: Pin<&mut impl Future<Output = T>>) -> T {
+    match early {
+        Poll::Ready(result) => result,
+        Poll::Pending => complete(future),
+    }
 }
 
 /// Keeps later events unwritten until the syncs are released.
