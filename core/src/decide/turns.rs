@@ -85,8 +85,8 @@ impl Caller {
         for (draft, tags) in drafts.iter().map(OwnedDraft::parts) {
             let start = self.changed.len();
             self.changed.extend(tags.iter().map(hash));
-            if self.changed.len() > start + 1 {
-                self.changed[start..].sort_unstable();
+            if let Some(several @ [_, _, ..]) = self.changed.get_mut(start..) {
+                several.sort_unstable();
                 self.tag_sets.push(start..self.changed.len());
             }
             self.changed.extend([hash(draft.source), hash(draft.event_type)]);
@@ -109,7 +109,7 @@ impl Caller {
         for (filter, tags) in wanted.items() {
             match tags {
                 [] if filter.sources().len() > 0 => {
-                    filter.sources().for_each(|it| _ = self.add_entity(hash(it)))
+                    filter.sources().for_each(|it| _ = self.add_entity(hash(it)));
                 }
                 [] if filter.event_types().len() > 0 => {
                     filter.event_types().for_each(|it| _ = self.add_entity(hash(it)));
@@ -370,8 +370,8 @@ impl Turns {
         };
         caller.changed.iter().copied().for_each(&mut join);
         if !self.prefixes.is_empty() {
-            for tags in &caller.tag_sets {
-                self.visit_subsets(&caller.changed[tags.clone()], &mut join);
+            for tags in caller.tag_sets.iter().filter_map(|part| caller.changed.get(part.clone())) {
+                self.visit_subsets(tags, &mut join);
             }
         }
     }
@@ -382,7 +382,7 @@ impl Turns {
         while let Some((prefix, mut rest)) = open.pop() {
             while let Some(tag) = rest.first() {
                 // An event can have a tag several times.
-                rest = &rest[rest.partition_point(|it| it == tag)..];
+                rest = rest.get(rest.partition_point(|it| it == tag)..).unwrap_or_default();
                 let subset = prefix.wrapping_add(*tag);
                 visit(subset);
                 if self.prefixes.contains_key(&subset) {
@@ -393,14 +393,14 @@ impl Turns {
     }
 
     fn count_prefixes(&mut self, caller: &mut Caller) {
-        for prefix in &caller.prefixes[caller.counted_prefixes..] {
+        for prefix in caller.prefixes.iter().skip(caller.counted_prefixes) {
             *self.prefixes.entry(*prefix).or_default() += 1;
         }
         caller.counted_prefixes = caller.prefixes.len();
     }
 
     fn release_prefixes(&mut self, caller: &mut Caller) {
-        for prefix in &caller.prefixes[..caller.counted_prefixes] {
+        for prefix in caller.prefixes.iter().take(caller.counted_prefixes) {
             let Entry::Occupied(mut count) = self.prefixes.entry(*prefix) else { continue };
             *count.get_mut() -= 1;
             if *count.get() == 0 {
