@@ -180,11 +180,17 @@ impl Journal<EventFraming> {
     /// Works like [`sync_matches`](Self::sync_matches) for the events that are not written yet.
     #[doc(hidden)]
     pub fn sync_unwritten_matches(&mut self, query: &Query) -> Option<CommitId> {
-        self.index_unwritten();
-        let last = self.last_unwritten_match(query.into())?;
-        let commit = Some(self.commit_of(last));
+        let commit = self.last_unwritten_commit(query);
         self.sync_after = self.sync_after.max(commit);
         commit
+    }
+
+    /// Returns the newest commit that has a match and is not written yet.
+    #[doc(hidden)]
+    pub fn last_unwritten_commit(&mut self, query: &Query) -> Option<CommitId> {
+        self.index_unwritten();
+        let last = self.last_unwritten_match(query.into())?;
+        Some(self.commit_of(last))
     }
 
     /// Returns an event that contradicts the condition, but is not written yet and so not in the index.

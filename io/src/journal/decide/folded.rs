@@ -53,6 +53,12 @@ pub async fn read_state<S: Clone + Send + Sync + 'static>(
     state: State<S>,
 ) -> Result<(S, Position), DecideError> {
     let (mut decision, ()) = Decision::new(host, state);
+    // A read covers all events that were accepted before it. It folds only written ones, which no full disk discards.
+    let query = decision.members[0].state.query();
+    let wait = perform(host, |journal| {
+        journal.wait = journal.core.last_unwritten_commit(query).map(Wait::Acknowledged);
+    });
+    _ = wait.await?;
     loop {
         let value = decision.update(Purpose::Read).await.map(|()| decision.members[0].value::<S>().clone());
         decision.release();

@@ -38,6 +38,20 @@ fn a_read_on_a_full_disk_folds_each_acknowledged_event_once_and_no_other() {
 }
 
 #[test]
+fn a_read_contains_the_events_that_were_accepted_before_it() {
+    let (disk, journal) = open(config());
+    let counts = Counts::new(9);
+    stall(&disk, &journal);
+    drop(
+        journal.append_tagged_nowait(None, event("a").unwrap().iter().map(crate::OwnedDraft::parts)).unwrap(),
+    );
+    let mut read = pin!(journal.read_state_async(counts.of("a")));
+    let early = poll(read.as_mut());
+    disk.release_syncs();
+    assert_eq!(complete_after(early, read).unwrap().0, 2);
+}
+
+#[test]
 fn a_read_does_not_return_a_discarded_event_that_a_decision_has_folded() {
     let (disk, journal) = open(config());
     let counts = Counts::new(9);
