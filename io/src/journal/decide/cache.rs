@@ -9,8 +9,8 @@ use strandline_core::{Position, Query};
 
 use crate::sync::{Locked as _, Mutex};
 
-/// How many starts the cache keeps for each query. Some callers still use an older start after a state is saved.
-pub(super) const STARTS_MAX: usize = 3;
+/// For each query, the cache keeps this many starts that the program has dropped, because it may build them again.
+const DROPPED_STARTS_MAX: usize = 2;
 
 /// Everything on which a state depends, except its fold and its start.
 #[derive(PartialEq, Eq, Hash)]
@@ -53,12 +53,14 @@ impl<S> Start<S> {
     }
 
     /// Compares the value with that of a start that [may be equal](Self::may_equal), and remembers a success.
-    pub(super) fn compare(&self, other: &Arc<Self>) {
-        if self.equals.is_some_and(|equals| equals(&self.value, &other.value)) {
+    pub(super) fn compare(&self, other: &Arc<Self>) -> bool {
+        let is_equal = self.equals.is_some_and(|equals| equals(&self.value, &other.value));
+        if is_equal {
             let mut known = self.equal_starts.locked();
             known.retain(|start| start.strong_count() > 0);
             known.push(Arc::downgrade(other));
         }
+        is_equal
     }
 
     fn seen(&self) -> Seen {
@@ -137,10 +139,28 @@ impl<S> Slot<S> {
     }
 }
 
+struct Cached<S> {
+    slot: Arc<Slot<S>>,
+    /// The start of the last caller. It is the slot's own, or equals that.
+    user: Weak<Start<S>>,
+}
+
+impl<S> Cached<S> {
+    fn new(slot: &Arc<Slot<S>>) -> Self {
+        Self { slot: Arc::clone(slot), user: Arc::downgrade(&slot.start) }
+    }
+
+    /// Whether the program no longer has the start, neither in a `State` nor as the initial value of `States`.
+    fn is_dropped(&self) -> bool {
+        let is_own = self.user.as_ptr() == Arc::as_ptr(&self.slot.start);
+        self.user.strong_count() <= usize::from(is_own)
+    }
+}
+
 /// The states of one query.
 struct Entry<S> {
     /// One slot for each start, the most recently used first.
-    slots: Vec<Arc<Slot<S>>>,
+    slots: Vec<Cached<S>>,
     is_used: bool,
 }
 
@@ -159,26 +179,37 @@ impl<S> Cache<S> {
     pub(super) fn get(&mut self, key: &Key, start: &Arc<Start<S>>) -> Option<Arc<Slot<S>>> {
         let entry = self.entries.get_mut(key)?;
         entry.is_used = true;
-        let at = entry.slots.iter().position(|slot| start.is_same(&slot.start))?;
+        let at = entry.slots.iter().position(|cached| start.is_same(&cached.slot.start))?;
         entry.slots[..=at].rotate_right(1);
-        entry.slots.first().cloned()
+        let cached = entry.slots.first_mut()?;
+        if cached.user.as_ptr() != Arc::as_ptr(start) {
+            cached.user = Arc::downgrade(start);
+        }
+        Some(Arc::clone(&cached.slot))
     }
 
     /// Iterates over the cached starts of a query.
     pub(super) fn starts(&self, key: &Key) -> impl Iterator<Item = &Arc<Start<S>>> {
-        self.entries.get(key).into_iter().flat_map(|entry| &entry.slots).map(|slot| &slot.start)
+        self.entries.get(key).into_iter().flat_map(|entry| &entry.slots).map(|cached| &cached.slot.start)
     }
 
     /// Adds a slot. Returns the slots that it evicts, which the caller drops without the lock.
     pub(super) fn insert(&mut self, slot: &Arc<Slot<S>>, capacity: usize) -> Vec<Arc<Slot<S>>> {
         if let Some(Entry { slots, .. }) = self.entries.get_mut(&slot.key) {
-            slots.insert(0, Arc::clone(slot));
-            return slots.split_off(slots.len().min(STARTS_MAX));
+            let mut dropped = 0;
+            let is_surplus = |cached: &mut Cached<S>| {
+                let is_dropped = cached.is_dropped();
+                dropped += usize::from(is_dropped);
+                is_dropped && dropped > DROPPED_STARTS_MAX
+            };
+            let evicted = slots.extract_if(.., is_surplus).map(|cached| cached.slot).collect();
+            slots.insert(0, Cached::new(slot));
+            return evicted;
         }
-        self.entries.insert(Arc::clone(&slot.key), Entry { slots: vec![Arc::clone(slot)], is_used: false });
+        self.entries.insert(Arc::clone(&slot.key), Entry { slots: vec![Cached::new(slot)], is_used: false });
         let evicted = self.evict(capacity);
         self.oldest_first.push_back(Arc::clone(&slot.key));
-        evicted.map_or_else(Vec::new, |entry| entry.slots)
+        evicted.into_iter().flat_map(|entry| entry.slots).map(|cached| cached.slot).collect()
     }
 
     fn evict(&mut self, capacity: usize) -> Option<Entry<S>> {

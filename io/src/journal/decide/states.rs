@@ -2,11 +2,11 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use strandline_core::{Position, Query};
 
-use super::cache::{Cache, Key, STARTS_MAX, Slot, Start};
+use super::cache::{Cache, Key, Slot, Start};
 use crate::journal::read::record_iter::OwnedEvent;
 use crate::sync::{Locked as _, Mutex};
 
@@ -30,8 +30,8 @@ pub(super) struct Kind<S> {
 
 impl<S: Clone + Send + Sync + 'static> States<S> {
     /// Creates a kind of state that starts as `initial`. `fold` applies one event to it. The states of up to
-    /// `capacity` recently used queries stay in memory. A query has one state for each of its three most recently
-    /// used [starts](State::start_from).
+    /// `capacity` recently used queries stay in memory. A query has one state for each
+    /// [start](State::start_from) that the program still holds, and for the last few that it has dropped.
     ///
     /// The fold must have no side effects, and must not change data that clones of a state share. It can see an
     /// event several times, and it can see events that are not durable yet. It runs in the thread or task of a
@@ -90,29 +90,33 @@ impl<S> Kind<S> {
         if self.capacity == 0 {
             return Slot::new(Arc::new(key), Arc::clone(start));
         }
-        // Values are compared and dropped without the lock. Other callers can add starts meanwhile, so the number of
-        // comparisons needs a limit.
-        let mut compared = Vec::new();
-        loop {
-            let mut cache = self.cache.locked();
-            if let Some(slot) = cache.get(&key, start) {
-                return slot;
+        let mut cache = self.cache.locked();
+        if let Some(slot) = cache.get(&key, start) {
+            return slot;
+        }
+        // Values are compared and dropped without the lock. A second round covers the starts that other callers
+        // have added meanwhile.
+        let mut compared: Vec<Weak<Start<S>>> = Vec::new();
+        for _ in 0..2 {
+            let is_new = |other: &Arc<Start<S>>| !compared.iter().any(|it| it.as_ptr() == Arc::as_ptr(other));
+            let candidates = cache.starts(&key).filter(|other| start.may_equal(other) && is_new(other));
+            let candidates: Vec<_> = candidates.cloned().collect();
+            if candidates.is_empty() {
+                break;
             }
-            let is_new = |other: &Arc<Start<S>>| !compared.iter().any(|it| Arc::ptr_eq(it, other));
-            let candidate = cache.starts(&key).find(|other| start.may_equal(other) && is_new(other));
-            if compared.len() < STARTS_MAX
-                && let Some(other) = candidate.cloned()
-            {
-                drop(cache);
-                start.compare(&other);
-                compared.push(other);
-            } else {
-                let slot = Slot::new(Arc::new(key), Arc::clone(start));
-                let _evicted = cache.insert(&slot, self.capacity);
+            drop(cache);
+            _ = candidates.iter().find(|other| start.compare(other));
+            compared.extend(candidates.into_iter().map(|other| Arc::downgrade(&other)));
+            cache = self.cache.locked();
+            if let Some(slot) = cache.get(&key, start) {
                 drop(cache);
                 return slot;
             }
         }
+        let slot = Slot::new(Arc::new(key), Arc::clone(start));
+        let _evicted = cache.insert(&slot, self.capacity);
+        drop(cache);
+        slot
     }
 }
 

@@ -34,7 +34,7 @@ fn tracked_states(touches: &Arc<AtomicUsize>) -> States<Tracked> {
 }
 
 #[test]
-fn an_entity_that_is_saved_often_keeps_three_starts() {
+fn an_entity_that_is_saved_often_keeps_few_starts() {
     let (_disk, journal) = open(config());
     let touches = Arc::default();
     let states = tracked_states(&touches);
@@ -46,11 +46,11 @@ fn an_entity_that_is_saved_often_keeps_three_starts() {
         state = states.of(Query::tagged("a")).start_from(value, position);
     }
     drop(state);
-    assert_eq!(Arc::strong_count(&touches), 2 + 3 * 2, "each start has a saved and a current value");
+    assert_eq!(Arc::strong_count(&touches), 2 + 1 + 3 * 2, "a saved start has a second value");
 }
 
 #[test]
-fn the_least_recently_used_start_is_dropped_and_the_capacity_counts_queries() {
+fn the_least_recently_used_start_is_evicted_unless_the_program_holds_it() {
     let (_disk, journal) = open(config());
     let counts = Counts::new(1);
     let folds = |start: u32| {
@@ -59,8 +59,17 @@ fn the_least_recently_used_start_is_dropped_and_the_capacity_counts_queries() {
         assert_eq!(journal.read_state(state).unwrap().0, start + 1);
         counts.take_folds()
     };
-    assert_eq!([0, 1, 2, 0, 3].map(folds), [1, 1, 1, 0, 1]);
-    assert_eq!([0, 2, 3, 1].map(folds), [0, 0, 0, 1]);
+    let kept = [11, 12, 13, 14].map(|start| counts.of("a").start_from(start, Position::START));
+    let folds_of_kept = || {
+        for state in &kept {
+            journal.read_state(state.clone()).unwrap();
+        }
+        counts.take_folds()
+    };
+    assert_eq!(folds_of_kept(), 4);
+    assert_eq!([0, 1, 2, 3, 1, 4].map(folds), [1, 1, 1, 1, 0, 1]);
+    assert_eq!([0, 1, 3, 4, 2].map(folds), [0, 0, 0, 0, 1]);
+    assert_eq!(folds_of_kept(), 0, "the capacity counts queries");
 }
 
 #[test]
