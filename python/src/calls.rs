@@ -1,5 +1,6 @@
 //! Performs requests on the journals of one directory. Nothing here needs the GIL.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use strandline::core::receipt::Receipt;
@@ -132,8 +133,7 @@ fn read(journal: &EventJournal, call: &Read, links: bool, revision: Revision) ->
     let end = selection.position();
     let mut rows = Vec::new();
     let mut bytes = 0;
-    let mut batch = Seq::ZERO..Seq::ZERO;
-    let mut ends = Vec::new();
+    let mut continued = Vec::new();
     let has_more = loop {
         if rows.len() >= call.limit || bytes >= PAGE_BYTES {
             break true;
@@ -145,12 +145,8 @@ fn read(journal: &EventJournal, call: &Read, links: bool, revision: Revision) ->
             // The next page begins with this error.
             Some(Err(_)) => break true,
         };
-        if links {
-            if !batch.contains(&event.seq()) {
-                let next = event.seq().next();
-                batch = event.seq()..if event.continues_batch() { journal.batch_end(next) } else { next };
-            }
-            ends.push(batch.end.previous().get());
+        if links && event.continues_batch() {
+            continued.push(event.seq());
         }
         let (tags, event) = (event.tags().iter().map(String::from).collect(), event.as_event());
         let (name, source, time) =
@@ -161,11 +157,29 @@ fn read(journal: &EventJournal, call: &Read, links: bool, revision: Revision) ->
     if !links {
         return Ok(Answer::Page(rows, has_more, end.seq().get(), end.to_string()));
     }
+    let ends = batch_ends(journal, &rows, continued);
     let linked = linked(journal, &call.scope.0, &rows, &ends);
     if revision < Revision::BatchEnds {
         return Ok(Answer::LinkedPage(rows, has_more, end.seq().get(), end.to_string(), linked));
     }
     Ok(Answer::BatchedPage(rows, has_more, end.seq().get(), end.to_string(), linked, ends))
+}
+
+/// Returns the last number of the atomic batch of each row. Only the `continued` events are not the last themselves.
+fn batch_ends(journal: &EventJournal, rows: &[Row], mut continued: Vec<Seq>) -> Vec<u64> {
+    // Finding the end of a batch takes time, so each is found only once.
+    continued.sort_unstable();
+    let mut batches = Vec::<Range<Seq>>::new();
+    for seq in continued {
+        if batches.last().is_none_or(|batch| batch.end <= seq) {
+            batches.push(seq..journal.batch_end(seq.next()));
+        }
+    }
+    let end_of = |seq: Seq| match batches.get(batches.partition_point(|batch| batch.end <= seq)) {
+        Some(batch) if batch.contains(&seq) => batch.end.previous(),
+        _ => seq,
+    };
+    rows.iter().map(|&Row(seq, ..)| end_of(Seq::new(seq)).get()).collect()
 }
 
 /// Returns the events after which another event of the same atomic batch matches. `ends` has the last number of the
