@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
 
@@ -23,9 +23,9 @@ def too_large(name: str) -> ValueError:
     return ValueError(f"{name}: an atomic batch may have at most 16 MiB; append fewer or smaller events at once")
 
 
-def event_size(type: str, source: str, data: bytes, tags: Iterable[str]) -> int:
+def event_size(type: str, source: str, data: Any, tags: Iterable[str]) -> int:
     """Returns a lower limit for the stored size of an event."""
-    size = 34 + len(type) + len(source) + (data.nbytes if isinstance(data, memoryview) else len(data))
+    size = 34 + len(type) + len(source) + (data.nbytes if data.__class__ is memoryview else len(data))
     for tag in tags:
         size += len(tag) or 1
     return size
@@ -58,7 +58,7 @@ def text(name: str, value: object) -> str:
 def texts(name: str, value: object) -> tuple[str, ...]:
     """A single text counts as one, and not as its characters."""
     if isinstance(value, str):
-        return (text(name, value),)
+        return (value if value.isascii() and len(value) <= BYTES_MAX else text(name, value),)
     if not isinstance(value, Iterable) or isinstance(value, (bytes, dict)):
         raise wrong(name, "str or a list of str", value)
     found = []

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
+import gc
 import io
 import pickle
 import sys
@@ -30,8 +32,11 @@ def copied(value: Any, fold: object = None) -> Any:
 
     Returns the value itself if it is immutable.
     """
-    if type(value) in _IMMUTABLE:
+    kind = type(value)
+    if kind in _IMMUTABLE:
         return value
+    if kind in (list, set, dict) and _is_flat(value) and (kind is not dict or _is_flat(value.values())):
+        return value.copy()
     survey = _Survey(value, fold)
     if survey.visit(value):
         return value
@@ -55,7 +60,7 @@ def _is_flat(parts: Iterable[object]) -> bool:
 class _Survey:
     """Finds the parts of a value that `deepcopy` must share, or that have a faster copy."""
 
-    def __init__(self, root: object, fold: object) -> None:
+    def __init__(self, root: Any, fold: object) -> None:
         # The result for each of these parts, by its id.
         self.results: dict[int, Any] = {}
         self._root = root
@@ -80,7 +85,8 @@ class _Survey:
         kind: Any = type(value)
         if hasattr(kind, "__deepcopy__"):
             return False
-        if isinstance(value, (dict, set, frozenset)) and not _is_flat(value):
+        is_table = value is self._root and kind is dict and _is_flat(value.values())
+        if (is_table or kind is frozenset) and not _is_flat(value):
             self._keep_constants(value)
         if isinstance(value, dict):
             has_shared_keys = self._visit_all(value)
@@ -89,7 +95,7 @@ class _Survey:
             has_shared_parts = self._visit_all(value)
         else:
             if kind.__reduce__ is object.__reduce__:
-                self._visit_all(getattr(value, "__dict__", {}).values())
+                self._visit_all(gc.get_referents(value))
             return False
         if has_shared_parts and kind in (list, set, dict):
             self.results[id(value)] = value.copy()
@@ -105,7 +111,10 @@ class _Survey:
         return are_shared
 
     def _keep_constants(self, keys: Iterable[object]) -> None:
-        """A lookup would not find the copy of a key that is compared by its identity, such as in `PRO in plans`."""
+        """A lookup would not find the copy of a key that is compared by its identity, as in `PRO in plans`.
+
+        Release 0.4.0 shared all such keys, even if the fold changed them. Constants must stay shared.
+        """
         for key in keys:
             kind = type(key)
             if kind.__hash__ is not object.__hash__ or kind in _IMMUTABLE or isinstance(key, _SHARED):
@@ -117,10 +126,10 @@ class _Survey:
                 self.results[id(key)] = key
 
     def _find_constants(self, kind: type) -> set[int]:
-        """Returns the ids of the variables of a class, its module and the fold's module, and of their members."""
+        """Returns the ids of the upper-case variables of a class, its module and the fold's, and of their members."""
         module = sys.modules.get(kind.__module__)
-        variables = [*vars(kind).values(), *getattr(module, "__dict__", {}).values()]
-        variables += getattr(self._fold, "__globals__", {}).values()
+        scopes = vars(kind), getattr(module, "__dict__", {}), getattr(self._fold, "__globals__", {})
+        variables = [variable for scope in scopes for name, variable in list(scope.items()) if name.isupper()]
         constants = set(map(id, variables))
         for variable in variables:
             if variable is not self._root and isinstance(variable, (dict, *_COLLECTIONS)):
@@ -133,16 +142,13 @@ def are_equal(one: object, other: object) -> bool:
     """Compares with `==`, and by their contents if that fails, as it does for a class without `__eq__`."""
     if type(one) is not type(other):
         return False
-    try:
+    # An array has no truth value, and a cycle has no end. If both ways fail, the values only share no cached state.
+    with contextlib.suppress(Exception):
         if one == other:
             return True
-    except (TypeError, ValueError):
-        # Arrays have no truth value.
-        pass
-    try:
+    with contextlib.suppress(Exception):
         return _contents(one) == _contents(other)
-    except (pickle.PickleError, TypeError):
-        return False
+    return False
 
 
 def _contents(value: object) -> bytes:

@@ -3,7 +3,7 @@
 No caller works for another, because a timeout, an interrupt or a cancellation can end it at any moment. A separate
 thread or task loads and appends for a line. Each rule runs in the thread and the context of its caller.
 
-No result depends on which calls share a line or a group, so callers share no lock either.
+No result depends on which calls share a line or a group, so finding a line needs no lock.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import threading
 from collections import deque
 from typing import Any, Generic, TypeVar
 
-from ._group import Answer, Call, Group
+from ._group import Call, Group
 
 P = TypeVar("P", bound="_Place")
 
@@ -27,8 +27,8 @@ CALLS_MAX = 256
 RULE_PATIENCE = 0.05
 # The seconds for which a caller waits for that thread to begin with its call.
 LINE_PATIENCE = 5
-# The seconds for which that thread waits for the next calls of several callers, before it ends.
-LINGER = 0.005
+# The seconds for which that thread waits for the next call of a caller that it has served.
+LINGER = 0.0003
 
 # The newest place for each journal, event loop and query.
 _newest: dict[object, Any] = {}
@@ -44,11 +44,14 @@ class _Place:
     is_asked = False
 
     def __init__(self, call: Call, loop: object) -> None:
-        call.store.check_open()
+        store = call.store
+        if store.is_closed:
+            store.check_open()
         self.call = call
-        # A handle with a short timeout must not fail the calls of other handles.
-        journal = call.store.key, call.store.timeout, loop
-        self._keys = [] if call.is_alone else [(journal, state._query._items) for state in call.states]
+        self._keys = []
+        for state in () if call.is_alone else call.states:
+            # A handle with a short timeout must not fail the calls of other handles.
+            self._keys.append((store.key, store._timeout, loop, state._query._items))
 
     def find_line(self) -> Any:
         """Returns the line of an earlier call on one of the states, unless it is idle."""
@@ -125,34 +128,87 @@ class _Line(Generic[P]):
 class _ThreadPlace(_Place):
     def __init__(self, call: Call) -> None:
         super().__init__(call, None)
-        # A group that wants an answer, or `None` at the end.
-        self._inbox: queue.SimpleQueue[Group | None] = queue.SimpleQueue()
-        self._answers: queue.SimpleQueue[Answer | None] = queue.SimpleQueue()
+        # A relay when the rule is due, and `None` at the end.
+        self.inbox: queue.SimpleQueue[_Relay | None] = queue.SimpleQueue()
+        self.relay: _Relay | None = None
 
     def wait(self) -> bool:
-        """Runs the rule when the line asks for it, and waits for the end. Returns `False` if the line is stuck."""
+        """Runs the rule when it is due, and waits for the end. Returns `False` if the line is stuck."""
         try:
-            group = self._inbox.get(timeout=LINE_PATIENCE)
+            relay = self.inbox.get(timeout=LINE_PATIENCE)
         except queue.Empty:
             return False
-        if group:
-            self._answers.put(group.answer(self.call))
-            self._inbox.get()
+        if relay:
+            relay.run(self)
+            self.inbox.get()
         return True
 
     def abandon(self) -> None:
         self.is_abandoned = True
-        self._answers.put(None)
-
-    def ask(self, group: Group) -> Answer | None:
-        self._inbox.put(group)
-        try:
-            return self._answers.get(timeout=RULE_PATIENCE)
-        except queue.Empty:
-            return None
+        if self.relay:
+            self.relay.drop(self)
 
     def release(self) -> None:
-        self._inbox.put(None)
+        self.relay = None
+        self.inbox.put(None)
+
+
+class _Relay:
+    """Runs the rules of a group. Each thread wakes the next one itself, which saves a switch between threads."""
+
+    def __init__(self, group: Group, places: list[_ThreadPlace]) -> None:
+        self._group = group
+        self._rest = iter(places)
+        self._current: _ThreadPlace | None = None
+        self._lock = threading.Lock()
+        self._ended: queue.SimpleQueue[None] = queue.SimpleQueue()
+        # Stays set if an interrupt has hit a caller while it changed the group.
+        self._is_torn = False
+
+    def supervise(self) -> bool:
+        """Waits until the rules have run, or one is slow or interrupted. Returns whether the group can be stored."""
+        self._pass_on()
+        while current := self._current:
+            with contextlib.suppress(queue.Empty):
+                self._ended.get(timeout=RULE_PATIENCE)
+                break
+            if current is self._current:
+                break
+        # An interrupt may have left the lock held.
+        has_lock = self._lock.acquire(timeout=1)
+        unanswered = self._current
+        self._current = None
+        self._rest = iter(())
+        if not has_lock:
+            return False
+        if unanswered:
+            self._group.accept(unanswered.call, None)
+        self._lock.release()
+        return not self._is_torn
+
+    def run(self, place: _ThreadPlace) -> None:
+        answer = self._group.answer(place.call)
+        with self._lock:
+            if self._current is place:
+                self._is_torn = True
+                self._group.accept(place.call, answer)
+                self._pass_on()
+                self._is_torn = False
+
+    def drop(self, place: _ThreadPlace) -> None:
+        if self._current is place:
+            self._ended.put(None)
+
+    def _pass_on(self) -> None:
+        for place in self._rest:
+            if not place.is_abandoned and self._group.wants(place.call):
+                self._current = place
+                place.is_asked = True
+                place.relay = self
+                place.inbox.put(self)
+                return
+        self._current = None
+        self._ended.put(None)
 
 
 class Threads(_Line[_ThreadPlace]):
@@ -231,21 +287,25 @@ class Threads(_Line[_ThreadPlace]):
                     self._first.release()
                 while places := self._next_places():
                     self._serve(places)
-                    self._bell.acquire(blocking=False)
-                    if len(places) > 1 and not self._waiting:
-                        self._bell.acquire(timeout=LINGER)
+                    self._linger()
             finally:
                 self._worker.release()
+
+    def _linger(self) -> None:
+        """Lets the callers that were just served join the next group, as long as they keep coming."""
+        expected = len(self._waiting) + len(self._served)
+        self._bell.acquire(blocking=False)
+        while expected > 1 and len(self._waiting) < expected and self._bell.acquire(timeout=LINGER):
+            pass
 
     def _serve(self, places: list[_ThreadPlace]) -> None:
         group = Group([place.call for place in places], caught=(BaseException,))
         try:
             group.turn.take(group.load)
-            for place in places:
-                if not place.is_abandoned and group.wants(place.call):
-                    place.is_asked = True
-                    group.accept(place.call, place.ask(group))
-            group.turn.take(group.store)
+            if _Relay(group, places).supervise():
+                group.turn.take(group.store)
+            else:
+                group.turn.leave(places[0].call.store)
         except BaseException as error:  # noqa: BLE001 (the callers get it)
             group.abort(error)
         self._settle(places)

@@ -6,18 +6,18 @@ Only `answer` runs user code in the thread of a caller, and it changes nothing o
 
 from __future__ import annotations
 
-import time
+import weakref
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from . import _arguments as check
 from ._errors import Closed, Conflict, Error, unconfirmed
 from ._loading import Caught, Slot, load
 from ._native import Matcher
-from ._states import State
+from ._states import Entry, State
 from ._store import Draft, Moment, Scope, Store, position_of
 from ._turns import Turn
-from ._values import Event, Provisional, drafts_of, listed
+from ._values import Event, drafts_of, is_revealed, listed, provisional
 
 ATTEMPTS_MAX = 32
 # After this many conflicts, a call decides alone, so that the states of other calls cannot defeat it.
@@ -43,10 +43,12 @@ class Call:
             self.states = [check.instance(f"states[{index}]", state, State) for index, state in enumerate(states)]
         else:
             raise check.wrong("states", "a result of States.of, or a list of at least one", states)
-        check.function("rule", rule)
+        if not callable(rule):
+            raise check.wrong("rule", "a function", rule)
         self.store = store
         self.rule = rule
-        self.entries = [state._entry(store) for state in self.states]
+        # Keeps its states between attempts, even if the cache does not.
+        self.entries: dict[State[Any], Entry] = {}
 
     def result(self) -> range:
         if isinstance(self.outcome, BaseException):
@@ -63,20 +65,10 @@ class Answer:
     refusal: Exception | None = None
     # Whether the events are too large for this group.
     must_wait = False
-
-    def __init__(self) -> None:
-        # The new value of each changed state, and whether it is immutable.
-        self.values: list[tuple[Slot, Any, bool]] = []
-        # The states whose values cannot be trusted any more.
-        self.spoiled: set[Slot] = set()
-
-
-class _Pending(NamedTuple):
-    """An answer that waits for the append."""
-
-    call: Call
-    # The indexes of the call's events among the drafts, or its exception.
-    result: range | Exception
+    # The new value of each changed state, and whether it is immutable.
+    values: tuple[tuple[Slot, Any, bool], ...] = ()
+    # The states whose values cannot be trusted any more.
+    spoiled: frozenset[Slot] = frozenset()
 
 
 class Group:
@@ -87,7 +79,8 @@ class Group:
         self._moment: Moment | None = None
         self._drafts: list[Draft] = []
         self._bytes = 0
-        self._pending: list[_Pending] = []
+        # The answers that wait for the append: the indexes of a call's events among the drafts, or its exception.
+        self._pending: dict[Call, range | Exception] = {}
         self._changed: set[Slot] = set()
         self._spoiled: set[Slot] = set()
         self._is_guess = False
@@ -99,10 +92,12 @@ class Group:
         self._slots_of: dict[Call, list[Slot]] = {}
         for call in self.calls:
             own = self._slots_of[call] = []
-            for state, entry in zip(call.states, call.entries):
-                key = state._kind, state._query._items, entry.start.identity
-                if not (slot := slots.get(key)):
-                    slot = slots[key] = Slot(state, entry, is_for_decision=True)
+            for state in call.states:
+                if not (slot := slots.get((state._kind, state._query._items, state._start.identity))):
+                    entry = call.entries[state] = call.entries.get(state) or state._entry(call.store)
+                    # The cache may have found that the start equals that of an earlier call.
+                    key = state._kind, state._query._items, entry.start.identity
+                    slot = slots[key] = slots.get(key) or Slot(state, entry, is_for_decision=True)
                 own.append(slot)
         self._slots = list(slots.values())
         self._matcher = Matcher([slot.query for slot in self._slots])
@@ -142,7 +137,7 @@ class Group:
             return False
         for call, slots in self._slots_of.items():
             for slot in slots:
-                if slot.error and call.outcome is None:
+                if slot.error is not None and call.outcome is None:
                     self._refuse(call, slot.error)
         return True
 
@@ -151,7 +146,7 @@ class Group:
         if not self._moment or self._spoiled or self._bytes > BYTES_MAX:
             return False
         for slot in self._slots_of[call]:
-            if slot.error:
+            if slot.has_failed:
                 return False
         return True
 
@@ -182,30 +177,34 @@ class Group:
         try:
             for slot, indexes in changes.items():
                 try:
-                    if not slot.error:
+                    if not slot.has_failed:
                         self._try_on(slot, events, indexes, answer)
                 except Exception:
                     # Once stored, such an event would fail every later decision on this state.
                     if slot in self._slots_of[call]:
                         raise
-                    answer.spoiled.add(slot)
+                    answer.spoiled |= {slot}
         except Exception:
-            answer.values.clear()
-            answer.spoiled = {slot for slot in changes if not slot.is_immutable}
+            answer.values = ()
+            answer.spoiled = frozenset(slot for slot in changes if not slot.is_immutable)
             raise
 
     def _try_on(self, slot: Slot, events: list[Event], indexes: list[int], answer: Answer) -> None:
         assert self._moment
         first = self._moment.end + len(self._drafts) + 1
-        now = time.time_ns() // 1_000_000
         value = slot.value
+        may_differ = False
         for index in indexes:
-            new = Provisional(events[index], first + index, self._moment.position, now, index != indexes[-1])
-            value = slot.fold(value, [new.take()], is_stored=False)
-            if new.may_matter():
-                answer.spoiled.add(slot)
-        if slot not in answer.spoiled:
-            answer.values.append((slot, value, slot.is_immutable and slot.copied(value) is value))
+            event = provisional(events[index], first + index, self._moment.position, index != indexes[-1])
+            value = slot.fold(value, (event,), is_stored=False)
+            may_differ |= is_revealed(event)
+            kept = weakref.ref(event)
+            del event
+            may_differ |= kept() is not None
+        if may_differ:
+            answer.spoiled |= {slot}
+        else:
+            answer.values += ((slot, value, slot.is_immutable and slot.copied(value) is value),)
 
     def accept(self, call: Call, answer: Answer | None) -> None:
         """Takes the answer of a call. Without one, its rule was interrupted or is still running."""
@@ -214,7 +213,8 @@ class Group:
             if not answer:
                 self._spoiled.update(self._slots)
             return
-        self._spoiled |= answer.spoiled
+        if answer.spoiled:
+            self._spoiled |= answer.spoiled
         for slot, value, is_immutable in answer.values:
             slot.advance(value, is_immutable=is_immutable)
             self._changed.add(slot)
@@ -223,7 +223,7 @@ class Group:
         self._bytes += answer.size
         result = range(first, len(self._drafts)) if answer.refusal is None else answer.refusal
         if self._drafts or self._is_guess:
-            self._pending.append(_Pending(call, result))
+            self._pending[call] = result
         else:
             call.outcome = result
 
@@ -259,7 +259,7 @@ class Group:
                 call.outcome = error
 
     def _succeed(self, numbers: range, moment: Moment) -> None:
-        for call, result in self._pending:
+        for call, result in self._pending.items():
             call.outcome = (numbers[result.start : result.stop] or range(0)) if isinstance(result, range) else result
         # An empty journal may have had no history yet.
         if not moment.end:
@@ -267,7 +267,7 @@ class Group:
         # The condition proves that no other event matches.
         later = moment._replace(end=numbers[-1], position=position_of(numbers[-1], moment.position))
         for slot in self._slots:
-            if not slot.error and slot not in self._spoiled:
+            if not slot.has_failed and slot not in self._spoiled:
                 slot.keep(later)
         self._store().link.undisturbed_at = later if self._is_only_writer else None
 
@@ -275,11 +275,11 @@ class Group:
         """Saves the next decision a copy. The original of an immutable value is in the cache already."""
         for slot in self._slots:
             is_unchanged = slot not in self._changed and slot not in self._spoiled
-            if self._moment and is_unchanged and not slot.error and not slot.is_immutable:
+            if self._moment and is_unchanged and not slot.has_failed and not slot.is_immutable:
                 slot.keep(self._moment)
 
     def _fail(self, error: Exception) -> None:
-        for call, result in self._pending:
+        for call, result in self._pending.items():
             if call.outcome is None and isinstance(result, range) and result:
                 self._refuse(call, error)
 
@@ -290,7 +290,7 @@ class Group:
             call.outcome = error
 
     def _note_conflict(self, moment: Moment) -> None:
-        for call, _ in self._pending:
+        for call in self._pending:
             call.conflicts += moment.has_turns
             call.seconds = max(call.seconds, self.turn.seconds)
             call.is_alone |= call.conflicts >= GROUPED_ATTEMPTS_MAX

@@ -13,10 +13,10 @@ from itertools import pairwise
 from typing import Any
 
 from ._copies import copied, is_immutable
-from ._errors import Corrupt, Error
+from ._errors import Corrupt, MissingEvents, StalePosition
 from ._native import Matcher
 from ._states import Entry, Folded, Shelf, State
-from ._store import Item, Moment, Page, Scope, Store, position_of
+from ._store import PAGE, Item, Moment, Page, Scope, Store, position_of
 from ._values import StoredEvent, stored_events
 
 # The exceptions that fail only the calls that need one state. A caller that works alone catches none.
@@ -33,6 +33,7 @@ class Slot:
         self.entry = entry
         self.query = state._query._items
         self.error: BaseException | None = None
+        self.has_failed = False
         # The value with the new events of the attempt so far. Only a decision has one.
         self.value: Any = None
         # Whether that value is immutable, and has never been copied.
@@ -41,6 +42,10 @@ class Slot:
         self._is_for_decision = is_for_decision
         # A copy of the original, for the first rule or for the reader.
         self._unused: list[Any] = []
+
+    def fail(self, error: BaseException) -> None:
+        self.error = error
+        self.has_failed = True
 
     def fold(self, value: Any, events: Iterable[StoredEvent], is_stored: bool = True) -> Any:
         fold = self._kind._fold
@@ -165,16 +170,16 @@ class _Loader:
         for slot in self._slots:
             try:
                 originals[slot] = self._take(slot, slot.entry.original) or self._restart(slot)
-                spares[slot] = self._take(slot, slot.entry.spare) if slot._is_for_decision else None
+                spares[slot] = self._take_spare(slot, originals[slot]) if slot._is_for_decision else None
             except self._caught as error:
-                slot.error = error
+                slot.fail(error)
         self._catch_up()
         for slot in self._slots:
             try:
-                if not slot.error:
+                if not slot.has_failed:
                     slot._begin(originals[slot], spares[slot])
             except self._caught as error:
-                slot.error = error
+                slot.fail(error)
 
     def end(self) -> None:
         for catchup in self._taken:
@@ -192,6 +197,13 @@ class _Loader:
         self._taken.pop()
         return None
 
+    def _take_spare(self, slot: Slot, original: _Catchup) -> _Catchup | None:
+        # Reads advance only the original. A new copy is then cheaper than folding their events again.
+        spare = slot.entry.spare.peek()
+        if spare and original.moment and spare.moment.end + PAGE < original.moment.end:
+            slot.entry.spare.take()
+        return self._take(slot, slot.entry.spare)
+
     def _restart(self, slot: Slot) -> _Catchup:
         catchup = _Catchup(slot, slot.entry.original, slot.copied(slot.entry.start.value), None)
         self._taken.append(catchup)
@@ -204,7 +216,7 @@ class _Loader:
             return False
         try:
             self._store.page(Scope(_NOTHING, slot.entry.start.after, earlier.position), 1)
-        except Error:
+        except (MissingEvents, StalePosition):
             return False
         return True
 
@@ -227,19 +239,19 @@ class _Loader:
             self._fold_pages(together)
         except self._caught as error:
             for catchup in together:
-                if catchup.slot.error:
+                if catchup.slot.has_failed:
                     continue
                 # A corrupt event must fail only the states that it matches.
                 if isinstance(error, Corrupt) and len(together) > 1:
                     self._read([catchup])
                 else:
-                    catchup.slot.error = error
+                    catchup.slot.fail(error)
 
     def _fold_pages(self, together: list[_Catchup]) -> None:
         queries = [catchup.slot.query for catchup in together]
         matcher = Matcher(queries) if len(together) > 1 else None
         scope = Scope([item for query in queries for item in query], *together[0].start())
-        while not all(catchup.slot.error for catchup in together):
+        while not all(catchup.slot.has_failed for catchup in together):
             page = self._store.batches(scope, self.moment.end + 1)
             reached = self.moment
             if page.has_more:
@@ -248,10 +260,10 @@ class _Loader:
             parts = _divide(page, matcher, len(together)) if matcher else [page]
             for catchup, part in zip(together, parts):
                 try:
-                    if not catchup.slot.error:
+                    if not catchup.slot.has_failed:
                         catchup.fold(part, reached)
                 except self._caught as error:
-                    catchup.slot.error = error
+                    catchup.slot.fail(error)
             if not page.has_more:
                 return
             scope = Scope(scope.query, reached.end, reached.position)

@@ -46,7 +46,9 @@ class States(Generic[S]):
 
     def of(self, query: Query) -> State[S]:
         """Names the state that results from the events that match `query`. This reads nothing yet."""
-        return State(self, check.instance("query", query, Query), self._start.value, 0)
+        if not isinstance(query, Query):
+            raise check.wrong("query", "Query", query)
+        return State(self, query, self._start.value, 0)
 
     def _entries(self, key: object) -> list[Entry]:
         """Returns the cached states of one query in one journal."""

@@ -126,10 +126,6 @@ class Store:
         self.tickets.notify_all()
         self.link.leave(self)
 
-    @property
-    def timeout(self) -> float:
-        return self._timeout
-
     def check_open(self) -> None:
         if self.is_closed:
             raise Closed(f"{self.link.path}: the journal is closed; open it again")
@@ -190,7 +186,7 @@ class Store:
     def batches(self, scope: Scope, before: int | None = None, ticket: int | None = None) -> Page:
         """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
         page = self.page(scope, PAGE, before, links=True, ticket=ticket)
-        if not (page.rows and page.linked):
+        if not page.linked or page.linked[-1] != page.rows[-1][0]:
             return page
         whole = Page([], True, page.end, page.position, [], [])
         assert whole.linked is not None and whole.ends is not None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import weakref
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
@@ -29,15 +29,15 @@ class Event:
     def __init__(
         self, type: str, source: str, data: bytes | bytearray | memoryview | str = b"", tags: Texts = ()
     ) -> None:
-        if not isinstance(data, (bytes, bytearray, memoryview, str)):
-            raise check.wrong("data", "bytes or str, such as the result of json.dumps", data)
         fields = self.__dict__
         fields["type"], fields["source"] = check.text("type", type), check.text("source", source)
         fields["data"] = data if data.__class__ is bytes else _payload(data)
         fields["tags"] = check.texts("tags", tags)
 
 
-def _payload(data: bytes | bytearray | memoryview | str) -> object:
+def _payload(data: object) -> object:
+    if not isinstance(data, (bytes, bytearray, memoryview, str)):
+        raise check.wrong("data", "bytes or str, such as the result of json.dumps", data)
     size = data.nbytes if isinstance(data, memoryview) else len(data)
     if size > check.BYTES_MAX:
         # Each append refuses this event, so a copy would only waste memory.
@@ -47,6 +47,7 @@ def _payload(data: bytes | bytearray | memoryview | str) -> object:
 
 # Returns the attributes of an event as they are, also for a provisional one.
 _fields: Callable[[Event], dict[str, Any]] = vars(Event)["__dict__"].__get__
+_set_fields: Callable[[Event, dict[str, Any]], None] = vars(Event)["__dict__"].__set__
 
 
 @dataclass(frozen=True, init=False)
@@ -68,11 +69,12 @@ class StoredEvent(Event):
 
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
-        """Every way to the fields that a `Provisional` event hides leads through here."""
+        """Every way to the fields that a `provisional` event hides leads through here."""
         fields = _fields(self)
         if "_hidden" in fields:
-            seq, position, time, continues = fields.pop("_hidden")
-            fields.update(seq=seq, position=position_of(seq, position), _time=time, _continues=continues)
+            seq, position, continues = fields.pop("_hidden")
+            now = time.time_ns() // 1_000_000
+            fields.update(seq=seq, position=position_of(seq, position), _time=now, _continues=continues)
         return fields
 
     def __getstate__(self) -> dict[str, Any]:
@@ -86,50 +88,47 @@ class StoredEvent(Event):
             raise AttributeError(f"'StoredEvent' object has no attribute {name!r}", name=name, obj=self)
 
 
-class Provisional:
-    """Lets a fold try an event before it is stored.
+def provisional(new: Event, seq: int, position: str, continues: bool) -> StoredEvent:
+    """Returns an ordinary `StoredEvent` with a likely number and time, on which a fold can try a new event.
 
-    The fold gets an ordinary `StoredEvent` with a likely number and time. If it neither looks at those nor keeps the
-    event, it would have done the same with the stored event.
+    If the fold neither reads these fields nor keeps the event, it would have done the same with the stored event.
     """
+    event = object.__new__(StoredEvent)
+    # A stored event has plain text in place of a subclass, such as an enum.
+    plain = str.__str__
+    fields = {
+        "type": plain(new.type),
+        "source": plain(new.source),
+        "data": new.data,
+        "tags": (*map(plain, new.tags),),
+        "_hidden": (seq, position, continues),
+    }
+    _set_fields(event, fields)
+    return event
 
-    def __init__(self, new: Event, seq: int, position: str, time: int, continues: bool) -> None:
-        event = object.__new__(StoredEvent)
-        self._fields = fields = _fields(event)
-        # A stored event has plain text in place of a subclass, such as an enum.
-        plain = str.__str__
-        fields["type"] = plain(new.type)
-        fields["source"] = plain(new.source)
-        fields["data"] = new.data
-        fields["tags"] = (*map(plain, new.tags),)
-        fields["_hidden"] = seq, position, time, continues
-        self._untaken = [event]
-        self._event = weakref.ref(event)
 
-    def take(self) -> StoredEvent:
-        return self._untaken.pop()
-
-    def may_matter(self) -> bool:
-        """Whether the fold has read a provisional field, or can still do so."""
-        return "_hidden" not in self._fields or self._event() is not None
+def is_revealed(event: StoredEvent) -> bool:
+    return "_hidden" not in _fields(event)
 
 
 def stored_events(page: Page) -> list[StoredEvent]:
     events = []
     history = page.position.partition("@")[2]
     linked = page.links()
-    for seq, type, source, data, tags, time in page.rows:
-        events.append(event := object.__new__(StoredEvent))
-        _fields(event).update(
-            type=type,
-            source=source,
-            data=data,
-            tags=tuple(tags),
-            seq=seq,
-            position=f"{seq}@{history}",
-            _time=time,
-            _continues=seq in linked,
-        )
+    for seq, type, source, data, tags, milliseconds in page.rows:
+        fields = {
+            "type": type,
+            "source": source,
+            "data": data,
+            "tags": tuple(tags),
+            "seq": seq,
+            "position": f"{seq}@{history}",
+            "_time": milliseconds,
+            "_continues": seq in linked,
+        }
+        event = object.__new__(StoredEvent)
+        _set_fields(event, fields)
+        events.append(event)
     return events
 
 

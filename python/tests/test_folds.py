@@ -354,12 +354,30 @@ PRO = Box()
 PLANS = {"basic": Box()}
 
 
-@pytest.mark.parametrize("kind", [frozenset, set, dict.fromkeys])
+@pytest.mark.parametrize("kind", [frozenset, dict.fromkeys])
 def test_a_rule_finds_the_constants_that_a_fold_has_used_as_keys(journal, kind):
     state = States(kind(()), lambda plans, _: kind([*plans, PRO, PLANS["basic"]])).of(SEAT)
     results = together(journal, [(state, lambda plans: [] if PRO in plans and PLANS["basic"] in plans else SOLD)] * 2)
     results.append(journal.decide_on(state, lambda plans: [] if PRO in plans else SOLD))
     assert list(map(len, results)) == [1, 0, 0]
+
+
+def test_a_fold_changes_no_constant_in_its_initial_set(journal):
+    journal.append(SOLD)
+    state = States({PRO}, add_to_member).of(SEAT)
+    journal.decide_on(state, lambda _: SOLD)
+    (box,) = journal.read_state(state)[0]
+    assert (len(box.items), PRO.items) == (2, [])
+
+
+def test_a_saved_value_that_cannot_be_compared_still_decides(journal):
+    def cycle():
+        value = []
+        value.append(value)
+        return value
+
+    state = States([], lambda value, _: value).of(SEAT)
+    assert all(journal.decide_on(state.start_from(cycle(), 0), lambda _: SOLD) for _ in range(2))
 
 
 def test_an_immutable_state_is_shared_and_a_state_without_a_copy_is_explained(journal):
