@@ -145,8 +145,8 @@ class _ThreadPlace(_Place):
 
     def abandon(self) -> None:
         self.is_abandoned = True
-        if self.relay:
-            self.relay.drop(self)
+        if relay := self.relay:
+            relay.drop(self)
 
     def release(self) -> None:
         self.relay = None
@@ -162,8 +162,6 @@ class _Relay:
         self._current: _ThreadPlace | None = None
         self._lock = threading.Lock()
         self._ended: queue.SimpleQueue[None] = queue.SimpleQueue()
-        # Stays set if an interrupt has hit a caller while it changed the group.
-        self._is_torn = False
 
     def supervise(self) -> bool:
         """Waits until the rules have run, or one is slow or interrupted. Returns whether the group can be stored."""
@@ -184,16 +182,15 @@ class _Relay:
         if unanswered:
             self._group.accept(unanswered.call, None)
         self._lock.release()
-        return not self._is_torn
+        return True
 
     def run(self, place: _ThreadPlace) -> None:
         answer = self._group.answer(place.call)
         with self._lock:
+            # After an interrupt in `accept`, the place is still current. `supervise` then discards all values.
             if self._current is place:
-                self._is_torn = True
                 self._group.accept(place.call, answer)
                 self._pass_on()
-                self._is_torn = False
 
     def drop(self, place: _ThreadPlace) -> None:
         if self._current is place:

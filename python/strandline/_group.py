@@ -1,7 +1,7 @@
 """One attempt of several `decide_on` calls: one load, their rules in order, and one append under one condition.
 
 Each rule sees the events of the rules before it. So its answer, even a refusal, counts only once these are stored.
-Only `answer` runs user code in the thread of a caller, and it changes nothing on which another answer depends.
+`answer` runs the code of a caller, which can be interrupted. It changes nothing on which an earlier answer depends.
 """
 
 from __future__ import annotations
