@@ -18,7 +18,7 @@ import threading
 from collections import deque
 from typing import Any, Generic, TypeVar
 
-from ._group import Call, Group
+from ._group import Answer, Call, Group
 
 P = TypeVar("P", bound="_Place")
 
@@ -139,8 +139,9 @@ class _ThreadPlace(_Place):
         except queue.Empty:
             return False
         if relay:
-            relay.run(self)
+            answer = relay.run(self)
             self.inbox.get()
+            relay.group.accept_late(self.call, answer)
         return True
 
     def abandon(self) -> None:
@@ -157,7 +158,7 @@ class _Relay:
     """Runs the rules of a group. Each thread wakes the next one itself, which saves a switch between threads."""
 
     def __init__(self, group: Group, places: list[_ThreadPlace]) -> None:
-        self._group = group
+        self.group = group
         self._rest = iter(places)
         self._current: _ThreadPlace | None = None
         self._lock = threading.Lock()
@@ -180,17 +181,18 @@ class _Relay:
         if not has_lock:
             return False
         if unanswered:
-            self._group.accept(unanswered.call, None)
+            self.group.accept(unanswered.call, None)
         self._lock.release()
         return True
 
-    def run(self, place: _ThreadPlace) -> None:
-        answer = self._group.answer(place.call)
+    def run(self, place: _ThreadPlace) -> Answer:
+        answer = self.group.answer(place.call)
         with self._lock:
             # After an interrupt in `accept`, the place is still current. `supervise` then discards all values.
             if self._current is place:
-                self._group.accept(place.call, answer)
+                self.group.accept(place.call, answer)
                 self._pass_on()
+        return answer
 
     def drop(self, place: _ThreadPlace) -> None:
         if self._current is place:
@@ -198,7 +200,7 @@ class _Relay:
 
     def _pass_on(self) -> None:
         for place in self._rest:
-            if not place.is_abandoned and self._group.wants(place.call):
+            if not place.is_abandoned and self.group.wants(place.call):
                 self._current = place
                 place.is_asked = True
                 place.relay = self

@@ -83,6 +83,7 @@ class Group:
         self._pending: dict[Call, range | Exception] = {}
         self._changed: set[Slot] = set()
         self._spoiled: set[Slot] = set()
+        self._is_stored = False
         self._is_guess = False
         self._is_only_writer = False
         self._find_states()
@@ -227,6 +228,14 @@ class Group:
         else:
             call.outcome = result
 
+    def accept_late(self, call: Call, answer: Answer) -> None:
+        """Passes on the exception of a rule that was too slow for `accept`, if all events that it saw are stored.
+
+        That exception can be the timeout of its thread, which another attempt would lose.
+        """
+        if call.outcome is None and (self._is_stored or not self._drafts):
+            call.outcome = answer.refusal
+
     def store(self) -> bool | None:
         """Appends the events, and gives each call its outcome, unless it needs another attempt.
 
@@ -259,6 +268,7 @@ class Group:
                 call.outcome = error
 
     def _succeed(self, numbers: range, moment: Moment) -> None:
+        self._is_stored = True
         for call, result in self._pending.items():
             call.outcome = (numbers[result.start : result.stop] or range(0)) if isinstance(result, range) else result
         # An empty journal may have had no history yet.

@@ -127,6 +127,36 @@ def test_a_blocked_fold_only_delays_other_callers(journal, monkeypatch, blocked_
     assert_in_order(journal)
 
 
+def test_the_exception_of_a_slow_rule_in_a_line_reaches_its_caller(journal):
+    state = States([], note).of(SEAT)
+    is_first_in_rule = threading.Event()
+    is_slow_in_rule = threading.Event()
+    may_end = threading.Event()
+    timeouts = [TimeoutError]
+
+    def first(sold):
+        is_first_in_rule.set()
+        may_end.wait()
+        return []
+
+    def slow(sold):
+        is_slow_in_rule.set()
+        may_end.wait()
+        if timeouts:
+            raise timeouts.pop()
+        return sell(sold)
+
+    with ThreadPoolExecutor(3) as pool:
+        pool.submit(journal.decide_on, state, first)
+        is_first_in_rule.wait()
+        late = pool.submit(journal.decide_on, state, slow)
+        is_slow_in_rule.wait()
+        # This call is served only after the line has stopped waiting for the slow rule.
+        pool.submit(journal.decide_on, state, sell).result()
+        may_end.set()
+    assert (type(late.exception()), len(journal.select())) == (TimeoutError, 1)
+
+
 def test_an_append_waits_for_the_turn_of_an_entity_that_it_changes(journal):
     store = journal._store
     request = States(False, lambda *_: True).of(Query(tags="request"))
