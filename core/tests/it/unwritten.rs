@@ -30,6 +30,8 @@ struct Model {
     unwritten: BTreeMap<u64, Accepted>,
     /// The effect that has begun, and has no result yet.
     effect: Option<(EffectId, Effect)>,
+    /// The written end at the last rollback.
+    rolled_back_to: Option<Seq>,
 }
 
 impl Model {
@@ -63,8 +65,12 @@ impl Model {
         if let Some(effect) = self.effect.take() {
             answer(&mut self.store.journal, &mut self.store.disk, effect);
         }
+        let accepted_end = self.store.journal.next_seq();
         self.store.roll_back();
         self.unwritten.clear();
+        if self.written_end() < accepted_end {
+            self.rolled_back_to = Some(self.written_end());
+        }
     }
 
     fn check_state(&mut self, query: &Query) {
@@ -74,6 +80,10 @@ impl Model {
             journal.check_state(Seen::after(Position::START), &self.store.history).unwrap().unwrap();
         seen.note_read(None, Seq::new(from));
         let found = journal.unseen(query, seen).map(|unseen| numbers(&unseen.unwrap().0));
+        if self.rolled_back_to == Some(self.written_end()) {
+            assert_eq!(found, Ok(Vec::new()), "a state gets no unwritten event until a write has succeeded");
+            return;
+        }
         let expected = self.unwritten.range(from..).filter_map(|(seq, it)| match it.is_lost() {
             true => Some(Err(lost(*seq, *seq))),
             false => matches(query, &it.event).then_some(Ok(*seq)),
@@ -108,7 +118,8 @@ fn random_searches_of_unwritten_events_equal_a_full_scan() {
         let mut choices = Choices::new(seed);
         let commit_bytes_max = [300, 2_000, 1 << 20][choices.below(3)];
         let store = Store::with(Config { commit_bytes_max, ..indexed() }, "x");
-        let mut model = Model { store, choices, unwritten: BTreeMap::new(), effect: None };
+        let mut model =
+            Model { store, choices, unwritten: BTreeMap::new(), effect: None, rolled_back_to: None };
         for _ in 0..200 {
             let query = model.choices.query();
             match model.choices.below(30) {
