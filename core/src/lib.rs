@@ -108,6 +108,8 @@ mod query;
 #[doc(hidden)]
 pub mod receipt;
 mod recovery;
+#[doc(hidden)]
+pub mod remote;
 pub mod sbe;
 mod selection;
 mod seq;

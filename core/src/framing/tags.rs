@@ -8,6 +8,7 @@ use core::str::Split;
 
 use super::event::check_label;
 use super::{DraftError, EventDraft, EventFraming, Framing};
+use crate::remote::CallId;
 use crate::{PAYLOAD_BYTES_MAX, Timestamp};
 
 /// The most tags of one event: 128.
@@ -56,6 +57,20 @@ impl<'a> Tags<'a> {
     #[must_use]
     pub fn from_stored(stored: &'a str) -> Option<Self> {
         (stored.is_empty() || stored.starts_with(TAG_START)).then_some(Self(stored))
+    }
+
+    /// Returns the tags that a program has appended. That leaves out a last tag with the id of a request, which a
+    /// server has added.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_call(self) -> Self {
+        let split = || {
+            let start = self.0.len().checked_sub(CallId::TAG_LEN + TAG_START.len_utf8())?;
+            let (own, last) = self.0.split_at_checked(start)?;
+            CallId::of_tag(last.strip_prefix(TAG_START)?)?;
+            Some(Self(own))
+        };
+        split().unwrap_or(self)
     }
 
     pub(super) fn check(self) -> Result<(), DraftError> {
