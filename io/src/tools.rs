@@ -1,4 +1,4 @@
-//! The parts that the command line and the simulator share with this crate. They work on any disk, leave
+//! The parts that the server, the command line and the simulator share with this crate. They work on any disk, leave
 //! no thread running, and their results depend only on their arguments. Programs do not need them.
 
 pub use strandline_core::directory::LimitsFrom;
@@ -9,6 +9,10 @@ pub use crate::bus::recording::{Recorder, Records};
 pub use crate::bus::retention_thread::other_bytes;
 pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::sparse::SparseBytes;
+pub use crate::event_store::error::append_failure;
+pub use crate::event_store::remote::link::{Attempt, Boxed, Link, Timer};
+pub use crate::event_store::remote::store_on;
+pub use crate::event_store::remote::turns::{SharedTurn, SharedTurns};
 pub use crate::journal::decide::folded::{decide_on, read_state};
 pub use crate::journal::decide::host::{Host, Locked, Wait};
 pub use crate::journal::side_files::{RunningJournal, Unshared, store_index};

@@ -18,6 +18,7 @@ mod turns_tests;
 
 pub use turns::{Caller, CallerId, Turns};
 
+use crate::remote::Served;
 use crate::{CommitId, Position, Seq};
 
 /// Describes which events a folded state contains: all matches of its query from `start` to `end`.
@@ -33,6 +34,8 @@ pub struct Seen {
     pub(crate) written_end: Seq,
     /// The number of rollbacks before the search.
     pub(crate) rollbacks: u64,
+    /// The last answer, if the journal is on a server.
+    pub(crate) served: Option<Served>,
 }
 
 impl Seen {
@@ -40,7 +43,7 @@ impl Seen {
     #[must_use]
     pub fn after(start: Position) -> Self {
         let end = start.end();
-        Self { start, end, matched_end: Seq::ZERO, written_end: end, rollbacks: 0 }
+        Self { start, end, matched_end: Seq::ZERO, written_end: end, rollbacks: 0, served: None }
     }
 
     /// Notes that all matches before `end` were read from the files. `last` is the last new one.
@@ -52,7 +55,11 @@ impl Seen {
     /// Whether this state is a better start for the next decision than another state of the same query.
     #[must_use]
     pub fn is_ahead_of(&self, other: &Self) -> bool {
-        (self.rollbacks, self.end) >= (other.rollbacks, other.end)
+        match (self.served, other.served) {
+            // After a restore of the server, a later answer can have an earlier end.
+            (Some(own), Some(other)) => own.request >= other.request,
+            _ => (self.rollbacks, self.end) >= (other.rollbacks, other.end),
+        }
     }
 
     /// Whether the state contains all matches before `end`.

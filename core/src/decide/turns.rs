@@ -151,6 +151,11 @@ impl Caller {
         now.after(self.slowest_step_ms.saturating_mul(4).clamp(*TURN_MS.start(), *TURN_MS.end()))
     }
 
+    /// Returns a measure of the memory that the caller and its turns need. It is at least 1.
+    pub(crate) const fn weight(&self) -> usize {
+        1 + self.entities.len() + self.prefixes.len() + self.changed.len()
+    }
+
     /// Whether the caller still has to [leave](Turns::leave).
     #[must_use]
     pub const fn has_asked(&self) -> bool {

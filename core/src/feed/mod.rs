@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A feed reports progress without a match at most this often, because its caller may store each position.
-const PROGRESS_MS: u64 = 200;
+pub(crate) const PROGRESS_MS: u64 = 200;
 
 const REMOVED: &str = "a feed is not used after its removal";
 
@@ -122,7 +122,7 @@ impl<W> Feeds<W> {
         let searched = self.searched;
         let feed = self.feed(id);
         if feed.is_behind {
-            FeedStep::Read(Part::new(feed.query.clone(), feed.next, view))
+            FeedStep::Read(Part::new(feed.query.clone(), feed.next..view.durable_end(), view))
         } else if feed.reported < feed.next(searched) && now.is_none_or(|now| feed.due <= now) {
             FeedStep::Progress
         } else {

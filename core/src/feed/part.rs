@@ -43,8 +43,7 @@ pub enum PartStep {
 }
 
 impl Part {
-    pub(super) fn new(query: Query, from: Seq, view: &View<EventFraming>) -> Self {
-        let events = from..view.durable_end();
+    pub(crate) fn new(query: Query, events: Range<Seq>, view: &View<EventFraming>) -> Self {
         let cursor = SelectionCursor::written(query, events.clone(), view);
         Self { cursor, events, frames: Vec::new(), bytes: 0, stage: Stage::New }
     }
@@ -98,7 +97,7 @@ impl Part {
         self.cursor.handle_read(Oldest, answer);
     }
 
-    pub(super) fn into_frames(self) -> (Range<Seq>, Vec<Bytes>) {
+    pub(crate) fn into_frames(self) -> (Range<Seq>, Vec<Bytes>) {
         assert!(
             self.stage == Stage::Done && !self.cursor.has_failed(),
             "a feed moves only over a complete part"

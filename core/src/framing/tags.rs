@@ -142,10 +142,14 @@ impl OwnedDraft {
     /// checks these limits.
     #[must_use]
     pub fn tag(mut self, tag: &str) -> Self {
+        self.push_tag(tag);
+        self
+    }
+
+    pub(crate) fn push_tag(&mut self, tag: &str) {
         self.tags.push(TAG_START);
         // With another control character in its place, the append refuses the tag instead of storing two.
         self.tags.extend(tag.chars().map(|c| if c == TAG_START { '\0' } else { c }));
-        self
     }
 
     /// Adds several [tags](Self::tag).

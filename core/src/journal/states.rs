@@ -35,6 +35,12 @@ impl Journal<EventFraming> {
         self.closing
     }
 
+    /// Whether a weak sync policy has acknowledged events that readers do not see yet.
+    #[must_use]
+    pub fn has_unsynced_acknowledgements(&self) -> bool {
+        self.config.sync != SyncPolicy::Always && self.view.durable_end() < self.view.written_end()
+    }
+
     /// Whether no event was written since the last rollback, so that the unwritten events will probably be discarded.
     #[must_use]
     pub fn expects_rollback(&self) -> bool {

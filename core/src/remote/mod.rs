@@ -1,5 +1,25 @@
-//! The decisions of a store on a server, and of its clients.
+//! The decisions of a store on a server, and of its clients. `docs/store-protocol.md` describes their messages.
+//!
+//! Three rules make each call take effect once, and keep its answer current:
+//!
+//! 1. An append carries the tag of its id. The server looks for that tag first, and its condition includes the tag.
+//!    So a client can repeat the request at any node.
+//! 2. After an attempt without an answer, a client believes only a refusal that no attempt can pass.
+//! 3. A cached state is only a guess. An append checks it, and any other answer needs a fresh read.
 
+mod attempts;
 mod call;
+mod cursor;
+mod kept_turns;
+mod look_up;
+mod message;
+mod serving;
+mod standing;
 
+pub use attempts::{Attempts, Cause, Failure, Verdict};
 pub use call::CallId;
+pub use kept_turns::KeptTurns;
+pub use look_up::{Found, Place, Source, Stop, look_up};
+pub use message::{After, Answer, Append, InvalidRequest, Page, Read, Request, check_own_tags};
+pub use serving::{Serving, Step, Wake};
+pub use standing::{Served, Standing};

@@ -109,6 +109,8 @@ struct Inner {
     events: EventJournal,
     records: RecordJournal,
     budget: Budget,
+    /// Whether the bus drops old events although no caller has asked for that.
+    has_default_size: bool,
     state: Mutex<State>,
     retention_thread: Mutex<Option<JoinHandle<()>>>,
 }

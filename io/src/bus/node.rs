@@ -1,4 +1,4 @@
-//! The access that the node of a cluster has to its bus.
+//! The access that a server or the node of a cluster has to its bus.
 
 use std::sync::Arc;
 
@@ -25,6 +25,13 @@ impl EventBus {
         state.core.record_now();
         self.inner.record(state, None)?;
         self.inner.await_records()?.then_some(()).ok_or(EventBusError::NoSpace)
+    }
+
+    /// Whether the bus drops old events only because that is the default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_default_size(&self) -> bool {
+        self.inner.has_default_size
     }
 
     /// Returns the disk with the directory of the bus.

@@ -70,7 +70,7 @@ impl EventBus {
         let settings = BusSettings { events: seeded(settings.events), ..settings };
         let lease = |name| Ok::<_, OpenError>(directory.lease(&JournalName::parse(name)?)?);
         let (records_lease, events_lease) = (lease(SUBSCRIPTIONS)?, lease(EVENT_JOURNAL)?);
-        let OpenedBus { events, records, restore, budget } =
+        let OpenedBus { events, records, restore, budget, has_chosen_size } =
             open_bus(directory.disk(), &settings, limits, SizeRules::default())?;
         let (records, subscriptions) =
             Journal::start(records, records_lease, &budget.records_config(&settings.events), None)?;
@@ -93,7 +93,15 @@ impl EventBus {
             dropped: BTreeMap::new(),
             ended: None,
         });
-        let inner = Arc::new(Inner { events, records, budget, state, retention_thread: Mutex::new(None) });
+        let has_default_size = drops_by_default && !has_chosen_size;
+        let inner = Arc::new(Inner {
+            events,
+            records,
+            budget,
+            has_default_size,
+            state,
+            retention_thread: Mutex::new(None),
+        });
         // If the journal `subscriptions` stops after a failure, stop the journal of events too.
         // Without the journal `subscriptions`, a bus can neither deliver gaps nor drop events.
         let stops = Arc::downgrade(inner.events.shared());

@@ -34,6 +34,8 @@ pub struct OpenedBus {
     pub restore: Restore,
     /// The limits in effect.
     pub budget: Budget,
+    /// Whether a caller has chosen the size limit, now or at an earlier opening.
+    pub has_chosen_size: bool,
 }
 
 /// Opens or creates the journals of a bus. It uses the seed and the time in the settings unchanged.
@@ -114,7 +116,7 @@ pub fn open_bus(
     if let Some(manifest) = events.performer.stored_manifest() {
         restore.set_history(manifest.history, manifest.reused_from);
     }
-    Ok(OpenedBus { events, records, restore, budget })
+    Ok(OpenedBus { events, records, restore, budget, has_chosen_size: limits.size.is_some() })
 }
 
 const fn refused(refusal: BusRefusal, first: Seq) -> BusOpenError {

@@ -249,7 +249,7 @@ impl<F: Framing> Journal<F> {
 
     pub(crate) fn flush_records(&self) -> Result<(), FlushError> {
         let shared = self.shared();
-        let mut state = shared.lock();
+        let state = shared.lock();
         if let Some(newest) = state.commits.newest().cloned() {
             match shared.wait(state, &newest) {
                 Outcome::Acknowledged => {}
@@ -257,8 +257,16 @@ impl<F: Framing> Journal<F> {
                 Outcome::RolledBack(Shortage::Files) => return Err(FlushError::TooManyFiles),
                 Outcome::Poisoned(poisoned) => return Err(poisoned.into()),
             }
-            state = shared.lock();
+        } else {
+            drop(state);
         }
+        self.sync_written()
+    }
+
+    /// Blocks until the records that are written now are durable.
+    pub(crate) fn sync_written(&self) -> Result<(), FlushError> {
+        let shared = self.shared();
+        let mut state = shared.lock();
         if let Some(poisoned) = state.poisoned() {
             return Err(poisoned.into());
         }

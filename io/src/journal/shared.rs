@@ -65,6 +65,12 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) drops_by_default: AtomicBool,
 }
 
+/// Returns a number that no other journal or store of the process has.
+pub(crate) fn next_journal_id() -> u64 {
+    static OPENED: AtomicU64 = AtomicU64::new(0);
+    OPENED.fetch_add(1, Ordering::Relaxed)
+}
+
 /// A function to call if a journal stops after a failure.
 pub(crate) type OnStop = Box<dyn FnOnce(Poisoned) + Send>;
 
@@ -196,7 +202,6 @@ impl<F: Framing> Shared<F> {
         (config, side_files_above): (&Config, Option<u64>),
         housekeeping: Housekeeping<F>,
     ) -> Self {
-        static OPENED: AtomicU64 = AtomicU64::new(0);
         let counted = CommitCounter::from(core.view().written_end());
         let last_ends = LastEnds::default();
         last_ends.note(core.view());
@@ -245,7 +250,7 @@ impl<F: Framing> Shared<F> {
             history,
             side_files_above,
             tending: Mutex::new(()),
-            id: OPENED.fetch_add(1, Ordering::Relaxed),
+            id: next_journal_id(),
             drops_by_default: AtomicBool::new(false),
         }
     }

@@ -1,4 +1,4 @@
-//! The steps of a decision on folded states. [`strandline_core::decide`] has the rules that make them safe.
+//! The steps of a decision on the states of a journal. [`strandline_core::decide`] has the rules that make them safe.
 
 use std::ops::Range;
 
@@ -9,6 +9,7 @@ use super::host::{Host, Turn, Wait, perform};
 use super::member::{Member, Needs};
 use super::sets::StateSet;
 use super::states::State;
+use super::steps::{Offer, Steps, run};
 use crate::journal::atomic::batch_range;
 use crate::journal::error::{AppendError, DecideError};
 
@@ -19,29 +20,10 @@ use crate::journal::error::{AppendError, DecideError};
 pub async fn decide_on<T: StateSet, E: From<DecideError>>(
     host: &impl Host,
     states: T,
-    mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
+    rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
 ) -> Result<Range<Seq>, E> {
-    let (mut decision, shape) = Decision::new(host, states);
-    loop {
-        let updated = decision.update(Purpose::Decide).await.map_err(E::from);
-        let answer = updated.and_then(|()| rule(T::values(&shape, &mut decision.members.iter())));
-        decision.release();
-        let unstored = match answer {
-            Ok(drafts) if !drafts.is_empty() => match decision.append(&drafts).await? {
-                Offer::Stored(last) => return Ok(batch_range(last, drafts.len())),
-                Offer::Refused(error) => Err(DecideError::Append(error).into()),
-                Offer::Outdated => {
-                    decision.note_defeat().await?;
-                    continue;
-                }
-            },
-            answer => answer.map(drop),
-        };
-        // A rollback is not a defeat, because the next attempt sees only written events while the disk is full.
-        if let Some(position) = decision.confirm(Until::Acknowledged).await? {
-            return unstored.map(|()| batch_range(position.seq(), 0));
-        }
-    }
+    let (decision, shape) = Decision::new(host, states);
+    run::<T, _, E>(decision, shape, rule).await
 }
 
 /// Runs [`EventJournal::read_state`](crate::EventJournal::read_state) on any host.
@@ -86,22 +68,48 @@ enum Until {
     Durable,
 }
 
-/// The journal's answer to the events of a rule.
-enum Offer {
-    /// The events are acknowledged, and the last one has this number.
-    Stored(Seq),
-    /// The events are invalid, or the journal is closed.
-    Refused(AppendError),
-    /// A state has changed since the rule has seen it.
-    Outdated,
-}
-
 struct Decision<'a, H: Host> {
     members: Vec<Member>,
     turn: Turn<'a, H>,
     /// The state with the newest event on which the answer of this attempt depends.
     basis: Seen,
     defeats: Defeats,
+}
+
+impl<H: Host> Steps for Decision<'_, H> {
+    type Error = DecideError;
+
+    fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    async fn prepare(&mut self) -> Result<(), DecideError> {
+        self.update(Purpose::Decide).await
+    }
+
+    fn end_rule(&mut self) {
+        self.release();
+    }
+
+    async fn offer(&mut self, drafts: Vec<OwnedDraft>) -> Result<Offer<DecideError>, DecideError> {
+        self.append(&drafts).await
+    }
+
+    async fn settle(&mut self) -> Result<Option<Position>, DecideError> {
+        self.confirm(Until::Acknowledged).await
+    }
+
+    async fn note_defeat(&mut self) -> Result<(), DecideError> {
+        let note = perform(self.turn.host, |journal| {
+            match self.defeats.note(journal.core.last_commit()) {
+                Retry::Now => {}
+                Retry::AfterCommit => journal.wait_for_next_commit(),
+                Retry::Never => return Err(DecideError::Contended),
+            }
+            Ok(())
+        });
+        note.await?.0
+    }
 }
 
 impl<'a, H: Host> Decision<'a, H> {
@@ -150,7 +158,7 @@ impl<'a, H: Host> Decision<'a, H> {
     async fn fold(&mut self) -> Result<(), DecideError> {
         let is_prolonged = self.members.iter().any(Member::has_long_fold);
         for member in &mut self.members {
-            member.fold(&mut self.turn)?;
+            member.fold(|| self.turn.prolong())?;
         }
         if is_prolonged {
             // A rule can block, so it gets a turn of the usual length.
@@ -186,7 +194,7 @@ impl<'a, H: Host> Decision<'a, H> {
     }
 
     /// Offers the events, ends the turn, and waits for their acknowledgement.
-    async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Offer, DecideError> {
+    async fn append(&mut self, drafts: &[OwnedDraft]) -> Result<Offer<DecideError>, DecideError> {
         let host = self.turn.host;
         self.turn.caller.will_append(drafts);
         loop {
@@ -209,9 +217,12 @@ impl<'a, H: Host> Decision<'a, H> {
             });
             return Ok(match offer.await? {
                 (Err(AppendError::Full { .. }), _) => continue,
-                (Err(error), _) => Offer::Refused(error),
+                (Err(error), _) => Offer::Refused(error.into()),
                 (Ok(None), waited) => waited.map(|()| Offer::Outdated)?,
-                (Ok(Some(accepted)), waited) => waited.map(|()| Offer::Stored(accepted.seq))?,
+                (Ok(Some(accepted)), waited) => {
+                    waited?;
+                    Offer::Stored(batch_range(accepted.seq, drafts.len()))
+                }
             });
         }
     }
@@ -227,18 +238,6 @@ impl<'a, H: Host> Decision<'a, H> {
         });
         let (position, waited) = confirm.await?;
         Ok(position.filter(|_| waited.is_ok()))
-    }
-
-    async fn note_defeat(&mut self) -> Result<(), DecideError> {
-        let note = perform(self.turn.host, |journal| {
-            match self.defeats.note(journal.core.last_commit()) {
-                Retry::Now => {}
-                Retry::AfterCommit => journal.wait_for_next_commit(),
-                Retry::Never => return Err(DecideError::Contended),
-            }
-            Ok(())
-        });
-        note.await?.0
     }
 }
 
@@ -267,7 +266,7 @@ async fn load(
         member.seen.note_read(last, if is_complete { end } else { last.map_or(Seq::ZERO, Seq::next) });
         member.unseen = frames;
         member.is_behind = !is_complete;
-        member.fold(turn).inspect_err(|_| *basis = member.seen)?;
+        member.fold(|| turn.prolong()).inspect_err(|_| *basis = member.seen)?;
         member.state.release();
     }
     Ok(())

@@ -9,7 +9,7 @@ use strandline_core::decide::Seen;
 use strandline_core::{Position, Query, ReadError, Seq};
 
 use super::cache::Slot;
-use super::host::{Host, Locked, Turn};
+use super::host::Locked;
 use super::states::{Kind, State};
 use crate::journal::error::DecideError;
 use crate::journal::read::record_iter::OwnedEvent;
@@ -31,18 +31,18 @@ pub(super) enum Needs {
 /// One state during a decision.
 #[allow(unreachable_pub, reason = "a type that no program can name seals `StateSet`")]
 pub struct Member {
-    pub(super) state: Box<dyn AnyState>,
+    pub(crate) state: Box<dyn AnyState>,
     /// The events that the value contains once `unseen` is folded.
-    pub(super) seen: Seen,
-    pub(super) unseen: Vec<Bytes>,
+    pub(crate) seen: Seen,
+    pub(crate) unseen: Vec<Bytes>,
     /// Whether the state has to read from the files.
     pub(super) is_behind: bool,
     /// Whether other callers can find the state in a cache.
-    pub(super) is_shared: bool,
+    pub(crate) is_shared: bool,
 }
 
 impl Member {
-    pub(super) fn new<S: Clone + Send + Sync + 'static>(state: State<S>, journal: u64) -> Self {
+    pub(crate) fn new<S: Clone + Send + Sync + 'static>(state: State<S>, journal: u64) -> Self {
         let ((slot, kind), seen) = (state.into_slot(journal), Seen::after(Position::START));
         let is_shared = kind.capacity > 0;
         let state = Box::new(Typed { slot, kind, value: None });
@@ -83,16 +83,17 @@ impl Member {
         Ok(())
     }
 
-    pub(super) fn fold(&mut self, turn: &mut Turn<'_, impl Host>) -> Result<(), DecideError> {
+    /// Applies the unseen events. Calls `prolong` now and then, so that a long fold keeps its turn.
+    pub(crate) fn fold(&mut self, mut prolong: impl FnMut()) -> Result<(), DecideError> {
         let mut progress = |folded: usize| {
             if self.is_shared && folded.is_multiple_of(PROLONG_EVENTS) {
-                turn.prolong();
+                prolong();
             }
         };
         self.state.fold(std::mem::take(&mut self.unseen), self.seen, &mut progress)
     }
 
-    pub(super) fn value<S: 'static>(&self) -> &S {
+    pub(crate) fn value<S: 'static>(&self) -> &S {
         self.state
             .value()
             .and_then(<dyn Any>::downcast_ref)
@@ -100,14 +101,22 @@ impl Member {
     }
 }
 
-pub(super) trait AnyState: Send + Sync {
+/// Returns the events that a cached value is still known to contain, or `None` if it is invalid.
+type Check<'a> = dyn Fn(Seen) -> Result<Option<Seen>, ReadError> + 'a;
+
+pub(crate) trait AnyState: Send + Sync {
     fn query(&self) -> &Query;
 
     /// Returns the events that the cached value contains, or will contain after a running fold.
     fn cached(&self) -> Seen;
 
     /// Takes a reference to the newest valid value.
-    fn fetch(&mut self, journal: &Locked<'_>) -> Result<Seen, ReadError>;
+    fn fetch(&mut self, journal: &Locked<'_>) -> Result<Seen, ReadError> {
+        self.fetch_if(&|seen| journal.core.check_state(seen, journal.history))
+    }
+
+    /// Takes a reference to the newest value that passes `check`, or else to the initial one.
+    fn fetch_if(&mut self, check: &Check<'_>) -> Result<Seen, ReadError>;
 
     /// Returns the flag [`Slot::is_loading`].
     fn is_loading(&self) -> &AtomicBool;
@@ -144,9 +153,9 @@ impl<S: Clone + Send + Sync + 'static> AnyState for Typed<S> {
         self.slot.seen()
     }
 
-    fn fetch(&mut self, journal: &Locked<'_>) -> Result<Seen, ReadError> {
+    fn fetch_if(&mut self, check: &Check<'_>) -> Result<Seen, ReadError> {
         debug_assert!(self.value.is_none(), "no value is dropped under the journal's lock");
-        let (value, seen) = self.slot.fetch(|seen| journal.core.check_state(seen, journal.history))?;
+        let (value, seen) = self.slot.fetch(check)?;
         self.value = Some(value);
         Ok(seen)
     }

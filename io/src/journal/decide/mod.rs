@@ -8,9 +8,10 @@ mod calls;
 pub(crate) mod folded;
 pub(crate) mod host;
 pub(crate) mod loaded;
-mod member;
+pub(crate) mod member;
 pub(crate) mod running;
 pub(crate) mod sets;
 pub(crate) mod states;
+pub(crate) mod steps;
 #[cfg(test)]
 mod tests;

@@ -24,7 +24,7 @@ crate::sync::thread_local! {
 }
 
 /// Runs a rule. Decisions inside it take no turns, because they could be waiting for this rule.
-pub(super) fn as_rule<R>(rule: impl FnOnce() -> R) -> R {
+pub(crate) fn as_rule<R>(rule: impl FnOnce() -> R) -> R {
     struct Restore(bool);
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -33,6 +33,11 @@ pub(super) fn as_rule<R>(rule: impl FnOnce() -> R) -> R {
     }
     let _restore = Restore(IS_IN_RULE.with(|flag| flag.replace(true)));
     rule()
+}
+
+/// Whether this thread is running a rule.
+pub(crate) fn is_in_rule() -> bool {
+    IS_IN_RULE.with(Cell::get)
 }
 
 /// Runs a decision whose host blocks.
@@ -70,7 +75,7 @@ impl Deciders {
 
 /// How a caller waits.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Waits {
+pub(crate) enum Waits {
     AsThread,
     AsTask,
 }
@@ -133,7 +138,7 @@ impl Host for Running<'_> {
     }
 
     fn takes_turns(&self) -> bool {
-        !IS_IN_RULE.with(Cell::get)
+        !is_in_rule()
     }
 
     fn lock<R>(

@@ -4,6 +4,7 @@ pub(crate) mod background_read;
 pub(crate) mod feed;
 #[cfg(test)]
 mod feed_tests;
+mod look_up;
 pub(crate) mod open_journal;
 #[cfg(test)]
 mod query_tests;

@@ -1,0 +1,323 @@
+//! Answers the reads of a request from the durable events of a journal, and decides whether its append may follow.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::cursor::{cursor_of, is_cursor};
+use super::{After, Answer, Append, Page, Read, Request};
+use crate::feed::{Part, PartStep};
+use crate::{
+    EventFraming, Filter, Framing as _, History, IoFailure, OPEN_END, Position, Query, ReadError,
+    ReadRequest, SelectionCursor, SelectionEnd, SelectionStep, Seq, Trims, View,
+};
+
+/// The pages of one request have about this many bytes of events.
+const PAGES_BYTES: usize = 1 << 20;
+
+/// An indexed journal.
+pub trait Source {
+    /// Returns the history of the journal.
+    fn history(&self) -> &History;
+
+    /// Runs a short step under the journal's lock.
+    fn with_view<R>(&mut self, step: impl FnOnce(&View<EventFraming>) -> R) -> R;
+
+    /// Reads bytes of a segment. `None` if this thread must not wait for the disk.
+    fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>>;
+}
+
+/// The kind of place that has the journal. It determines the positions and cursors of an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// The program has the directory open. Positions and cursors have its history.
+    Directory,
+    /// Cursors have digests. Positions have the history, so that they stay valid without the server.
+    Server,
+    /// Positions have digests too, because other nodes do not know this history.
+    Node,
+}
+
+/// The result of [`look_up`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// The request needs no append, or has lost to another event.
+    Answer(Answer),
+    /// Neither a read nor an earlier attempt has a match up to this event.
+    Unmatched(Seq),
+}
+
+/// The reason why [`look_up`] has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// A position does not fit, or events are missing or unreadable.
+    Refused(ReadError),
+    /// The source has declined a read. Start again on a thread that may wait.
+    NeedsDisk,
+}
+
+impl From<ReadError> for Stop {
+    fn from(error: ReadError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+/// Performs the reads of a request, all up to the same event. `stored` is the number of the first event of its append,
+/// if the caller has just stored it.
+///
+/// # Errors
+/// Fails if the result could be incomplete, but never after it has found the events of the append.
+pub fn look_up(
+    source: &mut impl Source,
+    place: Place,
+    request: &Request,
+    stored: Option<Seq>,
+) -> Result<Found, Stop> {
+    let (origin, end) = source.with_view(|view| (view.origin(), view.durable_end()));
+    let mut lookup = Lookup { source, place, origin, end, bytes_left: PAGES_BYTES, cursors: BTreeMap::new() };
+    let Some(append) = &request.append else {
+        let pages = lookup.pages(request)?;
+        return lookup.answer(pages).map(Found::Answer);
+    };
+    let stored = match stored {
+        Some(first) => Some(first),
+        None => lookup.earlier_attempt(append, request.attempts_after().seq())?,
+    };
+    if stored.is_some() {
+        let pages = match lookup.pages(request) {
+            Err(Stop::Refused(_)) => Vec::new(),
+            pages => pages?,
+        };
+        return Ok(Found::Answer(Answer { stored, ..lookup.answer(pages)? }));
+    }
+    let conflict = lookup.conflict(request)?;
+    if conflict.is_none() {
+        return Ok(Found::Unmatched(end.previous()));
+    }
+    let pages = lookup.pages(request)?;
+    Ok(Found::Answer(Answer { conflict, ..lookup.answer(pages)? }))
+}
+
+struct Lookup<'a, S> {
+    source: &'a mut S,
+    place: Place,
+    /// The number with which the journal began.
+    origin: Seq,
+    /// The exclusive end of all reads.
+    end: Seq,
+    bytes_left: usize,
+    /// The cursors that were computed or accepted so far. Most reads of a request have the same ones.
+    cursors: BTreeMap<Seq, Position>,
+}
+
+/// The matches that a read has found.
+struct Matches {
+    frames: Vec<Bytes>,
+    /// The exclusive end of the page's position.
+    end: Seq,
+    has_more: bool,
+}
+
+impl<S: Source> Lookup<'_, S> {
+    fn answer(&mut self, pages: Vec<Page>) -> Result<Answer, Stop> {
+        let cursor = self.cursor_before(self.end)?;
+        Ok(Answer { pages, cursor, is_fresh: true, stored: None, conflict: None, has_turn: false })
+    }
+
+    /// Returns the number of the first event, if an earlier attempt has stored the batch.
+    fn earlier_attempt(&mut self, append: &Append, after: Seq) -> Result<Option<Seq>, Stop> {
+        let query = Query::tagged(&append.id().tag());
+        // A trim is reported later, and only if the tag is not among the other events.
+        let retained = self.source.with_view(View::first);
+        let range = after.next().max(retained)..self.end;
+        let marked = self.first_match(query, range)?;
+        Ok(marked.map(|seq| append.first_seq(seq)))
+    }
+
+    /// Returns an event that prevents the append. Without an error, no earlier attempt has stored the batch.
+    fn conflict(&mut self, request: &Request) -> Result<Option<Seq>, Stop> {
+        let attempts_from = self.first_after(request.attempts_after())?;
+        self.source.with_view(|view| view.check_retained(attempts_from))?;
+        let mut conflict = None;
+        for read in &request.reads {
+            let range = self.range_of(read)?;
+            if conflict.is_none() {
+                conflict = self.first_match(read.query.clone(), range)?;
+            }
+        }
+        Ok(conflict)
+    }
+
+    fn pages(&mut self, request: &Request) -> Result<Vec<Page>, Stop> {
+        request.reads.iter().map(|read| self.page(read)).collect()
+    }
+
+    fn page(&mut self, read: &Read) -> Result<Page, Stop> {
+        let range = self.range_of(read)?;
+        let Matches { frames, end, has_more } = if range.is_empty() {
+            Matches { frames: Vec::new(), end: range.end, has_more: false }
+        } else if read.is_backwards || read.limit.is_some() {
+            self.counted_matches(read, range)?
+        } else {
+            self.whole_batches(read, range)?
+        };
+        let cursor = self.cursor_before(end)?;
+        let position = if self.place == Place::Node { cursor } else { self.position_before(end) };
+        Ok(Page { frames, position, cursor, has_more })
+    }
+
+    /// Checks a read for everything that a search would not notice, and returns the numbers that it covers.
+    fn range_of(&mut self, read: &Read) -> Result<Range<Seq>, Stop> {
+        let from = self.first_after(read.after)?;
+        let before = read.before.unwrap_or(OPEN_END);
+        self.source.with_view(|view| {
+            let Some(start) = read.start else { return view.check_files(from..before, Trims::Reported) };
+            view.check_files(Seq::ZERO..OPEN_END, Trims::Reported)?;
+            view.check_retained(first_after_number(start))
+        })?;
+        let from = from.max(self.origin);
+        Ok(from..before.min(self.end).max(from))
+    }
+
+    /// Checks a position, and returns the first number that it does not cover.
+    fn first_after(&mut self, after: After) -> Result<Seq, Stop> {
+        let last = self.end.previous();
+        let position = match after {
+            After::Number(after) if after > last => return Err(ReadError::PastEnd { after, last }.into()),
+            After::Number(after) => return Ok(first_after_number(after)),
+            After::Position(position) => position,
+        };
+        match self.source.history().first_after(position, last) {
+            Err(ReadError::OtherHistory { .. }) if self.has_event_of(position)? => Ok(position.end()),
+            checked => Ok(checked?),
+        }
+    }
+
+    /// Whether a position is a cursor of this store.
+    fn has_event_of(&mut self, cursor: Position) -> Result<bool, Stop> {
+        let seq = cursor.seq();
+        if self.place == Place::Directory || !is_cursor(cursor) || seq >= self.end {
+            return Ok(false);
+        }
+        // A trim up to a saved state must not invalidate its position, although the digest cannot be checked any more.
+        if self.source.with_view(|view| seq.next() == view.first() && seq >= view.origin()) {
+            self.cursors.insert(seq, cursor);
+        }
+        Ok(self.cursor_at(seq)? == Some(cursor))
+    }
+
+    /// Returns the cursor of a reader that has all events before `end`. If the last of them is gone or unreadable,
+    /// the history of the journal has to do.
+    fn cursor_before(&mut self, end: Seq) -> Result<Position, Stop> {
+        if self.place == Place::Directory || end <= self.origin.max(Seq::new(1)) {
+            return Ok(self.position_before(end));
+        }
+        match self.cursor_at(end.previous()) {
+            Ok(Some(cursor)) => Ok(cursor),
+            Ok(None) | Err(Stop::Refused(_)) => Ok(self.position_before(end)),
+            Err(Stop::NeedsDisk) => Err(Stop::NeedsDisk),
+        }
+    }
+
+    fn position_before(&self, end: Seq) -> Position {
+        self.source.history().position_before(end, self.origin)
+    }
+
+    fn cursor_at(&mut self, seq: Seq) -> Result<Option<Position>, Stop> {
+        if let Some(known) = self.cursors.get(&seq) {
+            return Ok(Some(*known));
+        }
+        let mut selection = self.select(Filter::all().into(), seq.max(self.origin)..seq.next());
+        let frame = self.next_frame(&mut selection, SelectionEnd::Oldest)?;
+        let cursor = frame.and_then(|frame| cursor_of(&frame));
+        self.cursors.extend(cursor.map(|cursor| (seq, cursor)));
+        Ok(cursor)
+    }
+
+    fn first_match(&mut self, query: Query, range: Range<Seq>) -> Result<Option<Seq>, Stop> {
+        if range.is_empty() {
+            return Ok(None);
+        }
+        let mut selection = self.select(query, range);
+        let frame = self.next_frame(&mut selection, SelectionEnd::Oldest)?;
+        Ok(frame.and_then(|frame| EventFraming::stated_seq(&frame)))
+    }
+
+    /// Returns the first matches, up to the end of an atomic batch.
+    fn whole_batches(&mut self, read: &Read, range: Range<Seq>) -> Result<Matches, Stop> {
+        if self.bytes_left == 0 {
+            return Ok(Matches { frames: Vec::new(), end: range.start, has_more: true });
+        }
+        let mut part = self.source.with_view(|view| Part::new(read.query.clone(), range.clone(), view));
+        loop {
+            match part.poll(self.bytes_left) {
+                PartStep::Plan => self.source.with_view(|view| part.plan(view))?,
+                PartStep::Read(request) => {
+                    part.handle_read(self.source.read(request).ok_or(Stop::NeedsDisk)?)
+                }
+                PartStep::Done => break,
+            }
+        }
+        let (covered, frames) = part.into_frames();
+        let bytes = frames.iter().map(Bytes::len).sum();
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        Ok(Matches { frames, end: covered.end, has_more: covered.end < range.end })
+    }
+
+    /// Returns the matches at one end of a range, up to the limit of the read.
+    fn counted_matches(&mut self, read: &Read, range: Range<Seq>) -> Result<Matches, Stop> {
+        let side = if read.is_backwards { SelectionEnd::Newest } else { SelectionEnd::Oldest };
+        let mut selection = self.select(read.query.clone(), range.clone());
+        let mut frames = Vec::new();
+        let has_more = loop {
+            if Some(frames.len()) == read.limit {
+                break false;
+            }
+            if self.bytes_left == 0 {
+                break true;
+            }
+            match self.next_frame(&mut selection, side) {
+                Ok(Some(frame)) => {
+                    self.bytes_left = self.bytes_left.saturating_sub(frame.len());
+                    frames.push(frame);
+                }
+                Ok(None) => return Ok(Matches { frames, end: range.end, has_more: false }),
+                // The next page reports the error, unless the caller has enough events by then.
+                Err(Stop::Refused(_)) if !frames.is_empty() => break true,
+                Err(stop) => return Err(stop),
+            }
+        };
+        let last = frames.last().and_then(|frame| EventFraming::stated_seq(frame));
+        let end = if read.is_backwards { range.end } else { last.map_or(range.start, Seq::next) };
+        Ok(Matches { frames, end, has_more })
+    }
+
+    fn select(&mut self, query: Query, range: Range<Seq>) -> SelectionCursor {
+        self.source.with_view(|view| SelectionCursor::written(query, range, view))
+    }
+
+    fn next_frame(
+        &mut self,
+        selection: &mut SelectionCursor,
+        side: SelectionEnd,
+    ) -> Result<Option<Bytes>, Stop> {
+        loop {
+            match selection.poll(side) {
+                SelectionStep::Event(frame) => return Ok(Some(frame)),
+                SelectionStep::Plan => self.source.with_view(|view| selection.plan(side, view))?,
+                SelectionStep::Read(request) => {
+                    let bytes = self.source.read(request).ok_or(Stop::NeedsDisk)?;
+                    selection.handle_read(side, bytes);
+                }
+                SelectionStep::End => return Ok(None),
+            }
+        }
+    }
+}
+
+/// The number 0 stands for the start, and the first event can have that number.
+fn first_after_number(after: Seq) -> Seq {
+    if after == Seq::ZERO { Seq::ZERO } else { after.next() }
+}

@@ -1,0 +1,121 @@
+//! Decides whether a client may run a rule on its cached states, and whether it may return an answer without an append.
+
+use super::{After, Answer, Cause, Page, Read};
+use crate::decide::{Defeats, Seen};
+use crate::{Position, Query};
+
+/// On a cluster, turns do not protect a decision from the other nodes. So it may lose this many times as often.
+const NODE_PATIENCE: u32 = 32;
+
+/// The answer of a server from which a cached state results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Served {
+    cursor: Position,
+    position: Position,
+    /// The number of the request. A client counts its requests in the order in which it first sends them.
+    pub(crate) request: u64,
+    /// Whether the state has all events that were acknowledged before that request was sent.
+    is_fresh: bool,
+}
+
+impl Seen {
+    /// Whether this is an initial value, which no server has checked.
+    #[must_use]
+    pub const fn is_cold(&self) -> bool {
+        self.served.is_none()
+    }
+
+    /// Returns the read of the events that the state lacks.
+    #[must_use]
+    pub fn next_read(&self, query: Query) -> Read {
+        let after = self.served.map_or(self.start, |served| served.cursor);
+        Read { start: Some(self.start.seq()), ..Read::new(query, After::Position(after)) }
+    }
+
+    /// Describes the state after a page of the answer to the request with this number.
+    #[must_use]
+    pub fn with_page(self, page: &Page, answer_is_fresh: bool, request: u64) -> Self {
+        let is_fresh = answer_is_fresh && !page.has_more;
+        let served = Served { cursor: page.cursor, position: page.position, request, is_fresh };
+        Self { end: page.cursor.end(), served: Some(served), ..self }
+    }
+
+    /// Returns the position of a state on a server.
+    #[must_use]
+    pub fn served_position(&self) -> Position {
+        self.served.map_or(self.start, |served| served.position)
+    }
+}
+
+/// The progress of one decision or read on a server.
+#[derive(Debug)]
+pub struct Standing {
+    /// The number of the first request that any caller sends after this call has begun.
+    first_request: u64,
+    has_turn: bool,
+    has_discarded: bool,
+    /// The defeats so far, in parts of which [`NODE_PATIENCE`] make one.
+    defeats: u32,
+}
+
+impl Standing {
+    /// Begins a call. The next request of the client will have the number `first_request`.
+    #[must_use]
+    pub const fn new(first_request: u64) -> Self {
+        Self { first_request, has_turn: false, has_discarded: false, defeats: 0 }
+    }
+
+    /// Whether a rule may see these states, because the store has had all of them at one moment.
+    pub fn are_aligned(mut states: impl Iterator<Item = Seen>) -> bool {
+        let cursor = |seen: Seen| seen.served.map(|served| served.cursor);
+        let Some(first) = states.next().map(cursor) else { return true };
+        first.is_some() && states.all(|seen| cursor(seen) == first)
+    }
+
+    /// Whether an answer that depends on these states may be returned without an append. The request of another
+    /// caller counts too, so callers that arrive together share one read.
+    pub fn are_fresh(&self, mut states: impl Iterator<Item = Seen>) -> bool {
+        let is_fresh = |served: Served| served.is_fresh && served.request >= self.first_request;
+        states.all(|seen| seen.served.is_some_and(is_fresh))
+    }
+
+    /// Whether the server keeps a turn that this call must use or end.
+    #[must_use]
+    pub const fn has_turn(&self) -> bool {
+        self.has_turn
+    }
+
+    /// Notes an answer to a request of this call.
+    pub const fn note(&mut self, answer: &Answer) {
+        self.has_turn = answer.has_turn;
+        if answer.conflict.is_some() {
+            // Only a node answers a conflict without being sure that it has all events.
+            self.defeats += if answer.is_fresh { NODE_PATIENCE } else { 1 };
+        }
+    }
+
+    /// Notes a refusal, and returns whether the call starts again from the initial values. A cache never changes a
+    /// result, so the refusal stands only if it does not depend on a cached state.
+    pub const fn discards_states(&mut self, cause: Cause, are_cold: bool) -> bool {
+        self.has_turn = false;
+        let discards = match cause {
+            _ if are_cold => false,
+            // The store can be restored again while the states are loaded.
+            Cause::StalePosition => true,
+            // The event of a cursor may be gone, although no state needs it.
+            Cause::MissingEvents | Cause::Corrupt => !self.has_discarded,
+            _ => false,
+        };
+        if discards {
+            self.has_discarded = true;
+            self.defeats += NODE_PATIENCE;
+        }
+        discards
+    }
+
+    /// Whether the decision has lost too often.
+    #[must_use]
+    pub const fn is_defeated(&self) -> bool {
+        self.defeats >= Defeats::MAX * NODE_PATIENCE
+    }
+}

@@ -1,0 +1,177 @@
+//! The one error type of a store.
+
+use std::error::Error;
+
+use strandline_core::remote::{Cause, Failure, InvalidRequest};
+use strandline_core::{ReadError, RecoveryError, Refusal, Seq, Unmet};
+
+use crate::journal::error::{AppendError, DecideError};
+use crate::poisoned::Poisoned;
+use crate::store::files::directory::DirectoryError;
+use crate::store::open::error::OpenError;
+
+/// The error of an [`EventStore`](crate::EventStore), wherever its events are. A call that fails has stored nothing,
+/// except perhaps after [`Unconfirmed`](Self::Unconfirmed). Each `message` has the cause and the next step.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the documentation of the type covers each `message`")]
+pub enum StoreError {
+    /// An event has changed what the condition of an append covers, or other writers have defeated a decision again
+    /// and again.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Conflict {
+        /// The event that breaks the condition. `None` for a decision.
+        seq: Option<Seq>,
+        message: String,
+    },
+    /// All events of the call may be stored, or none. The disk has failed, or no server has answered in time.
+    #[error(
+        "{message}; the events may be stored, so repeat the call only with a rule or a condition that would notice them"
+    )]
+    #[non_exhaustive]
+    Unconfirmed { message: String },
+    /// No server has answered in time, and the call has had no effect.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Unavailable { message: String },
+    /// The store does not accept such calls from this program. For example, its token is wrong.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Refused { message: String },
+    /// Another handle or process has the directory open.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Locked { message: String },
+    /// The store was closed.
+    #[error("the store is closed; open it again")]
+    Closed,
+    /// A position is from another store, or from before a restore. Discard what you have computed up to it.
+    #[error("{message}")]
+    #[non_exhaustive]
+    StalePosition { message: String },
+    /// Events were trimmed or lost, and any of them may have matched.
+    #[error("{message}")]
+    #[non_exhaustive]
+    MissingEvents { message: String },
+    /// Stored bytes have changed.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Corrupt { message: String },
+    /// The files cannot be used, for example because the disk is full or a permission is missing.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Storage { message: String },
+    /// An event, a query or an address is invalid, or exceeds a limit.
+    #[error("{message}")]
+    #[non_exhaustive]
+    Invalid { message: String },
+    /// A fold has returned an error.
+    #[error(
+        "the fold failed on event {seq}: {error}; let the fold handle this event, or use a query that leaves it out"
+    )]
+    #[non_exhaustive]
+    Fold {
+        /// The number of the event.
+        seq: Seq,
+        /// The error of the fold.
+        error: Box<dyn Error + Send + Sync>,
+    },
+}
+
+#[doc(hidden)]
+impl From<Failure> for StoreError {
+    fn from(Failure { cause, message, .. }: Failure) -> Self {
+        match cause {
+            Cause::Invalid => Self::Invalid { message },
+            Cause::StalePosition => Self::StalePosition { message },
+            Cause::MissingEvents => Self::MissingEvents { message },
+            Cause::Corrupt => Self::Corrupt { message },
+            Cause::Storage => Self::Storage { message },
+            Cause::Refused => Self::Refused { message },
+            Cause::Temporary => Self::Unavailable { message },
+        }
+    }
+}
+
+impl StoreError {
+    pub(super) fn invalid(error: InvalidRequest) -> Self {
+        Self::Invalid { message: error.to_string() }
+    }
+
+    pub(super) fn conflict(seq: Seq) -> Self {
+        Self::Conflict { seq: Some(seq), message: Unmet::Conflict { seq }.to_string() }
+    }
+
+    pub(super) fn of_read(error: ReadError) -> Self {
+        Failure::from(error).into()
+    }
+
+    pub(super) fn of_append(error: AppendError) -> Self {
+        match error {
+            AppendError::Conflict { seq } => Self::conflict(seq),
+            AppendError::Closed => Self::Closed,
+            AppendError::Poisoned(forked @ Poisoned::Forked) => Self::Refused { message: forked.to_string() },
+            error => match append_failure(error) {
+                Failure { may_take_effect: true, message, .. } => Self::Unconfirmed { message },
+                failure => failure.into(),
+            },
+        }
+    }
+
+    pub(super) fn of_decision(error: DecideError) -> Self {
+        match error {
+            DecideError::Append(error) => Self::of_append(error),
+            DecideError::Read(error) => Self::of_read(error),
+            DecideError::Fold { seq, error } => Self::Fold { seq, error },
+            DecideError::Contended => Self::Conflict { seq: None, message: error.to_string() },
+        }
+    }
+
+    /// A read appends nothing, so its outcome is never unknown.
+    pub(super) fn of_state(error: DecideError) -> Self {
+        match Self::of_decision(error) {
+            Self::Unconfirmed { message } => Self::Storage { message },
+            error => error,
+        }
+    }
+
+    pub(super) fn of_opening(error: &OpenError) -> Self {
+        let message = error.to_string();
+        match error {
+            OpenError::Directory(DirectoryError::Locked { .. }) | OpenError::AlreadyOpen(_) => {
+                Self::Locked { message }
+            }
+            OpenError::Incomplete(_) => Self::MissingEvents { message },
+            OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => match refusal {
+                Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::Storage { message },
+                Refusal::MissingRecords { .. } => Self::MissingEvents { message },
+                _ => Self::Corrupt { message },
+            },
+            _ => Self::Storage { message },
+        }
+    }
+}
+
+/// Sorts the error of an append, for a directory and for a server alike.
+#[must_use]
+pub fn append_failure(error: AppendError) -> Failure {
+    let cause = match error {
+        AppendError::Unreadable(error) => return error.into(),
+        AppendError::Draft(strandline_core::DraftError::TagsUnsupported) | AppendError::Unsupported => {
+            Cause::Refused
+        }
+        AppendError::Draft(_) => Cause::Invalid,
+        AppendError::Undecidable(Unmet::PastEnd { .. }) => Cause::StalePosition,
+        AppendError::Undecidable(_) => Cause::MissingEvents,
+        AppendError::NoSpace | AppendError::TooManyFiles | AppendError::SequenceExhausted => Cause::Storage,
+        AppendError::Full { .. } | AppendError::NotNext { .. } | AppendError::Conflict { .. } => {
+            Cause::Temporary
+        }
+        // A node reports its end as `Closed`, even if the log has the events.
+        AppendError::Poisoned(_) | AppendError::Unconfirmed | AppendError::Closed => {
+            return Failure::uncertain(error);
+        }
+    };
+    Failure::new(cause, error)
+}

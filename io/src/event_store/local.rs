@@ -1,0 +1,134 @@
+//! A store in a directory that this process has open.
+
+use std::fmt::Display;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use strandline_core::remote::{Answer, Found, Place, Request, check_own_tags};
+use strandline_core::{Condition, OwnedDraft, Scope, Seq};
+
+use super::error::StoreError;
+use crate::bus::EventBus;
+use crate::journal::EventJournal;
+use crate::journal::decide::running::Waits;
+use crate::journal::decide::sets::StateSet;
+use crate::journal::error::DecideError;
+
+pub(super) struct Local {
+    pub(super) journal: EventJournal,
+    /// The bus to which the journal belongs.
+    bus: Option<EventBus>,
+    /// A closed journal can still be read, but its events may be outdated.
+    is_closed: AtomicBool,
+}
+
+/// The error of a rule or of the store, while a decision passes through the journal.
+struct Refusal<E>(E);
+
+impl<E: From<StoreError>> From<DecideError> for Refusal<E> {
+    fn from(error: DecideError) -> Self {
+        Self(StoreError::of_decision(error).into())
+    }
+}
+
+impl Local {
+    pub(super) fn new(journal: EventJournal, bus: Option<EventBus>) -> Arc<Self> {
+        Arc::new(Self { journal, bus, is_closed: AtomicBool::new(false) })
+    }
+
+    pub(super) fn open_journal(&self) -> Result<&EventJournal, StoreError> {
+        if self.is_closed.load(Ordering::Relaxed) { Err(StoreError::Closed) } else { Ok(&self.journal) }
+    }
+
+    pub(super) fn append(
+        &self,
+        unmatched: Option<Scope>,
+        events: &[OwnedDraft],
+    ) -> Result<Range<Seq>, StoreError> {
+        let condition = self.admit(unmatched, events)?;
+        self.journal.append_tagged(condition.as_ref(), events).map_err(StoreError::of_append)
+    }
+
+    pub(super) async fn append_async(
+        &self,
+        unmatched: Option<Scope>,
+        events: &[OwnedDraft],
+    ) -> Result<Range<Seq>, StoreError> {
+        let condition = self.admit(unmatched, events)?;
+        self.journal.append_tagged_async(condition.as_ref(), events).await.map_err(StoreError::of_append)
+    }
+
+    /// Checks what the journal does not check itself, and returns the condition of an append.
+    fn admit(
+        &self,
+        unmatched: Option<Scope>,
+        events: &[OwnedDraft],
+    ) -> Result<Option<Condition>, StoreError> {
+        let journal = self.open_journal()?;
+        check_own_tags(events).map_err(StoreError::invalid)?;
+        let Some((query, position)) = unmatched.map(Scope::into_parts) else { return Ok(None) };
+        let after = match position {
+            Some(position) => journal.resume(position).map_err(StoreError::of_read)?,
+            None => Seq::ZERO,
+        };
+        Ok(Some(Condition::unmatched(query, after)))
+    }
+
+    pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
+        let journal = self.open_journal()?;
+        let found = match waits {
+            Waits::AsThread => journal.look_up(Place::Directory, &request, None)?,
+            Waits::AsTask => journal.look_up_async(Place::Directory, &Arc::new(request), None).await?,
+        };
+        match found {
+            Found::Answer(answer) => Ok(answer),
+            Found::Unmatched(_) => unreachable!("the request has no append"),
+        }
+    }
+
+    pub(super) fn decide_on<T: StateSet, E: From<StoreError>>(
+        &self,
+        states: T,
+        mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
+        let decided = self.journal.decide_on(states, |values| checked(rule(values)));
+        decided.map_err(|Refusal(error)| error)
+    }
+
+    pub(super) async fn decide_on_async<T: StateSet, E: From<StoreError>>(
+        &self,
+        states: T,
+        mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
+        let decided = self.journal.decide_on_async(states, |values| checked(rule(values))).await;
+        decided.map_err(|Refusal(error)| error)
+    }
+
+    pub(super) fn close(&self) -> Result<(), StoreError> {
+        self.is_closed.store(true, Ordering::Relaxed);
+        match &self.bus {
+            Some(bus) => bus.close().map_err(not_closed),
+            None => self.journal.close().map_err(not_closed),
+        }
+    }
+
+    pub(super) async fn close_async(&self) -> Result<(), StoreError> {
+        self.is_closed.store(true, Ordering::Relaxed);
+        match &self.bus {
+            Some(bus) => bus.close_async().await.map_err(not_closed),
+            None => self.journal.close_async().await.map_err(not_closed),
+        }
+    }
+}
+
+/// Refuses the events of a rule that a server would refuse too.
+fn checked<E: From<StoreError>>(answer: Result<Vec<OwnedDraft>, E>) -> Result<Vec<OwnedDraft>, Refusal<E>> {
+    let events = answer.map_err(Refusal)?;
+    check_own_tags(&events).map_err(|error| Refusal(StoreError::invalid(error).into()))?;
+    Ok(events)
+}
+
+fn not_closed(error: impl Display) -> StoreError {
+    StoreError::Storage { message: error.to_string() }
+}

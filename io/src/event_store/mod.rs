@@ -1,0 +1,323 @@
+//! One handle for the events of a directory, a server or a cluster.
+
+pub(crate) mod error;
+pub(crate) mod feed;
+mod local;
+pub(crate) mod remote;
+pub(crate) mod selection;
+
+use std::fmt;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use strandline_core::remote::{After, Answer, Read, Request};
+use strandline_core::{Config, Filter, OwnedDraft, Position, Scope, Seq};
+
+use crate::bus::EventBus;
+use crate::journal::decide::running::{Waits, as_rule};
+use crate::journal::decide::sets::StateSet;
+use crate::journal::decide::states::State;
+use crate::journal::{EVENT_JOURNAL, EventJournal};
+use crate::store::files::directory::Directory;
+use error::StoreError;
+use feed::StoreFeed;
+use local::Local;
+use remote::{Remote, block_on};
+use selection::StoreSelection;
+
+/// A store of events. Clones are handles on the same store, and threads and tasks can share them.
+///
+/// [`open`](Self::open) keeps the events in a directory. `strandline_http::connect` returns the same type for a server
+/// or a cluster, so only the opening line of a program depends on the place.
+///
+/// ```
+/// use strandline::{EventStore, OwnedDraft, Query, States, StoreError};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let root = tempfile::tempdir()?;
+/// # let path = root.path();
+/// let store = EventStore::open(path)?;
+/// let sales = States::new(1_000, 0_u32, |sold, _event| {
+///     *sold += 1;
+///     Ok(())
+/// });
+/// for _ in 0..3 {
+///     store.decide_on(sales.of(Query::tagged("concert:9")), |sold| {
+///         let ticket = OwnedDraft::new("ticket.sold", "/shop", "{}").tag("concert:9");
+///         Ok::<_, StoreError>(if *sold < 2 { vec![ticket] } else { vec![] })
+///     })?;
+/// }
+/// assert_eq!(store.select(Query::tagged("concert:9")).load()?.len(), 2);
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Each call takes effect at most once, and its answer reflects all events that were acknowledged before it began.
+/// The calls that end in `_async` work with any runtime. If you drop such a future, its events may still be stored,
+/// but only all of them.
+#[derive(Clone)]
+pub struct EventStore {
+    place: Place,
+}
+
+#[derive(Clone)]
+enum Place {
+    Local(Arc<Local>),
+    Remote(Arc<Remote>),
+}
+
+impl EventStore {
+    /// Opens the store in a directory, and creates both if they are missing. Only one handle and its clones can have a
+    /// directory open.
+    ///
+    /// # Errors
+    /// Fails if the directory is [locked](StoreError::Locked), corrupt or unusable. No event is changed.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
+        EventJournal::open(path).map(Self::from).map_err(|error| StoreError::of_opening(&error))
+    }
+
+    /// Works like [`open`](Self::open) with other settings, or on another disk, such as
+    /// [`Directory::in_memory`].
+    ///
+    /// # Errors
+    /// Returns the errors of `open`.
+    pub fn open_with(directory: &Directory, config: Config) -> Result<Self, StoreError> {
+        match EventJournal::open_with(directory, EVENT_JOURNAL, config) {
+            Ok((journal, _report)) => Ok(journal.into()),
+            Err(error) => Err(StoreError::of_opening(&error)),
+        }
+    }
+
+    /// Stores all events or none, and returns their numbers once they survive a power loss.
+    ///
+    /// # Errors
+    /// Fails if an event is [invalid](StoreError::Invalid), or cannot be stored.
+    pub fn append(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
+        match &self.place {
+            Place::Local(local) => local.append(None, events),
+            Place::Remote(remote) => block_on(remote.append(events, Waits::AsThread)),
+        }
+    }
+
+    /// Works like [`append`](Self::append) without blocking the thread.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    pub async fn append_async(&self, events: &[OwnedDraft]) -> Result<Range<Seq>, StoreError> {
+        match &self.place {
+            Place::Local(local) => local.append_async(None, events).await,
+            Place::Remote(remote) => remote.append(events, Waits::AsTask).await,
+        }
+    }
+
+    /// Works like [`append`](Self::append), but only if no event matches `unmatched`. Pass a query, or
+    /// [`query.after(position)`](crate::Query::after) with the position of the events that you have seen.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Conflict`] if an event matches, and the errors of `append` and of a
+    /// [selection](Self::select).
+    pub fn append_if(
+        &self,
+        unmatched: impl Into<Scope>,
+        events: &[OwnedDraft],
+    ) -> Result<Range<Seq>, StoreError> {
+        match &self.place {
+            Place::Local(local) => local.append(Some(unmatched.into()), events),
+            Place::Remote(remote) => block_on(remote.append_if(read_of(unmatched), events, Waits::AsThread)),
+        }
+    }
+
+    /// Works like [`append_if`](Self::append_if) without blocking the thread.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    pub async fn append_if_async(
+        &self,
+        unmatched: impl Into<Scope>,
+        events: &[OwnedDraft],
+    ) -> Result<Range<Seq>, StoreError> {
+        match &self.place {
+            Place::Local(local) => local.append_async(Some(unmatched.into()), events).await,
+            Place::Remote(remote) => remote.append_if(read_of(unmatched), events, Waits::AsTask).await,
+        }
+    }
+
+    /// Selects the events that match a query, from the start or [after a position](crate::Query::after). This reads
+    /// nothing until you iterate over the selection, or [load](StoreSelection::load) it.
+    pub fn select(&self, query: impl Into<Scope>) -> StoreSelection {
+        StoreSelection::new(self.clone(), read_of(query))
+    }
+
+    /// Follows the events that match a query, from the start or [after a position](crate::Query::after).
+    pub fn follow(&self, query: impl Into<Scope>) -> StoreFeed {
+        match &self.place {
+            Place::Local(local) => StoreFeed::local(local.journal.follow(query)),
+            Place::Remote(remote) => StoreFeed::remote(Arc::clone(remote), query.into()),
+        }
+    }
+
+    /// Returns the position of an event. Save it instead of the number, because a restore reuses numbers.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::StalePosition`] if the store ends before that event.
+    pub fn position(&self, seq: Seq) -> Result<Position, StoreError> {
+        Ok(self.up_to(seq).load()?.position())
+    }
+
+    /// Works like [`position`](Self::position) without blocking the thread.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    pub async fn position_async(&self, seq: Seq) -> Result<Position, StoreError> {
+        Ok(self.up_to(seq).load_async().await?.position())
+    }
+
+    /// Calls `rule` with the current values of one or [several](StateSet) states, and appends the events that it returns
+    /// as one atomic batch. Returns their numbers, or an empty range if the rule has returned none.
+    ///
+    /// If a state has changed meanwhile, nothing is appended, and the rule is called again. It can also see an outdated
+    /// state, or events that a full disk then discards. So it must have no side effects. Only its last answer counts.
+    /// Callers on the same entity take turns.
+    ///
+    /// # Errors
+    /// Returns the error of the rule, of a [fold](StoreError::Fold), of an [append](Self::append) or of a
+    /// [selection](Self::select).
+    pub fn decide_on<T: StateSet, E: From<StoreError>>(
+        &self,
+        states: T,
+        mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
+        match &self.place {
+            Place::Local(local) => local.decide_on(states, rule),
+            Place::Remote(remote) => {
+                block_on(remote.decide_on(states, |values| as_rule(|| rule(values)), Waits::AsThread))
+            }
+        }
+    }
+
+    /// Works like [`decide_on`](Self::decide_on) without blocking the thread. The folds and the rule run in the task. To
+    /// spawn the future on several threads, the error must be `Send`.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    pub async fn decide_on_async<T: StateSet, E: From<StoreError>>(
+        &self,
+        states: T,
+        mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
+    ) -> Result<Range<Seq>, E> {
+        match &self.place {
+            Place::Local(local) => local.decide_on_async(states, rule).await,
+            Place::Remote(remote) => {
+                remote.decide_on(states, |values| as_rule(|| rule(values)), Waits::AsTask).await
+            }
+        }
+    }
+
+    /// Returns the current value of a state, and its position. You can save both, and pass them to
+    /// [`State::start_from`] later.
+    ///
+    /// # Errors
+    /// Returns the error of a [fold](StoreError::Fold) or of a [selection](Self::select).
+    pub fn read_state<S: Clone + Send + Sync + 'static>(
+        &self,
+        state: State<S>,
+    ) -> Result<(S, Position), StoreError> {
+        match &self.place {
+            Place::Local(local) => local.open_journal()?.read_state(state).map_err(StoreError::of_state),
+            Place::Remote(remote) => block_on(remote.read_state(state, Waits::AsThread)),
+        }
+    }
+
+    /// Works like [`read_state`](Self::read_state) without blocking the thread.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    pub async fn read_state_async<S: Clone + Send + Sync + 'static>(
+        &self,
+        state: State<S>,
+    ) -> Result<(S, Position), StoreError> {
+        match &self.place {
+            Place::Local(local) => {
+                local.open_journal()?.read_state_async(state).await.map_err(StoreError::of_state)
+            }
+            Place::Remote(remote) => remote.read_state(state, Waits::AsTask).await,
+        }
+    }
+
+    /// Closes this handle and its clones, and releases the directory. Later calls fail, and each feed ends when it has
+    /// returned its remaining events. Dropping the last handle closes the store too.
+    ///
+    /// # Errors
+    /// Fails if the disk has failed.
+    pub fn close(&self) -> Result<(), StoreError> {
+        match &self.place {
+            Place::Local(local) => local.close(),
+            Place::Remote(remote) => remote.close(),
+        }
+    }
+
+    /// Works like [`close`](Self::close) without blocking the thread.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    pub async fn close_async(&self) -> Result<(), StoreError> {
+        match &self.place {
+            Place::Local(local) => local.close_async().await,
+            Place::Remote(remote) => remote.close(),
+        }
+    }
+
+    /// Returns the journal of a directory, which can trim events and make backups. `None` on a server or a cluster.
+    #[must_use]
+    pub fn journal(&self) -> Option<&EventJournal> {
+        match &self.place {
+            Place::Local(local) => Some(&local.journal),
+            Place::Remote(_) => None,
+        }
+    }
+
+    /// Returns an empty selection that ends with an event.
+    fn up_to(&self, seq: Seq) -> StoreSelection {
+        self.select(Filter::all()).after(seq).before(seq.next())
+    }
+
+    /// Performs a request that only reads.
+    async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
+        match &self.place {
+            Place::Local(local) => local.read(request, waits).await,
+            Place::Remote(remote) => remote.read(request, waits).await,
+        }
+    }
+}
+
+fn read_of(scope: impl Into<Scope>) -> Read {
+    let (query, after) = scope.into().into_parts();
+    Read::new(query, after.map_or(After::START, After::Position))
+}
+
+impl From<EventJournal> for EventStore {
+    fn from(journal: EventJournal) -> Self {
+        Self { place: Place::Local(Local::new(journal, None)) }
+    }
+}
+
+impl EventBus {
+    /// Returns the events of this bus as a store. Closing the store closes the bus. Open the bus with
+    /// [`keep_all`](crate::bus::BusSettings::keep_all), because a decision fails on dropped events.
+    #[must_use]
+    pub fn store(&self) -> EventStore {
+        EventStore { place: Place::Local(Local::new(self.events().clone(), Some(self.clone()))) }
+    }
+}
+
+impl fmt::Debug for EventStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut out = f.debug_tuple("EventStore");
+        match &self.place {
+            Place::Local(local) => out.field(&local.journal),
+            Place::Remote(remote) => out.field(&remote.address()),
+        };
+        out.finish()
+    }
+}

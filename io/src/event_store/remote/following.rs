@@ -1,0 +1,121 @@
+//! Follows a query on a server, with one waiting request after the other.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use strandline_core::remote::{After, Answer, Read, Request};
+use strandline_core::{Position, Query, Scope};
+
+use super::link::Boxed;
+use super::{Remote, millis};
+use crate::event_store::error::StoreError;
+use crate::journal::decide::loaded::Loaded;
+use crate::journal::decide::running::Waits;
+use crate::journal::read::record_iter::OwnedEvent;
+use crate::sync::Locked as _;
+
+/// The longest wait of one request. A server that has vanished without a sign is noticed only after it.
+const WAIT_MS_MAX: u64 = 10_000;
+
+pub(in crate::event_store) struct Following {
+    remote: Arc<Remote>,
+    /// The key of this feed among those that a close wakes.
+    number: u64,
+    query: Query,
+    cursor: Position,
+    /// The request in progress. It waits here, so that a cancelled task loses no work.
+    pending: Option<Pending>,
+    is_over: bool,
+}
+
+struct Pending {
+    answer: Boxed<'static, Result<Answer, StoreError>>,
+    /// Whether the request was sent after the store was closed. It does not wait then.
+    is_after_close: bool,
+}
+
+impl Following {
+    pub(in crate::event_store) fn new(remote: Arc<Remote>, scope: Scope) -> Self {
+        let (query, after) = scope.into_parts();
+        let number = remote.new_number();
+        Self {
+            remote,
+            number,
+            query,
+            cursor: after.unwrap_or(Position::START),
+            pending: None,
+            is_over: false,
+        }
+    }
+
+    pub(in crate::event_store) async fn next_batch(
+        &mut self,
+        timeout: Option<Duration>,
+        waits: Waits,
+    ) -> Result<Option<Loaded>, StoreError> {
+        self.remote.check_process()?;
+        if waits == Waits::AsThread {
+            // The request of a cancelled task could wait for longer than the timeout.
+            self.pending = None;
+        }
+        let deadline = self.remote.link.now().after(timeout.map_or(u64::MAX, millis));
+        while !self.is_over {
+            let left_ms = deadline.as_millis().saturating_sub(self.remote.link.now().as_millis());
+            let Some((answer, is_after_close)) = self.answer(left_ms.min(WAIT_MS_MAX), waits).await else {
+                continue;
+            };
+            let page = answer?.pages.into_iter().next().expect("an answer has a page for each read");
+            let has_news = page.cursor.seq() > self.cursor.seq();
+            let has_timed_out = left_ms <= WAIT_MS_MAX && !is_after_close;
+            self.cursor = page.cursor;
+            self.is_over = is_after_close && !page.has_more;
+            if has_news || has_timed_out {
+                let events = page.frames.into_iter().map(|frame| OwnedEvent { frame }).collect();
+                return Ok(Some(Loaded { events, position: page.position }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the next answer, and whether its request was sent after a close. `None` if a close has ended the wait.
+    async fn answer(&mut self, wait_ms: u64, waits: Waits) -> Option<(Result<Answer, StoreError>, bool)> {
+        if self.pending.is_none() {
+            self.pending = Some(self.request(wait_ms, waits));
+        }
+        let Pending { answer, is_after_close } = self.pending.as_mut()?;
+        let answered = poll_fn(|context| {
+            self.remote.feeds.locked().insert(self.number, context.waker().clone());
+            if !*is_after_close && self.remote.is_closed.load(Ordering::SeqCst) {
+                return Poll::Ready(None);
+            }
+            answer.as_mut().poll(context).map(|answer| Some((answer, *is_after_close)))
+        });
+        let answered = answered.await;
+        self.pending = None;
+        answered
+    }
+
+    fn request(&self, wait_ms: u64, waits: Waits) -> Pending {
+        let remote = Arc::clone(&self.remote);
+        let is_after_close = remote.is_closed.load(Ordering::SeqCst);
+        let read = Read::new(self.query.clone(), After::Position(self.cursor));
+        let request =
+            Request { wait_ms: if is_after_close { 0 } else { wait_ms }, ..Request::reading(vec![read]) };
+        let answer = Box::pin(async move { Ok(remote.send(request, waits).await?) });
+        Pending { answer, is_after_close }
+    }
+}
+
+impl Drop for Following {
+    fn drop(&mut self) {
+        if self.remote.check_process().is_err() {
+            // The connection belongs to the parent.
+            std::mem::forget(self.pending.take());
+            return;
+        }
+        let _waker = self.remote.feeds.locked().remove(&self.number);
+    }
+}

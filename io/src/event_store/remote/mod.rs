@@ -1,0 +1,254 @@
+//! A store on a server or a cluster. [`strandline_core::remote`] has the rules that make its calls safe.
+
+mod decision;
+pub(super) mod following;
+pub(crate) mod link;
+pub(crate) mod turns;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Waker;
+use std::time::Duration;
+
+use strandline_core::remote::{
+    After, Answer, Append, Attempts, CallId, Cause, Failure, Read, Request, Verdict,
+};
+use strandline_core::{OwnedDraft, Position, Seq};
+
+use super::error::StoreError;
+use super::{EventStore, Place};
+use crate::journal::decide::running::Waits;
+use crate::journal::shared::next_journal_id;
+use crate::sync::{Locked as _, Mutex};
+use crate::threads::fork::Process;
+pub(super) use link::block_on;
+use link::{Attempt, Link};
+use turns::SharedTurns;
+
+/// How often an append gets a new cursor because a trim or a restore has invalidated the last one.
+const RENEWALS_MAX: u32 = 3;
+
+pub(super) struct Remote {
+    link: Arc<dyn Link>,
+    timeout_ms: u64,
+    /// The key of this store in the caches of states.
+    id: u64,
+    process: Process,
+    /// The first id of a request. Later ids count up from it.
+    first_id: u128,
+    next_number: AtomicU64,
+    /// Callers of this process take turns, so that each one starts from the state that the last one has cached.
+    turns: SharedTurns,
+    /// The end of the store in the last answer.
+    cursor: Mutex<Option<Position>>,
+    /// Whether the last attempt of any caller has reached no working server.
+    is_failing: AtomicBool,
+    is_closed: AtomicBool,
+    /// The feeds that a close has to wake, by their numbers.
+    feeds: Mutex<BTreeMap<u64, Waker>>,
+}
+
+/// The end of a request without an answer.
+struct Unanswered {
+    failure: Failure,
+    may_be_stored: bool,
+}
+
+impl From<Unanswered> for StoreError {
+    fn from(Unanswered { failure, may_be_stored }: Unanswered) -> Self {
+        if may_be_stored { Self::Unconfirmed { message: failure.message } } else { failure.into() }
+    }
+}
+
+impl Unanswered {
+    /// Returns the cause, if no attempt has had an effect.
+    const fn certain_cause(&self) -> Option<Cause> {
+        if self.may_be_stored { None } else { Some(self.failure.cause) }
+    }
+}
+
+/// Returns a store that sends its requests over a link. `first_id` must be random, because it names the requests.
+pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStore {
+    let remote = Remote {
+        link: Arc::new(link),
+        timeout_ms: millis(timeout),
+        id: next_journal_id(),
+        process: Process::current(),
+        first_id,
+        next_number: AtomicU64::new(0),
+        turns: SharedTurns::default(),
+        cursor: Mutex::new(None),
+        is_failing: AtomicBool::new(false),
+        is_closed: AtomicBool::new(false),
+        feeds: Mutex::new(BTreeMap::new()),
+    };
+    EventStore { place: Place::Remote(Arc::new(remote)) }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Remote {
+    pub(super) fn address(&self) -> String {
+        self.link.address()
+    }
+
+    pub(super) async fn read(&self, request: Request, waits: Waits) -> Result<Answer, StoreError> {
+        self.check_open()?;
+        Ok(self.send(request, waits).await?)
+    }
+
+    /// Appends without a condition. The request names a recent cursor, so that the server can prove that it has not
+    /// trimmed an earlier attempt.
+    pub(super) async fn append(&self, events: &[OwnedDraft], waits: Waits) -> Result<Range<Seq>, StoreError> {
+        self.check_open()?;
+        self.append_unchecked(events, waits).await
+    }
+
+    async fn append_unchecked(&self, events: &[OwnedDraft], waits: Waits) -> Result<Range<Seq>, StoreError> {
+        let mut known = *self.cursor.locked();
+        let mut renewals = 0;
+        loop {
+            let append = Append::new(self.new_id(), events.to_vec()).map_err(StoreError::invalid)?;
+            let cursor = match known.take() {
+                Some(cursor) => cursor,
+                None => {
+                    self.send(Request { is_fresh: false, ..Request::reading(Vec::new()) }, waits)
+                        .await?
+                        .cursor
+                }
+            };
+            let append = Some(append.searched_after(After::Position(cursor)));
+            let unanswered = match self.send(Request { append, ..Request::reading(Vec::new()) }, waits).await
+            {
+                Ok(answer) => return numbers(&answer, events.len()),
+                Err(unanswered) => unanswered,
+            };
+            let is_outdated =
+                matches!(unanswered.certain_cause(), Some(Cause::StalePosition | Cause::MissingEvents));
+            if !is_outdated || renewals == RENEWALS_MAX {
+                return Err(unanswered.into());
+            }
+            renewals += 1;
+        }
+    }
+
+    pub(super) async fn append_if(
+        &self,
+        unmatched: Read,
+        events: &[OwnedDraft],
+        waits: Waits,
+    ) -> Result<Range<Seq>, StoreError> {
+        self.check_open()?;
+        let append = Append::new(self.new_id(), events.to_vec()).map_err(StoreError::invalid)?;
+        let reads = vec![Read { limit: Some(0), ..unmatched }];
+        let answer = self.send(Request { append: Some(append), ..Request::reading(reads) }, waits).await?;
+        numbers(&answer, events.len())
+    }
+
+    pub(super) fn close(&self) -> Result<(), StoreError> {
+        self.check_process()?;
+        self.is_closed.store(true, Ordering::SeqCst);
+        let feeds = std::mem::take(&mut *self.feeds.locked());
+        feeds.into_values().for_each(Waker::wake);
+        Ok(())
+    }
+
+    fn check_open(&self) -> Result<(), StoreError> {
+        self.check_process()?;
+        if self.is_closed.load(Ordering::SeqCst) { Err(StoreError::Closed) } else { Ok(()) }
+    }
+
+    /// A fork lacks the thread of the link, and would repeat the ids of its parent.
+    fn check_process(&self) -> Result<(), StoreError> {
+        self.process.check().map_err(|_| StoreError::Refused {
+            message: "this process was forked after the store was connected; connect after the fork".into(),
+        })
+    }
+
+    /// Returns a number that is higher than all earlier ones.
+    fn new_number(&self) -> u64 {
+        self.next_number.fetch_add(1, Ordering::SeqCst)
+    }
+
+    fn new_id(&self) -> CallId {
+        CallId(self.first_id.wrapping_add(self.new_number().into()))
+    }
+
+    /// Repeats a request until a server has answered, or until another attempt is useless.
+    async fn send(&self, request: Request, waits: Waits) -> Result<Answer, Unanswered> {
+        if let Err(error) = request.check() {
+            return Err(Unanswered { failure: Failure::new(Cause::Invalid, error), may_be_stored: false });
+        }
+        let request = Arc::new(request);
+        let mut attempts = Attempts::new(&request, self.link.nodes(), self.timeout_ms, self.link.now());
+        loop {
+            let limit_ms = attempts.limit_ms(self.link.now());
+            let mut failure = match self.attempt(&request, limit_ms, waits).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+            let may_be_stored = match attempts.note(&failure, self.link.now(), self.random()) {
+                Verdict::Repeat { pause_ms } => {
+                    self.link.sleep(pause_ms).await;
+                    continue;
+                }
+                Verdict::Fail => false,
+                Verdict::Unconfirmed => true,
+            };
+            if failure.cause == Cause::Temporary {
+                let timeout = Duration::from_millis(self.timeout_ms);
+                failure.message = format!(
+                    "no server has answered for {timeout:?}, so check the address and the server: {}",
+                    failure.message
+                );
+            }
+            return Err(Unanswered { failure, may_be_stored });
+        }
+    }
+
+    async fn attempt(&self, request: &Arc<Request>, limit_ms: u64, waits: Waits) -> Result<Answer, Failure> {
+        // A close must be able to end the wait of a feed.
+        let may_block = waits == Waits::AsThread && request.wait_ms == 0;
+        let answer = self.link.attempt(Attempt { request, limit_ms, may_block }).await;
+        let temporary = answer.as_ref().err().filter(|failure| failure.cause == Cause::Temporary);
+        let was_failing = self.is_failing.swap(temporary.is_some(), Ordering::Relaxed);
+        if let Some(failure) = temporary.filter(|_| !was_failing) {
+            tracing::warn!("{}; trying again", failure.message);
+        }
+        let answer = answer?;
+        if !answer.fits(request) {
+            let message =
+                format!("{}: the answer does not fit the request; check the address", self.address());
+            return Err(Failure { cause: Cause::Refused, message, may_take_effect: true });
+        }
+        *self.cursor.locked() = Some(answer.cursor);
+        Ok(answer)
+    }
+
+    /// Returns a number that differs between clients and between calls.
+    fn random(&self) -> u64 {
+        let mixed = self.new_id().0.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+        (mixed >> 64) as u64
+    }
+}
+
+impl Drop for Remote {
+    /// A fork shares the sockets and the poller of its parent, and must not change them.
+    fn drop(&mut self) {
+        if self.process.check().is_err() {
+            std::mem::forget(Arc::clone(&self.link));
+        }
+    }
+}
+
+/// Returns the numbers of the appended events.
+fn numbers(answer: &Answer, count: usize) -> Result<Range<Seq>, StoreError> {
+    match answer.stored {
+        Some(first) => Ok(first..Seq::new(first.get() + count as u64)),
+        None => Err(StoreError::conflict(answer.conflict.unwrap_or_default())),
+    }
+}

@@ -1,0 +1,106 @@
+//! Performs the reads of a store's request on an open journal.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use strandline_core::remote::{Cause, Failure, Found, Place, Request, Source, Stop, look_up};
+use strandline_core::{EventFraming, History, IoFailure, ReadError, ReadRequest, Seq, View};
+
+use crate::journal::EventJournal;
+use crate::journal::shared::Shared;
+use crate::store::files::read_files::LastFile;
+
+/// A task searches the index itself only for a request with up to this many items.
+const SHORT_ITEMS_MAX: usize = 16;
+
+struct OpenJournal<'a> {
+    shared: &'a Shared<EventFraming>,
+    may_block: bool,
+    file: LastFile,
+}
+
+impl Source for OpenJournal<'_> {
+    fn history(&self) -> &History {
+        &self.shared.history
+    }
+
+    fn with_view<R>(&mut self, step: impl FnOnce(&View<EventFraming>) -> R) -> R {
+        let mut state = self.shared.lock();
+        let result = match state.core() {
+            Ok(core) => step(core.view_to_search()),
+            Err(_) => step(state.view()),
+        };
+        self.shared.let_leader_pass(state);
+        result
+    }
+
+    fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
+        self.may_block.then(|| self.shared.performer.read_shared(request, &mut self.file))
+    }
+}
+
+#[doc(hidden)]
+impl EventJournal {
+    /// Looks a request up among all acknowledged events. `stored` is the first event that its append has stored.
+    ///
+    /// # Errors
+    /// Fails if the result could be incomplete or outdated.
+    pub fn look_up(&self, place: Place, request: &Request, stored: Option<Seq>) -> Result<Found, Failure> {
+        if !self.is_ready_for_lookup(place)? {
+            self.shared().ensure_index()?;
+            // After a failed sync, the durable events are all that the journal has.
+            _ = self.sync_written();
+        }
+        let mut journal = OpenJournal { shared: self.shared(), may_block: true, file: None };
+        match look_up(&mut journal, place, request, stored) {
+            Ok(found) => Ok(found),
+            Err(Stop::Refused(error)) => {
+                // The next lookup must find a file that an operator has replaced meanwhile.
+                if let ReadError::Failed { .. } | ReadError::Shrank { .. } | ReadError::Corrupt { .. } = error
+                {
+                    self.shared().performer.close_read_files();
+                }
+                Err(error.into())
+            }
+            Err(Stop::NeedsDisk) => unreachable!("this thread performs every read"),
+        }
+    }
+
+    /// Works like [`look_up`](Self::look_up) without blocking the thread. Most requests need only the newest events,
+    /// which are in memory, so they save the way to a worker.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    pub async fn look_up_async(
+        &self,
+        place: Place,
+        request: &Arc<Request>,
+        stored: Option<Seq>,
+    ) -> Result<Found, Failure> {
+        if self.is_ready_for_lookup(place)? && request.items() <= SHORT_ITEMS_MAX {
+            let mut journal = OpenJournal { shared: self.shared(), may_block: false, file: None };
+            match look_up(&mut journal, place, request, stored) {
+                Ok(found) => return Ok(found),
+                Err(Stop::Refused(error)) => return Err(error.into()),
+                Err(Stop::NeedsDisk) => {}
+            }
+        }
+        self.shared().ensure_index_on_worker().await?;
+        let journal = self.clone();
+        let request = Arc::clone(request);
+        self.shared().workers.run(move || journal.look_up(place, &request, stored)).await
+    }
+
+    /// Returns whether the journal has an index, and readers see all acknowledged events.
+    fn is_ready_for_lookup(&self, place: Place) -> Result<bool, Failure> {
+        let shared = self.shared();
+        shared.process.check().map_err(|forked| Failure::new(Cause::Refused, forked))?;
+        let mut state = shared.lock();
+        // Another server may have continued the directory.
+        if place != Place::Directory && state.is_over() {
+            return Err(Failure::new(Cause::Temporary, "the journal of the server is closed or has stopped"));
+        }
+        let needs_sync = state.core().is_ok_and(|core| core.has_unsynced_acknowledgements());
+        Ok(state.view().is_indexed() && !needs_sync)
+    }
+}
