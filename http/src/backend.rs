@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use strandline::bus::{
@@ -18,6 +19,7 @@ use tokio::task::spawn_blocking;
 use crate::fetch::unreadable;
 use crate::problem::Problem;
 use crate::publish::{BatchError, OlderIds, event_identity};
+use crate::store::reads::StoreReads;
 use crate::tags::names_tags;
 use crate::transport::BoxFuture;
 
@@ -189,6 +191,12 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// [`read_back`](Self::read_back), and keeps them in memory.
     #[doc(hidden)]
     fn older_ids(&self) -> Option<OlderIds> {
+        None
+    }
+
+    /// Returns the events that `POST /v1/store` reads. Without them, that route answers 501.
+    #[doc(hidden)]
+    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
         None
     }
 
@@ -428,6 +436,10 @@ impl Backend for EventBus {
 
     fn older_ids(&self) -> Option<OlderIds> {
         self.identities(event_identity).map(OlderIds::new)
+    }
+
+    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
+        Some(Arc::new(self.clone()))
     }
 
     async fn read_back<R: Send + 'static>(

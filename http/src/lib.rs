@@ -2,7 +2,8 @@
 //! server-sent events. The server stores each event once, even if a client sends it again. If a subscriber
 //! misses events, the server reports them as a gap.
 //!
-//! `strandline serve` runs this server. `docs/http-reference.md` lists the routes.
+//! `strandline serve` runs this server. `docs/http-reference.md` lists the routes. [`connect`] returns an
+//! [`EventStore`](strandline::EventStore) on such a server, or on the nodes of a cluster.
 //!
 //! ```
 //! use strandline::bus::EventBus;
@@ -72,12 +73,16 @@ mod problem;
 mod publish;
 mod query;
 mod server;
+mod store;
 mod tags;
 #[doc(hidden)]
 pub mod time;
 mod transport;
 
 pub use backend::{Backend, JournalStatus, PublishTicket, SegmentStatus, Subscriber, ThreadedSubscriber};
+#[doc(hidden)]
+pub use client::store::store_of;
+pub use client::store::{connect, connect_with};
 pub use cloud_event::Envelope;
 pub use compact::{CompactDocument, CompactRequest, LossDescription};
 pub use connections::{BusStopped, ConnectionLimits, Listener, OwnSocket};
@@ -90,6 +95,8 @@ pub use problem::Problem;
 pub use publish::OlderIds;
 pub use publish::{BatchError, event_identity};
 pub use server::{Server, ServerSettings};
+#[doc(hidden)]
+pub use store::reads::StoreReads;
 
 #[doc(hidden)]
 #[deprecated = "use `PublishTicket` and `Backend`"]

@@ -27,6 +27,15 @@ struct Document<'a> {
     /// The event that breaks the condition of a publish.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict: Option<u64>,
+    /// The cause of a refusal of the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kind: Option<&'a str>,
+}
+
+impl Document<'_> {
+    fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
 }
 
 /// The time, in seconds, after which the client should try again.
@@ -58,18 +67,23 @@ impl Problem {
 
     /// Returns the JSON body of the answer.
     pub(crate) fn to_json(&self) -> Vec<u8> {
-        self.document(None)
+        self.document().to_json()
     }
 
     /// Returns an answer that also names the event which breaks a condition.
     pub(crate) fn with_conflict(&self, conflict: Seq) -> Response {
-        self.respond(self.document(Some(conflict.get())))
+        self.respond(Document { conflict: Some(conflict.get()), ..self.document() }.to_json())
     }
 
-    fn document(&self, conflict: Option<u64>) -> Vec<u8> {
+    /// Returns an answer that also names the kind of its cause, if it has one.
+    pub(crate) fn with_kind(&self, kind: Option<&str>) -> Response {
+        self.respond(Document { kind, ..self.document() }.to_json())
+    }
+
+    fn document(&self) -> Document<'_> {
         let Self { status, detail } = self;
         let title = status.canonical_reason().unwrap_or("Error");
-        serde_json::to_vec(&Document { title, status: status.as_u16(), detail, conflict }).unwrap_or_default()
+        Document { title, status: status.as_u16(), detail, conflict: None, kind: None }
     }
 
     fn respond(&self, document: Vec<u8>) -> Response {

@@ -20,7 +20,7 @@ const EXAMPLE: &str = r#"[{"tags":["course:c1"]},{"types":["joined"],"tags":["st
 /// An item in JSON. An event needs all its tags, and one value of each other list that is not empty.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Item {
+pub(crate) struct Item {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     types: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -32,6 +32,16 @@ struct Item {
 }
 
 impl Item {
+    pub(crate) fn all_of(query: &Query) -> Vec<Self> {
+        let items = query.items().map(|(filter, tags)| Self {
+            types: filter.event_types().map(Into::into).collect(),
+            sources: filter.sources().map(Into::into).collect(),
+            domains: filter.domains().collect(),
+            tags: tags.iter().map(ToString::to_string).collect(),
+        });
+        items.collect()
+    }
+
     /// Parses an item. Refuses values that no event has, because a condition would then check nothing.
     fn parse(json: &RawValue) -> Result<Query, String> {
         // The derived parser would take an array for the members in their order.
@@ -94,13 +104,7 @@ pub(crate) fn from_json(
 }
 
 pub(crate) fn to_json(query: &Query) -> String {
-    let items = query.items().map(|(filter, tags)| Item {
-        types: filter.event_types().map(Into::into).collect(),
-        sources: filter.sources().map(Into::into).collect(),
-        domains: filter.domains().collect(),
-        tags: tags.iter().map(ToString::to_string).collect(),
-    });
-    serde_json::to_string(&items.collect::<Vec<_>>()).unwrap_or_default()
+    serde_json::to_string(&Item::all_of(query)).unwrap_or_default()
 }
 
 /// Parses the parameters that select the events of a page.

@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{delete, get, post};
+use axum::routing::{MethodRouter, delete, get, post};
 use futures_util::future::{FutureExt as _, NeverError};
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -29,6 +29,7 @@ use crate::origin::{self, Origin};
 use crate::page;
 use crate::problem::Problem;
 use crate::publish::{self, Published};
+use crate::store::{self, service::StoreService};
 use crate::transport::BoxFuture;
 
 /// The settings of a [`Server`].
@@ -75,27 +76,30 @@ impl Default for ServerSettings {
 pub struct Server {
     router: Router,
     origins: Vec<Origin>,
-    publish: Publish,
+    direct: Direct,
     pub(crate) streams: Streams,
     pub(crate) body_bytes_max: usize,
     /// Returns the failure of the bus, if it stopped.
     pub(crate) stopped: Box<dyn Fn() -> Option<String> + Send + Sync>,
 }
 
-/// Answers `POST /v1/events`.
-type Publish = Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
+/// Answers a `POST` to one of the busiest routes, which no layer of the router applies to.
+type Direct = Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>;
+
+const EVENTS: &str = "/v1/events";
+const STORE: &str = "/v1/store";
 
 /// The routes that a connection serves.
 #[derive(Clone)]
 pub(crate) struct Routes {
     router: TowerToHyperService<Router>,
-    /// Saves the busiest route the cost of the router. `None` if the router may have layers for that route.
-    publish: Option<Publish>,
+    /// Saves the busiest routes the cost of the router. `None` if the router may have layers for them.
+    direct: Option<Direct>,
 }
 
 impl From<Router> for Routes {
     fn from(router: Router) -> Self {
-        Self { router: TowerToHyperService::new(router), publish: None }
+        Self { router: TowerToHyperService::new(router), direct: None }
     }
 }
 
@@ -105,9 +109,11 @@ impl Service<Request<Incoming>> for Routes {
     type Future = NeverError<BoxFuture<'static, Response>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let response = match &self.publish {
-            Some(publish) if request.method() == Method::POST && request.uri().path() == "/v1/events" => {
-                publish(request.map(Body::new))
+        let response = match &self.direct {
+            Some(direct)
+                if request.method() == Method::POST && matches!(request.uri().path(), EVENTS | STORE) =>
+            {
+                direct(request.map(Body::new))
             }
             _ => Box::pin(self.router.call(request).map(|Ok(response)| response)),
         };
@@ -124,6 +130,7 @@ pub(crate) struct ServerState<S> {
     pub(crate) settings: ServerSettings,
     pub(crate) bodies: Bodies,
     pub(crate) shortage: RecentShortage,
+    pub(crate) store: StoreService<S>,
 }
 
 /// The minimum of [`ServerSettings::messages_bytes_max`]. The longest message has to fit: an event of 16 MiB,
@@ -142,7 +149,8 @@ impl<S: Backend> ServerState<S> {
             shutdown: Arc::new(Shutdown::default()),
         };
         let (bodies, shortage) = (Bodies::new(&settings), RecentShortage::default());
-        Ok(Arc::new(Self { backend, published, streams, settings, bodies, shortage }))
+        let store = StoreService::new(backend.clone());
+        Ok(Arc::new(Self { backend, published, streams, settings, bodies, shortage, store }))
     }
 }
 
@@ -172,8 +180,15 @@ impl Server {
         let streams = shared.streams.clone();
         let stopped = Box::new(move || stops.stopped());
         let router = routes(Arc::clone(&shared));
-        let publish = Arc::new(move |request| guarded_publish(State(Arc::clone(&shared)), request));
-        Ok(Self { router, origins: Vec::new(), publish, streams, body_bytes_max, stopped })
+        let direct = Arc::new(move |request: Request| {
+            let state = State(Arc::clone(&shared));
+            if request.uri().path() == STORE {
+                guarded_store(state, request)
+            } else {
+                guarded_publish(state, request)
+            }
+        });
+        Ok(Self { router, origins: Vec::new(), direct, streams, body_bytes_max, stopped })
     }
 
     /// Lets the web pages of these origins use all routes (CORS). They still need the token, if the server has
@@ -195,7 +210,7 @@ impl Server {
     }
 
     pub(crate) fn routes(&self) -> Routes {
-        Routes { publish: self.origins.is_empty().then(|| Arc::clone(&self.publish)), ..self.router().into() }
+        Routes { direct: self.origins.is_empty().then(|| Arc::clone(&self.direct)), ..self.router().into() }
     }
 
     /// Informs all clients that the server ends, and ends their streams.
@@ -210,10 +225,12 @@ fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
     let host = middleware::from_fn_with_state(guard, guard::check_host);
     let count = middleware::from_fn_with_state(Arc::clone(&shared.streams.metrics), count_refusals);
     Router::new()
-        .route("/v1/events", get(follow::subscribe::<S>).head(follow::check_subscription))
+        .route(EVENTS, get(follow::subscribe::<S>).head(follow::check_subscription))
         .route("/v1/subscriptions", get(subscriptions::list::<S>))
         .route("/v1/subscriptions/{name}", delete(subscriptions::remove::<S>))
         .route("/v1/subscriptions/{name}/ack", post(subscriptions::acknowledge::<S>))
+        // The layers apply to the refusal of other methods.
+        .route(STORE, MethodRouter::new())
         .route("/v1/compact", post(compact::compact::<S>))
         .route("/v1/journal", get(observe::journal::<S>))
         .route("/readyz", get(observe::ready::<S>))
@@ -229,8 +246,9 @@ fn routes<S: Backend>(shared: Arc<ServerState<S>>) -> Router {
             Problem::new(StatusCode::NOT_FOUND, format!("there is nothing at {}; {remedy}", uri.path()))
         })
         .layer(count)
-        // No layer applies to this route, so `guarded_publish` must repeat the work of each.
-        .route("/v1/events", post(guarded_publish::<S>))
+        // No layer applies to these routes, so their handlers must repeat the work of each.
+        .route(EVENTS, post(guarded_publish::<S>))
+        .route(STORE, post(guarded_store::<S>))
         .with_state(shared)
 }
 
@@ -250,6 +268,22 @@ fn guarded_publish<S: Backend>(
     let head = Box::new((head.headers, head.uri));
     Box::pin(async move {
         let response = publish::publish(&shared, head, body).await.unwrap_or_else(Problem::into_response);
+        counted(&shared.streams.metrics, response)
+    })
+}
+
+/// Works like [`guarded_publish`] for the store.
+fn guarded_store<S: Backend>(
+    State(shared): SharedState<S>,
+    request: Request,
+) -> BoxFuture<'static, Response> {
+    if let Some(refusal) = shared.settings.guard.refusal(&request) {
+        return Box::pin(std::future::ready(counted(&shared.streams.metrics, refusal)));
+    }
+    let (head, body) = request.into_parts();
+    let headers = head.headers;
+    Box::pin(async move {
+        let response = store::exchange(&shared, &headers, body).await;
         counted(&shared.streams.metrics, response)
     })
 }

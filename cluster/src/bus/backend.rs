@@ -1,6 +1,7 @@
 //! Serves the bus over HTTP. Reads come from the bus of this node, and changes go through the log.
 
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -11,7 +12,7 @@ use strandline::bus::{
 use strandline::{AppendError, CommitCounts, Condition, EventDraft, OwnedDraft, Query, Seq, Tags};
 use strandline_core::cluster::{Health, SubscriptionChange};
 use strandline_core::{Event, HistoryId, ReadError};
-use strandline_http::{Backend, BatchError, JournalStatus, Problem, ThreadedSubscriber};
+use strandline_http::{Backend, BatchError, JournalStatus, Problem, StoreReads, ThreadedSubscriber};
 use tokio::time::timeout;
 
 use super::requests::Change;
@@ -177,6 +178,10 @@ impl Backend for ReplicatedBus {
 
     fn dropped_events(&self, reason: TrimReason) -> u64 {
         EventBus::dropped_events(self.local(), reason)
+    }
+
+    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
+        self.local().store_reads()
     }
 
     /// The node itself recognises events that are published again, so the server need not read them.

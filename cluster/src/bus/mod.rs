@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use strandline::bus::{EventBus, EventBusError, Subscriber};
-use strandline::{AppendError, EventDraft, OwnedDraft, Seq, Tags};
+use strandline::{AppendError, EventDraft, EventStore, OwnedDraft, Seq, Tags};
 use strandline_core::cluster::{
     BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_batch, encode_in_batch,
 };
@@ -296,6 +296,15 @@ impl ReplicatedBus {
     #[must_use]
     pub fn local(&self) -> &EventBus {
         &self.shared.bus
+    }
+
+    /// Returns the events of the cluster as a store, whose appends and decisions go through the shared log. Call this
+    /// once, and share the store or its clones. They keep the node running until they are dropped.
+    ///
+    /// # Errors
+    /// Fails if the system cannot start a thread.
+    pub fn store(&self) -> std::io::Result<EventStore> {
+        strandline_http::store_of(self.clone())
     }
 
     /// Returns the state of this node, for metrics. It is updated several times a second.

@@ -63,7 +63,7 @@ pub enum ClientError {
 }
 
 /// The beginning of the server's answer to a path that it does not have.
-const NO_ROUTE: &str = "there is nothing at ";
+pub(super) const NO_ROUTE: &str = "there is nothing at ";
 
 impl From<SseError> for ClientError {
     fn from(error: SseError) -> Self {

@@ -18,6 +18,7 @@ pub(crate) mod refusal;
 mod retry_after;
 mod route;
 pub(crate) mod sse;
+pub(crate) mod store;
 mod subscriber;
 #[cfg(test)]
 mod tests;
@@ -372,6 +373,9 @@ enum Reuse<'a> {
     /// If the idle connection closes, the request is repeated at once on a new one. The flag is then set,
     /// because the server may have executed the request before it closed the connection.
     Repeating(&'a AtomicBool),
+    /// Works like `Repeating`, but never yields to the runtime, which may be blocked by the caller. Another thread
+    /// watches the idle connections.
+    Watched(&'a AtomicBool),
 }
 
 /// Sends a request, and returns the head of the answer with its connection.
@@ -380,8 +384,8 @@ async fn send_now(
     request: Request<Bytes>,
     reuse: Reuse<'_>,
 ) -> Result<(Connection, Response<Incoming>), ClientError> {
-    if let Reuse::Repeating(was_lost) = reuse
-        && let Some(mut connection) = node.pool.take().await
+    if let Reuse::Repeating(was_lost) | Reuse::Watched(was_lost) = reuse
+        && let Some(mut connection) = node.pool.take(reuse).await
     {
         match connection.send(request.clone()).await {
             Err(ClientError::Http(_)) => was_lost.store(true, Ordering::Relaxed),

@@ -20,7 +20,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::time::Instant;
 
 use super::error::ClientError;
-use super::{Connect, Stream, in_time, refusal};
+use super::{Connect, Reuse, Stream, in_time, refusal};
 
 /// The longest time for which an idle connection is reused. The server closes one after 10 s, and some
 /// proxies after 5 s.
@@ -50,11 +50,13 @@ pub(super) struct Connection {
 
 impl Pool {
     /// Removes and returns a connection that is not known to be closed.
-    pub(super) async fn take(&self) -> Option<Connection> {
+    pub(super) async fn take(&self, reuse: Reuse<'_>) -> Option<Connection> {
         loop {
             let mut connection = self.take_newest()?;
-            // A runtime that has not run for a while learns only now that the server closed the socket.
-            tokio::task::yield_now().await;
+            if let Reuse::Repeating(_) = reuse {
+                // A runtime that has not run for a while learns only now that the server closed the socket.
+                tokio::task::yield_now().await;
+            }
             poll_fn(|context| {
                 poll_driver(&mut connection.driver, context);
                 Poll::Ready(())

@@ -1,0 +1,218 @@
+//! An [`EventStore`] on a server or a cluster.
+
+mod in_process;
+mod own_runtime;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, Response, StatusCode};
+use bytes::Bytes;
+use serde::Deserialize;
+use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
+use strandline::{EventStore, StoreError};
+use strandline_core::Monotonic;
+use strandline_core::remote::{Answer, Cause, Failure};
+use tokio::time::{sleep, timeout};
+
+use super::error::NO_ROUTE;
+use super::refusal::refused;
+use super::route::{REPEAT_FOR, Route};
+use super::{Client, ClientError, Reuse, no_answer};
+use crate::store::service::RuntimeClock;
+use crate::store::wire;
+pub use in_process::store_of;
+use own_runtime::OwnRuntime;
+
+/// The longest answer. It has about 1 MiB of events, and the rest of an atomic batch.
+const ANSWER_BYTES_MAX: usize = 128 << 20;
+/// An attempt gets another millisecond for this many bytes of its request.
+const UPLOAD_BYTES_PER_MS: usize = 1_000;
+
+/// Returns the store of a server, or of the nodes of a cluster, whose addresses are separated by commas. It has the
+/// same calls and guarantees as [`EventStore::open`].
+///
+/// ```no_run
+/// use strandline::{OwnedDraft, StoreError};
+///
+/// # fn main() -> Result<(), StoreError> {
+/// let store = strandline_http::connect("http://a:7878,http://b:7878")?;
+/// store.append(&[OwnedDraft::new("booked", "/hotel", "{}").tag("room:1")])?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// This call sends nothing, and starts one thread. A later call repeats its request after a lost answer, also at
+/// another node, and its events are stored only once. It gives up if no server answers for a minute. Connect once, and
+/// share the store or its clones. [`Client::new`] describes the addresses.
+///
+/// # Errors
+/// Returns [`StoreError::Invalid`] if an address has another form.
+pub fn connect(addresses: &str) -> Result<EventStore, StoreError> {
+    let client = Client::new(addresses).map_err(|error| Failure::new(Cause::Invalid, error))?;
+    connect_with(client, REPEAT_FOR)
+}
+
+/// Works like [`connect`] with the addresses and the token of a client. A call gives up if no server answers for
+/// `timeout`.
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use strandline_http::client::Client;
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let token = std::fs::read_to_string("token")?;
+/// let client = Client::new("https://events.example.com")?.with_token(token.trim());
+/// let store = strandline_http::connect_with(client, Duration::from_secs(60))?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// Returns [`StoreError::Unavailable`] if the system cannot start a thread.
+pub fn connect_with(client: Client, timeout: Duration) -> Result<EventStore, StoreError> {
+    let store = on_own_runtime(|| HttpLink::new(client), timeout);
+    Ok(store
+        .map_err(|error| Failure::new(Cause::Temporary, format_args!("cannot start a thread: {error}")))?)
+}
+
+fn on_own_runtime<L: Link>(link: impl FnOnce() -> L, timeout: Duration) -> io::Result<EventStore> {
+    // A fork has the random keys of its parent.
+    let high = strandline::random_seed() ^ u64::from(std::process::id());
+    let first_id = u128::from(high) << 64 | u128::from(strandline::random_seed());
+    Ok(store_on(OwnRuntime::new(link)?, timeout, first_id))
+}
+
+impl Client {
+    /// Returns a store whose async calls run on the caller's runtime, for a simulation. Each store needs other `ids`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn store_on_this_runtime(self, timeout: Duration, ids: u64) -> EventStore {
+        store_on(HttpLink::new(self), timeout, u128::from(ids) << 64)
+    }
+}
+
+/// Sends requests on the current runtime.
+struct HttpLink {
+    client: Client,
+    clock: RuntimeClock,
+}
+
+impl Timer for HttpLink {
+    fn now(&self) -> Monotonic {
+        self.clock.now()
+    }
+
+    fn sleep(&self, ms: u64) -> Boxed<'static, ()> {
+        self.clock.sleep(ms)
+    }
+}
+
+impl Link for HttpLink {
+    fn address(&self) -> String {
+        self.client.address()
+    }
+
+    fn nodes(&self) -> u32 {
+        u32::try_from(self.client.nodes.list.len()).unwrap_or(u32::MAX)
+    }
+
+    fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
+        Box::pin(async move {
+            let mut route = Route::new(&self.client);
+            let mut failure = match self.attempt_at(&route, attempt).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+            failure.message = format!("{}: {}", route.name(), failure.message);
+            if failure.cause != Cause::Invalid {
+                route.move_on();
+            }
+            Err(failure)
+        })
+    }
+}
+
+impl HttpLink {
+    fn new(client: Client) -> Self {
+        Self { client, clock: RuntimeClock::new() }
+    }
+
+    async fn attempt_at(&self, route: &Route, attempt: Attempt<'_>) -> Result<Answer, Failure> {
+        let limit = Duration::from_millis(attempt.limit_ms);
+        let pause = route.pause();
+        if !pause.is_zero() {
+            sleep(pause.min(limit)).await;
+        }
+        if pause > limit {
+            return Err(Failure::new(Cause::Temporary, "the server has asked for a pause"));
+        }
+        let was_lost = AtomicBool::new(false);
+        let mut failure = match self.post(route.node(), attempt, &was_lost).await {
+            Ok(response) if response.status().is_success() => match wire::answer::parse(response.body()) {
+                Ok(answer) => return Ok(answer),
+                Err(why) => Failure {
+                    may_take_effect: true,
+                    ..Failure::new(Cause::Refused, ClientError::Answer(why))
+                },
+            },
+            Ok(response) => failure_of_refusal(&response),
+            Err(error) => failure_of(&error),
+        };
+        failure.may_take_effect |= was_lost.load(Ordering::Relaxed);
+        Err(failure)
+    }
+
+    /// Sends a request, and returns its answer with any status.
+    async fn post(
+        &self,
+        node: usize,
+        attempt: Attempt<'_>,
+        was_lost: &AtomicBool,
+    ) -> Result<Response<Bytes>, ClientError> {
+        let head =
+            self.client.request(node, Method::POST, "/v1/store").header(CONTENT_TYPE, "application/json");
+        let body = wire::request::encode(attempt.request);
+        let upload_ms = (body.len() / UPLOAD_BYTES_PER_MS) as u64;
+        let limit = Duration::from_millis(attempt.limit_ms.saturating_add(upload_ms));
+        let node = &self.client.nodes.list[node];
+        let sent = self.client.send(node, head, body.into(), Reuse::Watched(was_lost));
+        let (connection, response) = timeout(limit, sent).await.map_err(|_| no_answer())??;
+        node.pool.finish(connection, response, ANSWER_BYTES_MAX).await
+    }
+}
+
+#[derive(Deserialize)]
+struct Refusal {
+    kind: String,
+    detail: String,
+}
+
+fn failure_of_refusal(response: &Response<Bytes>) -> Failure {
+    if let Ok(Refusal { kind, detail }) = serde_json::from_slice(response.body())
+        && let Some(cause) = wire::cause_of(&kind)
+    {
+        return Failure::new(cause, detail);
+    }
+    match refused(response.status(), response.body()) {
+        ClientError::Refused { detail, .. }
+            if detail.strip_prefix(NO_ROUTE) == Some("/v1/store; see /v1/events") =>
+        {
+            Failure::new(Cause::Refused, "the server runs a release without `POST /v1/store`; upgrade it")
+        }
+        error => failure_of(&error),
+    }
+}
+
+fn failure_of(error: &ClientError) -> Failure {
+    let cause = if error.status() == Some(StatusCode::PAYLOAD_TOO_LARGE) {
+        Cause::Invalid
+    } else if error.is_temporary() {
+        Cause::Temporary
+    } else {
+        Cause::Refused
+    };
+    Failure { may_take_effect: error.may_take_effect(), ..Failure::new(cause, error) }
+}

@@ -1,0 +1,53 @@
+//! The reads that the store needs from a bus.
+
+use std::sync::Arc;
+
+use strandline::bus::EventBus;
+use strandline_core::Seq;
+use strandline_core::remote::{Failure, Found, Place, Request, Wake};
+
+use crate::transport::BoxFuture;
+
+/// The events of one server or node. Its methods do not block the calling thread.
+pub trait StoreReads: Send + Sync {
+    /// Runs [`look_up`](strandline_core::remote::look_up).
+    fn look_up<'a>(
+        &'a self,
+        place: Place,
+        request: &'a Arc<Request>,
+        stored: Option<Seq>,
+    ) -> BoxFuture<'a, Result<Found, Failure>>;
+
+    /// Waits for a new durable event, or until a lookup would fail.
+    fn wait(&self, wake: Wake) -> BoxFuture<'_, ()>;
+
+    /// Whether the bus drops old events only because that is the default.
+    fn has_default_size(&self) -> bool;
+}
+
+impl StoreReads for EventBus {
+    fn look_up<'a>(
+        &'a self,
+        place: Place,
+        request: &'a Arc<Request>,
+        stored: Option<Seq>,
+    ) -> BoxFuture<'a, Result<Found, Failure>> {
+        Box::pin(self.events().look_up_async(place, request, stored))
+    }
+
+    fn wait(&self, Wake { after, query, on_progress }: Wake) -> BoxFuture<'_, ()> {
+        let position = self.events().position(after);
+        let mut feed = self.events().follow(query.after(position));
+        Box::pin(async move {
+            while let Ok(Some(batch)) = feed.next_batch_async().await {
+                if on_progress || !batch.is_empty() {
+                    return;
+                }
+            }
+        })
+    }
+
+    fn has_default_size(&self) -> bool {
+        Self::has_default_size(self)
+    }
+}

@@ -1,0 +1,178 @@
+//! Performs the steps of a request that [`Serving`] chooses, on a bus or on a node of a cluster.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use strandline::AppendError;
+use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
+use strandline_core::remote::{Answer, Cause, Failure, KeptTurns, Place, Request, Serving, Step, Wake};
+use strandline_core::{Condition, Monotonic, Seq};
+use tokio::time::{Instant, sleep};
+
+use super::reads::StoreReads;
+use crate::backend::Backend;
+use crate::connections::Shutdown;
+use crate::publish::BatchError;
+
+/// The clock of the current runtime.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RuntimeClock(Instant);
+
+impl RuntimeClock {
+    pub(crate) fn new() -> Self {
+        Self(Instant::now())
+    }
+}
+
+impl Timer for RuntimeClock {
+    fn now(&self) -> Monotonic {
+        Monotonic::from_millis(u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX))
+    }
+
+    fn sleep(&self, ms: u64) -> Boxed<'static, ()> {
+        Box::pin(sleep(Duration::from_millis(ms)))
+    }
+}
+
+/// The store of one server or node.
+pub(crate) struct StoreService<S> {
+    backend: S,
+    /// `None` if the backend has no store.
+    reads: Option<Arc<dyn StoreReads>>,
+    place: Place,
+    turns: SharedTurns,
+    clock: RuntimeClock,
+}
+
+/// The result of a request.
+pub(crate) struct Outcome {
+    pub(crate) answer: Result<Answer, Failure>,
+    /// The result of its append, unless it has made none or has lost to another event.
+    pub(crate) appended: Option<Result<(), AppendError>>,
+}
+
+/// A request in progress.
+struct Call<'a, S> {
+    service: &'a StoreService<S>,
+    reads: &'a dyn StoreReads,
+    request: &'a Arc<Request>,
+    serving: Serving,
+    turn: Option<SharedTurn<'a>>,
+    appended: Option<Result<(), AppendError>>,
+}
+
+impl<S: Backend> StoreService<S> {
+    pub(crate) fn new(backend: S) -> Self {
+        let place = if backend.health().is_some() { Place::Node } else { Place::Server };
+        let reads = backend.store_reads();
+        Self { backend, reads, place, turns: SharedTurns::default(), clock: RuntimeClock::new() }
+    }
+
+    pub(crate) async fn serve(&self, request: &Arc<Request>, shutdown: &Shutdown) -> Outcome {
+        let Some(reads) = self.reads.as_deref() else {
+            let message = "the backend of this server has no store; pass an `EventBus` or a `ReplicatedBus` itself to the server";
+            return Outcome { answer: Err(Failure::new(Cause::Refused, message)), appended: None };
+        };
+        let turn = self.take_turn(request).await;
+        let serving = Serving::new(self.place, self.clock.now());
+        let mut call = Call { service: self, reads, request, serving, turn, appended: None };
+        let mut answer = call.run(shutdown).await;
+        if let Ok(answer @ Answer { conflict: Some(_), .. }) = &mut answer
+            && let Some((turn, id)) = call.turn.zip(request.turn)
+        {
+            turn.keep(id);
+            answer.has_turn = true;
+        }
+        Outcome { answer, appended: call.appended }
+    }
+
+    /// Waits for the turn of an append. Any other request ends the turn that it names.
+    async fn take_turn(&self, request: &Request) -> Option<SharedTurn<'_>> {
+        if request.append.is_none() {
+            if let Some(id) = request.turn {
+                self.turns.end(&self.clock, id);
+            }
+            return None;
+        }
+        let deadline = self.clock.now().after(KeptTurns::WAIT_MS);
+        let mut turn = self.turns.of_request(&self.clock, request);
+        turn.take(|| self.clock.now() >= deadline).await;
+        Some(turn)
+    }
+}
+
+impl<S: Backend> Call<'_, S> {
+    async fn run(&mut self, shutdown: &Shutdown) -> Result<Answer, Failure> {
+        let mut first_step = self.serving.first_step(self.request);
+        loop {
+            let step = match first_step.take() {
+                Some(step) => step,
+                None => self.look_up().await,
+            };
+            match step {
+                Step::Answer(answer) => return Ok(answer),
+                Step::Refuse(failure) => return Err(failure),
+                Step::Confirm => self.confirm(Seq::LAST).await?,
+                Step::Append(condition) => self.append(&condition).await?,
+                Step::Wait { wake, until } => Box::pin(self.wait(wake, until, shutdown)).await,
+            }
+        }
+    }
+
+    async fn look_up(&mut self) -> Step {
+        let found = self.reads.look_up(self.service.place, self.request, self.serving.stored()).await;
+        self.serving.next_step(self.request, found, self.service.clock.now())
+    }
+
+    async fn confirm(&self, sequence: Seq) -> Result<(), Failure> {
+        let confirmed = Box::pin(self.service.backend.confirm(sequence)).await;
+        confirmed.map_err(|error| Failure::new(Cause::Temporary, error))
+    }
+
+    /// Offers the events. After a conflict, the next lookup finds the other event, which may be an earlier attempt.
+    async fn append(&mut self, condition: &Condition) -> Result<(), Failure> {
+        if self.reads.has_default_size() {
+            let message = "this server drops old events by default, and decisions would then fail; start it with `--max-size none` (in a program, `BusSettings::keep_all()`), or choose a limit";
+            return Err(Failure::new(Cause::Refused, message));
+        }
+        let events = self.request.append.as_ref().map_or(&[][..], |append| append.events());
+        let stored = self.service.backend.publish_atomic_tagged(events, Some(condition));
+        if self.request.turn.is_none() {
+            // Appends without a decision share their syncs.
+            self.turn = None;
+        }
+        match stored.await {
+            Ok(numbers) => {
+                // The next decision on these entities can read the events now.
+                self.turn = None;
+                self.appended = Some(Ok(()));
+                self.serving.note_stored(numbers.start);
+                Ok(())
+            }
+            Err(BatchError::Append(AppendError::Conflict { seq })) => self.confirm(seq).await,
+            Err(BatchError::Append(error)) => {
+                self.appended = Some(Err(error));
+                Err(append_failure(error))
+            }
+            Err(error) => Err(Failure::new(Cause::Refused, error)),
+        }
+    }
+
+    async fn wait(&mut self, wake: Wake, until: Monotonic, shutdown: &Shutdown) {
+        let clock = &self.service.clock;
+        let left_ms = until.as_millis().saturating_sub(clock.now().as_millis());
+        tokio::select! {
+            biased; // the simulator needs a fixed order
+            () = shutdown.begun() => self.serving.stop_waiting(),
+            () = self.reads.wait(wake) => {}
+            () = clock.sleep(left_ms) => {}
+        }
+    }
+}
+
+impl<S> fmt::Debug for StoreService<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreService").field("place", &self.place).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,155 @@
+//! Writes and parses an answer.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, Serializer};
+use strandline_core::remote::{Answer, Page};
+use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
+
+use super::{ReceivedEvent, SentEvent};
+
+/// The JSON of an event or a page is at most this much longer than twice its frames.
+const MEMBERS_BYTES: usize = 128;
+
+#[derive(Serialize)]
+struct SentAnswer<'a> {
+    reads: Vec<SentPage<'a>>,
+    cursor: String,
+    fresh: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stored: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conflict: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    turn: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct SentPage<'a> {
+    #[serde(serialize_with = "serialize_events")]
+    events: &'a [Bytes],
+    position: String,
+    cursor: String,
+    more: bool,
+}
+
+fn serialize_events<S: Serializer>(frames: &[Bytes], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(frames.iter().map(|frame| sent_event(frame)))
+}
+
+fn sent_event(frame: &[u8]) -> SentEvent<'_> {
+    let event = EventFraming::decode(frame).expect("a lookup returns only verified frames");
+    let fields = EventDraft {
+        domain: event.domain,
+        event_type: event.event_type,
+        source: event.source,
+        payload: event.payload,
+        timestamp: Some(event.timestamp),
+    };
+    SentEvent {
+        sequence: Some(event.seq.get()),
+        continues: Some(EventFraming::continues(frame)),
+        ..SentEvent::new(fields, EventFraming::tags(frame))
+    }
+}
+
+/// Returns the most memory that an answer and its JSON need together, in bytes.
+pub(crate) fn memory_of(answer: &Answer) -> usize {
+    let frames = answer.pages.iter().flat_map(|page| &page.frames);
+    let events: usize = frames.map(|frame| 3 * frame.len() + MEMBERS_BYTES).sum();
+    events + (answer.pages.len() + 2) * MEMBERS_BYTES
+}
+
+/// Returns the body of an answer.
+pub(crate) fn encode(answer: &Answer) -> Vec<u8> {
+    let pages = answer.pages.iter().map(|page| SentPage {
+        events: &page.frames,
+        position: page.position.to_string(),
+        cursor: page.cursor.to_string(),
+        more: page.has_more,
+    });
+    let sent = SentAnswer {
+        reads: pages.collect(),
+        cursor: answer.cursor.to_string(),
+        fresh: answer.is_fresh,
+        stored: answer.stored.map(Seq::get),
+        conflict: answer.conflict.map(Seq::get),
+        turn: answer.has_turn.then_some(true),
+    };
+    let mut json = Vec::with_capacity(memory_of(answer) / 2);
+    serde_json::to_writer(&mut json, &sent).expect("an answer has only strings as keys");
+    json.shrink_to_fit();
+    json
+}
+
+#[derive(Deserialize)]
+struct ReceivedAnswer<'a> {
+    #[serde(borrow)]
+    reads: Vec<ReceivedPage<'a>>,
+    cursor: Cow<'a, str>,
+    fresh: bool,
+    stored: Option<u64>,
+    conflict: Option<u64>,
+    #[serde(default)]
+    turn: bool,
+}
+
+#[derive(Deserialize)]
+struct ReceivedPage<'a> {
+    #[serde(borrow)]
+    events: Vec<StoredEvent<'a>>,
+    #[serde(borrow)]
+    position: Cow<'a, str>,
+    #[serde(borrow)]
+    cursor: Cow<'a, str>,
+    more: bool,
+}
+
+#[derive(Deserialize)]
+struct StoredEvent<'a> {
+    sequence: u64,
+    time: i64,
+    domain: u8,
+    #[serde(rename = "type")]
+    event_type: String,
+    source: String,
+    tags: Vec<String>,
+    text: Option<String>,
+    #[serde(borrow)]
+    base64: Option<Cow<'a, str>>,
+    continues: bool,
+}
+
+/// Parses the body of an answer.
+pub(crate) fn parse(json: &[u8]) -> Result<Answer, String> {
+    let received: ReceivedAnswer<'_> = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    Ok(Answer {
+        pages: received.reads.into_iter().map(parse_page).collect::<Result<_, _>>()?,
+        cursor: parse_position(&received.cursor)?,
+        is_fresh: received.fresh,
+        stored: received.stored.map(Seq::new),
+        conflict: received.conflict.map(Seq::new),
+        has_turn: received.turn,
+    })
+}
+
+fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
+    let mut page = Page {
+        frames: Vec::with_capacity(received.events.len()),
+        position: parse_position(&received.position)?,
+        cursor: parse_position(&received.cursor)?,
+        has_more: received.more,
+    };
+    for event in received.events {
+        let StoredEvent { sequence, time, domain, event_type, source, tags, text, base64, continues } = event;
+        let fields =
+            ReceivedEvent { time: Some(time), domain: Some(domain), event_type, source, tags, text, base64 };
+        page.push(Seq::new(sequence), &fields.into_draft()?, continues).map_err(|error| error.to_string())?;
+    }
+    Ok(page)
+}
+
+fn parse_position(text: &str) -> Result<Position, String> {
+    text.parse().map_err(|_| "a position is not valid".into())
+}

@@ -1,0 +1,105 @@
+//! The JSON of `POST /v1/store`, for the server and the client. `docs/store-protocol.md` describes it.
+
+pub(crate) mod answer;
+pub(crate) mod request;
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde::{Serialize, Serializer};
+use strandline_core::remote::Cause;
+use strandline_core::{EventDraft, OwnedDraft, Tags, Timestamp};
+
+/// The member `kind` of each refusal that has one.
+const KINDS: [(Cause, &str); 6] = [
+    (Cause::Invalid, "invalid"),
+    (Cause::StalePosition, "stale_position"),
+    (Cause::MissingEvents, "missing_events"),
+    (Cause::Corrupt, "corrupt"),
+    (Cause::Storage, "storage"),
+    (Cause::Refused, "refused"),
+];
+
+pub(crate) fn kind_of(cause: Cause) -> Option<&'static str> {
+    KINDS.iter().find(|(known, _)| *known == cause).map(|(_, kind)| *kind)
+}
+
+pub(crate) fn cause_of(kind: &str) -> Option<Cause> {
+    KINDS.iter().find(|(_, known)| *known == kind).map(|(cause, _)| *cause)
+}
+
+/// An event to send. A new one has no number, and does not state its batch.
+#[derive(Serialize)]
+struct SentEvent<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    time: Option<i64>,
+    domain: u8,
+    #[serde(rename = "type")]
+    event_type: &'a str,
+    source: &'a str,
+    #[serde(serialize_with = "serialize_tags")]
+    tags: Tags<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    text: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    continues: Option<bool>,
+}
+
+impl<'a> SentEvent<'a> {
+    fn new(event: EventDraft<'a>, tags: Tags<'a>) -> Self {
+        // JSON needs six bytes for most control characters.
+        let has_long_escape = |byte: &u8| *byte < b' ' && !matches!(byte, b'\n' | b'\r' | b'\t');
+        let text = str::from_utf8(event.payload).ok().filter(|_| !event.payload.iter().any(has_long_escape));
+        Self {
+            sequence: None,
+            time: event.timestamp.map(Timestamp::as_millis),
+            domain: event.domain,
+            event_type: event.event_type,
+            source: event.source,
+            tags: tags.without_call(),
+            text,
+            base64: text.is_none().then(|| BASE64_STANDARD.encode(event.payload)),
+            continues: None,
+        }
+    }
+}
+
+fn serialize_tags<S: Serializer>(tags: &Tags<'_>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(tags.iter())
+}
+
+/// The members that a received event has in a request and in an answer.
+struct ReceivedEvent<'a> {
+    time: Option<i64>,
+    domain: Option<u8>,
+    event_type: String,
+    source: String,
+    tags: Vec<String>,
+    text: Option<String>,
+    base64: Option<Cow<'a, str>>,
+}
+
+impl ReceivedEvent<'_> {
+    fn into_draft(self) -> Result<OwnedDraft, String> {
+        let payload = match (self.text, self.base64) {
+            (Some(_), Some(_)) => return Err("it has both `text` and `base64`; send only one of them".into()),
+            (None, Some(encoded)) => BASE64_STANDARD
+                .decode(&*encoded)
+                .map_err(|error| format!("`base64` is not standard Base64 with padding: {error}"))?,
+            (text, None) => text.unwrap_or_default().into_bytes(),
+        };
+        let mut draft = OwnedDraft::new(self.event_type, self.source, payload).tagged(self.tags);
+        if let Some(domain) = self.domain {
+            draft = draft.domain(domain);
+        }
+        if let Some(time) = self.time {
+            draft = draft.at(Timestamp::from_millis(time));
+        }
+        Ok(draft)
+    }
+}
