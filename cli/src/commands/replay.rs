@@ -140,7 +140,7 @@ fn print_missed(
                 let selected = |(event, tags): &(Event<'_>, Tags<'_>)| {
                     query.matches(event, *tags) && times.select(Some(event.timestamp))
                 };
-                for event in batch.tagged().filter(selected) {
+                for event in batch.records().tagged().filter(selected) {
                     print::<EventFraming>(event, format, out)?;
                 }
             }

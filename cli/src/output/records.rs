@@ -205,7 +205,7 @@ fn print_event(event: &Event<'_>, tags: Tags<'_>, body: &Body<'_>, out: &mut imp
         domain: event.domain,
         event_type: event.event_type,
         source: event.source,
-        tags: tags.iter().collect(),
+        tags: tags.without_call().iter().collect(),
         body,
     };
     Ok(serde_json::to_writer(out, &line)?)

@@ -24,7 +24,7 @@ impl OwnBus for Own<'_> {
             if batch_end < next {
                 batch_end = view.batch_end(next);
             }
-            let draft = (event.as_event().into(), event.tags());
+            let draft = (event.as_event().into(), event.stored_tags());
             Ok((event.seq(), encode_in_batch(draft, event.timestamp(), next < batch_end)))
         })
     }

@@ -83,9 +83,10 @@ impl<F: Framing> Batch<F> {
 }
 
 impl Batch<EventFraming> {
-    /// Iterates over the events in order, each with its tags.
+    /// Iterates over the events in order, each with its tags. This leaves out a last tag `strandline.call:ID`,
+    /// by which a server recognises a repeated request.
     pub fn tagged(&self) -> impl Iterator<Item = (Event<'_>, Tags<'_>)> + Clone {
-        self.records().tagged()
+        self.records().tagged().map(|(event, tags)| (event, tags.without_call()))
     }
 }
 
@@ -118,7 +119,7 @@ impl<'a, F: Framing> Records<'a, F> {
         self.next_frame().map(|(frame, record)| (F::links(frame), record))
     }
 
-    /// Iterates over the records with their tags.
+    /// Iterates over the records with all their stored tags, as copies and queries need them.
     #[doc(hidden)]
     pub fn tagged(mut self) -> impl Iterator<Item = (F::Record<'a>, Tags<'a>)> + Clone {
         core::iter::from_fn(move || self.next_frame().map(|(frame, record)| (record, F::tags(frame))))

@@ -29,6 +29,7 @@ impl Item {
     pub(super) fn new(found: Found<'_>, tags: Tags<'_>) -> Self {
         match found {
             Found::Event(event) => {
+                let tags = tags.without_call();
                 Self { json: with_sequence(&to_json(&event, tags), event.seq), covers: event.seq..=event.seq }
             }
             Found::Missing(gap) => {

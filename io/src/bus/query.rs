@@ -64,8 +64,8 @@ impl EventBus {
         self.query_tagged(query, by, |found, _| each(found))
     }
 
-    /// Works like [`query`](Self::query), but `by` takes the place of the filter, and `each` also gets the tags.
-    /// It returns the events around lost files, so the caller must ask `query` for those.
+    /// Works like [`query`](Self::query), but `by` takes the place of the filter, and `each` also gets the stored
+    /// tags. It returns the events around lost files, so the caller must ask `query` for those.
     ///
     /// # Errors
     /// Returns the errors of [`query`](Self::query).
@@ -82,7 +82,7 @@ impl EventBus {
         loop {
             let passed = match events.with_view(|view| cursor.poll(view)) {
                 QueryStep::Events(batch) => {
-                    let mut matching = batch.tagged().filter(|(event, tags)| cursor.selects(event, *tags));
+                    let mut matching = batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
                     matching.try_for_each(|(event, tags)| each(Found::Event(event), tags))
                 }
                 QueryStep::Missing(gap) => each(Found::Missing(gap), Tags::NONE),

@@ -181,7 +181,8 @@ impl Writer {
         }
         let found = next.transpose().map_err(Failure::problem)?;
         let is_same = found.is_some_and(|found| {
-            let (has_same_tags, found) = (found.tags().iter().eq(event.event.tags()), found.as_event());
+            let has_same_tags = found.stored_tags() == event.event.tags();
+            let found = found.as_event();
             let draft = EventDraft::new(found.event_type, found.source, found.payload).at(found.timestamp);
             found.seq == number
                 && has_same_tags

@@ -14,7 +14,10 @@ use crate::journal::Journal;
 use crate::journal::read::open_journal::OpenJournalFiles;
 
 /// An event that does not borrow from the journal. Its bytes are reference-counted, so a clone is cheap.
-#[derive(Clone, PartialEq, Eq)]
+///
+/// Two events are equal if their fields, their [tags](Self::tags) and
+/// [`continues_batch`](Self::continues_batch) are equal.
+#[derive(Clone)]
 pub struct OwnedEvent {
     pub(crate) frame: Bytes,
 }
@@ -65,9 +68,17 @@ impl OwnedEvent {
         self.as_event().source
     }
 
-    /// Returns the tags of the event.
+    /// Returns the tags of the event. This leaves out a last tag `strandline.call:ID`, by which a server
+    /// recognises a repeated request.
     #[must_use]
     pub fn tags(&self) -> Tags<'_> {
+        self.stored_tags().without_call()
+    }
+
+    /// Returns all tags, including the one that a server has added. A copy of the event needs these.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stored_tags(&self) -> Tags<'_> {
         EventFraming::tags(&self.frame)
     }
 
@@ -84,6 +95,16 @@ impl OwnedEvent {
         EventFraming::continues(&self.frame)
     }
 }
+
+impl PartialEq for OwnedEvent {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_event() == other.as_event()
+            && self.tags() == other.tags()
+            && self.continues_batch() == other.continues_batch()
+    }
+}
+
+impl Eq for OwnedEvent {}
 
 impl fmt::Debug for OwnedEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
