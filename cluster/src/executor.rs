@@ -132,7 +132,7 @@ impl<E: Engine + Send + 'static> Executor<E> {
     /// commands before `recorded`.
     fn submit(&self, seq: Seq, command: &Bytes, recorded: Seq) -> Result<Option<SessionTicket>, Failure> {
         if seq >= recorded {
-            return Ok(Some(self.session.submit_if_next(seq, command)?));
+            return Ok(Some(self.session.submit_replicated(seq, command)?));
         }
         compare(&self.session, seq, std::slice::from_ref(command))
             .map_err(|error| Failure::Stopped(error.to_string()))?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use strandline::session::{Session, SessionJournal, SessionOpenError, SessionSettings, Setup};
 use strandline::tools::read_membership;
-use strandline::{Directory, Engine, Seq};
+use strandline::{Directory, Engine, NodeGuard, RecordFraming, Seq};
 use strandline_core::Monotonic;
 use strandline_core::cluster::{
     CLIENT_BYTES_MAX, Health, LogEnd, LogRecord, Numbered, NumberedCommand, Replica, SharedLog, Status,
@@ -48,6 +48,7 @@ struct Shared<E: Engine> {
     task: Mutex<Receiver<()>>,
     /// Keeps the threads of the cluster.
     _runtime: Arc<Background>,
+    _guard: NodeGuard<RecordFraming>,
 }
 
 impl<E: Engine> Drop for Shared<E> {
@@ -136,7 +137,8 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
         read.map_err(|stopped| SubmitError::Stopped(stopped.to_string().into()))
     }
 
-    /// Returns the session of this node, for its journals and snapshots. Submit nothing to it directly.
+    /// Returns the session of this node, for its journals and snapshots. It refuses commands, because they
+    /// would bypass the log.
     #[must_use]
     pub fn local(&self) -> &Session<Numbered<E>> {
         &self.shared.session
@@ -262,6 +264,7 @@ fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
 ) -> Result<ReplicatedSession<E>, ClusterOpenError> {
     let suffix = format!("/{}/{:x}", cluster.node, strandline::random_seed());
     let clients = Arc::new(Clients::new(suffix, waiting_max, Arc::clone(&link.vitals)));
+    let guard = session.attach_node();
     let executed = Arc::new(Notify::new());
     let (blocks, received) = mpsc::channel(BLOCKS_MAX);
     let executor =
@@ -287,6 +290,7 @@ fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     let runtime = Arc::clone(&cluster.runtime);
     let shared = Shared {
         session,
+        _guard: guard,
         clients,
         submitted,
         wake: executed,

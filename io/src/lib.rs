@@ -79,6 +79,8 @@ pub use journal::decide::loaded::Loaded;
 pub use journal::decide::sets::StateSet;
 pub use journal::decide::states::{State, States};
 pub use journal::read::record_iter::OwnedEvent;
+#[doc(hidden)]
+pub use journal::replicate::NodeGuard;
 pub use maintenance::*;
 pub use raw::*;
 pub use store::files::directory::Directory;

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use strandline::bus::{EventBus, EventBusError, Subscriber};
-use strandline::{AppendError, EventDraft, EventStore, OwnedDraft, Seq, Tags};
+use strandline::{AppendError, EventDraft, EventFraming, EventStore, NodeGuard, OwnedDraft, Seq, Tags};
 use strandline_core::cluster::{
     BusMember, BusReplica, Condition, Health, LogEnd, SharedLog, Status, encode_batch, encode_in_batch,
 };
@@ -68,6 +68,8 @@ struct Handle {
     /// Disconnected when the task of the node has ended.
     task: Mutex<std::sync::mpsc::Receiver<()>>,
     _runtime: Arc<Background>,
+    /// Keeps local writes out, even after the node has stopped.
+    _guard: Arc<NodeGuard<EventFraming>>,
 }
 
 impl Drop for Handle {
@@ -290,9 +292,9 @@ impl ReplicatedBus {
 
     /// Returns the bus of this node, to read its events.
     ///
-    /// Do not publish to it, and do not call its `decide` or `decide_async`, because those events would bypass
-    /// the log. To decide, read with `local().events().matching`, pass the condition to
-    /// [`publish_tagged`](Self::publish_tagged), and repeat both after a conflict.
+    /// Its events can be behind those of other nodes. Until the last handle on the node is dropped, this bus and
+    /// all its clones refuse appends and decisions with [`DraftError::LocalWrite`], because those would bypass
+    /// the log. Use `store()`, or [publish](Self::publish_tagged) through the node.
     #[must_use]
     pub fn local(&self) -> &EventBus {
         &self.shared.bus
@@ -335,6 +337,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     /// # Errors
     /// Returns a [`ClusterOpenError`] if the bus does not belong to the log.
     pub fn bus(&self, bus: EventBus) -> Result<ReplicatedBus, ClusterOpenError> {
+        let guard = Arc::new(bus.events().attach_node());
         // This node does not know where the subscribers connected before it started.
         for name in bus.subscriptions().into_iter().filter_map(|status| status.name) {
             bus.handle_connected_elsewhere(&name);
@@ -351,14 +354,19 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         remember_events(&bus, &mut replica)?;
         let mut member = BusMember::new(replica);
         bus.with_core(|_, events| member.remember_features(events));
-        let (bus, began) = (self.start_bus(bus, member)?, Instant::now());
+        let (bus, began) = (self.start_bus(bus, member, guard)?, Instant::now());
         while bus.health().condition == Condition::CatchingUp && began.elapsed() < JOIN_WITHIN {
             thread::sleep(Duration::from_millis(5));
         }
         Ok(bus)
     }
 
-    fn start_bus(&self, bus: EventBus, member: BusMember) -> Result<ReplicatedBus, ClusterOpenError> {
+    fn start_bus(
+        &self,
+        bus: EventBus,
+        member: BusMember,
+        guard: Arc<NodeGuard<EventFraming>>,
+    ) -> Result<ReplicatedBus, ClusterOpenError> {
         let (stop, mut link) = (Arc::<Stop>::default(), self.link()?);
         let (work, received) = mpsc::unbounded_channel();
         let (requests, incoming) = mpsc::unbounded_channel();
@@ -371,6 +379,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             recorded: end,
             applied: signal,
             vitals: Arc::clone(&vitals),
+            _guard: Arc::clone(&guard),
         };
         let mut node = Node {
             bus: bus.clone(),
@@ -406,6 +415,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             thread: Mutex::new(Some(thread)),
             task: task.into(),
             _runtime: Arc::clone(&self.runtime),
+            _guard: guard,
         };
         Ok(ReplicatedBus { shared: Arc::new(handle) })
     }

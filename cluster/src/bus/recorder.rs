@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use strandline::bus::{EventBus, EventBusError};
-use strandline::{AppendError, DraftError, EventDraft, Seq, Tags, timestamp};
+use strandline::{AppendError, DraftError, EventDraft, EventFraming, NodeGuard, Seq, Tags, timestamp};
 use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, batches, compare, decode_tagged};
 use tokio::sync::{mpsc, watch};
 
@@ -33,6 +33,8 @@ pub(super) struct Recorder {
     /// Signals each applied record.
     pub(super) applied: mpsc::UnboundedSender<()>,
     pub(super) vitals: Arc<Vitals>,
+    /// This thread can outlive the last handle.
+    pub(super) _guard: Arc<NodeGuard<EventFraming>>,
 }
 
 /// The reason why events were not recorded.
@@ -151,7 +153,7 @@ impl Recorder {
         drafts: &[(EventDraft<'_>, Tags<'_>)],
         previous: Option<Ticket>,
     ) -> Result<Ticket, AppendError> {
-        let append = || self.bus.events().append_tagged_at(number, drafts.iter().copied());
+        let append = || self.bus.events().append_replicated(number, drafts.iter().copied());
         match (append(), previous) {
             (Err(AppendError::Full { .. }), Some(previous)) => {
                 previous.wait()?;
@@ -162,4 +164,4 @@ impl Recorder {
     }
 }
 
-type Ticket = strandline::Ticket<strandline::EventFraming>;
+type Ticket = strandline::Ticket<EventFraming>;

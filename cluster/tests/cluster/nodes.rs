@@ -177,3 +177,15 @@ fn an_empty_node_does_not_begin_a_deleted_log_while_another_has_commands() {
         assert_eq!(u64::from(answer.events.get(0).unwrap()[0]), number);
     }
 }
+
+#[test]
+fn the_local_session_of_a_node_refuses_commands() {
+    let directory = TempDir::new().unwrap();
+    let session = open(&Cluster::alone().unwrap(), &directory);
+    let next = session.local().durable_end(SessionJournal::Input);
+    for refused in [session.local().submit(b"local"), session.local().submit_if_next(next, b"local")] {
+        let why = refused.err().unwrap().to_string();
+        assert!(why.contains("belongs to a node of a cluster"), "{why}");
+    }
+    assert_eq!(session.submit(b"shared").unwrap().wait().unwrap().command, next);
+}

@@ -417,6 +417,11 @@ pub enum DraftError {
     /// The receiver of the event cannot store tags.
     #[error("the event has tags, which this bus cannot store yet; upgrade all its parts, or remove the tags")]
     TagsUnsupported,
+    /// The journal belongs to a node of a cluster, which stores only the records of the shared log.
+    #[error(
+        "the journal belongs to a node of a cluster, and a local write would bypass the other nodes; use `ReplicatedBus::store()`, or publish or submit through the node"
+    )]
+    LocalWrite,
 }
 
 /// The result of checking the first frame of a buffer.

@@ -65,8 +65,49 @@ impl<F: Framing> Journal<F> {
         self.accept(now, drafts, len)
     }
 
-    /// Returns the length of records that the journal can take now or later.
+    /// Works like [`append_tagged`](Self::append_tagged) for records from the shared log of a cluster.
+    ///
+    /// # Errors
+    /// Returns the errors of [`append`](Self::append). The journal has then accepted nothing.
+    #[doc(hidden)]
+    pub fn append_replicated<'a>(
+        &mut self,
+        now: Timestamp,
+        drafts: impl Drafts<'a, F>,
+    ) -> Result<Accepted, AppendError> {
+        let len = self.admit_from_any_writer(drafts.clone())?;
+        self.accept(now, drafts, len)
+    }
+
+    /// Refuses all appends but [replicated](Self::append_replicated) ones, until the node is
+    /// [detached](Self::detach_node).
+    #[doc(hidden)]
+    pub const fn attach_node(&mut self) {
+        self.nodes = self.nodes.saturating_add(1);
+    }
+
+    /// Undoes one call of [`attach_node`](Self::attach_node).
+    #[doc(hidden)]
+    pub const fn detach_node(&mut self) {
+        self.nodes = self.nodes.saturating_sub(1);
+    }
+
+    /// Checks that a program may append or decide. On a node, even a refusal could rest on outdated events.
+    ///
+    /// # Errors
+    /// Returns [`DraftError::LocalWrite`] while the journal belongs to a node.
+    #[doc(hidden)]
+    pub const fn check_local_write(&self) -> Result<(), DraftError> {
+        if self.nodes > 0 { Err(DraftError::LocalWrite) } else { Ok(()) }
+    }
+
+    /// Returns the length of a program's records that the journal can take now or later.
     fn admit<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<usize, AppendError> {
+        self.check_local_write()?;
+        self.admit_from_any_writer(drafts)
+    }
+
+    fn admit_from_any_writer<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<usize, AppendError> {
         if let Some(poison) = self.poison {
             return Err(AppendError::Poisoned(poison));
         }

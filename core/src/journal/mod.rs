@@ -75,6 +75,8 @@ pub struct Journal<F: Framing> {
     /// The value of `rollbacks` at the last pause for receipts.
     paused_after: Option<u64>,
     closing: bool,
+    /// The number of nodes of a cluster that use the journal. While there is one, only its log may append.
+    nodes: usize,
     poison: Option<Poison>,
     /// A time that no written event exceeds. `None` before the first event. Marks state this time, so that
     /// readers can find events by time.
@@ -115,6 +117,7 @@ impl<F: Framing> Journal<F> {
             rolled_back_to: None,
             paused_after: None,
             closing: false,
+            nodes: 0,
             poison: None,
             latest,
             salts,

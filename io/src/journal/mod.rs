@@ -12,7 +12,7 @@ pub(crate) mod housekeeping;
 mod index;
 pub(crate) mod open;
 pub(crate) mod read;
-mod replicate;
+pub(crate) mod replicate;
 
 #[cfg(test)]
 mod idle_tests;

@@ -34,7 +34,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use strandline_core::session::Answered;
-use strandline_core::{Engine, Events, ReadUpTo, RecordFraming, Seq};
+use strandline_core::{Engine, Events, ReadUpTo, RecordFraming, Seq, untagged};
 
 pub use archive::{open_with_archive, with_archive};
 pub use check::{
@@ -189,7 +189,7 @@ impl<E: Engine> Session<E> {
     /// # Errors
     /// Returns a [`SubmitError`] if the session stopped or the journal `input` refuses the command.
     pub fn submit(&self, command: &[u8]) -> Result<SessionTicket, SubmitError> {
-        self.inner.submit(command, None)
+        self.inner.submit(|input| input.append_nowait(command))
     }
 
     /// Submits a command only if its number will be `number`. Use this if the command depends on earlier ones
@@ -200,7 +200,23 @@ impl<E: Engine> Session<E> {
     /// Either an earlier command was rolled back for lack of space, or another producer submitted a command
     /// first.
     pub fn submit_if_next(&self, number: Seq, command: &[u8]) -> Result<SessionTicket, SubmitError> {
-        self.inner.submit(command, Some(number))
+        self.inner.submit(|input| input.append_nowait_if_next(number, command))
+    }
+
+    /// Reserves the session for a node of a cluster. It then refuses all commands but
+    /// [replicated](Self::submit_replicated) ones.
+    #[doc(hidden)]
+    pub fn attach_node(&self) -> crate::NodeGuard<RecordFraming> {
+        self.inner.input.attach_node()
+    }
+
+    /// Works like [`submit_if_next`](Self::submit_if_next) for a command of the shared log.
+    ///
+    /// # Errors
+    /// Returns the errors of that call.
+    #[doc(hidden)]
+    pub fn submit_replicated(&self, number: Seq, command: &[u8]) -> Result<SessionTicket, SubmitError> {
+        self.inner.submit(|input| input.append_replicated(number, untagged::<RecordFraming>(&[command])))
     }
 
     /// Returns a reader of one of the journals. It reads durable records only, and can wait for new ones.
@@ -312,7 +328,10 @@ impl Inner {
         self.threads.locked().push(thread);
     }
 
-    fn submit(&self, command: &[u8], number: Option<Seq>) -> Result<SessionTicket, SubmitError> {
+    fn submit(
+        &self,
+        append: impl Fn(&Journal<RecordFraming>) -> Result<crate::Ticket<RecordFraming>, AppendError>,
+    ) -> Result<SessionTicket, SubmitError> {
         let mut queue = self.try_lock().map_err(SessionStopped::Poisoned)?;
         loop {
             if let Some(stopped) = &queue.stopped {
@@ -322,11 +341,7 @@ impl Inner {
                 return Err(SessionStopped::Closed.into());
             }
             if queue.unanswered.len() < self.unanswered_max {
-                let appended = match number {
-                    Some(number) => self.input.append_nowait_if_next(number, command),
-                    None => self.input.append_nowait(command),
-                };
-                match appended {
+                match append(&self.input) {
                     Ok(ticket) => {
                         let (commit, slot) = (Arc::clone(ticket.commit()), Arc::default());
                         let unanswered =

@@ -133,6 +133,9 @@ impl<'a, H: Host> Decision<'a, H> {
                 if needs == Needs::Accepted && journal.core.is_closing() {
                     return Err(DecideError::Append(AppendError::Closed));
                 }
+                if needs == Needs::Accepted {
+                    journal.core.check_local_write().map_err(AppendError::from)?;
+                }
                 self.members.iter_mut().try_for_each(|it| it.look(journal, needs))?;
                 if self.members.iter().any(Member::has_long_fold) {
                     journal.turns.prolong(caller, journal.now);

@@ -85,14 +85,22 @@ impl Decision<'_> {
     /// Adds the events that are not loaded yet.
     async fn load(&mut self) -> Result<(), AppendError> {
         let mut sync = |journal: &mut Locked<'_>, caller: &mut Caller| {
+            journal.core.check_local_write()?;
             // The previous turn has ended before its events were written.
             let unwritten = caller.has_asked().then(|| journal.core.sync_unwritten_matches(&self.query));
             let commit = unwritten.flatten().or_else(|| journal.core.sync_matches(&self.query));
             journal.wait = commit.map(Wait::Durable);
             self.is_indexed = journal.core.view().is_indexed();
+            Ok::<_, AppendError>(())
         };
-        // The rollback of other writers is not a failure of this one.
-        while self.turn.perform(&mut sync).await?.1.is_err() {}
+        loop {
+            let (allowed, synced) = self.turn.perform(&mut sync).await?;
+            allowed?;
+            // The rollback of other writers is not a failure of this one.
+            if synced.is_ok() {
+                break;
+            }
+        }
         let Running { journal, waits } = *self.turn.host;
         if waits == Waits::AsTask && !self.is_indexed {
             journal.ensure_index_async().await?;
