@@ -62,12 +62,15 @@ impl Backend for ReplicatedBus {
     }
 
     async fn confirm(&self, sequence: Seq) -> Result<(), EventBusError> {
-        let mut recorded = self.shared.recorded.clone();
-        let _ = timeout(CATCH_UP, recorded.wait_for(|end| *end > sequence)).await;
+        // `Seq::LAST` requests a fresh read, and names no event that could be on its way.
+        if self.last() < sequence && sequence < Seq::LAST {
+            let mut recorded = self.shared.recorded.clone();
+            let _ = timeout(CATCH_UP, recorded.wait_for(|end| *end > sequence)).await;
+        }
         if self.last() >= sequence {
             return Ok(());
         }
-        self.change(Change::Confirm(sequence)).await.map(drop)
+        self.barrier(sequence).await
     }
 
     fn health(&self) -> Option<Health> {

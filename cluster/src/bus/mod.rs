@@ -276,10 +276,6 @@ impl ReplicatedBus {
 
     /// Waits until the log and this node have a change.
     async fn change(&self, change: Change) -> Result<Option<Subscriber>, EventBusError> {
-        let unconfirmed = || EventBusError::Unconfirmed(self.shared.vitals.cause());
-        if self.shared.vitals.refusal().is_some() {
-            return Err(unconfirmed());
-        }
         let answered = async {
             // While the log does not answer, clients wait here and need little memory.
             let _permit = self.shared.changes.acquire().await;
@@ -287,6 +283,29 @@ impl ReplicatedBus {
             let _ = self.shared.requests.send(Request::Change(Box::new(ChangeRequest { change, answer })));
             receiver.await.unwrap_or(Err(EventBusError::Closed))
         };
+        self.within_deadline(answered).await
+    }
+
+    /// Waits until this node has the event `sequence`, or all events that any node had acknowledged at this call.
+    /// Such calls share their changes, so they do not count towards [`CHANGES_MAX`].
+    async fn barrier(&self, sequence: Seq) -> Result<(), EventBusError> {
+        let answered = async {
+            let (reader, receiver) = oneshot::channel();
+            let _ = self.shared.requests.send(Request::Confirm(sequence, reader));
+            receiver.await.map_err(|_| EventBusError::Closed)
+        };
+        self.within_deadline(answered).await
+    }
+
+    /// Runs a request that needs the log, unless the log has not answered for too long.
+    async fn within_deadline<T>(
+        &self,
+        answered: impl Future<Output = Result<T, EventBusError>>,
+    ) -> Result<T, EventBusError> {
+        let unconfirmed = || EventBusError::Unconfirmed(self.shared.vitals.cause());
+        if self.shared.vitals.refusal().is_some() {
+            return Err(unconfirmed());
+        }
         timeout(DEADLINE, answered).await.map_err(|_| unconfirmed())?
     }
 

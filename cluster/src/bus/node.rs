@@ -143,8 +143,11 @@ impl Node {
                 MemberStep::Apply(read) => {
                     let changes =
                         read.tokens.iter().map(|token| self.requests.changes.remove(token)).collect();
+                    let barriers =
+                        read.tokens.iter().filter_map(|token| self.requests.barriers.remove(token));
+                    let readers = barriers.flatten().collect();
                     // If the recorder has ended, it has set `stop`.
-                    let _ = self.work.send(Work { read, changes });
+                    let _ = self.work.send(Work { read, changes, readers });
                 }
                 MemberStep::Repeated(token, number) => self.requests.answer(token, number),
                 MemberStep::Announce(status) => {

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Stop;
 use super::own::Own;
-use super::requests::{Change, ChangeRequest};
+use super::requests::{Change, ChangeRequest, Confirmation};
 use crate::error::ClusterOpenError;
 use crate::vitals::Vitals;
 
@@ -22,6 +22,8 @@ pub(super) struct Work {
     pub(super) read: ReadBlock,
     /// The clients that wait for the changes. Empty if the record comes from another node.
     pub(super) changes: Vec<Option<ChangeRequest>>,
+    /// The clients that wait until the node has all earlier records.
+    pub(super) readers: Vec<Confirmation>,
 }
 
 /// Applies the records of the log to the bus of this node.
@@ -86,11 +88,15 @@ impl Recorder {
         }
     }
 
-    fn apply(&self, Work { read, changes }: Work) -> Result<(), String> {
+    fn apply(&self, Work { read, changes, readers }: Work) -> Result<(), String> {
         let applied = self.bus.with_core(|core, events| read.apply(core, timestamp(), events));
         let applied = applied.map_err(|error| {
             format!("a change in the log is invalid: {error}; use the newest version on all nodes")
         })?;
+        // All earlier records are durable, so the readers need no write of this one.
+        for reader in readers {
+            let _ = reader.send(());
+        }
         if applied.must_record {
             self.with_space(|| {
                 self.bus.record_changes().map_err(|error| match error {
@@ -104,7 +110,7 @@ impl Recorder {
             // The client may be gone. Then its connection ends at once.
             let _ = answer.send(match (change, result) {
                 (Change::Connect(request), Ok(())) => self.bus.subscribe(request).map(Some),
-                (Change::Confirm(_), _) | (_, Ok(())) => Ok(None),
+                (_, Ok(())) => Ok(None),
                 (_, Err(ChangeRefused::UnknownName(name))) => Err(EventBusError::UnknownName { name }),
                 (_, Err(ChangeRefused::Subscribe(error))) => Err(error.into()),
                 (_, Err(ChangeRefused::Acknowledge(error))) => Err(error.into()),

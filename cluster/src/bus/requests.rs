@@ -17,7 +17,12 @@ pub(super) enum Request {
     Publish(Bytes, EventAnswer),
     Batch(Vec<Bytes>, Option<Box<Condition>>, EventAnswer),
     Change(Box<ChangeRequest>),
+    /// Waits until the node has this event, or all that any node has acknowledged.
+    Confirm(Seq, Confirmation),
 }
+
+/// Tells a reader that the node has the events that it waits for.
+pub(super) type Confirmation = oneshot::Sender<()>;
 
 /// A request that needs a change in the log.
 pub(super) struct ChangeRequest {
@@ -31,8 +36,6 @@ pub(super) enum Change {
     Acknowledge(AckRequest),
     /// The change of an operator.
     Force(SubscriptionChange),
-    /// The client knows this event.
-    Confirm(Seq),
 }
 
 /// Answers the publisher of an event or a batch with the first number. The events count as waiting until this
@@ -73,6 +76,10 @@ pub(super) struct Requests {
     pub(super) changes: HashMap<Token, ChangeRequest>,
     /// The changes that wait until the node has joined.
     held: VecDeque<ChangeRequest>,
+    /// The readers that wait for each barrier.
+    pub(super) barriers: HashMap<Token, Vec<Confirmation>>,
+    /// The readers that wait until the node has joined.
+    held_readers: Vec<(Seq, Confirmation)>,
     /// The last node that was logged as too old, with the features that it lacked.
     older_node: Option<(Box<str>, Features)>,
 }
@@ -94,13 +101,21 @@ impl Requests {
                     .insert(member.publish_batch(events, condition.map(|condition| *condition)), answer);
             }
             Request::Change(request) => self.held.push_back(*request),
+            Request::Confirm(sequence, reader) => self.held_readers.push((sequence, reader)),
         }
     }
 
     /// Checks the held changes against the bus, and passes them on. Returns whether there were any.
     pub(super) fn release(&mut self, member: &mut BusMember, bus: &EventBus) -> bool {
-        if self.held.is_empty() || !member.is_joined() {
+        let is_empty = self.held.is_empty() && self.held_readers.is_empty();
+        if is_empty || !member.is_joined() {
             return false;
+        }
+        for (sequence, reader) in self.held_readers.drain(..) {
+            match member.confirm(sequence) {
+                Some(token) => self.barriers.entry(token).or_default().push(reader),
+                None => _ = reader.send(()),
+            }
         }
         for mut request in self.held.drain(..) {
             match request.change.submit(member, bus) {
@@ -115,6 +130,11 @@ impl Requests {
     pub(super) fn cancel_abandoned(&mut self, member: &mut BusMember) {
         self.held.retain(|request| !request.answer.is_closed());
         self.changes.retain(|token, request| !(request.answer.is_closed() && member.cancel(*token)));
+        self.held_readers.retain(|(_, reader)| !reader.is_closed());
+        self.barriers.retain(|token, readers| {
+            readers.retain(|reader| !reader.is_closed());
+            !(readers.is_empty() && member.cancel(*token))
+        });
     }
 
     pub(super) fn answer(&mut self, token: Token, number: Seq) {
@@ -161,7 +181,6 @@ impl Change {
     /// Returns the change to wait for, or `None` if the request is done.
     fn submit(&mut self, member: &mut BusMember, bus: &EventBus) -> Result<Option<Token>, EventBusError> {
         let change = match self {
-            Self::Confirm(sequence) => return Ok(member.confirm(*sequence)),
             Self::Force(change) => change.clone(),
             Self::Acknowledge(ack) => match bus
                 .with_core(|core, _| core.check_acknowledgement(*ack).map(|name| name.map(Box::from)))?

@@ -1,6 +1,7 @@
 //! An event bus on several nodes in one process, with a log in memory.
 
 mod atomic;
+mod fresh;
 mod local_writes;
 mod operating;
 mod tags;

@@ -4,7 +4,7 @@ use alloc::{format, vec};
 use core::ops::Range;
 
 use super::super::{
-    EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, batches, decode_event,
+    EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, Role, batches, decode_event,
     decode_tagged, encode_batch, recall,
 };
 use super::*;
@@ -347,4 +347,109 @@ fn no_record_gets_a_part_of_a_batch() {
     // A node that ran alone can have a longer batch.
     let stored = Stored([&pair[..1], &pair[..1], &pair].concat());
     assert!(matches!(recall(&stored, stored.retained()), Err(JoinError::CannotAppend(FIRST, _))));
+}
+
+impl Node {
+    fn barrier(&mut self) -> Token {
+        self.member.confirm(Seq::LAST).unwrap()
+    }
+
+    /// Returns the changes of the record that the node appends.
+    fn changes(&mut self) -> Vec<Bytes> {
+        self.poll();
+        let Ok(LogRecord::Events(block)) = LogRecord::decode(self.appending.as_ref().unwrap()) else {
+            panic!()
+        };
+        block.changes
+    }
+
+    /// Returns the roles that the node announces now.
+    fn announces(&mut self) -> Vec<Role> {
+        let mut roles = Vec::new();
+        while let Some(step) = self.member.poll(self.now) {
+            match step {
+                MemberStep::Judge => self.member.judge(self.now, &View::empty(FIRST)),
+                MemberStep::Append(_, records) => self.appending = records.first().cloned(),
+                MemberStep::Announce(status) => roles.push(status.role),
+                _ => {}
+            }
+        }
+        roles
+    }
+
+    fn hear_role(&mut self, node: &str, role: Role) {
+        let status = Status { node: node.into(), role, ..self.member.replica.status() };
+        self.member.replica.handle_status(self.now, &status).unwrap();
+    }
+}
+
+#[test]
+fn reads_share_a_barrier_only_until_it_is_in_a_record() {
+    let mut node = Node::new();
+    let first = node.barrier();
+    assert_eq!(node.barrier(), first);
+    assert_eq!(node.changes().len(), 1);
+    let second = node.barrier();
+    assert_ne!(second, first);
+    node.read_other(batch("a1")).unwrap();
+    assert_eq!(node.barrier(), second);
+    assert_eq!(node.changes().len(), 2);
+    node.read_other(batch("a2")).unwrap();
+    assert!(node.barrier() > second, "a barrier that has lost its place was sent before");
+}
+
+#[test]
+fn a_cancelled_barrier_is_not_shared() {
+    let mut node = Node::new();
+    let cancelled = node.barrier();
+    assert!(node.member.cancel(cancelled));
+    assert_ne!(node.barrier(), cancelled);
+    assert_eq!(node.changes().len(), 1);
+}
+
+#[test]
+fn a_node_that_reads_the_log_again_does_not_take_an_old_barrier_for_a_new_one() {
+    let mut node = Node::new();
+    let start = node.member.replica.log_end();
+    node.barrier();
+    node.poll();
+    let old = node.appending.clone().unwrap();
+    node.wins();
+    node.member.replica.restart(start, FIRST);
+    node.barrier();
+    node.poll();
+    node.read(&old).unwrap();
+    assert_eq!(node.changes().len(), 1);
+}
+
+#[test]
+fn a_node_yields_only_while_another_one_waits() {
+    let mut node = Node::new();
+    node.hear_role("b", Role::WaitingPeer);
+    node.hear_role("c", Role::WaitingPeer);
+    node.publish("a1", None);
+    node.poll();
+    node.wins();
+    node.publish("a2", None);
+    assert_eq!(node.poll(), None);
+    node.hear_role("b", Role::Peer);
+    assert_eq!(node.poll(), None);
+    node.hear_role("c", Role::Peer);
+    assert_eq!(node.poll().unwrap(), "a2");
+}
+
+#[test]
+fn a_node_announces_at_once_that_it_no_longer_waits() {
+    let mut node = Node::new();
+    node.publish_if("a1", 0);
+    node.poll();
+    node.read_other(batch("b1")).unwrap();
+    assert_eq!(node.announces(), [Role::WaitingPeer]);
+    node.wins();
+    assert_eq!(node.announces(), [Role::Peer]);
+
+    node.publish_if("c1", 0);
+    node.poll();
+    node.read_other(batch("c2")).unwrap();
+    assert_eq!(node.announces(), [Role::WaitingPeer, Role::Peer], "the batch has a conflict");
 }

@@ -243,6 +243,12 @@ impl SubscriptionChange {
         Self::Acknowledged { name: "".into(), sequence: Seq::ZERO }
     }
 
+    /// Works like [`nothing`](Self::nothing), but differs for each number. A node recognises its record by its
+    /// bytes, so it cannot take an earlier record for the one with this change.
+    pub(super) fn unique_nothing(number: u64) -> Self {
+        Self::Acknowledged { name: "".into(), sequence: Seq::new(number) }
+    }
+
     pub(super) fn name(&self) -> &str {
         let (Self::Subscribed { name, .. } | Self::Acknowledged { name, .. } | Self::Removed { name }) = self;
         name

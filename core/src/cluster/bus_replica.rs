@@ -18,7 +18,7 @@ use super::tail::{ALIVE_FOR, CHECK_AFTER, Next, ReplicaError, STATUS_EVERY, Tail
 use crate::sbe::SbeError;
 use crate::{Monotonic, Seq};
 
-/// The pause after an append if another node waits, in milliseconds.
+/// The longest pause after an append while another node waits, in milliseconds.
 const YIELD_FOR: u64 = 10;
 /// The time without appends after the log did not answer, in milliseconds. Meanwhile, other nodes report
 /// events that the log may have lost.
@@ -49,6 +49,10 @@ pub struct BusReplica {
     pub(super) has_newcomer: bool,
     /// Whether another node was faster than this one since its last successful append.
     is_waiting: bool,
+    /// Whether the last message to the other nodes said that this one waits.
+    has_announced_waiting: bool,
+    /// The time until which this node lets the waiting ones append first.
+    yields_until: Monotonic,
     append_due: Monotonic,
     /// When to append events again that the log has lost. `None` if it has all.
     recall_due: Option<Monotonic>,
@@ -124,6 +128,8 @@ impl BusReplica {
             others: BTreeMap::new(),
             has_newcomer: false,
             is_waiting: false,
+            has_announced_waiting: false,
+            yields_until: now,
             append_due: now,
             recall_due: None,
             steps: VecDeque::new(),
@@ -190,7 +196,17 @@ impl BusReplica {
     fn may_append(&self, now: Monotonic) -> bool {
         let end = self.journal_end.max(self.tail.end.next_command);
         let is_ahead = |other: &Other| other.journal_end > end && now < other.heard.after(ALIVE_FOR);
-        now >= self.append_due && !self.others.values().any(is_ahead)
+        let yields = now < self.yields_until && self.another_waits(now);
+        now >= self.append_due && !yields && !self.others.values().any(is_ahead)
+    }
+
+    fn another_waits(&self, now: Monotonic) -> bool {
+        self.others.values().any(|other| other.is_waiting && now < other.heard.after(ALIVE_FOR))
+    }
+
+    /// Whether another node was faster, and this one still has something to append.
+    fn waits(&self) -> bool {
+        self.is_waiting && (self.tail.appends() || !self.outbox.is_empty())
     }
 
     /// Notes that the log does not answer. When it answers again, it may have lost records.
@@ -328,8 +344,8 @@ impl BusReplica {
         } else if is_own == Some(true) {
             tokens = self.outbox.confirm();
             self.is_waiting = false;
-            if self.others.values().any(|other| other.is_waiting && now < other.heard.after(ALIVE_FOR)) {
-                self.append_due = now.after(YIELD_FOR);
+            if self.another_waits(now) {
+                self.yields_until = now.after(YIELD_FOR);
             }
         }
         self.outbox.void_positions(&block.removed());
@@ -346,7 +362,10 @@ impl BusReplica {
             self.polled = record;
             return Some(step);
         }
-        if now >= self.status_due {
+        // The others pause after each append until they hear that this node no longer waits.
+        let has_stopped_waiting = self.has_announced_waiting && !self.waits();
+        if now >= self.status_due || has_stopped_waiting {
+            self.has_announced_waiting = self.waits();
             self.status_due = now.after(STATUS_EVERY);
             return Some(BusStep::Announce(self.status()));
         }
@@ -378,12 +397,11 @@ impl BusReplica {
     #[doc(hidden)]
     #[must_use]
     pub fn status(&self) -> Status {
-        let waits = self.is_waiting && (self.tail.appends() || !self.outbox.is_empty());
         Status {
             node: self.node.clone(),
             instance: self.instance,
             epoch: 0,
-            role: if waits { Role::WaitingPeer } else { Role::Peer },
+            role: if self.waits() { Role::WaitingPeer } else { Role::Peer },
             position: self.tail.end.position,
             journal_end: self.journal_end,
             checked: Checked::default(),

@@ -251,9 +251,18 @@ impl BusMember {
 
     /// Decides when a request may be answered that names the event `sequence`. Returns the change to wait
     /// for, unless the journal has the event. Afterwards, the journal has it, or no node had.
+    ///
+    /// The change is a *barrier*: its record is made after this call, and so follows each event that any node
+    /// has acknowledged, also as a repetition. Calls get the same change until it is put into a record.
     pub fn confirm(&mut self, sequence: Seq) -> Option<Token> {
-        let is_known = sequence < self.replica.status().journal_end;
-        (!is_known).then(|| self.change(&SubscriptionChange::nothing()))
+        if sequence < self.replica.journal_end {
+            return None;
+        }
+        if self.replica.outbox.open_barrier.is_none() {
+            let barrier = self.change(&SubscriptionChange::unique_nothing(self.newest + 1));
+            self.replica.outbox.open_barrier = Some(barrier);
+        }
+        self.replica.outbox.open_barrier
     }
 
     /// Sends the subscriptions of this node to the others.

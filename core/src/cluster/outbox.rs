@@ -28,6 +28,8 @@ pub(super) struct Outbox {
     identify: Identify,
     events: VecDeque<Waiting>,
     changes: VecDeque<Change>,
+    /// The waiting change that further reads may share, because it has never been in a record.
+    pub(super) open_barrier: Option<Token>,
     /// Whether the next event is so long that it needs a record without changes.
     needs_own_record: bool,
     /// The events and changes of the record that the node appends.
@@ -171,6 +173,7 @@ impl Outbox {
             identify,
             events: VecDeque::new(),
             changes: VecDeque::new(),
+            open_barrier: None,
             needs_own_record: false,
             sent: (Vec::new(), Vec::new()),
             known: BTreeSet::new(),
@@ -211,8 +214,15 @@ impl Outbox {
 
     /// Drops a change that is in no record. Returns whether there was one.
     pub(super) fn cancel(&mut self, token: Token) -> bool {
+        self.close_barrier(token);
         let index = self.changes.iter().position(|change| change.token == token);
         index.and_then(|index| self.changes.remove(index)).is_some()
+    }
+
+    fn close_barrier(&mut self, token: Token) {
+        if self.open_barrier == Some(token) {
+            self.open_barrier = None;
+        }
     }
 
     /// Takes the effect from the waiting positions of removed subscriptions.
@@ -271,6 +281,9 @@ impl Outbox {
                 break;
             }
             changes.extend(self.changes.pop_front());
+        }
+        for change in &changes {
+            self.close_barrier(change.token);
         }
         changes
     }
