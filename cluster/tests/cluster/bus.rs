@@ -131,13 +131,18 @@ fn an_event_that_is_published_again_through_another_node_keeps_its_number() {
 
 /// Serves a node over HTTP. Returns its client.
 async fn serve(bus: &ReplicatedBus) -> Client {
+    Client::new(&format!("http://{}", listen(bus).await)).unwrap()
+}
+
+/// Serves a node over HTTP. Returns its address.
+async fn listen(bus: &ReplicatedBus) -> std::net::SocketAddr {
     let server = Server::on(bus.clone(), ServerSettings::default()).await.unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let client = Client::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+    let address = listener.local_addr().unwrap();
     tokio::spawn(
         async move { server.serve(listener, ConnectionLimits::default(), std::future::pending()).await },
     );
-    client
+    address
 }
 
 async fn receive(subscriber: &mut Subscriber) -> u64 {

@@ -2,6 +2,7 @@
 //! one page, and names the next one.
 
 pub(crate) mod batch;
+mod fresh;
 mod newest;
 pub(crate) mod request;
 
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 
 use batch::{BYTES_MAX, Batch};
 pub(crate) use batch::{GAP_SOURCE, GAP_TYPE, SEQUENCE, sequence_member};
+use fresh::Freshness;
 use request::PageRequest;
 pub(crate) use request::{PARAMETERS, page_url};
 
@@ -31,7 +33,8 @@ use crate::problem::Problem;
 /// The media type of a page.
 pub(crate) const BATCH: &str = "application/cloudevents-batch+json";
 
-/// The header with the last number of the requested range that the journal had.
+/// The header with the last number of the requested range that the journal had. A page lacks it if another
+/// node may have newer events in that range.
 pub(crate) const LAST_SEEN: &str = "strandline-last-seen";
 /// The header with the oldest retained event.
 const FIRST: &str = "strandline-first";
@@ -109,9 +112,7 @@ pub(crate) async fn answer<S: Backend>(
 ) -> Result<Response, Problem> {
     let request = PageRequest::parse(query, now())?;
     let followed = history::followed(headers, query, PARAMETERS)?;
-    if let Some(known) = request.newest_named() {
-        backend.confirm(known).await?;
-    }
+    let freshness = fresh::confirm(backend, &request).await?;
     // The position of the client is at the end from which it reads.
     let position = if request.is_backwards { request.newest_named() } else { request.to_query().after };
     let last = backend.last();
@@ -151,7 +152,9 @@ pub(crate) async fn answer<S: Backend>(
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(BATCH));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(LAST_SEEN, last_seen.get().into());
+    if freshness == Freshness::Confirmed {
+        headers.insert(LAST_SEEN, last_seen.get().into());
+    }
     // This is read after the events, so it shows every trim that the page has met.
     headers.insert(FIRST, backend.first().get().into());
     history::write(headers, backend.history());

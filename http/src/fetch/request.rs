@@ -35,6 +35,8 @@ pub(crate) struct PageRequest {
     pub(crate) limit: usize,
     /// Whether the page has the newest events of the range instead of the oldest.
     pub(crate) is_backwards: bool,
+    /// Whether the client wants the newest events after a number that it states, as `Client::load` does.
+    pub(crate) is_load: bool,
     pub(crate) by: Query,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
@@ -61,6 +63,7 @@ impl PageRequest {
         // by tags, on which a client decides.
         let by = of_page(&parameters)?;
         let reports_all = last.is_some() || by.as_filter().is_none();
+        let is_load = last.is_some() && after.is_some();
         let after = after.or(reports_all.then_some(Seq::ZERO));
         Ok(Self {
             // `after=0` alone selects all retained events. With `before`, the client names a range, and the
@@ -69,10 +72,16 @@ impl PageRequest {
             before,
             limit,
             is_backwards: last.is_some(),
+            is_load,
             by,
             since: time("since")?,
             until: time("until")?,
         })
+    }
+
+    /// Whether the request covers all events up to the end of the bus.
+    pub(crate) const fn is_open_ended(&self) -> bool {
+        self.before.is_none()
     }
 
     /// Returns the newest event that the client may know from another node.

@@ -17,10 +17,12 @@ export async function fetchLast(filter, before, followed, signal) {
   if (followed !== null) headers['Strandline-History'] = followed;
   const response = await request(`v1/events?${query}`, { headers, signal });
   const history = response.headers.get('Strandline-History');
+  const messages = elements(await response.text()).map((text) => ({ ...toMessage(text), history }));
   return {
-    messages: elements(await response.text()).map((text) => ({ ...toMessage(text), history })),
+    messages,
     hasOlder: response.headers.has('Link'),
-    lastSeen: response.headers.get('Strandline-Last-Seen'),
+    // A node that cannot reach its cluster leaves out the header.
+    lastSeen: response.headers.get('Strandline-Last-Seen') ?? messages.at(-1)?.id ?? '0',
     history,
   };
 }
