@@ -4,11 +4,12 @@ use alloc::{format, vec};
 use core::ops::Range;
 
 use super::super::{
-    EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, Role, batches, decode_event,
-    decode_tagged, encode_batch, recall,
+    AppendFailure, EventBlock, Health, JoinError, LogEnd, LogRecord, OwnBus, ReplicaError, Role, batches,
+    decode_event, decode_tagged, encode_batch, recall,
 };
 use super::*;
 use crate::bus::{BusConfig, Restore};
+use crate::remote::CallId;
 use crate::sbe::SbeError;
 use crate::{DraftError, EventDraft, Filter, OwnedDraft, Query, ReadError, Tags, Timestamp};
 
@@ -452,4 +453,83 @@ fn a_node_announces_at_once_that_it_no_longer_waits() {
     node.poll();
     node.read_other(batch("c2")).unwrap();
     assert_eq!(node.announces(), [Role::WaitingPeer, Role::Peer], "the batch has a conflict");
+}
+
+/// Returns a batch whose last event has the tag of a request to a store.
+fn call(events: &str, id: u128) -> Vec<Bytes> {
+    batch(&format!("{events}#{}", CallId(id).tag()))
+}
+
+impl Node {
+    fn publish_call(&mut self, events: &str, id: u128) -> Token {
+        let is_new = Condition::unmatched(Query::tagged(&CallId(id).tag()), Seq::ZERO);
+        self.member.publish_batch(call(events, id), Some(is_new))
+    }
+}
+
+#[test]
+fn the_events_of_a_store_are_never_duplicates() {
+    let mut node = Node::new();
+    node.read_other(batch("a1 a2")).unwrap();
+    for (id, events) in (1..).zip(["a1 a2", "a1", "b1 a2", "c1 c1"]) {
+        node.publish_call(events, id);
+    }
+    assert_eq!(node.poll().unwrap(), "a1 a2|a1|b1 a2|c1 c1");
+    node.wins();
+    assert_eq!(node.answers_when_stored(), []);
+
+    // Other publishers get the oldest copy, until it is dropped.
+    for (first, copy) in [(1, 1), (2, 3), (4, 5)] {
+        node.member.replica.handle_recorded(Seq::new(first), Seq::new(10));
+        let token = node.publish("a1", None);
+        assert_eq!(node.poll(), None);
+        assert_eq!(node.answers.pop(), Some((token, Ok(Seq::new(copy)))));
+    }
+}
+
+#[test]
+fn a_call_tag_without_a_condition_does_not_allow_duplicates() {
+    let mut node = Node::new();
+    node.read_other(call("a1 a2", 1)).unwrap();
+    let token = node.member.publish_batch(call("a1 a2", 1), None);
+    assert_eq!(node.poll(), None);
+    assert_eq!(node.answers_when_stored(), [(token, Ok(FIRST))]);
+}
+
+#[test]
+fn a_repeated_call_conflicts_with_its_first_attempt() {
+    let mut node = Node::new();
+    node.publish_call("a1", 1);
+    let repeated = node.publish_call("a1", 1);
+    assert_eq!(node.poll().unwrap(), "a1");
+    node.wins();
+    assert_eq!(node.poll(), None);
+    assert_eq!(node.answers_when_stored(), [(repeated, conflict(1))]);
+}
+
+#[test]
+fn a_call_with_an_unknown_outcome_is_stored_once() {
+    for finds_position_again in [false, true] {
+        let mut node = Node::new();
+        let start = node.member.replica.log_end();
+        let token = node.publish_call("a1", 1);
+        node.poll();
+        let record = node.appending.take().unwrap();
+        let unknown = Err(AppendFailure::Unknown("no answer".into()));
+        let sent = core::slice::from_ref(&record);
+        node.member.replica.handle_appended(node.now, (start.id(), sent), &unknown).unwrap();
+        node.now = node.now.after(1_000);
+        node.poll();
+        assert_eq!(node.appending.as_ref(), Some(&record), "the log has only one place for this record");
+
+        let mut expected = Vec::new();
+        if finds_position_again {
+            // The node no longer recognises its record, and judges the batch again.
+            node.member.replica.restart(start, FIRST);
+            expected.push((token, conflict(1)));
+        }
+        node.read(&record).unwrap();
+        assert_eq!(node.poll(), None);
+        assert_eq!(node.answers_when_stored(), expected);
+    }
 }

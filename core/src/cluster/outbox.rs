@@ -34,7 +34,8 @@ pub(super) struct Outbox {
     needs_own_record: bool,
     /// The events and changes of the record that the node appends.
     sent: (Vec<Waiting>, Vec<Change>),
-    /// An identity has several numbers if a node that had dropped its event has accepted a repetition.
+    /// An identity has several numbers if a node that had dropped its event has accepted a repetition,
+    /// or if a store has appended equal payloads.
     known: BTreeSet<(Identity, Seq)>,
     /// The same identities, in the order of their events.
     by_number: VecDeque<(Seq, Identity)>,
@@ -127,6 +128,14 @@ impl Waiting {
     }
 }
 
+/// Returns whether a batch is a request to a store. Its payloads are opaque, so equal ones are not duplicates. Its
+/// condition covers its own call tag, and so refuses a second copy of the batch.
+fn is_store_call(batch: &Batch, events: &[WaitingEvent]) -> bool {
+    let has_call_tag =
+        |event: &WaitingEvent| decode_tagged(&event.bytes).is_ok_and(|(_, tags)| tags.without_call() != tags);
+    batch.condition.is_some() && events.iter().any(has_call_tag)
+}
+
 /// Returns whether events with these needs must wait for a judge. A batch always does, for its condition.
 pub(super) const fn needs_judge(needs: Features, settled: Features) -> bool {
     needs.contains(Features::BATCHES) || !settled.contains(needs)
@@ -202,7 +211,12 @@ impl Outbox {
             let identity = decode_tagged(&bytes).ok().and_then(|(event, _)| (self.identify)(event.payload));
             WaitingEvent { bytes, identity, dropped_as: None }
         };
-        let events: Vec<_> = events.into_iter().map(identified).collect();
+        let mut events: Vec<_> = events.into_iter().map(identified).collect();
+        if batch.as_ref().is_some_and(|batch| is_store_call(batch, &events)) {
+            for event in &mut events {
+                event.identity = None;
+            }
+        }
         let needs = if batch.is_some() { Features::BATCHES } else { Features::NONE };
         let needs = events.iter().fold(needs, |needs, event| needs | features_of(&event.bytes));
         self.events.push_back(Waiting { token, events, batch, needs, run, is_deferred: false });

@@ -154,3 +154,22 @@ fn tags_and_the_events_after_them_are_refused_while_an_older_node_reports() {
     wait_until("tags are accepted", || runtime.block_on(a.publish_tagged(None, &[draft("a")])).is_ok());
     assert_eq!(tags(&b, 4), ["", "", "", "a"]);
 }
+
+#[tokio::test]
+async fn all_nodes_store_each_copy_of_a_cloud_event_that_a_store_appends() {
+    let nodes = Nodes::new(2);
+    let [a, b] = [0, 1].map(|node| nodes.open(node));
+    let append = |bus: &ReplicatedBus, id: u32| {
+        let tag = format!("strandline.call:{id:032x}");
+        let copy = OwnedDraft::new("placed", "/shop", event("1"));
+        let is_new = Condition::unmatched(Query::tagged(&tag), Seq::ZERO);
+        bus.publish_tagged(Some(&is_new), &[copy.clone().tag(tag.as_str()), copy])
+    };
+    assert_eq!(publish(&a, "1").await, Ok(Seq::new(1)));
+    assert_eq!(append(&a, 1).await, Ok(Seq::new(2)..Seq::new(4)));
+    assert_eq!(append(&b, 2).await, Ok(Seq::new(4)..Seq::new(6)));
+    assert_eq!(append(&b, 1).await, Err(AppendError::Conflict { seq: Seq::new(2) }.into()));
+    assert_eq!(events(&a, 5), events(&b, 5));
+    drop(b);
+    assert_eq!(publish(&nodes.open(1), "1").await, Ok(Seq::new(1)));
+}
