@@ -95,6 +95,10 @@ pub fn run() -> ExitCode {
     signals::install();
     let matches = help::command().try_get_matches().unwrap_or_else(|error| help::exit(&error));
     let Cli { command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| help::exit(&error));
+    let arguments = matches.subcommand().map_or(&matches, |(_, own)| own);
+    if let Err(failure) = input::addresses::refuse_addresses(arguments) {
+        return outcome::exit_code(Err(failure));
+    }
     let outcome = match command {
         Command::Record(flags) => record::run(flags),
         Command::Cat(flags) => cat::run(&flags),
@@ -104,7 +108,7 @@ pub fn run() -> ExitCode {
         Command::Backup(flags) => backup::run(&flags),
         Command::Restore(flags) => backup::restore(&flags),
         Command::Export(flags) => export::run(&flags),
-        Command::Import(flags) => import::run(flags, matches.subcommand().map_or(&matches, |(_, own)| own)),
+        Command::Import(flags) => import::run(flags, arguments),
         Command::Completions(flags) => documentation::completions(&flags),
         Command::Man(flags) => documentation::man(&flags),
         Command::Doctor(flags) => doctor::run(&flags),

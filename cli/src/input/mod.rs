@@ -1,5 +1,6 @@
 //! The input of commands: JSON from files and pipes, flags that several commands share, and files on disk.
 
+pub(crate) mod addresses;
 pub mod damaged_lines;
 pub mod event_lines;
 pub(crate) mod exported;

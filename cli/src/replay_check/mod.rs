@@ -36,6 +36,7 @@ use strandline::tools::{faults_of, provenance};
 use strandline::{Directory, Disk, Engine, InspectError, Seq, open_to_read};
 use strandline_core::directory::{EVENTS, Fault};
 
+use crate::input::addresses::refuse_address;
 use crate::outcome::{Failure, Outcome, exit_code};
 use crate::output::progress::Progress;
 use crate::output::terminal::{print_json, stdout};
@@ -140,6 +141,11 @@ pub fn main<E: Engine>() -> ExitCode {
 /// Checks the session that the flags name, and returns the exit code.
 #[must_use]
 pub fn run<E: Engine>(flags: &Flags) -> ExitCode {
+    for path in std::iter::once(&flags.directory).chain(&flags.archive) {
+        if let Err(failure) = refuse_address(path) {
+            return exit_code(Err(failure));
+        }
+    }
     let place = flags.directory.display();
     exit_code(match (flags.states, flags.state, flags.restore_every) {
         _ if flags.withdraw_snapshot => withdraw(flags),

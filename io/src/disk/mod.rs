@@ -4,6 +4,7 @@
 //! [`StdDisk`] is the real file system. The simulator has its own disk. The same conformance
 //! test runs on both, so that results from the simulated disk are valid for the real one.
 
+pub(crate) mod address;
 mod backlog;
 pub(crate) mod failure;
 pub(crate) mod layer;

@@ -7,8 +7,9 @@ use std::sync::Once;
 
 use strandline_core::names::is_removed_name;
 
+use crate::disk::address::address_in;
 use crate::disk::sharing::{patiently, sweep};
-use crate::disk::{Access, Disk, DiskFile, Entry, Named, steady};
+use crate::disk::{Access, DirectoryError, Disk, DiskFile, Entry, Named, steady};
 use crate::platform::{self, Folder, Lock};
 
 /// A directory of the operating system's file system. Opening and listing files follows symbolic links.
@@ -38,8 +39,10 @@ impl StdDisk {
     /// entries durable.
     ///
     /// # Errors
-    /// Returns `NotADirectory` if the path leads to something else, or another error of the file system.
+    /// Returns `NotADirectory` if the path leads to something else, `InvalidInput` if it is
+    /// [an address](DirectoryError::Address), or another error of the file system.
     pub fn create(path: impl AsRef<Path>) -> io::Result<Self> {
+        refuse_address(path.as_ref(), ErrorKind::InvalidInput)?;
         let path = std::path::absolute(path)?;
         let created = create_missing(&path)?;
         let disk = Self::open(path)?;
@@ -52,6 +55,7 @@ impl StdDisk {
     /// # Errors
     /// Returns `NotFound`, `NotADirectory` or another error of the file system.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
+        refuse_address(path.as_ref(), ErrorKind::NotFound)?;
         let path = std::path::absolute(path)?;
         Ok(Self { folder: Folder::open(&path)?, path, swept: Once::new() })
     }
@@ -164,6 +168,14 @@ impl Disk for StdDisk {
     /// journals of the directory.
     fn sweep(&self) {
         self.swept.call_once(|| sweep(&self.folder, self.folder.names().unwrap_or_default()));
+    }
+}
+
+/// Fails with an error of this kind if the path is an address. Needs the path before it is made absolute.
+fn refuse_address(path: &Path, kind: ErrorKind) -> io::Result<()> {
+    match address_in(path) {
+        Some(address) => Err(io::Error::new(kind, DirectoryError::Address { address })),
+        None => Ok(()),
     }
 }
 

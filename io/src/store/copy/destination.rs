@@ -10,10 +10,11 @@ use strandline_core::directory::EVENT_JOURNAL;
 use strandline_core::names::{self, FileName};
 use strandline_core::{IoFailure, IoOperation, JournalName};
 
-use crate::disk::Disk;
+use crate::disk::address::address_in;
 use crate::disk::failure::failed;
 use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::disk::whole_file::sync_directory;
+use crate::disk::{DirectoryError, Disk};
 use crate::store::copy::error::BackupError;
 use crate::store::files::listing::{entries, journals_in, unnumbered_file};
 use crate::store::files::switch::{Staging, finish_switch, finish_unused, pending_switch};
@@ -45,6 +46,12 @@ impl Destination {
     /// # Errors
     /// Returns a [`BackupError`] if the directory cannot be opened, is in use, or is inside the source.
     pub fn open(path: &Path, source: Option<PathBuf>) -> Result<Self, BackupError> {
+        // This comes first, because an absolute path no longer looks like an address.
+        if let Some(address) = address_in(path) {
+            let path = PathBuf::from(&address);
+            let source = io::Error::new(io::ErrorKind::InvalidInput, DirectoryError::Address { address });
+            return Err(BackupError::Destination { path, source });
+        }
         let failed = |source| BackupError::Destination { path: path.to_path_buf(), source };
         let source = source.and_then(|source| std::fs::canonicalize(source).ok());
         // The new directory may be missing, so this resolves the part of its path that exists.

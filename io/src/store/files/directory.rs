@@ -10,6 +10,7 @@ use std::time::Duration;
 use strandline_core::JournalName;
 
 use crate::disk::Disk;
+use crate::disk::address::NEXT_STEP;
 use crate::disk::memory::InMemory;
 use crate::disk::std_disk::{DirectoryLock, StdDisk};
 use crate::store::files::listing::{ListingError, journals};
@@ -81,6 +82,13 @@ pub enum DirectoryError {
         path: PathBuf,
         /// The system's error.
         source: io::Error,
+    },
+    /// The path does not exist, and is the address of a server, such as `http://host:7878`, `unix:bus.sock` or
+    /// `localhost:7878`. A path that begins with `/` or `./` is never an address.
+    #[error("{address} is an address, not a directory; {NEXT_STEP}")]
+    Address {
+        /// The address, without its credentials.
+        address: String,
     },
 }
 
@@ -194,6 +202,10 @@ impl Directory {
 
 impl DirectoryError {
     fn new(path: &Path, source: io::Error) -> Self {
+        let source = match source.downcast::<Self>() {
+            Ok(error) => return error,
+            Err(source) => source,
+        };
         let path = path.to_path_buf();
         match source.kind() {
             ErrorKind::WouldBlock => Self::Locked { path },

@@ -34,6 +34,7 @@ use strandline_core::{
     ScanOptions, ScanStep, SegmentFile, Verdict, View,
 };
 
+use crate::disk::address::{NEXT_STEP, address_in};
 use crate::disk::failure::{failed, io_failure};
 use crate::disk::std_disk::StdDisk;
 use crate::disk::{Disk, Entry};
@@ -106,6 +107,12 @@ pub enum InspectError {
         file: String,
         /// The version that it states.
         version: u16,
+    },
+    /// The path is [the address of a server](crate::DirectoryError::Address).
+    #[error("{address} is an address, not a directory; {NEXT_STEP}")]
+    Address {
+        /// The address, without its credentials.
+        address: String,
     },
 }
 
@@ -346,7 +353,15 @@ pub fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWar
     }
 }
 
+fn refuse_address(path: &Path) -> Result<(), InspectError> {
+    match address_in(path) {
+        Some(address) => Err(InspectError::Address { address }),
+        None => Ok(()),
+    }
+}
+
 pub(crate) fn open_directory(path: &Path) -> Result<StdDisk, InspectError> {
+    refuse_address(path)?;
     StdDisk::open(path).map_err(|error| {
         if error.kind() == std::io::ErrorKind::NotADirectory {
             return InspectError::NotADirectory { path: path.to_path_buf() };
@@ -358,6 +373,7 @@ pub(crate) fn open_directory(path: &Path) -> Result<StdDisk, InspectError> {
 
 /// Opens the directory of a file, because files are read through their directory.
 fn open_file(path: &Path) -> Result<(StdDisk, Target), InspectError> {
+    refuse_address(path)?;
     let not_a_file = || InspectError::NotAFile { path: path.to_path_buf() };
     let path = std::path::absolute(path).map_err(|_| not_a_file())?;
     let name = path.file_name().and_then(|name| name.to_str()).ok_or_else(not_a_file)?;
