@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use strandline::{Config, RecordJournal};
 use strandline_core::Seq;
 
-use crate::program::{Place, feed, program};
+use crate::program::{Place, Running, feed, program};
 
 #[test]
 fn a_directory_with_several_journals_needs_a_journal_flag() {
@@ -201,4 +201,28 @@ fn a_dangling_link_is_reported_and_not_changed() {
     std::os::unix::fs::symlink("missing", &place.journal).unwrap();
     place.feed("record", &[], b"1\n").fails(2, &["symbolic link to a missing directory"]);
     assert!(place.journal.is_symlink() && !place.sibling("missing").exists());
+}
+
+#[test]
+fn serve_refuses_a_directory_with_only_other_journals_and_leaves_it_unchanged() {
+    let place = Place::new();
+    place.feed("record", &["--journal", "audit"], b"1\n").succeeds();
+    RecordJournal::open(&place.journal).unwrap().close().unwrap();
+    fs::remove_file(place.path(".lock")).unwrap();
+    let before = place.files();
+    let server = Running::start(program("serve").arg(&place.journal).args(["--listen", "127.0.0.1:0"]));
+    let (code, _, error) = server.finish();
+    assert_eq!(code, 2);
+    assert!(error.contains("only others: audit, records;") && error.contains("--journal NAME"), "{error}");
+    assert_eq!(place.files(), before);
+    assert!(!place.path(".lock").exists());
+}
+
+#[test]
+fn serve_accepts_a_bus_beside_other_journals() {
+    let place = Place::new();
+    place.feed("record", &["--journal", "audit"], b"1\n").succeeds();
+    strandline::bus::EventBus::open(&place.journal).unwrap().close().unwrap();
+    let (_server, address) = crate::http::serve(&place, "127.0.0.1:0", &[]);
+    feed(program("pub").args([&address, "--type", "t"]), b"1\n").succeeds();
 }

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
-use strandline::tools::LimitsFrom;
-use strandline::{Directory, Disk, StdDisk, Verify, io_failure};
+use strandline::tools::{LimitsFrom, others_if_absent};
+use strandline::{Directory, Disk, StdDisk, Verify, io_failure, open_to_read};
 use strandline_core::directory::BusLimits;
-use strandline_core::{IoCause, IoOperation};
+use strandline_core::{IoCause, IoOperation, JournalName};
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Listener, Origin, OwnSocket, ServerSettings};
 use tokio::net::TcpListener;
 
@@ -135,6 +135,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_thread)?;
     let limits = LimitsFrom::Given(limits(flags)?);
+    refuse_other_journals(&flags.directory)?;
     // Listens before it creates the directory, so that a bad address leaves no directory behind. A socket
     // inside a missing directory is the exception: the directory must exist first.
     let listens_later = flags.unix.as_deref().and_then(Path::parent).is_some_and(|parent| !exists(parent));
@@ -170,6 +171,24 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         closed.map_err(Failure::problem)?;
     }
     Ok(outcome)
+}
+
+/// Refuses a directory that has journals, but not the one that a bus serves. The server would show no events, and
+/// would add its own journals. This only reads, because opening the directory can change it.
+fn refuse_other_journals(path: &Path) -> Result<(), Failure> {
+    // Opening the bus creates a missing directory, and reports one that cannot be read.
+    let Ok(disk) = open_to_read(path) else { return Ok(()) };
+    let others = others_if_absent(&disk, EVENT_JOURNAL).unwrap_or_default();
+    if others.is_empty() {
+        return Ok(());
+    }
+    let names: Vec<_> = others.iter().map(JournalName::as_str).collect();
+    Err(Failure::cannot_run(anyhow::anyhow!(
+        "{}: a server serves only the journal {EVENT_JOURNAL}, but this directory has only others: {}; \
+         read one with `strandline cat DIR --journal NAME`, or serve another directory",
+        path.display(),
+        names.join(", ")
+    )))
 }
 
 /// Logs to a queue, because writing to a full pipe would block publishers.
