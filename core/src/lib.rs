@@ -21,6 +21,7 @@
 //! |---|---|
 //! | `files/` | the names of all files, and their part in a journal |
 //! | `framing/` | encodes and decodes records, events and marks |
+//! | `content/` | finds the data in a payload that is a CloudEvent |
 //! | `recovery/` | opens a journal after a crash; `scan/` reads its files and judges the first invalid byte, `salvage/` finds the valid records after it |
 //! | `journal/` | appends, commits, rotates, rolls back and closes |
 //! | `index/` | the [`View`] of a journal, which finds records and matching events |
@@ -84,6 +85,8 @@ pub mod bus;
 pub mod cluster;
 mod condition;
 mod config;
+#[doc(hidden)]
+pub mod content;
 #[doc(hidden)]
 pub mod copy;
 mod cursor;

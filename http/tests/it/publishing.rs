@@ -398,3 +398,39 @@ fn bodies_above_the_total_limit_are_refused() {
         assert_eq!(running.publish(&event("3")).await.status, 201);
     });
 }
+
+#[test]
+fn the_content_of_an_event_is_the_same_in_every_mode_of_publishing() {
+    const DATA: &str = r#"{"nights": [2.50, "\u00e4"]}"#;
+    with_server(|running| async move {
+        let event =
+            |id| format!(r#"{{"specversion":"1.0","id":"{id}","source":"/s","type":"t","data":{DATA}}}"#);
+        for (query, content_type, body) in [
+            ("", "application/cloudevents+json", event("structured")),
+            ("", "application/cloudevents-batch+json", format!("[{}]", event("batch"))),
+            ("?type=t&source=s", "application/json", DATA.into()),
+        ] {
+            let header = format!("Content-Type: {content_type}");
+            running.send("POST", &format!("/v1/events{query}"), &[&header], body.as_bytes()).await;
+        }
+        let mut expected = vec![DATA.as_bytes(); 3];
+        let bodies: [(&str, &[u8]); 7] = [
+            ("application/json", DATA.as_bytes()),
+            ("application/json", br#""a\n""#),
+            ("application/json", b"null"),
+            ("application/json", b""),
+            ("text/plain", " \"ä\"\n\u{1}".as_bytes()),
+            ("text/plain; charset=iso-8859-1", b"\xe4"),
+            ("image/png", b"\0\xff"),
+        ];
+        for (id, (content_type, body)) in bodies.into_iter().enumerate() {
+            let id = format!("ce-id: {id}");
+            let content_type = format!("Content-Type: {content_type}");
+            let headers = ["ce-specversion: 1.0", "ce-source: /s", "ce-type: t", &id, &content_type];
+            running.send("POST", "/v1/events", &headers, body).await;
+            expected.push(body);
+        }
+        let contents = running.bus.events().events(..).map(|event| event.unwrap().content().into_owned());
+        assert_eq!(Vec::from_iter(contents), expected);
+    });
+}

@@ -52,6 +52,7 @@ fn main() -> Outcome {
     parsers::salvage(&root.join("salvage"))?;
     write(&root.join("side_files"), "unchanged", &[])?;
     write(&root.join("side_files"), "two-bits", &[&[0x50, 0, 0x40], &[0, 2, 1]])?;
+    parsers::content(&root.join("content"))?;
     words(&root.join("words"))
 }
 

@@ -1,4 +1,4 @@
-//! The first inputs of the targets `forms`, `http`, `import`, `records` and `salvage`.
+//! The first inputs of the targets `content`, `forms`, `http`, `import`, `records` and `salvage`.
 
 use std::path::Path;
 
@@ -7,6 +7,18 @@ use strandline_tests::fuzzing::SEPARATOR;
 use super::{Outcome, write};
 
 const EVENT: &str = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","time":"2026-01-02T03:04:05.6+01:00","n":1,"data":[1]}"#;
+
+pub(super) fn content(folder: &Path) -> Outcome {
+    let inputs = [
+        ("event", r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","data":{"a":1}}"#),
+        ("nested", r#" [{"a": [true, false, null], "b": {}}, [], -0.5e+10, 1E-2, "]"] "#),
+        ("members", r#""datacontenttype":"a/b+JSON; c=d","dat\u0061":"x","data_base64":null"#),
+        ("escapes", r#"ä\"\\\/\b\f\n\r\t\u00e4\ud83d\ude00"#),
+        ("half-a-pair", r"\ud83d\u0061"),
+        ("base64", "+/9hYg=="),
+    ];
+    inputs.iter().try_for_each(|(name, input)| write(folder, name, &[input.as_bytes()]))
+}
 
 pub(super) fn http(folder: &Path) -> Outcome {
     let binary = "\nce-specversion:1.0\nce-id:\"1\"\nce-source:/%C3%A4\nce-type:t\ncontent-type:";

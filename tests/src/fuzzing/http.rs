@@ -10,6 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use strandline::bus::EventQuery;
+use strandline::core::content::content_of;
 use strandline::core::{EventDraft, EventFraming, Filter, Framing, PAYLOAD_BYTES_MAX, Query, Seq, Timestamp};
 use strandline_http::encoding::utf8_text;
 use strandline_http::fuzzing::{self as parsers, HeaderMap, HeaderName, HeaderValue};
@@ -223,6 +224,10 @@ fn check_cloud_event(id: &str, draft: EventDraft<'_>, tags: &[&str]) {
 
 /// Checks that the stored event has the headers as its attributes, and the body as its data.
 fn check_binary(request: &Request<'_>, payload: &[u8]) {
+    let content = content_of(payload);
+    let is_json = serde_json::from_slice::<&RawValue>(&content).is_ok();
+    let is_trimmed_json = is_json && content == unmarked(request.body).trim_ascii();
+    assert!(content == request.body || is_trimmed_json, "the content differs from the body");
     let Ok(event) = serde_json::from_slice::<Value>(payload) else { return };
     for (name, value) in &request.headers {
         let value = value.to_str().ok().filter(|value| !value.starts_with('"'));

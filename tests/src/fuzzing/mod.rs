@@ -4,6 +4,7 @@
 //! `fuzz/corpus`. `fuzz/README.md` explains how to run them with a fuzzer.
 
 mod agreement;
+mod content;
 mod exchange_messages;
 mod forms;
 mod frames;
@@ -43,7 +44,8 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 14] = [
+    Target { name: "content", run: content::run },
     Target { name: "exchange_messages", run: exchange_messages::run },
     Target { name: "forms", run: forms::run },
     Target { name: "frames", run: frames::run },

@@ -1,10 +1,12 @@
 //! Iterators over the records of an open journal. The records own their bytes.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use strandline_core::content::content_of;
 use strandline_core::{
     Batch, Cursor, CursorStep, Event, EventFraming, Framing, ReadError, ReadUpTo, RecordFraming, Seq, Tags,
     Timestamp, Trims,
@@ -82,7 +84,38 @@ impl OwnedEvent {
         EventFraming::tags(&self.frame)
     }
 
-    /// Returns the payload, exactly as it was appended.
+    /// Returns the data of the event, whether it was appended with the library or published over HTTP. A fold
+    /// should read this instead of the [`payload`](Self::payload).
+    ///
+    /// If the payload is a CloudEvent 1.0 in JSON, the content is:
+    ///
+    /// - the JSON text of `data`, without whitespace around it;
+    /// - the unescaped text, if `data` is a string and `datacontenttype` names a type that is not JSON;
+    /// - the decoded `data_base64`;
+    /// - empty, if the CloudEvent has no data.
+    ///
+    /// Any other payload is its own content.
+    ///
+    /// ```
+    /// use strandline::{Config, Directory, EventDraft, EventJournal};
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let (journal, _) = EventJournal::open_with(&Directory::in_memory(), "hotel", Config::default())?;
+    /// let published = br#"{"specversion":"1.0","id":"1","source":"/hotel","type":"booked","data":[2]}"#;
+    /// journal.append(EventDraft::new("booked", "/hotel", published))?;
+    /// journal.append(EventDraft::new("booked", "/hotel", b"[2]"))?;
+    /// for event in journal.events(..) {
+    ///     assert_eq!(*event?.content(), *b"[2]");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn content(&self) -> Cow<'_, [u8]> {
+        content_of(self.payload())
+    }
+
+    /// Returns the payload, exactly as it was appended. For an event that was published as a CloudEvent, that is
+    /// the whole CloudEvent; [`content`](Self::content) returns its data.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
         self.as_event().payload
@@ -266,7 +299,7 @@ impl Iterator for RecordIter<RecordFraming> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{EventJournal, RecordJournal};
+    use crate::{Config, Directory, EventJournal, OwnedDraft, RecordJournal};
     use strandline_core::EventDraft;
 
     #[test]
@@ -313,5 +346,36 @@ mod tests {
             assert!(event.timestamp() > Timestamp::from_millis(0), "the event has a time");
         }
         assert_eq!(events.len(), 3);
+    }
+
+    const CALL: &str = "strandline.call:0123456789abcdef0123456789abcdef";
+
+    fn draft(tags: &[&str]) -> OwnedDraft {
+        OwnedDraft::new("t", "/s", "1").tagged(tags).at(Timestamp::from_millis(1))
+    }
+
+    /// Returns the first event of a new journal with this batch.
+    fn first_of(batch: &[OwnedDraft]) -> OwnedEvent {
+        let (journal, _) = EventJournal::open_with(&Directory::in_memory(), "a", Config::default()).unwrap();
+        journal.append_tagged(None, batch).unwrap();
+        journal.events(..).next().unwrap().unwrap()
+    }
+
+    #[test]
+    fn only_the_stored_tags_have_the_tag_of_a_request() {
+        let event = first_of(&[draft(&["a", CALL])]);
+        assert!(event.tags().iter().eq(["a"]));
+        assert!(event.stored_tags().iter().eq(["a", CALL]));
+        assert!(!format!("{event:?}").contains(CALL));
+        assert!(first_of(&[draft(&[CALL, "a"])]).tags().iter().eq([CALL, "a"]));
+    }
+
+    #[test]
+    fn events_are_equal_if_a_program_sees_no_difference() {
+        let event = first_of(&[draft(&[])]);
+        assert_eq!(event, first_of(&[draft(&[CALL])]));
+        assert_ne!(event, first_of(&[draft(&["a"])]));
+        assert_ne!(event, first_of(&[draft(&[]).domain(2)]));
+        assert_ne!(event, first_of(&[draft(&[]), draft(&[])]));
     }
 }

@@ -1,0 +1,62 @@
+//! Compares the content of a payload with what the parsers of the HTTP server find in it.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::value::RawValue;
+use strandline::core::content::content_of;
+use strandline_http::cloud_event::{CloudEvent, Members};
+
+const ATTRIBUTES: &[u8] = br#"{"specversion":"1.0","id":"1","source":"s","type":"t","#;
+
+/// Uses the input as a payload, and as the last parts of several CloudEvents.
+pub(super) fn run(bytes: &[u8]) {
+    check(bytes);
+    check(&[ATTRIBUTES, bytes, b"}"].concat());
+    check(&[ATTRIBUTES, br#""data":"#, bytes, b"}"].concat());
+    check(&[ATTRIBUTES, br#""data_base64":""#, bytes, br#""}"#].concat());
+    check(&[ATTRIBUTES, br#""datacontenttype":"text/plain","data":""#, bytes, br#""}"#].concat());
+}
+
+fn check(payload: &[u8]) {
+    let content = content_of(payload);
+    let shown = String::from_utf8_lossy(payload);
+    match expected(payload) {
+        Expected::Payload => assert_eq!(content, payload, "{shown}"),
+        Expected::Data(data) => assert_eq!(content, data, "{shown}"),
+        Expected::Replacement => assert!(str::from_utf8(&content).is_ok_and(|it| it.contains('\u{fffd}'))),
+    }
+}
+
+enum Expected {
+    Payload,
+    Data(Vec<u8>),
+    /// Text with half a surrogate pair, which `serde_json` does not decode.
+    Replacement,
+}
+
+fn expected(payload: &[u8]) -> Expected {
+    let Some(json) = str::from_utf8(payload).ok().filter(|json| CloudEvent::read(json).is_some()) else {
+        return Expected::Payload;
+    };
+    let members = Members::parse(json).expect("a CloudEvent is an object");
+    let unless_null = |name| members.get(name).filter(|value| value.get() != "null");
+    if let Some(encoded) = unless_null("data_base64") {
+        return match text(encoded).and_then(|encoded| BASE64_STANDARD.decode(encoded).ok()) {
+            Some(data) if unless_null("data").is_none() => Expected::Data(data),
+            _ => Expected::Payload,
+        };
+    }
+    let content_type = members.get("datacontenttype").and_then(text).unwrap_or_default().to_ascii_lowercase();
+    let media_type = content_type.split(';').next().unwrap_or_default().trim();
+    let is_json = media_type.is_empty() || media_type.ends_with("/json") || media_type.ends_with("+json");
+    let data = if is_json { members.get("data") } else { unless_null("data") };
+    match data {
+        None => Expected::Data(Vec::new()),
+        Some(data) if is_json || !data.get().starts_with('"') => Expected::Data(data.get().into()),
+        Some(data) => text(data).map_or(Expected::Replacement, |text| Expected::Data(text.into())),
+    }
+}
+
+fn text(value: &RawValue) -> Option<String> {
+    serde_json::from_str(value.get()).ok()
+}
