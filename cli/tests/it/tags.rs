@@ -209,3 +209,27 @@ fn a_cloud_event_states_its_tags_as_for_a_server() {
         assert_eq!(Value::from_iter(tags), json!([["z", "a b"], null]));
     }
 }
+
+const CALL: &str = "strandline.call:0123456789abcdef0123456789abcdef";
+
+#[test]
+fn the_tag_of_a_request_is_not_printed_but_every_copy_keeps_it() {
+    let place = Place::new();
+    let journal = EventJournal::open(&place.journal).unwrap();
+    journal.append_tagged(None, &[OwnedDraft::new("t", "/s", "1").tagged(["a", CALL])]).unwrap();
+    journal.close().unwrap();
+    for (command, flags) in READERS.into_iter().filter(|(command, _)| *command != "export") {
+        let flags = [flags, &["--tag", CALL]].concat();
+        assert_eq!(place.run(command, &flags).json()[0]["tags"], json!(["a"]), "{command}");
+    }
+    let exported = place.run("export", &[]);
+    assert_eq!(exported.json()[0]["tags"], json!(["a", CALL]));
+    let imported = Place::new();
+    imported.feed("import", &[], &exported.out).succeeds();
+    let repeated = imported.feed("import", &[], &exported.out);
+    assert_eq!(repeated.code, 0, "{repeated:?}");
+    let backup = copy(&imported, "backup", &[], 0);
+    let restored = copy(&backup, "restore", &[], 0);
+    let salvaged = copy(&restored, "salvage", &[], 0);
+    assert_eq!(salvaged.run("export", &[]).text(), exported.text());
+}

@@ -352,3 +352,21 @@ fn the_client_loads_and_publishes_by_a_query_and_reads_tags() {
         assert_eq!(client.publish_if(&narrow, &[event(6, "")]).await.unwrap(), 10..11);
     });
 }
+
+#[test]
+fn streams_and_pages_leave_out_the_tag_of_a_request() {
+    const CALL: &str = "strandline.call:0123456789abcdef0123456789abcdef";
+    with_server(|running| async move {
+        append(&running, &[("t", &["a", CALL]), ("t", &[CALL]), ("t", &[CALL, CALL])]);
+        let expected = [json!("a"), Value::Null, json!(CALL)];
+        for query in [String::new(), "last=9".into(), format!("tag={CALL}")] {
+            let page = get(&running, &query).await.json();
+            let tags = page.as_array().unwrap().iter().map(|event| &event["strandlinetags"]);
+            assert!(tags.eq(&expected), "{query}: {page}");
+        }
+        let mut stream = running.stream("?last_sequence=0", &[]).await;
+        for tags in expected {
+            assert_eq!(stream.event().await.2["strandlinetags"], tags);
+        }
+    });
+}

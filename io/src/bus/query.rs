@@ -82,7 +82,8 @@ impl EventBus {
         loop {
             let passed = match events.with_view(|view| cursor.poll(view)) {
                 QueryStep::Events(batch) => {
-                    let mut matching = batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
+                    let mut matching =
+                        batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
                     matching.try_for_each(|(event, tags)| each(Found::Event(event), tags))
                 }
                 QueryStep::Missing(gap) => each(Found::Missing(gap), Tags::NONE),

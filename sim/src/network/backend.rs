@@ -248,7 +248,8 @@ impl State {
         loop {
             let taken = match cursor.poll(view) {
                 QueryStep::Events(batch) => {
-                    let mut selected = batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
+                    let mut selected =
+                        batch.records().tagged().filter(|(event, tags)| cursor.selects(event, *tags));
                     selected.try_for_each(|(event, tags)| take(Found::Event(event), tags))
                 }
                 QueryStep::Missing(gap) => take(Found::Missing(gap), Tags::NONE),

@@ -173,3 +173,22 @@ async fn all_nodes_store_each_copy_of_a_cloud_event_that_a_store_appends() {
     drop(b);
     assert_eq!(publish(&nodes.open(1), "1").await, Ok(Seq::new(1)));
 }
+
+#[test]
+fn the_log_keeps_the_tag_of_a_request() {
+    const TAGS: &str = "a strandline.call:0123456789abcdef0123456789abcdef";
+    let nodes = Nodes::new(2);
+    let runtime = Runtime::new().unwrap();
+    let a = nodes.open(0);
+    let end = nodes.log.end();
+    runtime.block_on(a.publish_tagged(None, &[draft(TAGS)])).unwrap();
+    drop(a);
+    // The node compares its event with the log, and after the loss it writes the event to the log again.
+    drop(nodes.open(0));
+    nodes.log.lose_after(end);
+    let _a = nodes.open(0);
+    let b = nodes.open(1);
+    assert_eq!(tags(&b, 1), ["a"]);
+    let event = b.local().events().events(..).next().unwrap().unwrap();
+    assert_eq!(event.stored_tags(), draft(TAGS).tags());
+}
