@@ -2,6 +2,7 @@
 
 mod calls;
 mod envelope;
+mod events;
 mod failure;
 mod journals;
 mod matcher;
@@ -22,6 +23,8 @@ mod _native {
     use crate::calls::Calls;
     #[pymodule_export]
     use crate::envelope::{pack, unpack};
+    #[pymodule_export]
+    use crate::events::{content, is_call_tag};
     use crate::failure::Failure;
     #[pymodule_export]
     use crate::matcher::Matcher;
@@ -30,6 +33,12 @@ mod _native {
     use crate::request::Answer;
     #[pymodule_export]
     use crate::request::{Request, decode};
+
+    /// Returns the address that a path is, without its credentials.
+    #[pyfunction]
+    fn address_in(path: PathBuf) -> Option<String> {
+        strandline::tools::address_in(&path)
+    }
 
     /// Creates a missing directory so that it survives a power loss.
     #[pyfunction]

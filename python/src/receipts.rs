@@ -31,7 +31,9 @@ pub fn is_stored(
     let contents = |name: String, source: String, payload: Vec<u8>, tags: Vec<String>| {
         OwnedDraft::new(&name, &source, payload).tagged(tags)
     };
-    let events: Vec<_> = events.into_iter().map(|it| contents(it.0, it.1, it.2, it.3)).collect();
+    // The rows have only the tags that a program sees.
+    let as_read = |draft: OwnedDraft| OwnedDraft::from(draft.as_draft()).tagged(draft.tags().without_call());
+    let events: Vec<_> = events.into_iter().map(|it| as_read(contents(it.0, it.1, it.2, it.3))).collect();
     let found: Vec<_> = found
         .into_iter()
         .map(|it| (Timestamp::from_millis(it.5), contents(it.1, it.2, it.3, it.4)))

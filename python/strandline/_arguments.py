@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Any, TypeVar
 
+from . import _native
+
 T = TypeVar("T")
 
 NUMBER_MAX = 2**63 - 1
@@ -69,6 +71,17 @@ def texts(name: str, value: object) -> tuple[str, ...]:
         if size > BYTES_MAX:
             raise ValueError(f"{name} has more than 16 MiB of text; pass fewer or shorter values")
     return tuple(found)
+
+
+def directory(path: str) -> str:
+    if address := _native.address_in(path):
+        raise ValueError(
+            f"path must name a directory, but {address} is an address; Python cannot connect to a server yet, so "
+            "send HTTP requests to its /v1/events; for a directory with this name, pass an absolute path"
+        )
+    if not path or "\0" in path:
+        raise ValueError(f"path must name a directory, not {path!r}")
+    return path
 
 
 def number(name: str, value: object) -> int:

@@ -40,8 +40,7 @@ def open(
     """
     if not isinstance(path, (str, os.PathLike)):
         raise check.wrong("path", "str or a Path", path)
-    if not (path := os.fsdecode(path)) or "\0" in path:
-        raise ValueError(f"path must name a directory, not {path!r}")
+    path = check.directory(os.fsdecode(path))
     shared, timeout = check.instance("shared", shared, bool), check.seconds("timeout", timeout)
     return Journal(Store(path, check.text("name", name), shared, timeout))
 

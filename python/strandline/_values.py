@@ -9,6 +9,7 @@ from datetime import datetime, timedelta, timezone
 from typing import TYPE_CHECKING, Any
 
 from . import _arguments as check
+from . import _native
 from ._store import Draft, Item, Page, position_of
 
 Texts = str | Iterable[str]
@@ -58,6 +59,14 @@ class StoredEvent(Event):
     position: str
 
     @property
+    def content(self) -> bytes:
+        """The data of the event, whether it was appended or published over HTTP. A fold should read this.
+
+        If `data` is a CloudEvent, this is the data inside it. Otherwise, it is `data`.
+        """
+        return _native.content(self.data)
+
+    @property
     def time(self) -> datetime:
         """The time of the event, in UTC."""
         return datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=self.__dict__["_time"])
@@ -96,11 +105,15 @@ def provisional(new: Event, seq: int, position: str, continues: bool) -> StoredE
     event = object.__new__(StoredEvent)
     # A stored event has plain text in place of a subclass, such as an enum.
     plain = str.__str__
+    tags = (*map(plain, new.tags),)
+    if tags and _native.is_call_tag(tags[-1]):
+        # No reader gets this tag.
+        tags = tags[:-1]
     fields = {
         "type": plain(new.type),
         "source": plain(new.source),
         "data": new.data,
-        "tags": (*map(plain, new.tags),),
+        "tags": tags,
         "_hidden": (seq, position, continues),
     }
     _set_fields(event, fields)

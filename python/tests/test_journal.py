@@ -4,11 +4,12 @@ import asyncio
 import random
 import re
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 import strandline
-from strandline import Condition, Event, Query
+from strandline import Condition, Event, Query, States
 
 EVENT = Event("sold", "/shop", "Müller", tags="seat")
 
@@ -176,3 +177,47 @@ def test_decide_keeps_its_events_after_a_conflict(journal):
     assert journal.decide(Query(), rule) == range(4, 5)
     assert list(map(numbers, seen)) == [[1], [1, 2], [1, 2, 3]]
     assert seen[0][0] is seen[2][0]
+
+
+def seen_by_folds(journal, event, read):
+    """Appends the event in a decision, and returns what a fold has read from it before and after it was stored."""
+    seen = set()
+
+    def fold(count, event):
+        seen.add(read(event))
+        return count + 1
+
+    journal.decide_on(States(0, fold).of(Query()), lambda _: [event])
+    assert seen, "no fold has seen the provisional event"
+    journal.read_state(States(0, fold).of(Query()))
+    return seen
+
+
+ENVELOPE = b'{"specversion":"1.0","id":"1","source":"/s","type":"t",%s}'
+
+
+@pytest.mark.parametrize(
+    ("data", "content"),
+    [
+        (b'{"data": 1}', b'{"data": 1}'),
+        (ENVELOPE % b'"data":{"nights": [2]}', b'{"nights": [2]}'),
+        (ENVELOPE % b'"data_base64":"/w=="', b"\xff"),
+    ],
+)
+def test_the_content_of_a_cloud_event_is_its_data(journal, data, content):
+    assert seen_by_folds(journal, Event("t", "/s", data), lambda event: event.content) == {content}
+    assert journal.select()[0].data == data
+
+
+def test_no_event_shows_the_tag_of_a_request(journal):
+    event = Event("t", "/s", tags=["a", "strandline.call:" + "0f" * 16])
+    assert seen_by_folds(journal, event, lambda event: event.tags) == {("a",)}
+
+
+@pytest.mark.parametrize("address", ["http://user:secret@a:7878", Path("https://a"), "unix:bus", "localhost:7878"])
+def test_an_address_does_not_become_a_directory(tmp_path, monkeypatch, address):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(ValueError, match=r"is an address.*HTTP") as raised:
+        strandline.open(address)
+    assert "secret" not in str(raised.value)
+    assert not list(tmp_path.iterdir())

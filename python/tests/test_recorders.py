@@ -110,7 +110,9 @@ def test_each_application_has_its_own_journals(path):
         factory.close()
 
 
-@pytest.mark.parametrize(("key", "value"), [("PATH", ""), ("SHARED", "perhaps"), ("TIMEOUT", "-1")])
+@pytest.mark.parametrize(
+    ("key", "value"), [("PATH", ""), ("PATH", "http://a:7878"), ("SHARED", "perhaps"), ("TIMEOUT", "-1")]
+)
 def test_a_wrong_setting_is_named(path, key, value):
     with pytest.raises(es.InfrastructureFactoryError, match=f"STRANDLINE_{key}"):
         ours.Factory({"STRANDLINE_PATH": str(path), f"STRANDLINE_{key}": value})

@@ -38,7 +38,7 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
     def __init__(self, env: Environment | EnvType | None) -> None:
         super().__init__(env)
         self._journals: list[Journal] = []
-        self._path = self._setting("STRANDLINE_PATH", str, "")
+        self._path = self._setting("STRANDLINE_PATH", lambda path: check.directory(str(path)), "")
         self._shared = self._setting("STRANDLINE_SHARED", strtobool, True)
         self._timeout = self._setting("STRANDLINE_TIMEOUT", lambda text: check.seconds("it", float(text)), TIMEOUT)
         self._creates = bool(self._setting("CREATE_TABLE", strtobool, True))
