@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use strandline_core::remote::{Cause, Failure, InvalidRequest};
-use strandline_core::{ReadError, RecoveryError, Refusal, Seq, Unmet};
+use strandline_core::{DraftError, ReadError, RecoveryError, Refusal, Seq, Unmet};
 
 use crate::journal::error::{AppendError, DecideError};
 use crate::poisoned::Poisoned;
@@ -142,6 +142,7 @@ impl StoreError {
             OpenError::Directory(DirectoryError::Locked { .. }) | OpenError::AlreadyOpen(_) => {
                 Self::Locked { message }
             }
+            OpenError::Directory(DirectoryError::Address { .. }) => Self::Invalid { message },
             OpenError::Incomplete(_) => Self::MissingEvents { message },
             OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => match refusal {
                 Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::Storage { message },
@@ -158,9 +159,8 @@ impl StoreError {
 pub fn append_failure(error: AppendError) -> Failure {
     let cause = match error {
         AppendError::Unreadable(error) => return error.into(),
-        AppendError::Draft(strandline_core::DraftError::TagsUnsupported) | AppendError::Unsupported => {
-            Cause::Refused
-        }
+        AppendError::Draft(DraftError::TagsUnsupported | DraftError::LocalWrite)
+        | AppendError::Unsupported => Cause::Refused,
         AppendError::Draft(_) => Cause::Invalid,
         AppendError::Undecidable(Unmet::PastEnd { .. }) => Cause::StalePosition,
         AppendError::Undecidable(_) => Cause::MissingEvents,
