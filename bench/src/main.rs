@@ -1,7 +1,8 @@
 //! Measures Strandline beside other stores. `docs/performance.md` has the method.
 //!
 //! Run it in `bench/` with `cargo run --release -- [--chart FILE] [WORD]`. It runs the rows
-//! whose names contain the word, in the current directory. It needs a C compiler and `redis-server`.
+//! whose names contain the word, in the current directory. It needs a C compiler, `redis-server`,
+//! Debian's `postgresql` and `nats-server`.
 //! `--growth` measures instead how costs grow with use.
 
 mod accounts;
@@ -14,6 +15,7 @@ mod growth;
 mod network;
 mod report;
 mod rounds;
+mod served;
 mod stores;
 
 use anyhow::{Result, bail, ensure};
@@ -30,11 +32,18 @@ fn main() -> Result<()> {
         [] => (None, ""),
         _ => bail!("the arguments are [--chart FILE] [WORD], or --growth"),
     };
-    let mut rows =
-        [appends::rows(), accounts::rows(), busy::rows(), feeds::rows(), entities::rows(), network::rows()]
-            .into_iter()
-            .flatten()
-            .collect::<Vec<_>>();
+    let mut rows = [
+        appends::rows(),
+        accounts::rows(),
+        busy::rows(),
+        feeds::rows(),
+        entities::rows(),
+        network::rows(),
+        served::rows(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect::<Vec<_>>();
     rows.retain(|row| row.name.contains(word));
     ensure!(!rows.is_empty(), "no row has {word:?} in its name");
     println!("{}", report::HEAD);

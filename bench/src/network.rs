@@ -45,7 +45,9 @@ pub fn strandline() -> Result<&'static Path> {
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut build = Command::new(env!("CARGO"));
-    build.args(["build", "--release", "--quiet", "--target-dir", "target"]).current_dir(&root);
+    build
+        .args(["build", "--release", "--quiet", "--features", "nats", "--target-dir", "target"])
+        .current_dir(&root);
     ensure!(build.status()?.success(), "strandline cannot be built");
     Ok(PROGRAM.get_or_init(|| root.join("target/release/strandline")))
 }

@@ -1,0 +1,137 @@
+//! Durable decisions over the network: `strandline_http::connect` beside PostgreSQL.
+//!
+//! Each client is a thread with its own connection and its own cache, like a separate process. It debits either one
+//! account that all clients share, or accounts of its own.
+
+mod latency;
+mod postgres;
+mod servers;
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use anyhow::{Result, ensure};
+use strandline::{OwnedDraft, Query, States};
+
+use crate::rounds::{Row, Sample, in_threads};
+use crate::stores::record;
+use postgres::{Postgres, Way};
+use servers::Servers;
+
+const OPENING_BALANCE: i64 = 1_000_000_000;
+/// The quiet accounts of each client.
+const OWN_ACCOUNTS: i64 = 10;
+
+/// The workload of a row.
+#[derive(Clone, Copy)]
+struct Load {
+    clients: u64,
+    is_busy: bool,
+    setup: Setup,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Setup {
+    Server,
+    /// Each round trip takes a millisecond longer.
+    Distant,
+    /// Three nodes and three NATS servers, beside one PostgreSQL without replicas.
+    Cluster,
+}
+
+pub fn rows() -> Vec<Row> {
+    let mut rows = Vec::new();
+    for setup in [Setup::Server, Setup::Distant, Setup::Cluster] {
+        for (clients, is_busy) in [(1, false), (16, false), (1, true), (16, true)] {
+            // With one client, a busy account differs from quiet ones only for PostgreSQL.
+            if setup == Setup::Server || clients > 1 || !is_busy {
+                rows.push(Load { clients, is_busy, setup }.row());
+            }
+        }
+    }
+    rows
+}
+
+/// Returns the value of a cell. The servers of a row start in its first round, and end with it.
+fn started<T>(cell: &OnceCell<T>, start: impl FnOnce() -> Result<T>) -> Result<&T> {
+    match cell.get() {
+        Some(value) => Ok(value),
+        None => start().map(|value| cell.get_or_init(|| value)),
+    }
+}
+
+impl Load {
+    fn row(self) -> Row {
+        let place = match self.setup {
+            Setup::Server => "served",
+            Setup::Distant => "served with 1 ms",
+            Setup::Cluster => "served by a cluster",
+        };
+        let accounts = if self.is_busy { "busy account" } else { "quiet accounts" };
+        let servers = OnceCell::new();
+        let database = Rc::new(OnceCell::new());
+        let with_postgres = |way: Way| {
+            let database = Rc::clone(&database);
+            move |_: &_| started(&database, || Postgres::start(self.setup))?.measure(self, way)
+        };
+        Row::new(format!("{place}, {accounts}, clients: {}", self.clients), "decisions/s")
+            .with("Strandline", move |_| self.decide(started(&servers, || Servers::start(self.setup))?))
+            .with("PostgreSQL, transaction", with_postgres(Way::Transaction))
+            .with("PostgreSQL, one statement", with_postgres(Way::Statement))
+    }
+
+    /// Returns the accounts of a client in the round whose accounts begin with `first`.
+    fn accounts(self, first: i64, client: u64) -> Vec<i64> {
+        if self.is_busy {
+            return vec![first];
+        }
+        let own_first = first + OWN_ACCOUNTS * client.cast_signed();
+        (own_first..own_first + OWN_ACCOUNTS).collect()
+    }
+
+    /// Runs a round on accounts that no earlier round has used.
+    fn decide(self, servers: &Servers) -> Result<Sample> {
+        let first = new_accounts();
+        let calls = &AtomicI64::new(0);
+        let checker = strandline_http::connect(servers.addresses())?;
+        let last_seq = || {
+            anyhow::Ok(
+                checker.select(strandline::Filter::all()).backwards().limit(0).load()?.position().seq(),
+            )
+        };
+        let before = last_seq()?;
+        let sample = in_threads(self.clients, |client| {
+            let store = strandline_http::connect(servers.addresses())?;
+            let balances = States::new(1_000, OPENING_BALANCE, |balance, _debit| {
+                *balance -= 1;
+                Ok(())
+            });
+            let tags: Vec<_> =
+                self.accounts(first, client).iter().map(|id| format!("account:{id}")).collect();
+            for tag in &tags {
+                store.read_state(balances.of(Query::tagged(tag)))?;
+            }
+            let mut tags = tags.into_iter().cycle();
+            Ok(move || {
+                let tag = tags.next().expect("a client has an account");
+                store.decide_on(balances.of(Query::tagged(&tag)), |balance| {
+                    ensure!(*balance >= 1, "{tag} is empty");
+                    Ok(vec![OwnedDraft::new("debited", "/bank", record()).tag(&tag)])
+                })?;
+                calls.fetch_add(1, Ordering::Relaxed);
+                Ok(())
+            })
+        })?;
+        let stored = before.until(last_seq()?).cast_signed();
+        let calls = calls.load(Ordering::Relaxed);
+        ensure!(stored == calls, "{calls} calls have stored {stored} events");
+        Ok(sample)
+    }
+}
+
+/// Returns the first of enough unused accounts for a round.
+fn new_accounts() -> i64 {
+    static NEXT: AtomicI64 = AtomicI64::new(0);
+    NEXT.fetch_add(1_000, Ordering::Relaxed)
+}
