@@ -313,7 +313,7 @@ impl ReplicatedBus {
     ///
     /// Its events can be behind those of other nodes. Until the last handle on the node is dropped, this bus and
     /// all its clones refuse appends and decisions with [`DraftError::LocalWrite`], because those would bypass
-    /// the log. Use `store()`, or [publish](Self::publish_tagged) through the node.
+    /// the log. Use [`store`](Self::store), or [publish](Self::publish_tagged) through the node.
     #[must_use]
     pub fn local(&self) -> &EventBus {
         &self.shared.bus

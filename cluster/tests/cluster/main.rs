@@ -8,3 +8,4 @@ mod engine;
 #[cfg(feature = "nats")]
 mod jetstream;
 mod nodes;
+mod store;

@@ -33,6 +33,7 @@ mod opening;
 mod own_framing;
 mod preallocation;
 mod reading;
+mod remote;
 mod retention;
 mod room;
 mod rotation;

@@ -151,6 +151,12 @@ impl<S: Backend> Call<'_, S> {
                 Ok(())
             }
             Err(BatchError::Append(AppendError::Conflict { seq })) => self.confirm(seq).await,
+            // The node has trimmed events meanwhile, and its own attempt may be among them.
+            Err(BatchError::Append(error @ AppendError::Undecidable(_)))
+                if self.service.place == Place::Node =>
+            {
+                Err(Failure::uncertain(error))
+            }
             Err(BatchError::Append(error)) => {
                 self.appended = Some(Err(error));
                 Err(append_failure(error))

@@ -18,5 +18,6 @@ mod publishing; // Publishing events.
 mod reconnecting;
 mod restoring; // Subscribers of a bus that was restored from a backup.
 mod server; // Helpers: a server for each test, and a plain client.
+mod store; // The route of a store, and its client.
 mod tags; // Tags and queries.
 mod wrapping; // Backends of other programs.

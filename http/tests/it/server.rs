@@ -152,7 +152,22 @@ impl Running {
         let events = Config { preallocate_bytes: 0, ..Config::default() };
         let bus_settings = BusSettings { events, ..BusSettings::default() };
         let (bus, report) = EventBus::open_with(&directory, bus_settings).unwrap();
-        let settings = ServerSettings { opened: Some(report), ..settings };
+        Self::serve(root, bus, ServerSettings { opened: Some(report), ..settings }, limits).await
+    }
+
+    /// Starts a server on a bus with other settings. A restart keeps its limits.
+    pub(crate) async fn with_bus(bus_settings: BusSettings, settings: ServerSettings) -> Self {
+        let root = new_root();
+        let (bus, _) = EventBus::open_with(&Directory::open(root.path()).unwrap(), bus_settings).unwrap();
+        Self::serve(root, bus, settings, ConnectionLimits::default()).await
+    }
+
+    async fn serve(
+        root: Arc<TempDir>,
+        bus: EventBus,
+        settings: ServerSettings,
+        limits: ConnectionLimits,
+    ) -> Self {
         let server = Server::new(bus.clone(), settings).await.unwrap();
         let port = ReservedPort::take();
         let address = port.address();

@@ -23,7 +23,7 @@ use crate::store::files::directory::Directory;
 use error::StoreError;
 use feed::StoreFeed;
 use local::Local;
-use remote::{Remote, block_on};
+use remote::{Connected, block_on};
 use selection::StoreSelection;
 
 /// A store of events. Clones are handles on the same store, and threads and tasks can share them.
@@ -64,7 +64,7 @@ pub struct EventStore {
 #[derive(Clone)]
 enum Place {
     Local(Arc<Local>),
-    Remote(Arc<Remote>),
+    Remote(Arc<Connected>),
 }
 
 impl EventStore {

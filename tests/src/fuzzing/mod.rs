@@ -23,6 +23,7 @@ mod plain_unmarked;
 mod records;
 mod salvage;
 mod side_files;
+mod store;
 mod subscription_records;
 mod watched_disk;
 mod words;
@@ -44,7 +45,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 15] = [
     Target { name: "content", run: content::run },
     Target { name: "exchange_messages", run: exchange_messages::run },
     Target { name: "forms", run: forms::run },
@@ -58,6 +59,7 @@ pub const TARGETS: [Target; 14] = [
     Target { name: "records", run: records::run },
     Target { name: "salvage", run: salvage::run },
     Target { name: "side_files", run: side_files::run },
+    Target { name: "store", run: store::run },
     Target { name: "words", run: words::run },
 ];
 

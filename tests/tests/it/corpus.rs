@@ -44,7 +44,7 @@ targets! {
     content exchange_messages forms frames http import journal_bytes journal_pieces lines
     #[cfg_attr(not(feature = "slow"), ignore = "needs the feature `slow`")]
     operations
-    records salvage side_files words
+    records salvage side_files store words
 }
 
 #[test]

@@ -46,12 +46,15 @@ const UPLOAD_BYTES_PER_MS: usize = 1_000;
 ///
 /// This call sends nothing, and starts one thread. A later call repeats its request after a lost answer, also at
 /// another node, and its events are stored only once. It gives up if no server answers for a minute. Connect once, and
-/// share the store or its clones. [`Client::new`] describes the addresses.
+/// share the store or its clones. [`Client::new`] describes the addresses, and `unix:PATH` names a socket.
 ///
 /// # Errors
 /// Returns [`StoreError::Invalid`] if an address has another form.
 pub fn connect(addresses: &str) -> Result<EventStore, StoreError> {
-    let client = Client::new(addresses).map_err(|error| Failure::new(Cause::Invalid, error))?;
+    let client = match addresses.strip_prefix("unix:") {
+        Some(path) => Client::unix(path),
+        None => Client::new(addresses).map_err(|error| Failure::new(Cause::Invalid, error))?,
+    };
     connect_with(client, REPEAT_FOR)
 }
 

@@ -6,7 +6,7 @@ pub(crate) mod link;
 pub(crate) mod turns;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
@@ -50,6 +50,24 @@ pub(super) struct Remote {
     feeds: Mutex<BTreeMap<u64, Waker>>,
 }
 
+/// The handles of a store share this. Its feeds do not, so they end with the last handle, as on a directory.
+pub(super) struct Connected(Arc<Remote>);
+
+impl Deref for Connected {
+    type Target = Arc<Remote>;
+
+    fn deref(&self) -> &Arc<Remote> {
+        &self.0
+    }
+}
+
+impl Drop for Connected {
+    fn drop(&mut self) {
+        // A fork has nothing to close.
+        _ = self.0.close();
+    }
+}
+
 /// The end of a request without an answer.
 struct Unanswered {
     failure: Failure,
@@ -84,7 +102,8 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         is_closed: AtomicBool::new(false),
         feeds: Mutex::new(BTreeMap::new()),
     };
-    EventStore { place: Place::Remote(Arc::new(remote)) }
+    let connected = Connected(Arc::new(remote));
+    EventStore { place: Place::Remote(Arc::new(connected)) }
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -1,0 +1,129 @@
+//! What a client of a store repeats, and the bounds of a server. `http/tests` and the simulator run both together.
+
+use strandline_core::decide::Turns;
+use strandline_core::remote::{
+    After, Answer, Append, Attempts, CallId, Cause, Failure, KeptTurns, Read, Request, Standing, Verdict,
+};
+use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
+
+const START: Monotonic = Monotonic::from_millis(0);
+const TIMEOUT_MS: u64 = 60_000;
+
+fn decision(id: u128, entities: usize) -> Request {
+    let read = |entity| Read::new(Query::tagged(&format!("{id}:{entity}")), After::START);
+    let append = Append::new(CallId(id), vec![OwnedDraft::new("t", "s", "")]).unwrap();
+    Request {
+        append: Some(append),
+        turn: Some(CallId(id)),
+        ..Request::reading((0..entities).map(read).collect())
+    }
+}
+
+/// Returns the verdict after the last of some failures, with 0 for any pause.
+fn verdict(request: &Request, nodes: u32, failures: &[&Failure], last_at: u64) -> Verdict {
+    let mut attempts = Attempts::new(request, nodes, TIMEOUT_MS, START);
+    let (last, earlier) = failures.split_last().unwrap();
+    for failure in earlier {
+        assert!(matches!(attempts.note(failure, START, 7), Verdict::Repeat { .. }));
+    }
+    match attempts.note(last, START.after(last_at), 7) {
+        Verdict::Repeat { .. } => Verdict::Repeat { pause_ms: 0 },
+        verdict => verdict,
+    }
+}
+
+#[test]
+fn after_a_lost_answer_only_a_lasting_refusal_ends_an_append() {
+    let (request, lost) = (decision(1, 1), Failure::uncertain(""));
+    let repeat = Verdict::Repeat { pause_ms: 0 };
+    let cases = [
+        (Cause::Invalid, Verdict::Fail, Verdict::Fail),
+        (Cause::StalePosition, Verdict::Fail, Verdict::Fail),
+        (Cause::MissingEvents, Verdict::Unconfirmed, Verdict::Unconfirmed),
+        (Cause::Corrupt, repeat, Verdict::Unconfirmed),
+        (Cause::Storage, repeat, Verdict::Unconfirmed),
+        (Cause::Refused, repeat, Verdict::Unconfirmed),
+        (Cause::Temporary, repeat, Verdict::Unconfirmed),
+    ];
+    for (cause, in_time, at_the_timeout) in cases {
+        let failure = Failure::new(cause, "");
+        assert_eq!(verdict(&request, 1, &[&lost, &failure], TIMEOUT_MS - 1), in_time, "{cause:?}");
+        assert_eq!(verdict(&request, 1, &[&lost, &failure], TIMEOUT_MS), at_the_timeout, "{cause:?}");
+        let alone = if cause == Cause::Temporary { repeat } else { Verdict::Fail };
+        assert_eq!(verdict(&request, 1, &[&failure], 0), alone, "{cause:?}");
+    }
+    let unreached = Failure::new(Cause::Temporary, "");
+    assert_eq!(verdict(&request, 1, &[&unreached, &unreached], TIMEOUT_MS), Verdict::Fail);
+    assert_eq!(verdict(&Request::reading(Vec::new()), 1, &[&lost, &lost], TIMEOUT_MS), Verdict::Fail);
+}
+
+#[test]
+fn a_refusal_stands_when_each_node_was_asked() {
+    let request = decision(1, 1);
+    for cause in [Cause::StalePosition, Cause::MissingEvents, Cause::Corrupt, Cause::Storage, Cause::Refused]
+    {
+        assert_eq!(verdict(&request, 3, &[&Failure::new(cause, ""); 3], 0), Verdict::Fail);
+    }
+    assert_eq!(verdict(&request, 3, &[&Failure::new(Cause::Invalid, "")], 0), Verdict::Fail);
+}
+
+#[test]
+fn a_short_timeout_leaves_time_for_each_node_and_a_repetition() {
+    let request = Request::reading(Vec::new());
+    assert_eq!(Attempts::new(&request, 3, 2_000, START).limit_ms(START), 500);
+    let mut attempts = Attempts::new(&request, 1, TIMEOUT_MS, START);
+    for (now_ms, limit_ms) in [(0, 5_000), (5_000, 10_000), (15_000, 20_000), (35_000, 25_000)] {
+        assert_eq!(attempts.limit_ms(START.after(now_ms)), limit_ms);
+        attempts.note(&Failure::uncertain(""), START.after(now_ms), 0);
+    }
+}
+
+fn answer(stored: Option<u64>, conflict: Option<u64>) -> Answer {
+    let [stored, conflict] = [stored, conflict].map(|number| number.map(Seq::new));
+    Answer { pages: Vec::new(), cursor: Position::START, is_fresh: true, stored, conflict, has_turn: false }
+}
+
+#[test]
+fn an_answer_must_have_the_outcome_and_the_pages_of_its_request() {
+    let [plain, decided] = [decision(1, 0), decision(1, 1)];
+    assert!(answer(Some(1), None).fits(&decided));
+    assert!(answer(None, Some(1)).fits(&plain));
+    assert!(!answer(None, Some(1)).fits(&decided));
+    assert!(!answer(None, None).fits(&plain));
+    assert!(!answer(Some(1), Some(1)).fits(&plain));
+    assert!(!answer(Some(u64::MAX), None).fits(&plain));
+    assert!(!answer(None, None).fits(&Request::reading(decided.reads)));
+}
+
+#[test]
+fn a_decision_may_lose_to_other_nodes_far_more_often_than_on_one_server() {
+    for (is_fresh, limit) in [(true, 32), (false, 1_024)] {
+        let mut standing = Standing::new(0);
+        for _ in 0..limit {
+            assert!(!standing.is_defeated());
+            standing.note(&Answer { is_fresh, ..answer(None, Some(1)) });
+        }
+        assert!(standing.is_defeated());
+    }
+}
+
+#[test]
+fn kept_turns_are_bounded_by_their_size_and_their_age() {
+    let mut kept = KeptTurns::default();
+    let mut turns = Turns::default();
+    let mut keep = |kept: &mut KeptTurns, id: u128, entities: usize, now: Monotonic| {
+        let mut caller = kept.caller_of(&decision(id, entities));
+        turns.take(&mut caller, now).unwrap();
+        kept.keep(CallId(id), caller, &mut turns, now);
+    };
+    for id in 0..40 {
+        keep(&mut kept, id, 4_000, START);
+    }
+    assert_eq!(kept.count(), 65_536 / 4_000);
+    keep(&mut kept, 39, 4_000, START);
+    assert_eq!(kept.count(), 65_536 / 4_000);
+    keep(&mut kept, 40, 1, START.after(10_000));
+    assert_eq!(kept.count(), 1);
+    kept.end(CallId(40), &mut turns, START);
+    assert!(turns.is_idle());
+}
