@@ -10,6 +10,7 @@
 //! | `engine` | executes commands | while a session is open | `session/open.rs` |
 //! | `snapshots` | makes snapshots | while a session is open | `session/open.rs` |
 //! | `digest` | hashes events | during a check of a session | `session/check/digest.rs` |
+//! | `client` | watches the sockets and timers of a store on a server | until its last handle is dropped | `strandline-http` |
 //! | `close` | closes a bus or session | if its own thread drops the last handle | `bus/`, `session/` |
 
 pub(crate) mod fork;

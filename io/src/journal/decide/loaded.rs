@@ -12,8 +12,8 @@ use crate::journal::atomic::batch_range;
 use crate::journal::error::AppendError;
 use crate::journal::read::record_iter::OwnedEvent;
 
-/// The events on which a rule [decides](EventJournal::decide), or a batch of a [`Feed`](crate::Feed), oldest first.
-/// It dereferences to a slice.
+/// The events of a [selection](crate::StoreSelection::load), or a batch of a [feed](crate::StoreFeed). It dereferences to
+/// a slice.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     pub(crate) events: Vec<OwnedEvent>,
@@ -22,7 +22,7 @@ pub struct Loaded {
 
 impl Loaded {
     /// Returns the position up to which no matching event is missing. Save it with a state that you compute from
-    /// these events, and pass it to [`Query::after`]. It does not cover the events that the rule appends.
+    /// these events, and pass it to [`Query::after`]. It does not cover the events that you append later.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position

@@ -5,7 +5,7 @@ use std::slice::Iter;
 use super::member::Member;
 use super::states::State;
 
-/// The states of a [decision](crate::EventJournal::decide_on): one [`State`], or a tuple, an array or a `Vec` of them.
+/// The states of a [decision](crate::EventStore::decide_on): one [`State`], or a tuple, an array or a `Vec` of them.
 /// These can be nested, and a tuple can have up to six parts. Programs cannot implement this trait.
 pub trait StateSet: Send + 'static {
     /// The argument of the rule. It has the same shape, with `&S` in place of each `State<S>`.

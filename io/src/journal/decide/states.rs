@@ -13,9 +13,9 @@ use crate::sync::{Locked as _, Mutex};
 type Fold<S> = dyn Fn(&mut S, &OwnedEvent) -> Result<(), Box<dyn Error + Send + Sync>> + Send + Sync;
 
 /// One kind of state, such as the balance of an account: how to compute it from events, and a cache of the results.
-/// [`EventJournal::decide_on`](crate::EventJournal::decide_on) has an example.
+/// [`EventStore`](crate::EventStore) has an example.
 ///
-/// Create it once, and share it. Clones use the same cache. It works with any journal, also a reopened one, and
+/// Create it once, and share it. Clones use the same cache. It works with any store, also a reopened one, and
 /// whether a state is cached never changes a result.
 pub struct States<S> {
     kind: Arc<Kind<S>>,
@@ -35,7 +35,7 @@ impl<S: Clone + Send + Sync + 'static> States<S> {
     ///
     /// The fold must have no side effects, and must not change data that clones of a state share. It can see an
     /// event several times, and it can see events that are not durable yet. It runs in the thread or task of a
-    /// caller, who gets its error as [`DecideError::Fold`](crate::DecideError::Fold).
+    /// caller, who gets its error as [`StoreError::Fold`](crate::StoreError::Fold).
     pub fn new(
         capacity: usize,
         initial: S,
@@ -62,7 +62,7 @@ pub struct State<S> {
 }
 
 impl<S> State<S> {
-    /// Starts from a value that [`read_state`](crate::EventJournal::read_state) has returned, and folds only the
+    /// Starts from a value that [`read_state`](crate::EventStore::read_state) has returned, and folds only the
     /// events after its position. Earlier events may be trimmed. Calls with an equal value and position share a
     /// cached state, so `==` must compare everything that the fold or a rule uses.
     ///
