@@ -6,7 +6,7 @@ use core::fmt::Display;
 use super::Request;
 use crate::{Monotonic, ReadError};
 
-/// The time for the first answer, unless the timeout is short. It doubles whenever all nodes have failed.
+/// The time for the first answer, unless the timeout is short. It doubles whenever all nodes have been silent.
 const FIRST_LIMIT_MS: u64 = 5_000;
 const FIRST_PAUSE_MS: u64 = 10;
 const PAUSE_MS_MAX: u64 = 500;
@@ -96,6 +96,11 @@ pub struct Attempts {
     has_append: bool,
     /// The attempts that have failed temporarily.
     failures: u32,
+    /// Those of them that have used up their time. Only they suggest that a server needs longer. After other failures,
+    /// a longer limit would let one lost answer take the rest of the timeout.
+    silences: u32,
+    /// The start of the current attempt.
+    began: Monotonic,
     /// The attempts that a server has refused.
     refusals: u32,
     /// Whether an attempt may have stored the events, or may still do so.
@@ -116,6 +121,8 @@ impl Attempts {
             nodes,
             has_append: request.append.is_some(),
             failures: 0,
+            silences: 0,
+            began: now,
             refusals: 0,
             is_uncertain: false,
         }
@@ -124,7 +131,7 @@ impl Attempts {
     /// Returns how long the next attempt may take.
     #[must_use]
     pub fn limit_ms(&self, now: Monotonic) -> u64 {
-        let rounds = (self.failures / self.nodes).min(3);
+        let rounds = (self.silences / self.nodes).min(3);
         let left_ms = self.deadline.as_millis().saturating_sub(now.as_millis());
         let limit_ms = (self.first_limit_ms << rounds).min(left_ms.max(self.first_limit_ms));
         limit_ms.saturating_add(self.wait_ms)
@@ -134,7 +141,9 @@ impl Attempts {
     pub fn note(&mut self, failure: &Failure, now: Monotonic, random: u64) -> Verdict {
         self.is_uncertain |= self.has_append && failure.may_take_effect;
         if failure.cause == Cause::Temporary {
+            let was_silent = now >= self.began.after(self.first_limit_ms.saturating_add(self.wait_ms));
             self.failures = self.failures.saturating_add(1);
+            self.silences = self.silences.saturating_add(was_silent.into());
         } else {
             self.refusals = self.refusals.saturating_add(1);
         }
@@ -154,7 +163,7 @@ impl Attempts {
         }
     }
 
-    fn repeat(&self, now: Monotonic, random: u64) -> Verdict {
+    fn repeat(&mut self, now: Monotonic, random: u64) -> Verdict {
         let attempts = self.failures.saturating_add(self.refusals);
         // A process that was suspended during its first attempt has not asked for long.
         if now >= self.deadline && attempts > 1 {
@@ -162,7 +171,9 @@ impl Attempts {
         }
         let rounds = (attempts / self.nodes).min(6);
         let longest_ms = (FIRST_PAUSE_MS << rounds).min(PAUSE_MS_MAX);
-        Verdict::Repeat { pause_ms: longest_ms - random % (longest_ms / 2) }
+        let pause_ms = longest_ms - random % (longest_ms / 2);
+        self.began = now.after(pause_ms);
+        Verdict::Repeat { pause_ms }
     }
 
     const fn give_up(&self) -> Verdict {
