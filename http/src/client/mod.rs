@@ -296,7 +296,7 @@ impl Client {
         Box::pin(async move {
             let node = &self.nodes.list[node];
             let (connection, response) = self.send(node, head, body, reuse).await?;
-            let answer = node.pool.finish(connection, response, bytes_max).await?;
+            let answer = node.pool.finish(connection, response, bytes_max, ANSWER_TIMEOUT).await?;
             if answer.status().is_success() {
                 Ok(answer)
             } else {

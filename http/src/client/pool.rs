@@ -17,10 +17,10 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::runtime::{Handle, Id};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::error::ClientError;
-use super::{Connect, Reuse, Stream, in_time, refusal};
+use super::{Connect, Reuse, Stream, in_time, no_answer, refusal};
 
 /// The longest time for which an idle connection is reused. The server closes one after 10 s, and some
 /// proxies after 5 s.
@@ -75,18 +75,21 @@ impl Pool {
         Some(idle.remove(newest).connection)
     }
 
-    /// Reads the body of an answer, and then keeps its connection. The timeout applies to each piece of the
+    /// Reads the body of an answer, and then keeps its connection. `limit` applies to each piece of the
     /// body, so a slow connection can take longer in total.
     pub(super) async fn finish(
         &self,
         mut connection: Connection,
         response: Response<Incoming>,
         bytes_max: usize,
+        limit: Duration,
     ) -> Result<Response<Bytes>, ClientError> {
         refusal::check_head(response.status(), response.headers())?;
         let (head, body) = response.into_parts();
         let (mut body, mut bytes) = (Limited::new(body, bytes_max), Vec::new());
-        while let Some(frame) = drive(&mut connection.driver, body.frame()).await? {
+        loop {
+            let piece = timeout(limit, drive(&mut connection.driver, body.frame()));
+            let Some(frame) = piece.await.map_err(|_| no_answer())?? else { break };
             if let Ok(data) = frame.map_err(std::io::Error::other)?.into_data() {
                 bytes.extend_from_slice(&data);
             }

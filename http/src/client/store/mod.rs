@@ -183,7 +183,9 @@ impl HttpLink {
         let node = &self.client.nodes.list[node];
         let sent = self.client.send(node, head, body.into(), Reuse::Watched(was_lost));
         let (connection, response) = timeout(limit, sent).await.map_err(|_| no_answer())??;
-        node.pool.finish(connection, response, ANSWER_BYTES_MAX).await
+        // The server has ended its wait when it sends the head.
+        let piece_limit = Duration::from_millis(attempt.limit_ms.saturating_sub(attempt.request.wait_ms));
+        node.pool.finish(connection, response, ANSWER_BYTES_MAX, piece_limit).await
     }
 }
 
