@@ -181,7 +181,9 @@ impl HttpLink {
         let upload_ms = (body.len() / UPLOAD_BYTES_PER_MS) as u64;
         let limit = Duration::from_millis(attempt.limit_ms.saturating_add(upload_ms));
         let node = &self.client.nodes.list[node];
-        let sent = self.client.send(node, head, body.into(), Reuse::Watched(was_lost));
+        // No thread watches the idle connections of a lane.
+        let reuse = if attempt.may_block { Reuse::Repeating(was_lost) } else { Reuse::Watched(was_lost) };
+        let sent = self.client.send(node, head, body.into(), reuse);
         let (connection, response) = timeout(limit, sent).await.map_err(|_| no_answer())??;
         // The server has ended its wait when it sends the head.
         let piece_limit = Duration::from_millis(attempt.limit_ms.saturating_sub(attempt.request.wait_ms));

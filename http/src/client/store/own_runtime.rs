@@ -1,10 +1,12 @@
 //! Lets threads, and tasks of any executor, use a link that needs tokio.
 //!
 //! A caller polls its own request, and so writes and reads the socket itself. The thread of the runtime only reports
-//! when a socket is ready or a timer has expired.
+//! when a socket is ready or a timer has expired. A blocking caller saves even that hand-over: it borrows a *lane*, which
+//! is a runtime without a thread, and waits for its socket there.
 
 use std::future::poll_fn;
 use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use strandline::tools::{Attempt, Boxed, Link, Timer};
 use strandline_core::Monotonic;
@@ -12,9 +14,20 @@ use strandline_core::remote::{Answer, Failure};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::unconstrained;
 
+/// Each lane needs a few file descriptors. Further blocking callers use the thread.
+const LANES_MAX: usize = 8;
+
 pub(super) struct OwnRuntime<L> {
     link: L,
     runtime: Detached,
+    lanes: Mutex<Lanes>,
+}
+
+#[derive(Default)]
+struct Lanes {
+    /// The last one was used last, so it probably has an open connection.
+    idle: Vec<Detached>,
+    count: usize,
 }
 
 /// A runtime that can be dropped anywhere, also inside a task.
@@ -26,6 +39,10 @@ struct Detached {
 impl Detached {
     fn new(runtime: Runtime) -> Self {
         Self { handle: runtime.handle().clone(), runtime: Some(runtime) }
+    }
+
+    fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.as_ref().expect("only a drop takes the runtime").block_on(future)
     }
 }
 
@@ -46,7 +63,25 @@ impl<L> OwnRuntime<L> {
             let _inside = runtime.handle.enter();
             link()
         };
-        Ok(Self { link, runtime })
+        Ok(Self { link, runtime, lanes: Mutex::default() })
+    }
+
+    /// Returns a lane, unless there is none, or this thread already belongs to a runtime.
+    fn take_lane(&self) -> Option<Detached> {
+        if Handle::try_current().is_ok() {
+            return None;
+        }
+        let mut lanes = self.lanes();
+        if lanes.idle.is_empty() && lanes.count < LANES_MAX {
+            let lane = Builder::new_current_thread().enable_io().enable_time().build().ok()?;
+            lanes.idle.push(Detached::new(lane));
+            lanes.count += 1;
+        }
+        lanes.idle.pop()
+    }
+
+    fn lanes(&self) -> MutexGuard<'_, Lanes> {
+        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets a future use the sockets and timers of this runtime, whoever polls it.
@@ -83,6 +118,13 @@ impl<L: Link> Link for OwnRuntime<L> {
     }
 
     fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
-        self.inside(self.link.attempt(attempt))
+        if attempt.may_block
+            && let Some(lane) = self.take_lane()
+        {
+            let answer = lane.block_on(self.link.attempt(attempt));
+            self.lanes().idle.push(lane);
+            return Box::pin(std::future::ready(answer));
+        }
+        self.inside(self.link.attempt(Attempt { may_block: false, ..attempt }))
     }
 }
