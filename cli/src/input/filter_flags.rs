@@ -37,7 +37,7 @@ impl FilterFlags {
     }
 }
 
-/// The flags that choose events in files. A subscription cannot have tags, so `sub` lacks `--tag`.
+/// The flags of a filter, and `--tag`. A subscription cannot have tags.
 #[derive(Args)]
 #[group(skip)]
 pub(crate) struct QueryFlags {
@@ -51,6 +51,10 @@ pub(crate) struct QueryFlags {
 impl QueryFlags {
     pub(crate) fn query(&self) -> Query {
         self.tags.iter().fold(Query::of(self.without_tags()), |query, tag| query.tag(tag))
+    }
+
+    pub(crate) const fn has_tags(&self) -> bool {
+        !self.tags.is_empty()
     }
 
     pub(crate) fn without_tags(&self) -> Filter {

@@ -3,6 +3,7 @@
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use bytes::Bytes;
+use serde::Deserialize;
 
 use super::error::ClientError;
 use super::{ANSWER_BYTES_MAX, Client, Reuse, subscription_path};
@@ -46,6 +47,24 @@ impl Client {
             }
             Err(failed) => Err(failed.last),
         }
+    }
+
+    /// Returns the number of the oldest event that the first reachable node retains, or of its next event if it has
+    /// none.
+    ///
+    /// # Errors
+    /// Returns a [`ClientError`] if the server refuses the request or does not answer.
+    #[doc(hidden)]
+    pub async fn first_retained(&self) -> Result<u64, ClientError> {
+        #[derive(Deserialize)]
+        struct Journal {
+            first: u64,
+        }
+        let attempt = |node| self.long_answer(node, self.request(node, Method::GET, "/v1/journal"));
+        let answer = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;
+        let journal: Journal =
+            serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?;
+        Ok(journal.first)
     }
 
     /// Drops old events, and returns which subscriptions lose some. Each node drops its own events, so

@@ -1,5 +1,7 @@
 //! `sub`: prints the events of a server.
 
+mod tagged;
+
 use std::time::Duration;
 
 use clap::Args;
@@ -8,7 +10,7 @@ use serde_json::value::RawValue;
 use strandline_http::Gap;
 use strandline_http::client::{Client, Received, SubscribeRequest};
 
-use crate::input::filter_flags::FilterFlags;
+use crate::input::filter_flags::QueryFlags;
 use crate::input::server_flags::{ServerFlags, log_connection_failures, runtime};
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::terminal::print_json;
@@ -24,6 +26,9 @@ const FIRST_MESSAGE_WAIT: Duration = Duration::from_secs(3);
 /// {"gap":{..}} if events are missing. After a connection failure, `sub` reconnects and continues with the
 /// next event. With --durable, it acknowledges every event after printing it, and the server stores the
 /// position for the next run. Exit code 1 if events were missing.
+///
+/// With --tag, `sub` follows one entity, and stores nothing on the server. So it cannot be --durable. It gets
+/// all missed events that are retained, as with --fetch-missed.
 ///
 /// In `sub --durable NAME | worker`, an event is acknowledged once it is in the pipe. If the worker ends, it
 /// loses the events that it has not processed. So let it store the number of its last event, and pass that to
@@ -43,7 +48,7 @@ pub(crate) struct Flags {
     /// If you missed more events than the server replays, you get a gap. With --fetch-missed, you get all of
     /// them that are still retained. If SEQ is before the acknowledged position, events are repeated in
     /// this run. If that causes a gap, later runs get it too. 0 discards a waiting gap, and reports no dropped
-    /// events.
+    /// events, except with --tag.
     #[arg(long, value_name = "SEQ")]
     after: Option<u64>,
     /// Fetch all missed events that are retained, however many they are
@@ -53,7 +58,7 @@ pub(crate) struct Flags {
     #[arg(long)]
     fetch_missed: bool,
     #[command(flatten)]
-    filter: FilterFlags,
+    query: QueryFlags,
     /// Exit after this many events; the default is to run until interrupted
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
@@ -67,10 +72,13 @@ enum Line<'a> {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
+    if flags.query.has_tags() {
+        return tagged::run(flags);
+    }
     let request = SubscribeRequest {
         name: flags.durable.as_deref().map(Into::into),
         last_sequence: flags.after.map(Into::into),
-        filter: flags.filter.filter(),
+        filter: flags.query.without_tags(),
         ..SubscribeRequest::default()
     };
     log_connection_failures();
@@ -93,20 +101,13 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
         let processed = match delivered.map_err(failure)? {
             Received::Event { sequence, data, .. } => {
                 (left, last) = (left - 1, Some(sequence));
-                // JSON allows line breaks only between tokens, where a space means the same.
-                let data = data.replace(['\n', '\r'], " ");
-                let event = serde_json::from_str(&data).map_err(|error| {
-                    Failure::problem(anyhow::anyhow!("event {sequence}: the data is not valid JSON: {error}"))
-                })?;
-                print_json(&Line::Event { sequence, event })?;
+                print_event(sequence, &data)?;
                 sequence
             }
             Received::Gap(gap) => {
                 outcome = Outcome::Problem;
                 has_expired |= gap.reason == "expired";
-                // Usually only a signal ends `sub`, and the exit code must still report the gap.
-                signals::as_exit_code(1);
-                print_json(&Line::Gap { gap: &gap })?;
+                print_gap(&gap)?;
                 gap.resume_after
             }
             Received::AwaitingAck { sequence } => sequence,
@@ -131,6 +132,22 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
         }
     }
     Ok(outcome)
+}
+
+/// Prints the line of an event, whose `data` is a CloudEvent in JSON.
+fn print_event(sequence: u64, data: &str) -> Result<(), Failure> {
+    // JSON allows line breaks only between tokens, where a space means the same.
+    let data = data.replace(['\n', '\r'], " ");
+    let event = serde_json::from_str(&data).map_err(|error| {
+        Failure::problem(anyhow::anyhow!("event {sequence}: the data is not valid JSON: {error}"))
+    })?;
+    Ok(print_json(&Line::Event { sequence, event })?)
+}
+
+fn print_gap(gap: &Gap) -> Result<(), Failure> {
+    // Usually only a signal ends `sub`, and the exit code must still report the gap.
+    signals::as_exit_code(1);
+    Ok(print_json(&Line::Gap { gap })?)
 }
 
 /// Stores a position inside a gap, and returns whether the next run continues there. The server has not delivered the
