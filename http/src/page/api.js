@@ -27,10 +27,11 @@ function store(given) {
 
 /** A refused request. If `isTransient`, the same request can succeed later. */
 export class Refused extends Error {
-  constructor(status, detail) {
+  constructor(status, { detail, kind = null }) {
     super(detail);
     this.status = status;
-    this.isTransient = status === 408 || status === 429 || status >= 500;
+    this.kind = kind; // only the store names one
+    this.isTransient = status === 408 || status === 429 || (status >= 500 && kind !== 'refused');
   }
 }
 
@@ -45,7 +46,8 @@ export async function request(path, { timeoutMs, ...options } = {}) {
     const headers = new Headers(options.headers);
     if (sentToken !== null) headers.set('Authorization', `Bearer ${sentToken}`);
     // The timeout starts again after the user has entered a token.
-    const signal = timeoutMs === undefined ? options.signal : AbortSignal.timeout(timeoutMs);
+    const timeout = timeoutMs === undefined ? undefined : AbortSignal.timeout(timeoutMs);
+    const signal = AbortSignal.any([options.signal, timeout].filter((one) => one !== undefined));
     const response = await fetch(path, { ...options, headers, signal, cache: 'no-store' });
     if (response.status === 401) {
       // Another request may have received a new token in the meantime.
@@ -53,7 +55,7 @@ export async function request(path, { timeoutMs, ...options } = {}) {
     } else if (response.ok) {
       return response;
     } else {
-      throw new Refused(response.status, await detail(response));
+      throw new Refused(response.status, await explanation(response));
     }
   }
 }
@@ -64,14 +66,15 @@ export async function json(path) {
   return response.json();
 }
 
-async function detail(response) {
+async function explanation(response) {
   const text = await response.text();
   try {
-    const { detail, title } = JSON.parse(text);
-    return String(detail ?? title);
+    const { detail, title, kind } = JSON.parse(text);
+    return { detail: String(detail ?? title), kind };
   } catch {
     // A proxy sends a whole web page.
-    return (text.includes('<') ? '' : text.slice(0, 300)) || `the server answered ${response.status}`;
+    const quoted = text.includes('<') ? '' : text.slice(0, 300);
+    return { detail: quoted || `the server answered ${response.status}` };
   }
 }
 

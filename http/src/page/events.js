@@ -1,6 +1,7 @@
 // Shows the events and the notices of the stream, newest first.
 
 import { byId, count, element, plural, setText } from './dom.js';
+import { decodeTag } from './envelope.js';
 import { indented, members, string } from './json.js';
 import { isNotice } from './sse.js';
 
@@ -110,7 +111,7 @@ function row(message, at) {
   const made = isNotice(message) ? noticeRow(message, at) : eventRow(message, at);
   made.dataset.characters = message.data.length;
   const isGap = message.type === 'strandline.gap' || message.type === 'strandline.missing';
-  made.classList.toggle('gap', isGap);
+  made.classList.toggle('gap', isGap || message.type === 'strandline.incomplete');
   const from = isGap ? members(message.data).get('from') : message.id;
   if (from !== null) made.dataset.from = from;
   if (message.history) made.dataset.history = message.history;
@@ -143,12 +144,15 @@ function eventRow(message, at) {
 function tags(joined) {
   if (!joined) return [];
   const made = element('span', 'tags');
-  made.append(...joined.split(' ').map((tag) => element('span', 'tag', decoded(tag))));
+  made.append(...joined.split(' ').map(tagButton));
   return [made];
 }
 
-function decoded(tag) {
-  return tag.replaceAll('~20', ' ').replaceAll('~25', '%').replaceAll('~7E', '~');
+function tagButton(encoded) {
+  const made = element('button', 'tag', decodeTag(encoded));
+  made.type = 'button';
+  made.title = 'Show the events with this tag';
+  return made;
 }
 
 function preview(event) {
@@ -209,6 +213,8 @@ function notice({ type, data }) {
       const { from, to, reason } = JSON.parse(data);
       return ['Gap', `events ${count(from)} to ${count(to)} are missing: ${REASONS[reason] ?? reason}.`];
     }
+    case 'strandline.incomplete':
+      return ['Gap', data];
     case 'strandline.awaiting':
     case 'strandline.awaiting_ack':
       return ['Awaiting', `the server waits until event ${JSON.parse(data).sequence} is acknowledged`];

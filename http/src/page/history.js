@@ -3,7 +3,7 @@
 import { request } from './api.js';
 import { elements, members, string } from './json.js';
 
-const PAGE_EVENTS = 50;
+export const PAGE_EVENTS = 50;
 
 /**
  * Fetches the last events before a number of a history, or the newest ones if it is null. Returns them as

@@ -2,8 +2,9 @@
 
 import { json, request } from './api.js';
 import { byId, setText } from './dom.js';
+import { EntitySource } from './entity.js';
 import { EventList } from './events.js';
-import { fetchLast } from './history.js';
+import { FilteredSource } from './filtered.js';
 import { JournalStrip } from './journal.js';
 import * as publish from './publish.js';
 import { Rates } from './rates.js';
@@ -23,7 +24,7 @@ const STATES = {
 const events = new EventList();
 const strip = new JournalStrip();
 const rates = new Rates();
-const stream = new EventStream((message) => events.add(message), showState);
+const stream = new EventStream(showState);
 
 function showState(state, detail) {
   byId('status').dataset.state = state;
@@ -37,57 +38,58 @@ function showState(state, detail) {
 const form = byId('wanted');
 const lines = (text) => text.split('\n').map((line) => line.trim()).filter((line) => line !== '');
 
-/** Returns the filter as query parameters. */
-function filter() {
-  const wanted = new URLSearchParams();
-  for (const type of lines(form.elements.type.value)) wanted.append('type', type);
-  for (const source of lines(form.elements.source.value)) wanted.append('source', source);
-  for (const domain of form.elements.domain.value.split(/[\s,]+/)) if (domain !== '') wanted.append('domain', domain);
-  return wanted;
+let clickedTag = null; // it can begin or end with a space, which a typed tag loses
+
+function tags() {
+  const text = form.elements.tag.value;
+  return text === clickedTag ? [text] : lines(text);
 }
 
-let shown = null; // the filter of the list, and the controller that aborts its requests
-
-/** Returns a function that finds the event after which the stream begins. */
-function start(wanted) {
-  switch (form.elements.begin.value) {
-    case 'start':
-      return async () => ({ lastSeen: Math.max((await json('v1/journal')).first - 1, 0) });
-    case 'sequence': {
-      const sequence = BigInt(form.elements.sequence.value || 1);
-      return () => ({ lastSeen: sequence > 0n ? sequence - 1n : 0n, isAll: sequence <= 1n });
-    }
-    case 'live':
-      return async () => ({ lastSeen: (await json('v1/journal')).next - 1 });
-    default:
-      // The stream continues exactly where the page ends.
-      return async (signal) => {
-        const page = await fetchLast(wanted, null, null, signal);
-        signal.throwIfAborted();
-        events.addOlder(page, null);
-        return page;
-      };
-  }
+/** Returns the source of the events that the form selects. Only the store can follow tags. */
+function source() {
+  const filter = {
+    tags: tags(),
+    types: lines(form.elements.type.value),
+    sources: lines(form.elements.source.value),
+    domains: form.elements.domain.value.split(/[\s,]+/).filter((domain) => domain !== ''),
+  };
+  const mode = form.elements.begin.value;
+  const sequence = mode === 'sequence' ? BigInt(form.elements.sequence.value || 1) : 0n;
+  const start = { mode, after: sequence > 0n ? sequence - 1n : 0n };
+  return filter.tags.length > 0 ? new EntitySource(filter, start, events) : new FilteredSource(filter, start, events);
 }
+
+let shown = null; // the source of the list, and the controller that aborts its requests
 
 function begin() {
   shown?.requests.abort();
-  shown = { filter: filter(), requests: new AbortController() };
+  shown = { source: source(), requests: new AbortController() };
   events.clear();
   setText(byId('older-problem'), '');
-  stream.start(shown.filter, start(shown.filter));
+  stream.start(shown.source);
 }
 
 async function loadOlder() {
   const { signal } = shown.requests;
   const before = events.oldest;
   try {
-    const page = await fetchLast(shown.filter, before, events.oldestHistory, signal);
+    const page = await shown.source.fetchBefore(before, signal);
     if (!signal.aborted) events.addOlder(page, before);
     setText(byId('older-problem'), '');
   } catch (error) {
     if (!signal.aborted) setText(byId('older-problem'), `The older events could not be loaded: ${error.message}`);
   }
+}
+
+/** Shows the newest events with a tag. */
+function selectTag(tag) {
+  clickedTag = tag;
+  form.elements.tag.value = tag;
+  form.elements.begin.value = 'last';
+  showBegin();
+  begin();
+  // The button that had the focus is gone.
+  form.elements.tag.focus();
 }
 
 function showBegin() {
@@ -100,6 +102,9 @@ form.addEventListener('change', showBegin);
 form.addEventListener('submit', (event) => {
   event.preventDefault();
   begin();
+});
+byId('events').addEventListener('click', ({ target }) => {
+  if (target.matches('.tag')) selectTag(target.textContent);
 });
 byId('older').addEventListener('click', loadOlder);
 byId('pause').addEventListener('click', () => (stream.isRunning ? stream.pause() : stream.resume()));

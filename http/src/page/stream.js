@@ -1,48 +1,37 @@
-// Receives the stream of events. EventSource cannot send a token, so the page reads the stream itself.
+// Keeps a source of events connected, and lets the user pause it.
 
-import { Refused, request } from './api.js';
-import { SseParser } from './sse.js';
+import { Refused } from './api.js';
 
 const WAIT_MS_MAX = 30_000;
-const SILENCE_MS_MAX = 45_000; // three of the server's heartbeats
 
 /**
- * A stream that reconnects and continues after the last event. Calls `onMessage` for each message. Calls
- * `onState` with `connecting`, `listening`, `waiting`, `paused`, `ended` or `refused`, and a detail.
+ * Reads a source, and reads it again after a failure. Calls `onState` with `connecting`, `listening`, `waiting`,
+ * `paused`, `ended` or `refused`, and a detail.
+ *
+ * A source has the number of its last event in `after`, and the first pause before a reconnect in `retryMs`. Its
+ * method `read(signal, { onOpen, onData, onEnd })` continues after that event until the connection ends.
  */
 export class EventStream {
-  #onMessage;
   #onState;
-  #filter = new URLSearchParams();
-  #begin = null;
-  #after = null; // the id of the last event; null before the first connection
-  #history = null; // the history to which that id belongs; null if the server has reported none
-  #retryMs = 1_000;
+  #source = null;
   #run = null;
 
-  constructor(onMessage, onState) {
-    this.#onMessage = onMessage;
+  constructor(onState) {
     this.#onState = onState;
   }
 
-  /** The id of the last event; null before the first connection. */
+  /** The number of the last event; null before the first connection. */
   get after() {
-    return this.#after === '00' ? '0' : this.#after;
+    return this.#source.after;
   }
 
   get isRunning() {
     return this.#run !== null;
   }
 
-  /**
-   * Starts a new stream with a filter. `begin` gets an abort signal, and resolves to the last event to skip and
-   * its history, as `{ lastSeen, history }`. It is called again after a failure.
-   */
-  start(filter, begin) {
-    this.#filter = filter;
-    this.#begin = begin;
-    this.#after = null;
-    this.#history = null;
+  /** Replaces the source. */
+  start(source) {
+    this.#source = source;
     this.resume();
   }
 
@@ -50,7 +39,7 @@ export class EventStream {
   resume() {
     this.#run?.abort();
     this.#run = new AbortController();
-    this.#connect(this.#run.signal);
+    this.#connect(this.#source, this.#run.signal);
   }
 
   pause() {
@@ -63,13 +52,18 @@ export class EventStream {
     this.#onState(state, detail);
   }
 
-  async #connect(signal) {
+  async #connect(source, signal) {
     let waitMs = 0;
+    const reports = {
+      onOpen: () => this.#onState('listening', ''),
+      onData: () => (waitMs = 0),
+      onEnd: (detail) => this.#stop('ended', detail),
+    };
     while (!signal.aborted) {
       this.#onState('connecting', '');
       let why = 'the connection ended';
       try {
-        await this.#read(signal, () => (waitMs = 0));
+        await source.read(signal, reports);
       } catch (error) {
         if (signal.aborted) return;
         if (error instanceof Refused && !error.isTransient) {
@@ -79,53 +73,9 @@ export class EventStream {
         why = error.message;
       }
       if (signal.aborted) return;
-      waitMs = waitMs === 0 ? this.#retryMs : Math.min(waitMs * 2, WAIT_MS_MAX);
+      waitMs = Math.min(waitMs === 0 ? source.retryMs : waitMs * 2, WAIT_MS_MAX);
       this.#onState('waiting', `${why}; reconnecting in ${Math.round(waitMs / 1_000)} s`);
       await wait(waitMs * (0.75 + Math.random() / 4), signal);
-    }
-  }
-
-  /** Reads one connection until it ends. */
-  async #read(outer, onBytes) {
-    // Fix the start position first. The stream then includes the events that are published before it is open.
-    if (this.#after === null) {
-      const { lastSeen, history = null, isAll = false } = await this.#begin(outer);
-      outer.throwIfAborted();
-      // A plain 0 asks for all retained events, and would hide a gap.
-      this.#after = String(lastSeen) === '0' && !isAll ? '00' : String(lastSeen);
-      this.#history = history;
-    }
-    const connection = new AbortController();
-    const signal = AbortSignal.any([outer, connection.signal]);
-    const headers = { Accept: 'text/event-stream', 'Last-Event-ID': this.#after };
-    if (this.#history !== null) headers['Strandline-History'] = this.#history;
-    const response = await request(`v1/events?${this.#filter}`, { headers, signal });
-    const reported = response.headers.get('Strandline-History');
-    this.#history ??= reported;
-    this.#onState('listening', '');
-    const parser = new SseParser();
-    const reader = response.body.getReader();
-    for (;;) {
-      const silence = setTimeout(() => connection.abort(new Error('the server stopped sending data')), SILENCE_MS_MAX);
-      const { done, value } = await reader.read().finally(() => clearTimeout(silence));
-      if (done) return;
-      onBytes();
-      for (const message of parser.push(value)) {
-        if (outer.aborted) return;
-        // The history changes only with the id, because the connection can end before the gap arrives.
-        if (message.id !== null) this.#history = reported;
-        this.#handle({ ...message, history: reported });
-      }
-      this.#retryMs = Math.min(parser.retry ?? this.#retryMs, WAIT_MS_MAX);
-    }
-  }
-
-  #handle(message) {
-    if (message.id !== null) this.#after = message.id;
-    if (message.type === 'strandline.live') return; // only names a position
-    this.#onMessage(message);
-    if (message.type === 'strandline.ended') {
-      this.#stop('ended', 'another connection took over the subscription, or it was removed');
     }
   }
 }

@@ -3,6 +3,7 @@
 
 mod browser; // Helpers: controls Chromium over a pipe.
 mod elsewhere;
+mod entity; // The events with a tag.
 mod files; // The served files and their security policy.
 mod live; // The page of a running bus.
 mod pure; // The scripts that need no document.

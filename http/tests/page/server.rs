@@ -120,6 +120,11 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
+    /// Replaces the directory with an empty one.
+    pub(crate) fn emptied(self) -> Self {
+        Self { root: Arc::new(TempDir::new().unwrap()), ..self }
+    }
+
     /// Starts another server with the same directory and address.
     pub(crate) fn begin_again(self) -> Running {
         Running::begin(self.root, self.listener, BusSettings::default(), Guard::default(), |server| {
