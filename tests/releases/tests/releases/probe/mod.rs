@@ -5,6 +5,7 @@
 mod commands;
 mod server;
 mod since_batches;
+mod since_store;
 mod since_tags;
 
 use std::collections::BTreeSet;
@@ -28,6 +29,9 @@ pub(crate) fn probe(place: &Place) -> Facts {
     }
     if facts.contains("flag strandline cat --tag VALUE") {
         since_tags::probe(place, &mut facts);
+    }
+    if facts.contains("flag strandline sub --tag VALUE") {
+        since_store::probe(place, &mut facts);
     }
     facts
 }
