@@ -59,7 +59,7 @@ impl From<ReadError> for Failure {
             // The message of this error names a call that only a journal has.
             ReadError::Trimmed { first } => {
                 let message = format_args!(
-                    "the events before {first} were trimmed, and any of them may have matched; start from a saved state that covers them, with `start_from` or `after`"
+                    "the events before {first} were trimmed, and any of them may have matched; start from a saved state that covers them, or select only later events"
                 );
                 return Self::new(Cause::MissingEvents, message);
             }

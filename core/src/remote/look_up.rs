@@ -255,7 +255,7 @@ impl<S: Source> Lookup<'_, S> {
             match part.poll(self.bytes_left) {
                 PartStep::Plan => self.source.with_view(|view| part.plan(view))?,
                 PartStep::Read(request) => {
-                    part.handle_read(self.source.read(request).ok_or(Stop::NeedsDisk)?)
+                    part.handle_read(self.source.read(request).ok_or(Stop::NeedsDisk)?);
                 }
                 PartStep::Done => break,
             }

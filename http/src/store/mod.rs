@@ -93,7 +93,7 @@ async fn try_exchange<S: Backend>(
         }
         Some(Err(error)) => server.shortage.note(Some(error), 0),
         None if answer.as_ref().is_ok_and(|answer| answer.stored.is_some()) => {
-            _ = metrics.deduplicated.inc_by(count)
+            metrics.deduplicated.inc_by(count);
         }
         None => {}
     }
