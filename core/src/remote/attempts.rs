@@ -1,6 +1,8 @@
 //! Decides whether a client repeats a request, and what it reports if it does not.
 
 use alloc::string::{String, ToString as _};
+use alloc::vec;
+use alloc::vec::Vec;
 use core::fmt::Display;
 
 use super::Request;
@@ -27,6 +29,8 @@ pub struct Failure {
 pub enum Cause {
     /// No server accepts the request.
     Invalid,
+    /// A server or a proxy has refused the request for its length, without reading it.
+    TooLong,
     /// A position is from another store, or from before a restore.
     StalePosition,
     /// Events that the request covers are trimmed or lost.
@@ -86,52 +90,67 @@ pub enum Verdict {
     Unconfirmed,
 }
 
-/// The attempts of one request.
+/// The attempts of one request. They go to one node after the other.
 #[derive(Debug)]
 pub struct Attempts {
     deadline: Monotonic,
     first_limit_ms: u64,
     wait_ms: u64,
-    nodes: u32,
     has_append: bool,
-    /// The attempts that have failed temporarily.
-    failures: u32,
-    /// Those of them that have used up their time. Only they suggest that a server needs longer. After other failures,
-    /// a longer limit would let one lost answer take the rest of the timeout.
-    silences: u32,
+    /// The node of the current attempt.
+    node: usize,
     /// The start of the current attempt.
     began: Monotonic,
-    /// The attempts that a server has refused.
-    refusals: u32,
-    /// Whether an attempt may have stored the events, or may still do so.
-    is_uncertain: bool,
+    /// For each node, whether an attempt there may have stored the events, or may still do so.
+    is_uncertain: Vec<bool>,
+    failures: usize,
+    /// The failures that have used up their time. Only they suggest that a server needs longer. After other failures,
+    /// a longer limit would let one lost answer take the rest of the timeout.
+    silences: usize,
+    /// The failures since the first refusal, including it.
+    since_refusal: usize,
+}
+
+/// The nodes of a client.
+#[derive(Clone, Copy, Debug)]
+pub struct Nodes {
+    /// Their number.
+    pub count: usize,
+    /// The index of the one to ask first.
+    pub preferred: usize,
 }
 
 impl Attempts {
-    /// Begins a request to one of several nodes, which has `timeout_ms` besides its own wait.
+    /// Begins a request, which has `timeout_ms` besides its own wait.
     #[must_use]
-    pub fn new(request: &Request, nodes: u32, timeout_ms: u64, now: Monotonic) -> Self {
-        let nodes = nodes.max(1);
+    pub fn new(request: &Request, nodes: Nodes, timeout_ms: u64, now: Monotonic) -> Self {
+        assert!(nodes.preferred < nodes.count, "a client prefers one of its nodes");
         // Each node gets an attempt within the timeout, and the first one gets another.
-        let share_ms = timeout_ms / (u64::from(nodes) + 1);
+        let share_ms = timeout_ms / (nodes.count as u64 + 1);
         Self {
             deadline: now.after(timeout_ms.saturating_add(request.wait_ms)),
             first_limit_ms: FIRST_LIMIT_MS.min(share_ms),
             wait_ms: request.wait_ms,
-            nodes,
             has_append: request.append.is_some(),
+            node: nodes.preferred,
+            began: now,
+            is_uncertain: vec![false; nodes.count],
             failures: 0,
             silences: 0,
-            began: now,
-            refusals: 0,
-            is_uncertain: false,
+            since_refusal: 0,
         }
+    }
+
+    /// Returns the node of the next attempt.
+    #[must_use]
+    pub const fn node(&self) -> usize {
+        self.node
     }
 
     /// Returns how long the next attempt may take.
     #[must_use]
     pub fn limit_ms(&self, now: Monotonic) -> u64 {
-        let rounds = (self.silences / self.nodes).min(3);
+        let rounds = (self.silences / self.nodes()).min(3);
         let left_ms = self.deadline.as_millis().saturating_sub(now.as_millis());
         let limit_ms = (self.first_limit_ms << rounds).min(left_ms.max(self.first_limit_ms));
         limit_ms.saturating_add(self.wait_ms)
@@ -139,44 +158,53 @@ impl Attempts {
 
     /// Notes a failure. `random` spreads the repetitions of many clients.
     pub fn note(&mut self, failure: &Failure, now: Monotonic, random: u64) -> Verdict {
-        self.is_uncertain |= self.has_append && failure.may_take_effect;
-        if failure.cause == Cause::Temporary {
-            let was_silent = now >= self.began.after(self.first_limit_ms.saturating_add(self.wait_ms));
-            self.failures = self.failures.saturating_add(1);
-            self.silences = self.silences.saturating_add(was_silent.into());
-        } else {
-            self.refusals = self.refusals.saturating_add(1);
-        }
+        self.count(failure, now);
+        let is_uncertain = self.is_uncertain.contains(&true);
         // Nodes differ in their disks, their retention and their history, so each of them is asked.
-        let is_refused_by_all = self.refusals >= self.nodes;
+        let has_asked_all = self.since_refusal >= self.nodes();
         match failure.cause {
-            Cause::Invalid => Verdict::Fail,
             Cause::Temporary => self.repeat(now, random),
-            _ if !is_refused_by_all => self.repeat(now, random),
-            // The server has not found an earlier attempt, and a late one has the same position.
-            Cause::StalePosition => Verdict::Fail,
-            // An earlier attempt may be among the missing events.
-            Cause::MissingEvents => self.give_up(),
-            // A late attempt can still succeed, for example once the disk has space.
-            _ if self.is_uncertain => self.repeat(now, random),
-            _ => Verdict::Fail,
+            Cause::Invalid | Cause::TooLong if !is_uncertain => Verdict::Fail,
+            _ if !has_asked_all => self.repeat(now, random),
+            _ if !is_uncertain => Verdict::Fail,
+            // No further attempt can find an earlier one.
+            Cause::MissingEvents | Cause::TooLong => Verdict::Unconfirmed,
+            // A late attempt can still succeed, for example at another node, or once the disk has space.
+            _ => self.repeat(now, random),
+        }
+    }
+
+    const fn nodes(&self) -> usize {
+        self.is_uncertain.len()
+    }
+
+    fn count(&mut self, failure: &Failure, now: Monotonic) {
+        if let Some(is_uncertain) = self.is_uncertain.get_mut(self.node) {
+            *is_uncertain |= self.has_append && failure.may_take_effect;
+            // The node has not found an earlier attempt, and it will refuse a late one for the same reason.
+            if matches!(failure.cause, Cause::Invalid | Cause::StalePosition) {
+                *is_uncertain = false;
+            }
+        }
+        self.failures = self.failures.saturating_add(1);
+        if failure.cause != Cause::Temporary || self.since_refusal > 0 {
+            self.since_refusal = self.since_refusal.saturating_add(1);
+        }
+        if now >= self.began.after(self.first_limit_ms.saturating_add(self.wait_ms)) {
+            self.silences = self.silences.saturating_add(1);
         }
     }
 
     fn repeat(&mut self, now: Monotonic, random: u64) -> Verdict {
-        let attempts = self.failures.saturating_add(self.refusals);
         // A process that was suspended during its first attempt has not asked for long.
-        if now >= self.deadline && attempts > 1 {
-            return self.give_up();
+        if now >= self.deadline && self.failures > 1 {
+            return if self.is_uncertain.contains(&true) { Verdict::Unconfirmed } else { Verdict::Fail };
         }
-        let rounds = (attempts / self.nodes).min(6);
+        let rounds = (self.failures / self.nodes()).min(6);
         let longest_ms = (FIRST_PAUSE_MS << rounds).min(PAUSE_MS_MAX);
         let pause_ms = longest_ms - random % (longest_ms / 2);
+        self.node = (self.node + 1) % self.nodes();
         self.began = now.after(pause_ms);
         Verdict::Repeat { pause_ms }
-    }
-
-    const fn give_up(&self) -> Verdict {
-        if self.is_uncertain { Verdict::Unconfirmed } else { Verdict::Fail }
     }
 }

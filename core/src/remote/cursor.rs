@@ -4,10 +4,11 @@
 //! stored or shared state. A digest also detects a directory that was replaced by an older copy of its files.
 
 use core::hash::Hasher as _;
+use core::ops::Range;
 
 use siphasher::sip::SipHasher13;
 
-use crate::{EventFraming, Framing as _, HistoryId, Position};
+use crate::{EventFraming, Framing as _, HistoryId, Position, Seq};
 
 /// The highest 16 bits of each digest. They distinguish it from almost all histories.
 const MARK: u64 = 0xc0de << 48;
@@ -32,4 +33,23 @@ pub(super) fn cursor_of(frame: &[u8]) -> Option<Position> {
     }
     let digest = HistoryId(MARK | (hasher.finish() & HASH_BITS));
     Some(Position::new(event.seq, Some(digest)))
+}
+
+/// Returns the cursor of an event that is trimmed. Like any digest, it fits where that event was the last to go.
+pub(super) const fn blank_cursor(seq: Seq) -> Position {
+    Position::new(seq, Some(HistoryId(MARK)))
+}
+
+/// Ties a cursor to the events that a journal has lost, or unties it again. Without a loss, the cursor stays the same.
+pub(super) fn toggle_losses(cursor: Position, lost: &[Range<Seq>]) -> Position {
+    if lost.is_empty() || !is_cursor(cursor) {
+        return cursor;
+    }
+    let mut hasher = SipHasher13::new();
+    for range in lost {
+        hasher.write(&range.start.get().to_le_bytes());
+        hasher.write(&range.end.get().to_le_bytes());
+    }
+    let digest = HistoryId(cursor.history().0 ^ (hasher.finish() & HASH_BITS));
+    Position::new(cursor.seq(), Some(digest))
 }

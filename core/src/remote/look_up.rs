@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::cursor::{cursor_of, is_cursor};
+use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
 use super::{After, Answer, Append, Page, Read, Request};
 use crate::feed::{Part, PartStep};
 use crate::{
@@ -75,15 +75,20 @@ pub fn look_up(
     request: &Request,
     stored: Option<Seq>,
 ) -> Result<Found, Stop> {
-    let (origin, end) = source.with_view(|view| (view.origin(), view.durable_end()));
-    let mut lookup = Lookup { source, place, origin, end, bytes_left: PAGES_BYTES, cursors: BTreeMap::new() };
+    let has_states = request.reads.iter().any(|read| read.start.is_some());
+    let (origin, end, lost) = source.with_view(|view| {
+        let lost = if has_states { view.all_lost() } else { Vec::new() };
+        (view.origin(), view.durable_end(), lost)
+    });
+    let mut lookup =
+        Lookup { source, place, origin, end, lost, bytes_left: PAGES_BYTES, cursors: BTreeMap::new() };
     let Some(append) = &request.append else {
         let pages = lookup.pages(request)?;
         return lookup.answer(pages).map(Found::Answer);
     };
     let stored = match stored {
         Some(first) => Some(first),
-        None => lookup.earlier_attempt(append, request.attempts_after().seq())?,
+        None => lookup.earlier_attempt(append, request.attempts_after())?,
     };
     if stored.is_some() {
         let pages = match lookup.pages(request) {
@@ -92,7 +97,7 @@ pub fn look_up(
         };
         return Ok(Found::Answer(Answer { stored, ..lookup.answer(pages)? }));
     }
-    let conflict = lookup.conflict(request)?;
+    let conflict = lookup.conflict(request, append)?;
     if conflict.is_none() {
         return Ok(Found::Unmatched(end.previous()));
     }
@@ -107,6 +112,8 @@ struct Lookup<'a, S> {
     origin: Seq,
     /// The exclusive end of all reads.
     end: Seq,
+    /// The retained events that are lost, if a read continues a cached state.
+    lost: Vec<Range<Seq>>,
     bytes_left: usize,
     /// The cursors that were computed or accepted so far. Most reads of a request have the same ones.
     cursors: BTreeMap<Seq, Position>,
@@ -137,8 +144,16 @@ impl<S: Source> Lookup<'_, S> {
     }
 
     /// Returns an event that prevents the append. Without an error, no earlier attempt has stored the batch.
-    fn conflict(&mut self, request: &Request) -> Result<Option<Seq>, Stop> {
-        let attempts_from = self.first_after(request.attempts_after())?;
+    fn conflict(&mut self, request: &Request, append: &Append) -> Result<Option<Seq>, Stop> {
+        match append.after() {
+            // Nodes that still have the event must agree with the one that has given out this cursor.
+            Some(After::Position(cursor)) if cursor == blank_cursor(cursor.seq()) => {
+                self.first_after(After::Number(cursor.seq()))?;
+            }
+            Some(after) => _ = self.first_after(after)?,
+            None => {}
+        }
+        let attempts_from = first_after_number(request.attempts_after());
         self.source.with_view(|view| view.check_retained(attempts_from))?;
         let mut conflict = None;
         for read in &request.reads {
@@ -165,12 +180,23 @@ impl<S: Source> Lookup<'_, S> {
         };
         let cursor = self.cursor_before(end)?;
         let position = if self.place == Place::Node { cursor } else { self.position_before(end) };
-        Ok(Page { frames, position, cursor, has_more })
+        Ok(Page { frames, position, cursor: self.toggle_losses(read, cursor), has_more })
+    }
+
+    /// A cached state may contain an event that a salvage has lost since, and a new state would not. So the cursor of
+    /// a state is valid only while the journal has the same losses. A saved value may contain such events.
+    fn toggle_losses(&self, read: &Read, cursor: Position) -> Position {
+        let is_folded = read.start.is_some_and(|start| cursor.seq() > start);
+        if is_folded { toggle_losses(cursor, &self.lost) } else { cursor }
     }
 
     /// Checks a read for everything that a search would not notice, and returns the numbers that it covers.
     fn range_of(&mut self, read: &Read) -> Result<Range<Seq>, Stop> {
-        let from = self.first_after(read.after)?;
+        let after = match read.after {
+            After::Position(cursor) => After::Position(self.toggle_losses(read, cursor)),
+            After::Number(_) => read.after,
+        };
+        let from = self.first_after(after)?;
         let before = read.before.unwrap_or(OPEN_END);
         self.source.with_view(|view| {
             let Some(start) = read.start else { return view.check_files(from..before, Trims::Reported) };
@@ -209,13 +235,16 @@ impl<S: Source> Lookup<'_, S> {
     }
 
     /// Returns the cursor of a reader that has all events before `end`. If the last of them is gone or unreadable,
-    /// the history of the journal has to do.
+    /// the history of the journal has to do, which other nodes do not know.
     fn cursor_before(&mut self, end: Seq) -> Result<Position, Stop> {
         if self.place == Place::Directory || end <= self.origin.max(Seq::new(1)) {
             return Ok(self.position_before(end));
         }
         match self.cursor_at(end.previous()) {
             Ok(Some(cursor)) => Ok(cursor),
+            Err(Stop::Refused(ReadError::Trimmed { .. })) if self.place == Place::Node => {
+                Ok(blank_cursor(end.previous()))
+            }
             Ok(None) | Err(Stop::Refused(_)) => Ok(self.position_before(end)),
             Err(Stop::NeedsDisk) => Err(Stop::NeedsDisk),
         }

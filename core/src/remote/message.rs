@@ -179,10 +179,10 @@ impl Request {
     }
 
     /// Returns the event after which an earlier attempt of the append would be stored.
-    pub(super) fn attempts_after(&self) -> After {
-        let given = self.append.as_ref().and_then(Append::after);
-        let newest_read = || self.reads.iter().map(|read| read.after).max_by_key(|after| after.seq());
-        given.or_else(newest_read).unwrap_or(After::START)
+    pub(super) fn attempts_after(&self) -> Seq {
+        let given = self.append.as_ref().and_then(Append::after).map(After::seq);
+        let newest_read = || self.reads.iter().map(|read| read.after.seq()).max();
+        given.or_else(newest_read).unwrap_or(Seq::ZERO)
     }
 }
 

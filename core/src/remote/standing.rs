@@ -79,16 +79,15 @@ impl Standing {
         states.all(|seen| seen.served.is_some_and(is_fresh))
     }
 
-    /// Whether the server keeps a turn that this call must use or end.
-    #[must_use]
-    pub const fn has_turn(&self) -> bool {
-        self.has_turn
+    /// Returns whether the server keeps a turn, which the caller then has to end.
+    pub const fn end_turn(&mut self) -> bool {
+        core::mem::replace(&mut self.has_turn, false)
     }
 
     /// Notes an answer to a request of this call.
     pub const fn note(&mut self, answer: &Answer) {
-        self.has_turn = answer.has_turn;
         if answer.conflict.is_some() {
+            self.has_turn = answer.has_turn;
             // Only a node answers a conflict without being sure that it has all events.
             self.defeats += if answer.is_fresh { NODE_PATIENCE } else { 1 };
         }
@@ -97,7 +96,6 @@ impl Standing {
     /// Notes a refusal, and returns whether the call starts again from the initial values. A cache never changes a
     /// result, so the refusal stands only if it does not depend on a cached state.
     pub const fn discards_states(&mut self, cause: Cause, are_cold: bool) -> bool {
-        self.has_turn = false;
         let discards = match cause {
             _ if are_cold => false,
             // The store can be restored again while the states are loaded.

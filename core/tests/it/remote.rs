@@ -2,7 +2,8 @@
 
 use strandline_core::decide::Turns;
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, KeptTurns, Read, Request, Standing, Verdict,
+    After, Answer, Append, Attempts, CallId, Cause, Failure, KeptTurns, Nodes, Read, Request, Standing,
+    Verdict,
 };
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -19,9 +20,13 @@ fn decision(id: u128, entities: usize) -> Request {
     }
 }
 
+const fn nodes(count: usize) -> Nodes {
+    Nodes { count, preferred: count - 1 }
+}
+
 /// Returns the verdict after the last of some failures, with 0 for any pause.
-fn verdict(request: &Request, nodes: u32, failures: &[&Failure], last_at: u64) -> Verdict {
-    let mut attempts = Attempts::new(request, nodes, TIMEOUT_MS, START);
+fn verdict(request: &Request, count: usize, failures: &[&Failure], last_at: u64) -> Verdict {
+    let mut attempts = Attempts::new(request, nodes(count), TIMEOUT_MS, START);
     let (last, earlier) = failures.split_last().unwrap();
     for failure in earlier {
         assert!(matches!(attempts.note(failure, START, 7), Verdict::Repeat { .. }));
@@ -40,6 +45,7 @@ fn after_a_lost_answer_only_a_lasting_refusal_ends_an_append() {
         (Cause::Invalid, Verdict::Fail, Verdict::Fail),
         (Cause::StalePosition, Verdict::Fail, Verdict::Fail),
         (Cause::MissingEvents, Verdict::Unconfirmed, Verdict::Unconfirmed),
+        (Cause::TooLong, Verdict::Unconfirmed, Verdict::Unconfirmed),
         (Cause::Corrupt, repeat, Verdict::Unconfirmed),
         (Cause::Storage, repeat, Verdict::Unconfirmed),
         (Cause::Refused, repeat, Verdict::Unconfirmed),
@@ -68,13 +74,28 @@ fn a_refusal_stands_when_each_node_was_asked() {
 }
 
 #[test]
+fn only_the_node_that_was_silent_can_prove_that_it_has_stored_nothing() {
+    let request = decision(1, 1);
+    let lost = Failure::uncertain("");
+    let unreached = Failure::new(Cause::Temporary, "");
+    for cause in [Cause::StalePosition, Cause::Invalid] {
+        let refused = Failure::new(cause, "");
+        let while_away = [&lost, &refused, &refused, &unreached, &refused];
+        assert_eq!(verdict(&request, 3, &while_away, 0), Verdict::Repeat { pause_ms: 0 });
+        assert_eq!(verdict(&request, 3, &while_away, TIMEOUT_MS), Verdict::Unconfirmed);
+        assert_eq!(verdict(&request, 3, &[&lost, &refused, &refused, &refused], 0), Verdict::Fail);
+    }
+}
+
+#[test]
 fn a_short_timeout_leaves_time_for_each_node_and_a_repetition() {
     let request = Request::reading(Vec::new());
-    assert_eq!(Attempts::new(&request, 3, 2_000, START).limit_ms(START), 500);
-    let mut attempts = Attempts::new(&request, 1, TIMEOUT_MS, START);
-    for (now_ms, limit_ms) in [(0, 5_000), (5_000, 10_000), (15_000, 20_000), (35_000, 25_000)] {
+    assert_eq!(Attempts::new(&request, nodes(3), 2_000, START).limit_ms(START), 500);
+    let mut attempts = Attempts::new(&request, nodes(1), TIMEOUT_MS, START);
+    for (now_ms, limit_ms) in [(0, 5_000), (6_000, 10_000), (17_000, 20_000), (38_000, 22_000)] {
         assert_eq!(attempts.limit_ms(START.after(now_ms)), limit_ms);
-        attempts.note(&Failure::uncertain(""), START.after(now_ms), 0);
+        // The pause before an attempt is shorter than a second.
+        attempts.note(&Failure::uncertain(""), START.after(now_ms + limit_ms + 1_000), 0);
     }
 }
 

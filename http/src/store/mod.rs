@@ -48,6 +48,7 @@ impl Refusal {
     fn of(failure: Failure, request: &Request) -> Self {
         let status = match failure.cause {
             Cause::Invalid => StatusCode::BAD_REQUEST,
+            Cause::TooLong => StatusCode::PAYLOAD_TOO_LARGE,
             Cause::StalePosition | Cause::MissingEvents => StatusCode::GONE,
             Cause::Storage if request.append.is_some() => StatusCode::INSUFFICIENT_STORAGE,
             Cause::Corrupt | Cause::Storage => StatusCode::INTERNAL_SERVER_ERROR,
@@ -77,7 +78,11 @@ async fn try_exchange<S: Backend>(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Response, Refusal> {
-    let body = server.bodies.read(headers, body).await?;
+    let body = server.bodies.read(headers, body).await.map_err(|problem| match problem.status {
+        // The body has broken off, so another attempt can succeed.
+        StatusCode::BAD_REQUEST => Refusal::Server(problem),
+        _ => problem.into(),
+    })?;
     check_content_type(headers)?;
     let (request, room) = match body.bytes.len() {
         ..=SHORT_BYTES_MAX => parse(body)?,

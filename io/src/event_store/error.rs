@@ -83,7 +83,7 @@ pub enum StoreError {
 impl From<Failure> for StoreError {
     fn from(Failure { cause, message, .. }: Failure) -> Self {
         match cause {
-            Cause::Invalid => Self::Invalid { message },
+            Cause::Invalid | Cause::TooLong => Self::Invalid { message },
             Cause::StalePosition => Self::StalePosition { message },
             Cause::MissingEvents => Self::MissingEvents { message },
             Cause::Corrupt => Self::Corrupt { message },

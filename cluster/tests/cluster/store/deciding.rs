@@ -136,6 +136,11 @@ pub(super) fn a_trim_fails_a_cached_state_but_not_a_saved_one(place: &Place) {
     ];
     assert!(errors.iter().all(|error| matches!(error, StoreError::MissingEvents { .. })), "{errors:?}");
 
+    // A new entity starts at the position of the last trimmed event, whichever node has named it.
+    let trimmed = place.handle().position(position.seq()).unwrap();
+    for _ in 0..3 {
+        assert_eq!(place.handle().read_state(Balances::new().of("new").start_from(0, trimmed)).unwrap().0, 0);
+    }
     let saved = balances.of("a").start_from(value, position);
     assert_eq!(place.handle().decide_on(saved.clone(), deposit).unwrap().start, Seq::new(3));
     assert_eq!(idle.append(&[posting("a", 1)]).unwrap().start, Seq::new(4));

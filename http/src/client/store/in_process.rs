@@ -5,7 +5,7 @@ use std::io;
 use strandline::EventStore;
 use strandline::tools::{Attempt, Boxed, Link, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Failure};
+use strandline_core::remote::{Answer, Failure, Nodes};
 
 use super::{REPEAT_FOR, on_own_runtime};
 use crate::backend::Backend;
@@ -47,8 +47,8 @@ impl<S: Backend> Link for InProcess<S> {
         "this node".into()
     }
 
-    fn nodes(&self) -> u32 {
-        1
+    fn nodes(&self) -> Nodes {
+        Nodes { count: 1, preferred: 0 }
     }
 
     /// The node has its own deadlines, and no answer can get lost.

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
 use strandline::{EventStore, StoreError};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Cause, Failure};
+use strandline_core::remote::{Answer, Cause, Failure, Nodes};
 use tokio::time::{sleep, timeout};
 
 use super::error::NO_ROUTE;
@@ -118,19 +118,19 @@ impl Link for HttpLink {
         self.client.address()
     }
 
-    fn nodes(&self) -> u32 {
-        u32::try_from(self.client.nodes.list.len()).unwrap_or(u32::MAX)
+    fn nodes(&self) -> Nodes {
+        Nodes { count: self.client.nodes.list.len(), preferred: self.client.nodes.preferred() }
     }
 
     fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
         Box::pin(async move {
-            let mut route = Route::new(&self.client);
+            let mut route = Route::at(&self.client, attempt.node);
             let mut failure = match self.attempt_at(&route, attempt).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
             failure.message = format!("{}: {}", route.name(), failure.message);
-            if failure.cause != Cause::Invalid {
+            if !matches!(failure.cause, Cause::Invalid | Cause::TooLong) {
                 route.move_on();
             }
             Err(failure)
@@ -201,7 +201,8 @@ fn failure_of_refusal(response: &Response<Bytes>) -> Failure {
     if let Ok(Refusal { kind, detail }) = serde_json::from_slice(response.body())
         && let Some(cause) = wire::cause_of(&kind)
     {
-        return Failure::new(cause, detail);
+        let is_too_long = response.status() == StatusCode::PAYLOAD_TOO_LARGE;
+        return Failure::new(if is_too_long { Cause::TooLong } else { cause }, detail);
     }
     match refused(response.status(), response.body()) {
         ClientError::Refused { detail, .. }
@@ -214,12 +215,12 @@ fn failure_of_refusal(response: &Response<Bytes>) -> Failure {
 }
 
 fn failure_of(error: &ClientError) -> Failure {
-    let cause = if error.status() == Some(StatusCode::PAYLOAD_TOO_LARGE) {
-        Cause::Invalid
-    } else if error.is_temporary() {
-        Cause::Temporary
-    } else {
-        Cause::Refused
+    let cause = match error.status() {
+        Some(StatusCode::PAYLOAD_TOO_LARGE) => Cause::TooLong,
+        // A proxy can have passed the request on.
+        Some(status) if status.is_server_error() => return Failure::uncertain(error),
+        _ if error.is_temporary() => Cause::Temporary,
+        _ => Cause::Refused,
     };
     Failure { may_take_effect: error.may_take_effect(), ..Failure::new(cause, error) }
 }

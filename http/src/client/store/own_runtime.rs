@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use strandline::tools::{Attempt, Boxed, Link, Timer};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Failure};
+use strandline_core::remote::{Answer, Failure, Nodes};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::unconstrained;
 
@@ -113,7 +113,7 @@ impl<L: Link> Link for OwnRuntime<L> {
         self.link.address()
     }
 
-    fn nodes(&self) -> u32 {
+    fn nodes(&self) -> Nodes {
         self.link.nodes()
     }
 

@@ -11,6 +11,7 @@ use strandline_core::decide::{Caller, Seen};
 use strandline_core::remote::{Answer, Append, CallId, Request, Standing};
 use strandline_core::{OwnedDraft, Position, Seq};
 
+use super::link::Attempt;
 use super::turns::SharedTurn;
 use super::{Remote, numbers};
 use crate::event_store::error::StoreError;
@@ -135,8 +136,10 @@ impl<'a> Decision<'a> {
         freshness: Freshness,
     ) -> Result<Option<Asked>, StoreError> {
         let reads = self.members.iter().map(|member| member.seen.next_read(member.state.query().clone()));
-        let turn = self.turn_id.filter(|_| append.is_some() || self.standing.has_turn());
         let is_fresh = freshness == Freshness::Needed;
+        // A fresh read means that the rule has nothing to append, so it ends the turn. Other reads leave it alone.
+        let ends_turn = is_fresh && self.standing.end_turn();
+        let turn = self.turn_id.filter(|_| append.is_some() || ends_turn);
         let request = Request { append, turn, is_fresh, ..Request::reading(reads.collect()) };
         self.turn.prolong();
         let number = self.remote.new_number();
@@ -172,7 +175,13 @@ impl<'a> Decision<'a> {
     /// Lets the next caller of another process in. If this fails, the turn expires.
     async fn end_turn(&self) {
         let request = Request { turn: self.turn_id, is_fresh: false, ..Request::reading(Vec::new()) };
-        _ = self.remote.attempt(&Arc::new(request), END_TURN_MS, self.waits).await;
+        let attempt = Attempt {
+            request: &Arc::new(request),
+            node: self.remote.link.nodes().preferred,
+            limit_ms: END_TURN_MS,
+            may_block: self.waits == Waits::AsThread,
+        };
+        _ = self.remote.attempt(attempt).await;
     }
 
     fn check_defeats(&self) -> Result<(), StoreError> {
@@ -201,6 +210,8 @@ impl Steps for Decision<'_> {
         if self.is_behind || !Standing::are_aligned(self.states()) {
             self.catch_up(Freshness::Optional).await.inspect_err(|_| self.has_failed = true)?;
         }
+        // A rule can block, so it gets a turn of the usual length.
+        self.turn.renew();
         Ok(())
     }
 
@@ -229,7 +240,7 @@ impl Steps for Decision<'_> {
             return Ok(Some(self.position()));
         }
         if self.standing.are_fresh(self.states()) {
-            if self.standing.has_turn() {
+            if self.standing.end_turn() {
                 self.end_turn().await;
             }
             return Ok(Some(self.position()));

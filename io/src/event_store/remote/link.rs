@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Failure, Request};
+use strandline_core::remote::{Answer, Failure, Nodes, Request};
 
 /// A future that any executor can poll.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -25,10 +25,10 @@ pub trait Link: Timer + 'static {
     /// Returns the addresses, without credentials.
     fn address(&self) -> String;
 
-    /// Returns the number of nodes.
-    fn nodes(&self) -> u32;
+    /// Returns the number of nodes, and the one at which a new request starts.
+    fn nodes(&self) -> Nodes;
 
-    /// Sends a request to one node. After a failure, the next attempt goes to the next node.
+    /// Sends a request to one node. After a failure, new requests start at another node.
     fn attempt<'a>(&'a self, attempt: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>>;
 }
 
@@ -37,6 +37,8 @@ pub trait Link: Timer + 'static {
 pub struct Attempt<'a> {
     /// The request.
     pub request: &'a Arc<Request>,
+    /// The index of the node.
+    pub node: usize,
     /// The time after which the node counts as silent.
     pub limit_ms: u64,
     /// Whether the calling thread waits for nothing else, so that the link may block it.

@@ -202,11 +202,14 @@ impl Remote {
         if let Err(error) = request.check() {
             return Err(Unanswered { failure: Failure::new(Cause::Invalid, error), may_be_stored: false });
         }
+        // A close must be able to end the wait of a feed.
+        let may_block = waits == Waits::AsThread && request.wait_ms == 0;
         let request = Arc::new(request);
         let mut attempts = Attempts::new(&request, self.link.nodes(), self.timeout_ms, self.link.now());
         loop {
             let limit_ms = attempts.limit_ms(self.link.now());
-            let mut failure = match self.attempt(&request, limit_ms, waits).await {
+            let attempt = Attempt { request: &request, node: attempts.node(), limit_ms, may_block };
+            let mut failure = match self.attempt(attempt).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
@@ -229,22 +232,22 @@ impl Remote {
         }
     }
 
-    async fn attempt(&self, request: &Arc<Request>, limit_ms: u64, waits: Waits) -> Result<Answer, Failure> {
-        // A close must be able to end the wait of a feed.
-        let may_block = waits == Waits::AsThread && request.wait_ms == 0;
-        let answer = self.link.attempt(Attempt { request, limit_ms, may_block }).await;
+    async fn attempt(&self, attempt: Attempt<'_>) -> Result<Answer, Failure> {
+        let answer = self.link.attempt(attempt).await;
         let temporary = answer.as_ref().err().filter(|failure| failure.cause == Cause::Temporary);
         let was_failing = self.is_failing.swap(temporary.is_some(), Ordering::Relaxed);
         if let Some(failure) = temporary.filter(|_| !was_failing) {
             tracing::warn!("{}; trying again", failure.message);
         }
         let answer = answer?;
-        if !answer.fits(request) {
+        if !answer.fits(attempt.request) {
             let message =
                 format!("{}: the answer does not fit the request; check the address", self.address());
             return Err(Failure { cause: Cause::Refused, message, may_take_effect: true });
         }
-        *self.cursor.locked() = Some(answer.cursor);
+        if answer.cursor != Position::START {
+            *self.cursor.locked() = Some(answer.cursor);
+        }
         Ok(answer)
     }
 

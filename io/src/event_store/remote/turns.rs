@@ -108,6 +108,17 @@ impl SharedTurn<'_> {
         }
     }
 
+    /// Gives the turn its usual length again. If it has expired, the caller continues without it.
+    pub(super) fn renew(&mut self) {
+        if self.caller.has_asked() {
+            self.turns.change(self.timer, |state, now| {
+                if state.turns.take(&mut self.caller, now).is_err() {
+                    state.turns.leave(&mut self.caller, now);
+                }
+            });
+        }
+    }
+
     /// Keeps the turn for the next request with this id.
     pub fn keep(mut self, id: CallId) {
         let caller = std::mem::take(&mut self.caller);
