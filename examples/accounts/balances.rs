@@ -1,21 +1,23 @@
-//! The read side: a table of all balances, which follows the journal.
+//! The read side: a table of all balances, which follows the store.
 
 use std::collections::BTreeMap;
 
-use strandline::{EventJournal, Filter};
+use strandline::{EventStore, Filter};
 use tokio::sync::watch;
 
 use crate::bank::Posting;
 
 pub(crate) type Balances = BTreeMap<String, i64>;
 
-/// Applies every event from the first one on. Ends when the journal is closed and all events are applied, and
-/// fails if the journal has stopped after a failure.
-pub(crate) async fn follow(journal: EventJournal, table: watch::Sender<Balances>) -> anyhow::Result<()> {
-    let mut feed = journal.follow(Filter::all());
+/// Applies every event from the first one on. Ends when the store is closed and all events are applied, and
+/// fails if the store cannot be read.
+pub(crate) async fn follow(store: EventStore, table: watch::Sender<Balances>) -> anyhow::Result<()> {
+    let mut feed = store.follow(Filter::all());
     while let Some(batch) = feed.next_batch_async().await? {
-        let changes = batch.iter().map(|event| Ok((event.source(), Posting::change(&event.as_event())?)));
-        let changes = changes.collect::<anyhow::Result<Vec<_>>>()?;
+        let mut changes = Vec::new();
+        for event in &batch {
+            changes.push((event.source(), Posting::change(event)?));
+        }
         // A feed never divides an atomic batch, so no task sees the table in the middle of a transfer.
         table.send_modify(|balances| {
             for (account, change) in changes {

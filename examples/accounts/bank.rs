@@ -1,10 +1,7 @@
 //! The write side: accounts whose only state is their events.
 
 use serde::{Deserialize, Serialize};
-use strandline::{
-    Config, DecideError, Directory, Event, EventJournal, Filter, OpenError, OwnedDraft, Query, Seq, State,
-    States,
-};
+use strandline::{EventStore, Filter, OwnedDraft, OwnedEvent, Query, Seq, State, States, StoreError};
 
 /// An event of an account. The source of the event is the name of the account.
 #[derive(Debug, Serialize, Deserialize)]
@@ -24,14 +21,15 @@ pub(crate) enum BankError {
     #[error("event {0} is not a posting: {1}")]
     Foreign(Seq, serde_json::Error),
     #[error(transparent)]
-    Journal(#[from] DecideError),
+    Store(#[from] StoreError),
 }
 
 impl Posting {
     /// Returns by how much an event changes the balance of its account.
-    pub(crate) fn change(event: &Event<'_>) -> Result<i64, BankError> {
-        let posting = serde_json::from_slice(event.payload);
-        Ok(match posting.map_err(|error| BankError::Foreign(event.seq, error))? {
+    pub(crate) fn change(event: &OwnedEvent) -> Result<i64, BankError> {
+        let parsed = serde_json::from_slice(&event.content());
+        let posting = parsed.map_err(|error| BankError::Foreign(event.seq(), error))?;
+        Ok(match posting {
             Self::Opened { balance } => balance,
             Self::Debited { amount, .. } => -i64::from(amount),
             Self::Credited { amount, .. } => i64::from(amount),
@@ -39,7 +37,8 @@ impl Posting {
     }
 
     fn draft(&self, event_type: &str, account: &str) -> OwnedDraft {
-        OwnedDraft::new(event_type, account, serde_json::to_vec(self).expect("a posting is valid JSON"))
+        let payload = serde_json::to_vec(self).expect("a posting is valid JSON");
+        OwnedDraft::new(event_type, account, payload)
     }
 }
 
@@ -53,10 +52,31 @@ pub(crate) struct Transfer<'a> {
     pub(crate) memo: &'a str,
 }
 
-/// Clones use the same journal and the same caches.
+impl Transfer<'_> {
+    /// Returns the events of the transfer, if these balances allow it.
+    fn decide(&self, payer: Option<i64>, payee: Option<i64>) -> Result<Vec<OwnedDraft>, BankError> {
+        let Some(balance) = payer else {
+            return Err(BankError::Unknown(self.from.into()));
+        };
+        if payee.is_none() {
+            return Err(BankError::Unknown(self.to.into()));
+        }
+        if balance < i64::from(self.amount) {
+            return Err(BankError::TooLittle(self.from.into()));
+        }
+        let debit = Posting::Debited { amount: self.amount, memo: self.memo.into() };
+        let credit = Posting::Credited { amount: self.amount, memo: self.memo.into() };
+        Ok(vec![
+            debit.draft("account.debited", self.from),
+            credit.draft("account.credited", self.to).tag(self.request),
+        ])
+    }
+}
+
+/// Clones use the same store and the same caches.
 #[derive(Clone)]
 pub(crate) struct Bank {
-    pub(crate) journal: EventJournal,
+    pub(crate) store: EventStore,
     /// The balance of each account. `None` until the account is opened.
     balances: States<Option<i64>>,
     /// The number of the credit of each request. `None` until the request is stored.
@@ -64,11 +84,9 @@ pub(crate) struct Bank {
 }
 
 impl Bank {
-    /// Opens the journal. This blocks, so call it before the runtime has other work.
-    pub(crate) fn open(directory: &Directory, config: Config) -> Result<Self, OpenError> {
-        let (journal, _) = EventJournal::open_with(directory, "event-journal", config)?;
+    pub(crate) fn new(store: EventStore) -> Self {
         let balances = States::new(10_000, None, |balance, event| {
-            *balance.get_or_insert(0) += Posting::change(&event.as_event())?;
+            *balance.get_or_insert(0) += Posting::change(event)?;
             Ok(())
         });
         // Few requests are retried, so they need no cache.
@@ -76,7 +94,7 @@ impl Bank {
             *credit = Some(event.seq());
             Ok(())
         });
-        Ok(Self { journal, balances, credits })
+        Self { store, balances, credits }
     }
 
     pub(crate) fn balance(&self, account: &str) -> State<Option<i64>> {
@@ -85,38 +103,29 @@ impl Bank {
 
     /// Opens an account, unless it exists.
     pub(crate) async fn open_account(&self, name: &str, balance: i64) -> Result<(), BankError> {
-        let stored = self.journal.decide_on_async(self.balance(name), |existing| match existing {
+        let decision = self.store.decide_on_async(self.balance(name), |existing| match existing {
             Some(_) => Ok(vec![]),
             None => Ok(vec![Posting::Opened { balance }.draft("account.opened", name)]),
         });
-        stored.await.map(drop)
+        decision.await.map(drop)
     }
 
     /// Moves money once for each request, and never overdraws an account. Returns the number of the credit, which is
     /// then durable.
     pub(crate) async fn transfer(&self, transfer: Transfer<'_>) -> Result<Seq, BankError> {
-        let Transfer { request, from, to, amount, memo } = transfer;
-        let states = (self.credits.of(Query::tagged(request)), self.balance(from), self.balance(to));
+        let credit = self.credits.of(Query::tagged(transfer.request));
+        let payer = self.balance(transfer.from);
+        let payee = self.balance(transfer.to);
         // The last call of the rule is the one that counts.
         let mut earlier = None;
-        let stored = self.journal.decide_on_async(states, |(credit, payer, payee)| {
+        let decision = self.store.decide_on_async((credit, payer, payee), |(credit, payer, payee)| {
             earlier = *credit;
-            match (credit, payer, payee) {
-                (Some(_), _, _) => Ok(vec![]),
-                (_, None, _) => Err(BankError::Unknown(from.into())),
-                (_, _, None) => Err(BankError::Unknown(to.into())),
-                (_, Some(balance), _) if *balance < i64::from(amount) => {
-                    Err(BankError::TooLittle(from.into()))
-                }
-                _ => Ok(vec![
-                    Posting::Debited { amount, memo: memo.into() }.draft("account.debited", from),
-                    Posting::Credited { amount, memo: memo.into() }
-                        .draft("account.credited", to)
-                        .tag(request),
-                ]),
+            if credit.is_some() {
+                return Ok(vec![]);
             }
+            transfer.decide(*payer, *payee)
         });
-        let stored = stored.await?;
+        let stored = decision.await?;
         Ok(earlier.unwrap_or(stored.end.previous()))
     }
 }

@@ -1,6 +1,6 @@
 //! Tests of the bank without real files: in memory, and on a disk that crashes at every byte.
 
-use strandline::{Config, Directory, Seq};
+use strandline::{Config, Directory, EventStore, Seq, StoreError};
 use strandline_sim::disk::SimDisk;
 use strandline_sim::{Application, Options, Promises, explore_application};
 use tokio::runtime::Builder;
@@ -12,9 +12,17 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     Builder::new_current_thread().build().expect("a runtime").block_on(work)
 }
 
+fn open(disk: SimDisk, preallocate_bytes: u64) -> Result<Bank, StoreError> {
+    let config = Config { preallocate_bytes, ..Config::default() };
+    let store = EventStore::open_with(&Directory::on(disk), config)?;
+    Ok(Bank::new(store))
+}
+
 fn balances(bank: &Bank) -> Result<(i64, i64), BankError> {
-    let balance =
-        |name: &str| bank.journal.read_state(bank.balance(name))?.0.ok_or(BankError::Unknown(name.into()));
+    let balance = |name: &str| {
+        let (balance, _position) = bank.store.read_state(bank.balance(name))?;
+        balance.ok_or(BankError::Unknown(name.into()))
+    };
     Ok((balance("ann")?, balance("bob")?))
 }
 
@@ -26,15 +34,14 @@ impl Application for Transfers {
     type Promise = Seq;
 
     fn run(&self, disk: SimDisk, promises: &mut Promises<Seq>) {
-        let bank = Bank::open(&Directory::on(disk), Config { preallocate_bytes: 512, ..Config::default() });
-        let bank = bank.expect("an empty disk opens");
+        let bank = open(disk, 512).expect("an empty disk opens");
         block_on(async {
             bank.open_account("ann", 100).await?;
             bank.open_account("bob", 0).await?;
             for (from, to, amount) in [("ann", "bob", 70), ("bob", "ann", 20)] {
-                promises.promise(
-                    bank.transfer(Transfer { request: from, from, to, amount, memo: "rent" }).await?,
-                );
+                let credit =
+                    bank.transfer(Transfer { request: from, from, to, amount, memo: "rent" }).await?;
+                promises.promise(credit);
             }
             Ok::<_, BankError>(())
         })
@@ -42,10 +49,11 @@ impl Application for Transfers {
     }
 
     fn check(&self, disk: SimDisk, promised: &[Seq]) -> Result<(), String> {
-        let bank = Bank::open(&Directory::on(disk), Config { preallocate_bytes: 0, ..Config::default() });
-        let bank = bank.map_err(|error| error.to_string())?;
-        if let Some(lost) = promised.iter().find(|credit| **credit >= bank.journal.durable_end()) {
-            return Err(format!("the transfer that ends with event {lost} is lost"));
+        let bank = open(disk, 0).map_err(|error| error.to_string())?;
+        for credit in promised {
+            if let Err(error) = bank.store.position(*credit) {
+                return Err(format!("the transfer that ends with event {credit} is lost: {error}"));
+            }
         }
         let sum = block_on(async {
             bank.open_account("ann", 100).await?;
@@ -69,7 +77,8 @@ fn the_sum_survives_a_crash_at_every_byte() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn eight_writers_never_overdraw_one_account() -> anyhow::Result<()> {
-    let bank = Bank::open(&Directory::in_memory(), Config::default())?;
+    let store = EventStore::open_with(&Directory::in_memory(), Config::default())?;
+    let bank = Bank::new(store);
     bank.open_account("ann", 100).await?;
     bank.open_account("bob", 0).await?;
     let drain = |bank: Bank, mut request: String| async move {
@@ -90,5 +99,5 @@ async fn eight_writers_never_overdraw_one_account() -> anyhow::Result<()> {
         .await;
     assert!(errors.iter().all(|error| matches!(error, BankError::TooLittle(_))), "{errors:?}");
     assert_eq!(balances(&bank)?, (1, 99));
-    Ok(bank.journal.close_async().await?)
+    Ok(bank.store.close_async().await?)
 }

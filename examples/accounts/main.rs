@@ -5,6 +5,13 @@
 //! ```sh
 //! cargo run --release -p strandline-examples --bin accounts -- ./accounts --transfers 1000
 //! ```
+//!
+//! Instead of a directory, you can name a server or the nodes of a cluster. Several instances can then run at once.
+//!
+//! ```sh
+//! strandline serve ./accounts --max-size none &
+//! cargo run --release -p strandline-examples --bin accounts -- http://127.0.0.1:7878
+//! ```
 
 mod balances;
 mod bank;
@@ -12,10 +19,10 @@ mod bank;
 mod crash_tests;
 
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Parser;
-use strandline::{Config, Directory};
+use strandline::{EventStore, StoreError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -27,8 +34,8 @@ const OPENING_BALANCE: i64 = 1_000;
 
 #[derive(Clone, Parser)]
 struct Flags {
-    /// Directory of the journal; created if it is missing
-    directory: PathBuf,
+    /// Directory of the store, which is created if it is missing, or URLs of servers, separated by commas
+    place: PathBuf,
     /// Number of transfers to try
     #[arg(long, default_value_t = 1_000)]
     transfers: u32,
@@ -53,23 +60,33 @@ fn account(number: u32) -> String {
     format!("/accounts/{}", number % ACCOUNTS)
 }
 
+/// Opens the store. No other code depends on its place.
+fn open(place: &Path) -> Result<EventStore, StoreError> {
+    match place.to_str() {
+        Some(addresses) if addresses.contains("://") => strandline_http::connect(addresses),
+        _ => EventStore::open(place),
+    }
+}
+
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let flags = Flags::parse();
-    // The journal logs its repairs, and files that have lost events.
+    // The store logs its repairs, files that have lost events, and servers that do not answer.
     tracing_subscriber::fmt().with_writer(io::stderr).init();
-    let bank = Bank::open(&Directory::open(&flags.directory)?, Config::default())?;
+    // Opening a directory blocks, so do it before the runtime has other work.
+    let bank = Bank::new(open(&flags.place)?);
     let (table, balances) = watch::channel(Balances::new());
-    let read_model = tokio::spawn(balances::follow(bank.journal.clone(), table));
+    let read_model = tokio::spawn(balances::follow(bank.store.clone(), table));
 
     let served = serve(&bank, &flags).await;
 
     // The writers have stopped. The close lets the read model end after the last event.
-    bank.journal.close_async().await?;
+    bank.store.close_async().await?;
     read_model.await??;
     served?;
     let balances = balances.borrow();
-    let summary = serde_json::json!({ "sum": balances.values().sum::<i64>(), "balances": *balances });
+    let sum: i64 = balances.values().sum();
+    let summary = serde_json::json!({ "sum": sum, "balances": *balances });
     Ok(writeln!(io::stdout(), "{summary}")?)
 }
 
@@ -107,13 +124,14 @@ async fn write(bank: Bank, flags: Flags, writer: u32) -> anyhow::Result<()> {
         if flags.busy {
             accounts[(mixed >> 12) as usize % 2] = 0;
         }
-        let ([from, to], request) = (&accounts.map(account), &format!("request:{}:{number}", flags.job));
-        match bank.transfer(Transfer { request, from, to, amount: 1 + mixed % 400, memo: &memo }).await {
-            Ok(credit) => writeln!(
-                io::stdout(),
-                "{}",
-                serde_json::json!({ "stored": credit.get(), "request": request })
-            )?,
+        let [from, to] = &accounts.map(account);
+        let request = &format!("request:{}:{number}", flags.job);
+        let amount = 1 + mixed % 400;
+        match bank.transfer(Transfer { request, from, to, amount, memo: &memo }).await {
+            Ok(credit) => {
+                let line = serde_json::json!({ "stored": credit.get(), "request": request });
+                writeln!(io::stdout(), "{line}")?;
+            }
             Err(BankError::TooLittle(_)) => {}
             Err(error) => return Err(error.into()),
         }
