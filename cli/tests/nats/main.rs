@@ -1,6 +1,7 @@
 //! The commands `relay`, `cluster` and `serve --servers`, with three NATS servers.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod accounts;
 mod connecting;
 mod flags;
 mod procedures;
@@ -276,9 +277,16 @@ impl Drop for Process {
 
 /// Starts a node of an event bus. Returns its process and a client.
 fn serve(directory: &Path, servers: &Servers, node: &str) -> (Process, Client) {
-    let (addresses, monitors) = (servers.addresses(), servers.monitors().join(","));
-    let mut serve = strandline(&["serve", directory.to_str().unwrap(), "--listen", "127.0.0.1:0"]);
+    serve_with(directory, servers, node, &["--listen", "127.0.0.1:0"])
+}
+
+/// Works like [`serve`] with other flags, which must include `--listen`.
+fn serve_with(directory: &Path, servers: &Servers, node: &str, flags: &[&str]) -> (Process, Client) {
+    let addresses = servers.addresses();
+    let monitors = servers.monitors().join(",");
+    let mut serve = strandline(&["serve", directory.to_str().unwrap()]);
     serve.args(["--servers", &addresses, "--monitors", &monitors, "--node", node]);
+    serve.args(flags);
     let mut process = Process(serve.stdout(Stdio::piped()).spawn().unwrap());
     let mut line = String::new();
     BufReader::new(process.0.stdout.take().unwrap()).read_line(&mut line).unwrap();
