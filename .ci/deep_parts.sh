@@ -34,6 +34,7 @@ part sim/decisions table_row 'sim --decisions --seeds 0..1000 --smoke'
 part sim/decisions_bytes table_row 'sim --decisions --seeds 1000..1030'
 part sim/operator table_row 'sim --operator --seeds 1000..1200 --smoke'
 part sim/network table_row 'sim --network --seeds 0..600'
+part sim/store table_row 'sim --store --seeds 0..300'
 part sim/traces passed_test 'cargo test -p strandline-sim --test it -- --ignored debug_and_release'
 part sim/model passed_test 'PROPTEST_CASES=20000 cargo test -p strandline-core-tests bus::model'
 

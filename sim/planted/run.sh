@@ -38,7 +38,7 @@ done
 # build SEARCH PROGRAM
 build() {
     local features=(--no-default-features)
-    [ "$1" != network ] || features=()
+    [[ ! $1 =~ ^(network|store)$ ]] || features=()
     cargo build -q --locked --profile planted -p strandline-sim "${features[@]}" >"$out" 2>&1 &&
         cp "$work/planted/strandline-sim" "$2"
 }

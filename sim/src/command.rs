@@ -13,6 +13,8 @@ use crate::bus::{BusScenario, explore_bus};
 use crate::cluster::{ClusterScenario, ClusterStatistics, run_cluster};
 use crate::decisions::explore_decisions;
 #[cfg(feature = "network")]
+use crate::network::store::{StoreStatistics, run_store};
+#[cfg(feature = "network")]
 use crate::network::{BrokenNetwork, NetworkScenario, NetworkStatistics, run_network};
 use crate::operator::{OperatorScenario, explore_operator};
 use crate::session::{SessionScenario, explore_session};
@@ -90,12 +92,24 @@ pub struct Workloads {
     #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "operator"])]
     #[cfg_attr(feature = "network", arg(conflicts_with = "network"))]
     decisions: bool,
+    /// Simulate the clients of a store on a server or a cluster, on a simulated network
+    #[cfg(feature = "network")]
+    #[arg(long, conflicts_with_all = ["steps", "script", "exhaustive", "canary", "session", "bus", "cluster", "network", "operator", "decisions"])]
+    store: bool,
 }
 
 impl Workloads {
     /// Runs the chosen workload like [`run`], or else the one that `flags` choose.
     #[must_use]
     pub fn run(&self, flags: &Flags) -> ExitCode {
+        #[cfg(feature = "network")]
+        if self.store {
+            return run_reported(flags, |flags, trace| {
+                run_all(flags, ("--store", BrokenNetwork::check), StoreStatistics::add, |seed| {
+                    run_store(seed, flags.smoke, trace)
+                })
+            });
+        }
         if self.decisions {
             return run_reported(flags, |flags, trace| {
                 run_all(flags, ("--decisions", BrokenPromise::check), Statistics::add, |seed| {

@@ -155,6 +155,17 @@ impl Client {
         Self::of(Nodes::new(vec![Node::new(connect, host)]))
     }
 
+    /// Works like [`on`](Self::on) for the nodes of a simulated cluster.
+    ///
+    /// # Panics
+    /// Panics if there is no node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_nodes(nodes: Vec<impl Connect>, host: &str) -> Self {
+        assert!(!nodes.is_empty(), "a client needs a node");
+        Self::of(Nodes::new(nodes.into_iter().map(|connect| Node::new(connect, host)).collect()))
+    }
+
     fn of(nodes: Nodes) -> Self {
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
         Self { nodes: Arc::new(nodes), token: None, directory: None, seed }

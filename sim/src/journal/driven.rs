@@ -22,6 +22,8 @@ pub(crate) struct Driven<F: Framing> {
     pub(crate) journal: Journal<F>,
     pub(crate) performer: Performer,
     pub(crate) report: Report,
+    #[cfg(feature = "network")]
+    pub(crate) history: strandline_core::History,
 }
 
 /// The error of a journal that cannot continue, because the disk failed or recovery refused its files.
@@ -39,7 +41,13 @@ impl<F: Framing> Driven<F> {
     }
 
     pub(crate) fn new(opened: Opened<F>) -> Self {
-        Self { journal: opened.core, performer: opened.performer, report: opened.report }
+        Self {
+            journal: opened.core,
+            performer: opened.performer,
+            report: opened.report,
+            #[cfg(feature = "network")]
+            history: opened.history,
+        }
     }
 
     /// Handles the next output of the journal. If it is an effect, performs the effect and returns

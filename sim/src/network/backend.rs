@@ -16,30 +16,48 @@ use strandline::bus::{
 };
 use strandline::{AppendError, EventDraft, Poisoned};
 use strandline_core::bus::{QueryCursor, QueryStep, SubscriptionId, Urgency};
+use strandline_core::cluster::{self, Health};
 use strandline_core::{
     Accepted, CommitId, Condition, ConditionError, Event, Output, OwnedDraft, Query, ReadError, Seq,
     Shortage, Tags,
 };
-use strandline_http::{Backend, BatchError, JournalStatus, Problem};
+use strandline_http::{Backend, BatchError, JournalStatus, Problem, StoreReads};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::ledger::{Retained, SharedLedger};
+use super::store::node::Node;
 use super::subscriber::SimSubscriber;
 use crate::bus::machine::{Machine, TurnResult};
 use crate::disk::SimDisk;
 use crate::journal::driven::Stopped;
 
+/// The ledger of a run, as the server sees it.
+pub(super) trait Witness: Send + Sync {
+    /// Adds a line to the trace.
+    fn note(&self, line: &str);
+
+    /// Checks the events of a server that has started, unless its disk crashes meanwhile.
+    fn starts(&self, machine: &Machine, disk: &SimDisk);
+
+    /// Takes the events that have become durable.
+    fn advances(&self, machine: &Machine);
+
+    /// Notes that a durable subscription begins with all retained events, of which `first` is the oldest.
+    fn begins_with_all(&self, _subscription: &str, _first: Option<u64>) {}
+}
+
 /// A handle to the bus of the running server.
 #[derive(Clone)]
 pub(super) struct SimBackend {
-    inner: Arc<Inner>,
+    pub(super) inner: Arc<Inner>,
+    /// The node of a cluster that fills this bus. `None` for a single server.
+    pub(super) node: Option<Node>,
 }
 
 pub(super) struct Inner {
     state: Mutex<State>,
     pub(super) disk: SimDisk,
-    ledger: SharedLedger,
+    witness: Arc<dyn Witness>,
     /// Notifies the tasks that wait for a change, in the order in which they started to wait.
     pub(super) changes: Notify,
     /// Notifies the task that drives the journals.
@@ -58,7 +76,7 @@ pub(super) struct State {
 }
 
 impl SimBackend {
-    pub(super) fn new(machine: Machine, disk: SimDisk, ledger: SharedLedger, seed: u64) -> Self {
+    pub(super) fn new(machine: Machine, disk: SimDisk, witness: Arc<dyn Witness>, seed: u64) -> Self {
         let state = Mutex::new(State {
             machine,
             ended: Vec::new(),
@@ -66,7 +84,7 @@ impl SimBackend {
             choice: ChaCha8Rng::seed_from_u64(seed),
         });
         let (changes, work) = (Notify::new(), Notify::new());
-        Self { inner: Arc::new(Inner { state, disk, ledger, changes, work }) }
+        Self { inner: Arc::new(Inner { state, disk, witness, changes, work }), node: None }
     }
 
     /// Drives both journals while the process runs. Each step takes some time.
@@ -121,7 +139,7 @@ impl SimBackend {
         if !std::mem::replace(&mut state.is_over, true) {
             // Errors can be ignored, because the next start checks the journals.
             let _ = state.machine.close();
-            self.inner.note(&state.machine);
+            self.inner.witness.advances(&state.machine);
         }
         drop(state);
         self.inner.changes.notify_waiters();
@@ -165,18 +183,8 @@ impl Inner {
             }
             _ => {}
         }
-        self.note(&state.machine);
+        self.witness.advances(&state.machine);
         Ok(turned)
-    }
-
-    /// Reports new durable events to the ledger.
-    fn note(&self, machine: &Machine) {
-        let mut ledger = self.ledger.lock();
-        ledger.begins(machine.first());
-        if machine.end() > ledger.end() {
-            let from = ledger.end();
-            ledger.durable(&Retained::read(machine, from));
-        }
     }
 
     /// Wakes the task that drives the journals, and all tasks that wait for a change.
@@ -188,13 +196,13 @@ impl Inner {
     }
 
     /// Waits for the duration of an operation, so that other tasks can run.
-    async fn takes_time(&self) {
+    pub(super) async fn takes_time(&self) {
         let latency = latency(&mut self.lock().choice);
         sleep(latency).await;
     }
 
     /// Waits until `look` returns a value.
-    async fn find<T>(&self, mut look: impl FnMut(&mut State) -> Option<T>) -> T {
+    pub(super) async fn find<T>(&self, mut look: impl FnMut(&mut State) -> Option<T>) -> T {
         loop {
             let changes = self.changes.notified();
             let found = look(&mut self.lock());
@@ -337,6 +345,9 @@ impl Backend for SimBackend {
         events: &[OwnedDraft],
         condition: Option<&Condition>,
     ) -> Pin<Box<dyn Future<Output = Result<Range<Seq>, BatchError>> + Send>> {
+        if let Some(node) = &self.node {
+            return Box::pin(node.publish(&self.inner, events, condition));
+        }
         let mut state = self.inner.now();
         let (wall, is_over) = (state.machine.wall(), state.is_over);
         let journal = &mut state.machine.events.journal;
@@ -365,6 +376,21 @@ impl Backend for SimBackend {
         })
     }
 
+    async fn confirm(&self, _: Seq) -> Result<(), EventBusError> {
+        if let Some(node) = &self.node {
+            node.confirm(&self.inner).await;
+        }
+        Ok(())
+    }
+
+    fn health(&self) -> Option<Health> {
+        self.node.as_ref().map(|_| Health::new(cluster::Condition::Ready, ""))
+    }
+
+    fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
+        Some(Arc::clone(&self.inner) as _)
+    }
+
     async fn subscribe(&self, request: SubscribeRequest) -> Result<SimSubscriber, EventBusError> {
         self.inner.takes_time().await;
         let (subscriber, refusals) = {
@@ -379,7 +405,7 @@ impl Backend for SimBackend {
             if let Some(name) = name {
                 // While events are being removed, only the bus knows where the subscription begins.
                 let first = (!bus.is_trimming()).then(|| events.journal.view().first().get());
-                self.inner.ledger.lock().begins_with_all(&name, first);
+                self.inner.witness.begins_with_all(&name, first);
             }
             self.inner.wake(state);
             (SimSubscriber::new(Arc::clone(&self.inner), connection), refusals)

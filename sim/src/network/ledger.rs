@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use strandline_http::Gap;
 
 use super::NetworkStatistics;
+use super::backend::Witness;
 use crate::bus::machine::Machine;
+use crate::disk::SimDisk;
 use crate::trace::Trace;
 
 /// A ledger that all hosts of a simulation share.
@@ -22,6 +24,32 @@ impl SharedLedger {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Ledger> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Witness for SharedLedger {
+    fn note(&self, line: &str) {
+        self.lock().note(line);
+    }
+
+    fn starts(&self, machine: &Machine, disk: &SimDisk) {
+        let retained = Retained::read(machine, 0);
+        if !disk.is_crashed() {
+            self.lock().starts(&retained);
+        }
+    }
+
+    fn advances(&self, machine: &Machine) {
+        let mut ledger = self.lock();
+        ledger.begins(machine.first());
+        if machine.end() > ledger.end() {
+            let from = ledger.end();
+            ledger.durable(&Retained::read(machine, from));
+        }
+    }
+
+    fn begins_with_all(&self, subscription: &str, first: Option<u64>) {
+        self.lock().begins_with_all(subscription, first);
     }
 }
 

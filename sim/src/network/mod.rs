@@ -19,10 +19,12 @@
 mod backend;
 mod eventsource;
 mod follower;
+mod hosts;
 mod ledger;
 mod process;
 mod publisher;
 mod scenario;
+pub(crate) mod store;
 mod subscriber;
 mod world;
 

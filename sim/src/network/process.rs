@@ -46,10 +46,7 @@ pub(super) struct ToServer {
 
 impl Connect for ToServer {
     fn connect(&self) -> Connecting<'_> {
-        Box::pin(async {
-            let stream = TcpStream::connect((SERVER, PORT)).await?;
-            Ok(Box::new(self.connections.take_in(stream)) as _)
-        })
+        Box::pin(async { Ok(Box::new(self.connections.open(SERVER).await?) as _) })
     }
 }
 
@@ -61,6 +58,11 @@ type Stream = Mutex<Option<TcpStream>>;
 pub(super) struct Connections(Arc<Mutex<Vec<Weak<Stream>>>>);
 
 impl Connections {
+    /// Connects to the server or node on a host.
+    pub(super) async fn open(&self, host: &str) -> io::Result<Connection> {
+        Ok(self.take_in(TcpStream::connect((host, PORT)).await?))
+    }
+
     fn take_in(&self, stream: TcpStream) -> Connection {
         let stream = Arc::new(Mutex::new(Some(stream)));
         let mut all = lock(&self.0);
@@ -82,7 +84,7 @@ impl Connections {
 /// A connection that its process can close while a task uses it.
 pub(super) struct Connection(Arc<Stream>);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -8,6 +8,8 @@ mod follower;
 mod network;
 mod operator;
 mod program;
+#[cfg(feature = "network")]
+mod store;
 
 /// Selects all seeds and scopes. Without the feature, the tests run a part of them.
 const IS_FULL: bool = cfg!(feature = "slow");

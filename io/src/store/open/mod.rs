@@ -49,7 +49,8 @@ pub struct Opened<F: Framing> {
     pub report: Report,
     /// The faults with which the journal was opened.
     pub faults: Vec<Fault>,
-    pub(crate) history: History,
+    /// The history of its numbers.
+    pub history: History,
 }
 
 /// Opens or creates a journal. It uses the seed and the time in `config` unchanged.

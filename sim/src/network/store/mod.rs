@@ -1,0 +1,102 @@
+//! Runs the store of `strandline-http`, with its client and its route, on a simulated network. Several clients append,
+//! decide, read and follow in several tasks each. Their store is one server, or two or three nodes that lag behind a
+//! shared log. Meanwhile, links fail, answers are lost, requests arrive after their repetition, calls are cancelled,
+//! machines crash, and the disk fills up. A single server is also restored from a backup, or gets older files.
+//!
+//! The checks compare each answer with a plain fold of the durable events.
+//!
+//! | invariant | |
+//! |---|---|
+//! | R0 | nothing panics, the server starts, and only a restore removes a durable event |
+//! | R1 | a call is stored at most once and as a whole: under the numbers that it returns, and never after another answer than `Unconfirmed` |
+//! | R2 | the events of a rule or a condition directly follow the state that it has seen |
+//! | R3 | a refusal, an empty answer, a state or a selection results from the events up to some point, which include all that were durable when the call began |
+//! | R4 | a call fails only for a true reason; in particular, it gives up only after its timeout, and not while a server works |
+//! | R5 | a follower gets every match once, in whole batches, or `StalePosition` if a restore has removed its position |
+//! | R6 | once all faults have ended, every call ends, and every follower gets every match |
+//!
+//! A seed determines the whole run.
+
+mod calls;
+mod client;
+mod ledger;
+mod model;
+pub(super) mod node;
+mod reach;
+mod reads;
+mod relay;
+mod scenario;
+mod world;
+
+use std::fmt;
+
+use ledger::{Ledger, SharedLedger};
+use scenario::Scenario;
+use world::World;
+
+use super::BrokenNetwork;
+use crate::journal::explorer::guarded;
+use crate::trace::Trace;
+use crate::violation::Broken;
+
+/// Runs the scenario of a seed, and traces everything that happens. Returns the first invariant that fails.
+pub(crate) fn run_store(seed: u64, smoke: bool, trace: &mut Trace) -> Result<StoreStatistics, BrokenNetwork> {
+    let scenario = Scenario::from_seed(seed, smoke);
+    trace.line(&scenario.to_string());
+    let taken = std::mem::replace(trace, Trace::silent());
+    let ledger = SharedLedger::new(Ledger::new(&scenario, taken));
+    let result = guarded(|| Ok::<_, Broken>(World::new(&scenario, ledger.clone()).run()));
+    let mut ledger = ledger.lock();
+    *trace = std::mem::replace(&mut ledger.trace, Trace::silent());
+    trace.line(&ledger.statistics.to_string());
+    let detail = match result {
+        Ok(Ok(())) => return Ok(ledger.statistics),
+        Ok(Err(detail)) => detail,
+        Err(Broken { detail, .. }) => format!("R0: {detail}"),
+    };
+    Err(BrokenNetwork { at_ms: ledger.now, detail })
+}
+
+/// The counts of a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StoreStatistics {
+    calls: u64,
+    events: u64,
+    /// The decisions and conditions that have stored nothing.
+    refusals: u64,
+    /// The calls that have ended with `Unconfirmed` or `Unavailable`.
+    timeouts: u64,
+    /// The positions that were refused after a restore.
+    stale: u64,
+    /// The selections that were too long for one answer.
+    long_selections: u64,
+    /// The requests that came late, and the answers that were lost.
+    mishaps: u64,
+    restores: u64,
+    faults: u64,
+}
+
+impl StoreStatistics {
+    /// Adds the counts of another run.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.calls += other.calls;
+        self.events += other.events;
+        self.refusals += other.refusals;
+        self.timeouts += other.timeouts;
+        self.stale += other.stale;
+        self.long_selections += other.long_selections;
+        self.mishaps += other.mishaps;
+        self.restores += other.restores;
+        self.faults += other.faults;
+    }
+}
+
+impl fmt::Display for StoreStatistics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { calls, events, refusals, timeouts, stale, long_selections, mishaps, restores, faults } =
+            self;
+        write!(f, "{calls} calls, {events} events, {refusals} refusals, {timeouts} timeouts, ")?;
+        write!(f, "{stale} stale positions, {long_selections} long selections, ")?;
+        write!(f, "{mishaps} lost or late messages, {restores} restores, {faults} faults")
+    }
+}

@@ -1,0 +1,82 @@
+//! The reads of the store's route, from a simulated bus.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use strandline::tools::Boxed;
+use strandline_core::remote::{
+    After, Cause, Failure, Found, Place, Read, Request, Source, Stop, Wake, look_up,
+};
+use strandline_core::{EventFraming, History, IoFailure, ReadRequest, Seq, View};
+use strandline_http::StoreReads;
+
+use crate::journal::driven::Driven;
+use crate::network::backend::{Inner, State};
+
+impl Source for Driven<EventFraming> {
+    fn history(&self) -> &History {
+        &self.history
+    }
+
+    fn with_view<R>(&mut self, step: impl FnOnce(&View<EventFraming>) -> R) -> R {
+        step(self.journal.view_to_search())
+    }
+
+    fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
+        let mut buffer = vec![0; request.len];
+        let len = self.performer.read(request, &mut buffer);
+        Some(len.map(|len| Bytes::from(buffer).slice(..len)))
+    }
+}
+
+fn look_up_now(
+    state: &mut State,
+    place: Place,
+    request: &Request,
+    stored: Option<Seq>,
+) -> Result<Found, Failure> {
+    if state.is_over {
+        return Err(Failure::new(Cause::Temporary, "the journal of the server is closed or has stopped"));
+    }
+    look_up(&mut state.machine.events, place, request, stored).map_err(|stop| match stop {
+        Stop::Refused(error) => error.into(),
+        Stop::NeedsDisk => unreachable!("the source performs every read"),
+    })
+}
+
+impl StoreReads for Inner {
+    fn look_up<'a>(
+        &'a self,
+        place: Place,
+        request: &'a Arc<Request>,
+        stored: Option<Seq>,
+    ) -> Boxed<'a, Result<Found, Failure>> {
+        Box::pin(async move {
+            let found = look_up_now(&mut self.lock(), place, request, stored);
+            // Other requests can append before this one acts on its result.
+            self.takes_time().await;
+            if self.disk.is_crashed() { pending().await } else { found }
+        })
+    }
+
+    fn wait(&self, Wake { after, query, on_progress }: Wake) -> Boxed<'_, ()> {
+        let request =
+            Request::reading(vec![Read { limit: Some(1), ..Read::new(query, After::Number(after)) }]);
+        let mut searched = after;
+        Box::pin(self.find(move |state| {
+            let last = state.machine.events.journal.view().durable_end().previous();
+            if last == std::mem::replace(&mut searched, last) && !state.is_over {
+                return None;
+            }
+            match look_up_now(state, Place::Directory, &request, None) {
+                Ok(Found::Answer(answer)) if answer.pages[0].frames.is_empty() && !on_progress => None,
+                _ => Some(()),
+            }
+        }))
+    }
+
+    fn has_default_size(&self) -> bool {
+        false
+    }
+}
