@@ -1,4 +1,4 @@
-//! `sub --tag` follows one entity on a server.
+//! Clients that follow or fold one entity on a server: `sub --tag`, and a connected store.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -9,7 +9,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 use strandline::bus::EventBus;
-use strandline::{EventStore, OwnedDraft};
+use strandline::{EventStore, OwnedDraft, Query, States, StoreError};
 use strandline_testkit::ReservedPort;
 
 use crate::http::serve;
@@ -252,4 +252,42 @@ fn a_server_without_the_store_is_named_as_too_old() {
         let _ = io::copy(&mut stream, &mut io::sink());
     });
     sub(&address, "--tag a").fails(2, &[&address, "upgrade it"]);
+}
+
+#[test]
+fn the_cache_of_a_client_does_not_outlive_a_salvage() {
+    let place = Place::new();
+    let salvaged = Place::new();
+    let port = ReservedPort::take();
+    store(&place, 1..=1, "t");
+    store(&place, 2..=2, "to be lost");
+    store(&place, 3..=3, "t");
+    let (server, address) = serve(&place, &port.to_string(), &[]);
+    let client = strandline_http::connect(&address).unwrap();
+    let counts = States::new(10, 0, |count, _| {
+        *count += 1;
+        Ok(())
+    });
+    let all = counts.of(Query::tagged("all"));
+    let (count, position) = client.read_state(all.clone()).unwrap();
+    assert_eq!(count, 3);
+    server.stop();
+
+    let (name, mut bytes) =
+        place.segments().into_iter().rfind(|(name, _)| name.starts_with("event")).unwrap();
+    let at = bytes.windows(10).position(|part| part == b"to be lost").unwrap();
+    bytes[at..at + 10].fill(b'x');
+    fs::write(place.path(&name), bytes).unwrap();
+    place.run("salvage", &["--to", salvaged.journal.to_str().unwrap()]).fails(1, &[]);
+    let (server, _) = serve(&salvaged, &port.to_string(), &[]);
+    assert!(matches!(client.read_state(all.clone()), Err(StoreError::MissingEvents { .. })));
+    server.stop();
+
+    salvaged.run("accept-loss", &[]).succeeds();
+    let _server = serve(&salvaged, &port.to_string(), &[]);
+    for _ in 0..2 {
+        assert_eq!(client.read_state(all.clone()).unwrap().0, 2);
+    }
+    // A saved value may contain the lost event.
+    assert_eq!(client.read_state(all.start_from(count, position)).unwrap().0, 3);
 }
