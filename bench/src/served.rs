@@ -1,4 +1,4 @@
-//! Durable decisions over the network: `strandline_http::connect` beside PostgreSQL.
+//! Durable decisions over the network: `strandline_http::connect` compared with PostgreSQL.
 //!
 //! Each client is a thread with its own connection and its own cache, like a separate process. It debits either one
 //! account that all clients share, or accounts of its own.
@@ -36,7 +36,7 @@ enum Setup {
     Server,
     /// Each round trip takes a millisecond longer.
     Distant,
-    /// Three nodes and three NATS servers, beside one PostgreSQL without replicas.
+    /// Three nodes and three NATS servers, compared with one PostgreSQL without replicas.
     Cluster,
 }
 

@@ -19,10 +19,13 @@ use std::{io, thread};
 
 use fork::Fork;
 use strandline::bus::{BusSettings, EventBus, Filter, Received, SubscribeRequest, Subscriber, TrimLimits};
+use strandline::core::Monotonic;
+use strandline::core::remote::{Answer, Failure, Nodes};
 use strandline::session::{Session, SessionJournal, SessionSettings};
+use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
 use strandline::{
     AppendError, Condition, Config, Directory, Disk, DiskFile, DiskLayer, Engine, EventDraft, Events,
-    Poisoned, ReadUpTo, Seq, StdDisk, Ticket,
+    OwnedDraft, Poisoned, ReadUpTo, Seq, StdDisk, StoreError, Ticket,
 };
 use strandline_testkit::{PATIENCE, signal, wait_until};
 
@@ -32,6 +35,7 @@ fn a_forked_process_gets_errors_whether_or_not_locks_were_held() {
         use_a_bus(holds_locks);
     }
     use_a_session();
+    use_a_store_on_a_server();
 }
 
 fn event() -> EventDraft<'static> {
@@ -271,4 +275,50 @@ fn use_a_session() {
     let session = in_child(session, drop);
     assert!(tickets.into_iter().all(|ticket| ticket.wait().is_ok()));
     session.close().unwrap();
+}
+
+/// A link that a child must neither use nor drop, because it shares its sockets with the parent.
+struct ParentsLink(u32);
+
+impl Timer for ParentsLink {
+    fn now(&self) -> Monotonic {
+        Monotonic::default()
+    }
+
+    fn sleep(&self, _: u64) -> Boxed<'static, ()> {
+        panic!("the child waits");
+    }
+}
+
+impl Link for ParentsLink {
+    fn address(&self) -> String {
+        "server".into()
+    }
+
+    fn nodes(&self) -> Nodes {
+        Nodes { count: 1, preferred: 0 }
+    }
+
+    fn attempt<'a>(&'a self, _: Attempt<'a>) -> Boxed<'a, Result<Answer, Failure>> {
+        panic!("the child repeats an id of its parent");
+    }
+}
+
+impl Drop for ParentsLink {
+    fn drop(&mut self) {
+        assert_eq!(self.0, std::process::id());
+    }
+}
+
+fn use_a_store_on_a_server() {
+    let store = store_on(ParentsLink(std::process::id()), PATIENCE, 0);
+    let feed = store.follow(Filter::all());
+    let _inherited = in_child((store, feed), |(store, mut feed)| {
+        let errors = [
+            store.append(&[OwnedDraft::from(event())]).unwrap_err(),
+            store.select(Filter::all()).load().unwrap_err(),
+            feed.next_batch(None).unwrap_err(),
+        ];
+        assert!(errors.iter().all(|error| matches!(error, StoreError::Refused { .. })), "{errors:?}");
+    });
 }

@@ -142,6 +142,20 @@ fn long_events_pages_and_acknowledgements_pass_the_proxy() {
 }
 
 #[test]
+fn a_store_passes_the_proxy_only_with_a_trusted_certificate() {
+    with_site(|site| {
+        let event = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","strandlinetags":"a"}"#;
+        site.publish(&site.url(), event).succeeds();
+        let flags = ["--tag", "a", "--after", "0", "--limit", "1"];
+        let read = feed(site.command("sub", &site.url()).args(flags), b"");
+        assert_eq!(read.succeeds().json()[0]["event"]["id"], "1");
+        site.wait_for_answer("POST /bus/v1/store", "200");
+        let distrusting = feed(site.command("sub", &site.url()).args(flags).env_remove("SSL_CERT_FILE"), b"");
+        distrusting.fails(2, &["no TLS connection is possible"]);
+    });
+}
+
+#[test]
 fn pub_and_sub_outlast_a_restart_of_the_server() {
     with_site(|site| {
         let subscriber =

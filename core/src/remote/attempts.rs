@@ -156,7 +156,7 @@ impl Attempts {
         limit_ms.saturating_add(self.wait_ms)
     }
 
-    /// Notes a failure. `random` spreads the repetitions of many clients.
+    /// Notes a failure. `random` spreads the retries of many clients.
     pub fn note(&mut self, failure: &Failure, now: Monotonic, random: u64) -> Verdict {
         self.count(failure, now);
         let is_uncertain = self.is_uncertain.contains(&true);

@@ -1,4 +1,4 @@
-//! The id of a request, and the tag by which a server recognises its repetition.
+//! The id of a request, and the tag by which a server recognises its retry.
 
 use alloc::format;
 use alloc::string::String;

@@ -50,7 +50,7 @@ impl KeptTurns {
 
     /// Keeps the turn and the place of a caller. Ends the oldest turns if too many are kept.
     pub fn keep(&mut self, id: CallId, caller: Caller, turns: &mut Turns, now: Monotonic) {
-        // A repeated request can run beside its earlier attempt.
+        // A repeated request can run at the same time as its earlier attempt.
         self.end(id, turns, now);
         self.weight += caller.weight();
         self.places.insert(id, self.next_place);

@@ -227,7 +227,7 @@ impl<S: Source> Lookup<'_, S> {
         if self.place == Place::Directory || !is_cursor(cursor) || seq >= self.end {
             return Ok(false);
         }
-        // A trim up to a saved state must not invalidate its position, although the digest cannot be checked any more.
+        // A trim up to a saved state must not invalidate its position, although the digest cannot be checked now.
         if self.source.with_view(|view| seq.next() == view.first() && seq >= view.origin()) {
             self.cursors.insert(seq, cursor);
         }

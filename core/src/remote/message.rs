@@ -246,7 +246,7 @@ impl Append {
         Self { after: Some(after), ..self }
     }
 
-    /// The id, which each repetition has too.
+    /// The id, which each retry has too.
     #[must_use]
     pub const fn id(&self) -> CallId {
         self.id

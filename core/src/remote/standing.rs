@@ -94,7 +94,7 @@ impl Standing {
     }
 
     /// Notes a refusal, and returns whether the call starts again from the initial values. A cache never changes a
-    /// result, so the refusal stands only if it does not depend on a cached state.
+    /// result, so the refusal is final only if it does not depend on a cached state.
     pub const fn discards_states(&mut self, cause: Cause, are_cold: bool) -> bool {
         let discards = match cause {
             _ if are_cold => false,

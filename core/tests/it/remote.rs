@@ -88,7 +88,7 @@ fn only_the_node_that_was_silent_can_prove_that_it_has_stored_nothing() {
 }
 
 #[test]
-fn a_short_timeout_leaves_time_for_each_node_and_a_repetition() {
+fn a_short_timeout_leaves_time_for_each_node_and_a_retry() {
     let request = Request::reading(Vec::new());
     assert_eq!(Attempts::new(&request, nodes(3), 2_000, START).limit_ms(START), 500);
     let mut attempts = Attempts::new(&request, nodes(1), TIMEOUT_MS, START);

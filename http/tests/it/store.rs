@@ -71,6 +71,17 @@ fn the_example_of_the_reference_gets_its_answer_and_is_stored_once() {
 }
 
 #[test]
+fn the_digest_of_an_event_is_that_of_the_format() {
+    with_stopped_clock(async {
+        let server = keeping_all().await;
+        let event = json!({"type": "booked", "source": "/hotel", "tags": ["room:1"], "text": "night", "time": -7, "domain": 9});
+        let stored = answer(&server, &json!({"append": {"id": id(1), "events": [event]}})).await;
+        // A second implementation has computed this from `core/FORMAT.md`. Programs have saved such positions.
+        assert_eq!(stored["cursor"], "1@c0de557a989d897a");
+    });
+}
+
+#[test]
 fn attempts_that_arrive_together_store_one_batch() {
     with_stopped_clock(async {
         let server = keeping_all().await;
@@ -84,7 +95,7 @@ fn attempts_that_arrive_together_store_one_batch() {
 }
 
 #[test]
-fn a_repetition_is_refused_if_its_first_attempt_may_be_trimmed() {
+fn a_retry_is_refused_if_its_first_attempt_may_be_trimmed() {
     with_stopped_clock(async {
         let server = keeping_all().await;
         answer(&server, &json!({"append": booking(1)})).await;

@@ -54,7 +54,8 @@ impl<'a> SentEvent<'a> {
     fn new(event: EventDraft<'a>, tags: Tags<'a>) -> Self {
         // JSON needs six bytes for most control characters.
         let has_long_escape = |byte: &u8| *byte < b' ' && !matches!(byte, b'\n' | b'\r' | b'\t');
-        let text = str::from_utf8(event.payload).ok().filter(|_| !event.payload.iter().any(has_long_escape));
+        let is_binary = event.payload.iter().any(has_long_escape);
+        let text = if is_binary { None } else { str::from_utf8(event.payload).ok() };
         Self {
             sequence: None,
             time: event.timestamp.map(Timestamp::as_millis),

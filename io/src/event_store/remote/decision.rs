@@ -139,7 +139,7 @@ impl<'a> Decision<'a> {
         let is_fresh = freshness == Freshness::Needed;
         // A fresh read means that the rule has nothing to append, so it ends the turn. Other reads leave it alone.
         let ends_turn = is_fresh && self.standing.end_turn();
-        let turn = self.turn_id.filter(|_| append.is_some() || ends_turn);
+        let turn = if append.is_some() || ends_turn { self.turn_id } else { None };
         let request = Request { append, turn, is_fresh, ..Request::reading(reads.collect()) };
         self.turn.prolong();
         let number = self.remote.new_number();

@@ -236,7 +236,7 @@ impl Remote {
         let answer = self.link.attempt(attempt).await;
         let temporary = answer.as_ref().err().filter(|failure| failure.cause == Cause::Temporary);
         let was_failing = self.is_failing.swap(temporary.is_some(), Ordering::Relaxed);
-        if let Some(failure) = temporary.filter(|_| !was_failing) {
+        if !was_failing && let Some(failure) = temporary {
             tracing::warn!("{}; trying again", failure.message);
         }
         let answer = answer?;
