@@ -117,6 +117,12 @@ impl History {
         self.branches.last().map(|(id, _)| *id)
     }
 
+    /// The oldest history that the journal remembers.
+    #[must_use]
+    pub fn first(&self) -> Option<HistoryId> {
+        self.branches.first().map(|(id, _)| *id)
+    }
+
     /// Returns the position of an event. `last` is the last durable one. A later event belongs to no history yet,
     /// because a power loss can reuse its number without a trace.
     #[must_use]

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::fmt::Display;
 
 use super::Request;
+use super::cursor::is_cursor;
 use crate::{Monotonic, ReadError};
 
 /// The time for the first answer, unless the timeout is short. It doubles whenever all nodes have been silent.
@@ -67,6 +68,12 @@ impl From<ReadError> for Failure {
                 );
                 return Self::new(Cause::MissingEvents, message);
             }
+            ReadError::OtherHistory { position } if is_cursor(position) => {
+                let message = format_args!(
+                    "the position {position} does not fit: it is from before a restore, from another store, or from a cluster, whose positions only a server accepts; connect to a server, or discard the saved state and build it again from the start"
+                );
+                return Self::new(Cause::StalePosition, message);
+            }
             ReadError::Lost { .. } | ReadError::Unaccepted { .. } => Cause::MissingEvents,
             ReadError::Corrupt { .. } | ReadError::Shrank { .. } => Cause::Corrupt,
             ReadError::PastEnd { .. } | ReadError::OtherHistory { .. } => Cause::StalePosition,
@@ -109,6 +116,8 @@ pub struct Attempts {
     silences: usize,
     /// The failures since the first refusal, including it.
     since_refusal: usize,
+    /// The refusals since the last temporary failure.
+    refusals_in_a_row: usize,
 }
 
 /// The nodes of a client.
@@ -138,6 +147,7 @@ impl Attempts {
             failures: 0,
             silences: 0,
             since_refusal: 0,
+            refusals_in_a_row: 0,
         }
     }
 
@@ -165,12 +175,24 @@ impl Attempts {
         match failure.cause {
             Cause::Temporary => self.repeat(now, random),
             Cause::Invalid | Cause::TooLong if !is_uncertain => Verdict::Fail,
+            // The disk of one node must not fail a call while another node is about to return.
+            Cause::Storage | Cause::Corrupt if self.refusals_in_a_row < self.nodes() => {
+                self.repeat(now, random)
+            }
             _ if !has_asked_all => self.repeat(now, random),
             _ if !is_uncertain => Verdict::Fail,
             // No further attempt can find an earlier one.
             Cause::MissingEvents | Cause::TooLong => Verdict::Unconfirmed,
             // A late attempt can still succeed, for example at another node, or once the disk has space.
             _ => self.repeat(now, random),
+        }
+    }
+
+    /// Lets the request end once each node has failed, because the store is closed. If the events may be stored, the
+    /// caller still needs to know.
+    pub fn hurry(&mut self, now: Monotonic) {
+        if !self.is_uncertain.contains(&true) {
+            self.deadline = self.deadline.min(now);
         }
     }
 
@@ -187,7 +209,9 @@ impl Attempts {
             }
         }
         self.failures = self.failures.saturating_add(1);
-        if failure.cause != Cause::Temporary || self.since_refusal > 0 {
+        let is_refusal = failure.cause != Cause::Temporary;
+        self.refusals_in_a_row = if is_refusal { self.refusals_in_a_row.saturating_add(1) } else { 0 };
+        if is_refusal || self.since_refusal > 0 {
             self.since_refusal = self.since_refusal.saturating_add(1);
         }
         if now >= self.began.after(self.first_limit_ms.saturating_add(self.wait_ms)) {
@@ -197,7 +221,7 @@ impl Attempts {
 
     fn repeat(&mut self, now: Monotonic, random: u64) -> Verdict {
         // A process that was suspended during its first attempt has not asked for long.
-        if now >= self.deadline && self.failures > 1 {
+        if now >= self.deadline && self.failures > self.nodes() {
             return if self.is_uncertain.contains(&true) { Verdict::Unconfirmed } else { Verdict::Fail };
         }
         let rounds = (self.failures / self.nodes()).min(6);

@@ -7,7 +7,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
-use super::{After, Answer, Append, Page, Read, Request};
+use super::{After, Answer, Append, Page, Read, Request, StoreId};
 use crate::feed::{Part, PartStep};
 use crate::{
     EventFraming, Filter, Framing as _, History, IoFailure, OPEN_END, Position, Query, ReadError,
@@ -130,7 +130,15 @@ struct Matches {
 impl<S: Source> Lookup<'_, S> {
     fn answer(&mut self, pages: Vec<Page>) -> Result<Answer, Stop> {
         let cursor = self.cursor_before(self.end)?;
-        Ok(Answer { pages, cursor, is_fresh: true, stored: None, conflict: None, has_turn: false })
+        Ok(Answer {
+            pages,
+            cursor,
+            is_fresh: true,
+            stored: None,
+            conflict: None,
+            has_turn: false,
+            store: StoreId::Unknown,
+        })
     }
 
     /// Returns the number of the first event, if an earlier attempt has stored the batch.

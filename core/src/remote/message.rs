@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::CallId;
+use super::{CallId, StoreId};
 use crate::{
     DraftError, EventFraming, Framing as _, Links, OwnedDraft, Position, Query, Seq, TAGS_MAX, Timestamp,
 };
@@ -22,6 +22,8 @@ pub struct Request {
     pub is_fresh: bool,
     /// How long the server waits while no read has a match.
     pub wait_ms: u64,
+    /// The store that the server must have, if the client has several addresses.
+    pub store: Option<StoreId>,
 }
 
 /// The matches of a query in a range.
@@ -75,6 +77,8 @@ pub struct Answer {
     pub conflict: Option<Seq>,
     /// Whether the server keeps the caller's turn.
     pub has_turn: bool,
+    /// The store of the server.
+    pub store: StoreId,
 }
 
 /// The result of a [`Read`].
@@ -132,7 +136,7 @@ impl Request {
     /// Returns a fresh request that only reads.
     #[must_use]
     pub const fn reading(reads: Vec<Read>) -> Self {
-        Self { reads, append: None, turn: None, is_fresh: true, wait_ms: 0 }
+        Self { reads, append: None, turn: None, is_fresh: true, wait_ms: 0, store: None }
     }
 
     /// Returns the number of items in all queries.

@@ -11,6 +11,7 @@
 mod attempts;
 mod call;
 mod cursor;
+mod identity;
 mod kept_turns;
 mod look_up;
 mod message;
@@ -19,6 +20,7 @@ mod standing;
 
 pub use attempts::{Attempts, Cause, Failure, Nodes, Verdict};
 pub use call::CallId;
+pub use identity::{Identity, StoreId};
 pub use kept_turns::KeptTurns;
 pub use look_up::{Found, Place, Source, Stop, look_up};
 pub use message::{After, Answer, Append, InvalidRequest, Page, Read, Request, check_own_tags};

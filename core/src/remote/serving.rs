@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Answer, Failure, Found, Place, Request};
+use super::{Answer, Failure, Found, Place, Request, StoreId};
 use crate::feed::PROGRESS_MS;
 use crate::{Condition, Monotonic, Position, Query, Seq};
 
@@ -143,5 +143,6 @@ const fn only_stored(first: Seq) -> Answer {
         stored: Some(first),
         conflict: None,
         has_turn: false,
+        store: StoreId::Unknown,
     }
 }

@@ -2,8 +2,8 @@
 
 use strandline_core::decide::Turns;
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, KeptTurns, Nodes, Read, Request, Standing,
-    Verdict,
+    After, Answer, Append, Attempts, CallId, Cause, Failure, Identity, KeptTurns, Nodes, Place, Read,
+    Request, Standing, StoreId, Verdict,
 };
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -71,6 +71,15 @@ fn a_refusal_stands_when_each_node_was_asked() {
         assert_eq!(verdict(&request, 3, &[&Failure::new(cause, ""); 3], 0), Verdict::Fail);
     }
     assert_eq!(verdict(&request, 3, &[&Failure::new(Cause::Invalid, "")], 0), Verdict::Fail);
+
+    // A node that is away may have space, but it cannot make a wrong position right.
+    let unreached = Failure::new(Cause::Temporary, "");
+    for (cause, expected) in
+        [(Cause::Storage, Verdict::Repeat { pause_ms: 0 }), (Cause::StalePosition, Verdict::Fail)]
+    {
+        let refused = Failure::new(cause, "");
+        assert_eq!(verdict(&request, 3, &[&refused, &unreached, &refused], 0), expected);
+    }
 }
 
 #[test]
@@ -101,7 +110,15 @@ fn a_short_timeout_leaves_time_for_each_node_and_a_retry() {
 
 fn answer(stored: Option<u64>, conflict: Option<u64>) -> Answer {
     let [stored, conflict] = [stored, conflict].map(|number| number.map(Seq::new));
-    Answer { pages: Vec::new(), cursor: Position::START, is_fresh: true, stored, conflict, has_turn: false }
+    Answer {
+        pages: Vec::new(),
+        cursor: Position::START,
+        is_fresh: true,
+        stored,
+        conflict,
+        has_turn: false,
+        store: StoreId::Unknown,
+    }
 }
 
 #[test]
@@ -147,4 +164,16 @@ fn kept_turns_are_bounded_by_their_size_and_their_age() {
     assert_eq!(kept.count(), 1);
     kept.end(CallId(40), &mut turns, START);
     assert!(turns.is_idle());
+}
+
+#[test]
+fn a_server_accepts_only_the_clients_of_its_own_store() {
+    let [own, other] = ["1", "2"].map(|digit| digit.repeat(16).parse().unwrap());
+    let plain = Identity { first_history: Some(own), was_node: false };
+    let former_node = Identity { was_node: true, ..plain };
+    let expected = [StoreId::Unknown, StoreId::Directory(own), StoreId::Directory(other), StoreId::Cluster];
+    let accepted = |server: Identity, place| expected.map(|id| server.check(place, id).is_ok());
+    assert_eq!(accepted(plain, Place::Server), [true, true, false, false]);
+    assert_eq!(accepted(former_node, Place::Server), [false; 4]);
+    assert_eq!(accepted(former_node, Place::Node), [true, true, false, true]);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use strandline::bus::EventBus;
 use strandline_core::Seq;
-use strandline_core::remote::{Failure, Found, Place, Request, Wake};
+use strandline_core::remote::{Failure, Found, Identity, Place, Request, Wake};
 
 use crate::transport::BoxFuture;
 
@@ -23,6 +23,11 @@ pub trait StoreReads: Send + Sync {
 
     /// Whether the bus drops old events only because that is the default.
     fn has_default_size(&self) -> bool;
+
+    /// Returns what tells this store from others. The default is that of a new store.
+    fn identity(&self) -> Identity {
+        Identity::default()
+    }
 }
 
 impl StoreReads for EventBus {
@@ -49,5 +54,9 @@ impl StoreReads for EventBus {
 
     fn has_default_size(&self) -> bool {
         Self::has_default_size(self)
+    }
+
+    fn identity(&self) -> Identity {
+        Self::identity(self)
     }
 }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use strandline::AppendError;
 use strandline::tools::{Boxed, SharedTurn, SharedTurns, Timer, append_failure};
-use strandline_core::remote::{Answer, Cause, Failure, KeptTurns, Place, Request, Serving, Step, Wake};
+use strandline_core::remote::{
+    Answer, Cause, Failure, Identity, KeptTurns, Place, Request, Serving, Step, Wake,
+};
 use strandline_core::{Condition, Monotonic, Seq};
 use tokio::time::{Instant, sleep};
 
@@ -41,6 +43,7 @@ pub(crate) struct StoreService<S> {
     /// `None` if the backend has no store.
     reads: Option<Arc<dyn StoreReads>>,
     place: Place,
+    identity: Identity,
     turns: SharedTurns,
     clock: RuntimeClock,
 }
@@ -66,7 +69,8 @@ impl<S: Backend> StoreService<S> {
     pub(crate) fn new(backend: S) -> Self {
         let place = if backend.health().is_some() { Place::Node } else { Place::Server };
         let reads = backend.store_reads();
-        Self { backend, reads, place, turns: SharedTurns::default(), clock: RuntimeClock::new() }
+        let identity = reads.as_ref().map(|reads| reads.identity()).unwrap_or_default();
+        Self { backend, reads, place, identity, turns: SharedTurns::default(), clock: RuntimeClock::new() }
     }
 
     pub(crate) async fn serve(&self, request: &Arc<Request>, shutdown: &Shutdown) -> Outcome {
@@ -74,10 +78,16 @@ impl<S: Backend> StoreService<S> {
             let message = "the backend of this server has no store; pass an `EventBus` or a `ReplicatedBus` itself to the server";
             return Outcome { answer: Err(Failure::new(Cause::Refused, message)), appended: None };
         };
+        if let Some(expected) = request.store
+            && let Err(failure) = self.identity.check(self.place, expected)
+        {
+            return Outcome { answer: Err(failure), appended: None };
+        }
         let turn = self.take_turn(request).await;
         let serving = Serving::new(self.place, self.clock.now());
         let mut call = Call { service: self, reads, request, serving, turn, appended: None };
-        let mut answer = call.run(shutdown).await;
+        let store = self.identity.id(self.place);
+        let mut answer = call.run(shutdown).await.map(|answer| Answer { store, ..answer });
         if let Ok(answer @ Answer { conflict: Some(_), .. }) = &mut answer
             && let Some((turn, id)) = call.turn.zip(request.turn)
         {

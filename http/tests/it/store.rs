@@ -53,7 +53,8 @@ fn the_example_of_the_reference_gets_its_answer_and_is_stored_once() {
         let mut expected: Value = serde_json::from_str(between("```json", "```")).unwrap();
         let server = keeping_all().await;
         let first = answer(&server, &request).await;
-        for varying in ["/cursor", "/reads/0/cursor", "/reads/0/position", "/reads/0/events/0/time"] {
+        for varying in ["/cursor", "/store", "/reads/0/cursor", "/reads/0/position", "/reads/0/events/0/time"]
+        {
             *expected.pointer_mut(varying).unwrap() = first.pointer(varying).unwrap().clone();
         }
         assert_eq!(first, expected);
@@ -163,10 +164,8 @@ fn a_waiting_read_ends_with_a_match_or_with_the_server() {
         let waiting = json!({"reads": room(&found["cursor"]), "wait_ms": 60_000});
         let empty = while_time_passes(answer(&server, &waiting)).await;
         assert_eq!(empty["reads"][0]["events"], json!([]));
-        let mut feed = server
-            .client()
-            .store_on_this_runtime(std::time::Duration::MAX, 1)
-            .follow(strandline::Query::tagged("x"));
+        let store = server.client().store_on_this_runtime(std::time::Duration::MAX, 1);
+        let mut feed = store.follow(strandline::Query::tagged("x"));
         while_time_passes(feed.next_batch_async()).await.unwrap();
         for _ in 0..20 {
             assert!(feed.next_batch_async().now_or_never().is_none());

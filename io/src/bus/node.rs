@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use strandline_core::remote::Identity;
 use strandline_core::{EventFraming, View};
 
 use super::{Core, EventBus, EventBusError};
@@ -32,6 +33,14 @@ impl EventBus {
     #[must_use]
     pub fn has_default_size(&self) -> bool {
         self.inner.has_default_size
+    }
+
+    /// Returns what tells this bus from those at the other addresses of a client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn identity(&self) -> Identity {
+        let was_node = self.with_core(|core, _| core.log_place().is_some());
+        Identity { first_history: self.inner.events.shared().history.first(), was_node }
     }
 
     /// Returns the disk with the directory of the bus.

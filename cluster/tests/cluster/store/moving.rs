@@ -56,4 +56,8 @@ fn numbers_tags_and_positions_survive_each_move() {
     let mut server = Place::empty(Kind::Server);
     server.add_server(EventBus::open(path("a")).unwrap());
     continue_with(&server.handle(), &mut saved);
+    // A client that still has the addresses of the other nodes must not take this server for one of them.
+    let among_others = strandline_http::connect(&[server.address(0); 2].join(",")).unwrap();
+    let refused = among_others.append(&[posting("a", 1)]).unwrap_err();
+    assert!(refused.to_string().contains("not a node of the cluster"), "{refused}");
 }

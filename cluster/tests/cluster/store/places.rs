@@ -136,6 +136,10 @@ impl Place {
         }
     }
 
+    pub(super) fn address(&self, index: usize) -> &str {
+        &self.addresses[index]
+    }
+
     pub(super) fn bus(&self, index: usize) -> &EventBus {
         &self.buses[index]
     }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::error::NO_ROUTE;
 use super::refusal::refused;
 use super::route::{REPEAT_FOR, Route};
-use super::{Client, ClientError, Reuse, no_answer};
+use super::{Client, ClientError, Reuse, Token, no_answer};
 use crate::store::service::RuntimeClock;
 use crate::store::wire;
 pub use in_process::store_of;
@@ -53,7 +53,7 @@ const UPLOAD_BYTES_PER_MS: usize = 1_000;
 pub fn connect(addresses: &str) -> Result<EventStore, StoreError> {
     let client = match addresses.strip_prefix("unix:") {
         Some(path) => Client::unix(path),
-        None => Client::new(addresses).map_err(|error| Failure::new(Cause::Invalid, error))?,
+        None => Client::new(addresses).map_err(invalid_address)?,
     };
     connect_with(client, REPEAT_FOR)
 }
@@ -74,11 +74,25 @@ pub fn connect(addresses: &str) -> Result<EventStore, StoreError> {
 /// ```
 ///
 /// # Errors
-/// Returns [`StoreError::Unavailable`] if the system cannot start a thread.
+/// Returns [`StoreError::Invalid`] if no header can have the token, and [`StoreError::Unavailable`] if the system
+/// cannot start a thread.
 pub fn connect_with(client: Client, timeout: Duration) -> Result<EventStore, StoreError> {
+    if client.token.as_ref().is_some_and(|Token(token)| token.contains(char::is_control)) {
+        let message =
+            "the token has a control character, such as the line feed at the end of a file; trim it";
+        return Err(Failure::new(Cause::Invalid, message).into());
+    }
     let store = on_own_runtime(|| HttpLink::new(client), timeout);
     Ok(store
         .map_err(|error| Failure::new(Cause::Temporary, format_args!("cannot start a thread: {error}")))?)
+}
+
+fn invalid_address(error: ClientError) -> Failure {
+    let ClientError::Address { address } = error else { return Failure::new(Cause::Invalid, error) };
+    let message = format_args!(
+        "`{address}` is not the address of a server; use http://HOST:PORT, https://HOST:PORT or unix:PATH, or open a directory with `EventStore::open`"
+    );
+    Failure::new(Cause::Invalid, message)
 }
 
 fn on_own_runtime<L: Link>(link: impl FnOnce() -> L, timeout: Duration) -> io::Result<EventStore> {
@@ -210,6 +224,10 @@ fn failure_of_refusal(response: &Response<Bytes>) -> Failure {
         {
             Failure::new(Cause::Refused, "the server runs a release without `POST /v1/store`; upgrade it")
         }
+        ClientError::Refused { status: StatusCode::UNAUTHORIZED, detail } => Failure::new(
+            Cause::Refused,
+            format_args!("{detail}; a program passes its token to `connect_with`"),
+        ),
         error => failure_of(&error),
     }
 }

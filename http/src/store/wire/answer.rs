@@ -16,6 +16,7 @@ const MEMBERS_BYTES: usize = 128;
 struct SentAnswer<'a> {
     reads: Vec<SentPage<'a>>,
     cursor: String,
+    store: String,
     fresh: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     stored: Option<u64>,
@@ -72,6 +73,7 @@ pub(crate) fn encode(answer: &Answer) -> Vec<u8> {
     let sent = SentAnswer {
         reads: pages.collect(),
         cursor: answer.cursor.to_string(),
+        store: answer.store.to_string(),
         fresh: answer.is_fresh,
         stored: answer.stored.map(Seq::get),
         conflict: answer.conflict.map(Seq::get),
@@ -88,6 +90,7 @@ struct ReceivedAnswer<'a> {
     #[serde(borrow)]
     reads: Vec<ReceivedPage<'a>>,
     cursor: Cow<'a, str>,
+    store: Cow<'a, str>,
     fresh: bool,
     stored: Option<u64>,
     conflict: Option<u64>,
@@ -131,6 +134,7 @@ pub(crate) fn parse(json: &[u8]) -> Result<Answer, String> {
         stored: received.stored.map(Seq::new),
         conflict: received.conflict.map(Seq::new),
         has_turn: received.turn,
+        store: received.store.parse().map_err(|_| "`store` is not valid")?,
     })
 }
 

@@ -52,10 +52,7 @@ struct SentEvent<'a> {
 
 impl<'a> SentEvent<'a> {
     fn new(event: EventDraft<'a>, tags: Tags<'a>) -> Self {
-        // JSON needs six bytes for most control characters.
-        let has_long_escape = |byte: &u8| *byte < b' ' && !matches!(byte, b'\n' | b'\r' | b'\t');
-        let is_binary = event.payload.iter().any(has_long_escape);
-        let text = if is_binary { None } else { str::from_utf8(event.payload).ok() };
+        let text = as_text(event.payload);
         Self {
             sequence: None,
             time: event.timestamp.map(Timestamp::as_millis),
@@ -68,6 +65,19 @@ impl<'a> SentEvent<'a> {
             continues: None,
         }
     }
+}
+
+/// Returns a payload as a string, unless Base64 is shorter.
+fn as_text(payload: &[u8]) -> Option<&str> {
+    let added_by_escape = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    let text = str::from_utf8(payload).ok()?;
+    let added: usize = payload.iter().map(added_by_escape).sum();
+    // A short payload stays readable.
+    (added <= payload.len() / 3 + 16).then_some(text)
 }
 
 fn serialize_tags<S: Serializer>(tags: &Tags<'_>, serializer: S) -> Result<S::Ok, S::Error> {

@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use strandline_core::remote::{After, Append, CallId, InvalidRequest, Read, Request};
+use strandline_core::remote::{After, Append, CallId, InvalidRequest, Read, Request, StoreId};
 use strandline_core::{Filter, OwnedDraft, Query, Seq};
 
 use super::{ReceivedEvent, SentEvent};
@@ -28,6 +28,8 @@ struct SentRequest<'a> {
     fresh: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     wait_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -89,6 +91,7 @@ pub(crate) fn encode(request: &Request) -> Vec<u8> {
         turn: request.turn.map(|id| id.to_string()),
         fresh: (!request.is_fresh).then_some(false),
         wait_ms: (request.wait_ms > 0).then_some(request.wait_ms),
+        store: request.store.map(|id| id.to_string()),
     };
     serde_json::to_vec(&sent).unwrap_or_default()
 }
@@ -102,6 +105,7 @@ struct ReceivedRequest<'a> {
     turn: Option<String>,
     fresh: Option<bool>,
     wait_ms: Option<u64>,
+    store: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -209,6 +213,7 @@ pub(crate) fn parse(json: &str) -> Result<Request, String> {
         turn: received.turn.map(|id| parse_id("turn", &id)).transpose()?,
         is_fresh: received.fresh.unwrap_or(true),
         wait_ms: received.wait_ms.unwrap_or(0),
+        store: received.store.map(|id| parse_store(&id)).transpose()?,
     };
     request.check().map_err(|error| error.to_string())?;
     Ok(request)
@@ -281,6 +286,10 @@ fn parse_after(json: &RawValue) -> Result<After, String> {
 fn parse_id(member: &str, text: &str) -> Result<CallId, String> {
     CallId::parse(text)
         .ok_or_else(|| format!("`{member}` is not valid; send 32 lower-case hexadecimal digits"))
+}
+
+fn parse_store(text: &str) -> Result<StoreId, String> {
+    text.parse().map_err(|_| "`store` is not valid; send `unknown`, or the `store` of an answer".into())
 }
 
 /// Parses an object. The derived parsers would also take an array for the members in their order.

@@ -155,7 +155,7 @@ fn only_an_append_without_any_answer_is_unconfirmed() {
         assert!(start.elapsed() < Duration::from_secs(70));
         for error in errors.into_iter().map(Result::unwrap_err) {
             assert!(matches!(error, StoreError::Unavailable { .. }), "{error:?}");
-            assert!(error.to_string().contains("no server has answered for 60s"), "{error}");
+            assert!(error.to_string().contains("no server could answer"), "{error}");
         }
         assert_eq!(stored(&server), 2);
     });
@@ -252,10 +252,52 @@ fn a_store_sends_its_token_and_leaves_a_dead_node() {
         }
         assert!(matches!(strandline_http::connect("./hotel"), Err(StoreError::Invalid { .. })));
 
+        let untrimmed = server.client().with_token("0123456789abcdef\n");
+        assert!(
+            strandline_http::connect_with(untrimmed, PATIENCE).unwrap_err().to_string().contains("trim it")
+        );
+
+        // Escapes would make the body longer than the server's limit.
+        store.append_async(&[OwnedDraft::new("t", "/s", vec![b'"'; 9 << 20])]).await.unwrap();
         // Base64 makes the body longer than the server's limit.
         let long = store.append_async(&[OwnedDraft::new("t", "/s", vec![0; 14 << 20])]).await.unwrap_err();
         assert!(matches!(long, StoreError::Invalid { .. }), "{long:?}");
         assert!(long.to_string().contains("the body is longer than"), "{long}");
         unguarded.end().await;
+    });
+}
+
+#[test]
+fn a_failover_never_leads_to_another_store() {
+    with_stopped_clock(async {
+        let [first, other] = [keeping_all().await, keeping_all().await];
+        let client = Client::new(&format!("http://{},http://{}", first.address, other.address)).unwrap();
+        let store = client.store_on_this_runtime(FOREVER, 1);
+        let sales = sales();
+        assert_eq!(sell(&store, &sales, 1).await.unwrap(), (1, true));
+        first.bus.close().unwrap();
+        let refused = while_time_passes(store.read_state_async(sales.of(Query::tagged("concert")))).await;
+        assert!(
+            refused.as_ref().is_err_and(|error| error.to_string().contains("another store")),
+            "{refused:?}"
+        );
+    });
+}
+
+#[test]
+fn a_close_ends_the_calls_that_wait_for_a_dead_server() {
+    with_stopped_clock(async {
+        let server = keeping_all().await;
+        let tap = WireTap::to(&server);
+        tap.line().is_down = true;
+        let store = tap.store(FOREVER);
+        let mut feed = store.follow(Filter::all());
+        let events = [ticket()];
+        let calls =
+            async { tokio::join!(feed.next_batch_async(), store.append_async(&events), store.close_async()) };
+        let (followed, appended, closed) = while_time_passes(calls).await;
+        closed.unwrap();
+        assert!(matches!(followed, Err(StoreError::Unavailable { .. })), "{followed:?}");
+        assert!(matches!(appended, Err(StoreError::Unavailable { .. })), "{appended:?}");
     });
 }

@@ -13,7 +13,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, Read, Request, Verdict,
+    After, Answer, Append, Attempts, CallId, Cause, Failure, Read, Request, StoreId, Verdict,
 };
 use strandline_core::{OwnedDraft, Position, Seq};
 
@@ -43,6 +43,8 @@ pub(super) struct Remote {
     turns: SharedTurns,
     /// The end of the store in the last answer.
     cursor: Mutex<Option<Position>>,
+    /// The store that has answered so far.
+    store: Mutex<StoreId>,
     /// Whether the last attempt of any caller has reached no working server.
     is_failing: AtomicBool,
     is_closed: AtomicBool,
@@ -98,6 +100,7 @@ pub fn store_on(link: impl Link, timeout: Duration, first_id: u128) -> EventStor
         next_number: AtomicU64::new(0),
         turns: SharedTurns::default(),
         cursor: Mutex::new(None),
+        store: Mutex::new(StoreId::Unknown),
         is_failing: AtomicBool::new(false),
         is_closed: AtomicBool::new(false),
         feeds: Mutex::new(BTreeMap::new()),
@@ -204,8 +207,12 @@ impl Remote {
         }
         // A close must be able to end the wait of a feed.
         let may_block = waits == Waits::AsThread && request.wait_ms == 0;
-        let request = Arc::new(request);
-        let mut attempts = Attempts::new(&request, self.link.nodes(), self.timeout_ms, self.link.now());
+        let nodes = self.link.nodes();
+        // Behind one address, only the operator can replace the store.
+        let store = (nodes.count > 1).then(|| *self.store.locked());
+        let request = Arc::new(Request { store, ..request });
+        let began = self.link.now();
+        let mut attempts = Attempts::new(&request, nodes, self.timeout_ms, began);
         loop {
             let limit_ms = attempts.limit_ms(self.link.now());
             let attempt = Attempt { request: &request, node: attempts.node(), limit_ms, may_block };
@@ -213,6 +220,9 @@ impl Remote {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
+            if self.is_closed.load(Ordering::SeqCst) {
+                attempts.hurry(self.link.now());
+            }
             let may_be_stored = match attempts.note(&failure, self.link.now(), self.random()) {
                 Verdict::Repeat { pause_ms } => {
                     self.link.sleep(pause_ms).await;
@@ -222,9 +232,9 @@ impl Remote {
                 Verdict::Unconfirmed => true,
             };
             if failure.cause == Cause::Temporary {
-                let timeout = Duration::from_millis(self.timeout_ms);
+                let waited = Duration::from_millis(self.link.now().as_millis() - began.as_millis());
                 failure.message = format!(
-                    "no server has answered for {timeout:?}, so check the address and the server: {}",
+                    "gave up after {waited:.0?}, because no server could answer: {}",
                     failure.message
                 );
             }
@@ -245,10 +255,21 @@ impl Remote {
                 format!("{}: the answer does not fit the request; check the address", self.address());
             return Err(Failure { cause: Cause::Refused, message, may_take_effect: true });
         }
+        if let Some(expected) = attempt.request.store {
+            self.note_store(expected, answer.store);
+        }
         if answer.cursor != Position::START {
             *self.cursor.locked() = Some(answer.cursor);
         }
         Ok(answer)
+    }
+
+    /// A late answer to an earlier request must not replace the store that has answered meanwhile.
+    fn note_store(&self, expected: StoreId, answered: StoreId) {
+        let mut store = self.store.locked();
+        if *store == expected {
+            *store = answered;
+        }
     }
 
     /// Returns a number that differs between clients and between calls.
