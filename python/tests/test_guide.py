@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 
+PAGES = ["README.md", "python/README.md", "docs/python.md", "docs/python-eventsourcing.md", "docs/recipes.md"]
 
-@pytest.mark.parametrize("page", ["README.md", "python/README.md", "docs/python.md", "docs/python-eventsourcing.md"])
+
+@pytest.mark.parametrize("page", PAGES)
 def test_the_programs_print_what_they_state(page, tmp_path):
     programs = re.findall(r"```python\n(.*?)```", (Path(__file__).parents[2] / page).read_text(), re.DOTALL)
     settings = {"PERSISTENCE_MODULE": "strandline.eventsourcing", "STRANDLINE_PATH": "data"}

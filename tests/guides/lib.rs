@@ -11,6 +11,12 @@ struct Journal;
 #[doc = include_str!("../../docs/event-sourcing.md")]
 struct EventSourcing;
 
+#[doc = include_str!("../../docs/recipes.md")]
+struct Recipes;
+
+#[doc = include_str!("../../docs/grow.md")]
+struct Grow;
+
 #[doc = include_str!("../../docs/decisions.md")]
 struct Decisions;
 

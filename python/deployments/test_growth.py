@@ -1,0 +1,69 @@
+"""Follows all of docs/grow.md, and runs the programs of docs/recipes.md on a server and on a cluster.
+
+Needs cargo, a `strandline` with the feature `nats`, and a NATS server in NATS_SERVER.
+"""
+
+import os
+import shlex
+import sys
+from contextlib import closing, nullcontext
+from pathlib import Path
+
+import pytest
+
+sys.path.append(str(Path(__file__).parents[1] / "tests"))
+from reader import PYTHON, ROOT, Reader, connected, page, programs, replace_once, stated_output
+from servers import Nats, Served
+
+CLONE = shlex.quote(str(ROOT))
+
+
+@pytest.fixture
+def guide():
+    """The page after its installation, with the paths of this machine."""
+    text = page("grow.md")
+    text = text[text.index("```console") :]
+    text = text.replace("$ nats-server", f"$ {shlex.quote(os.environ['NATS_SERVER'])}")
+    text = text.replace("--path ../strandline", f"--path {CLONE}")
+    # The project gets the tested versions of the dependencies.
+    return replace_once(r"\$ cargo init -q", rf"\g<0> && cp {CLONE}/Cargo.lock .", text)
+
+
+@pytest.fixture
+def reader(tmp_path, monkeypatch):
+    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+    monkeypatch.setenv("CARGO_TARGET_DIR", str(target / "guides"))
+    monkeypatch.setenv("CARGO_PROFILE_DEV_DEBUG", "false")
+    monkeypatch.setenv("CARGO_INCREMENTAL", "0")
+    with closing(Reader(tmp_path)) as reader:
+        yield reader
+
+
+@pytest.mark.parametrize("languages", ["both", "Rust", "Python"])
+def test_the_service_grows_from_a_directory_to_a_cluster(languages, guide, reader):
+    if languages == "Rust":
+        guide = guide.replace("python sell.py", "cargo run -q")
+    if languages == "Python":
+        guide = guide.replace("cargo run -q", "python sell.py")
+    assert "kill -9" in guide
+    reader.follow(guide.replace("python sell.py", f"{PYTHON} sell.py"))
+    # The page leaves no program running.
+    reader.run("jobs -r")
+
+
+@pytest.fixture(params=["server", "cluster"])
+def nats(request, tmp_path):
+    with Nats(tmp_path) if request.param == "cluster" else nullcontext() as nats:
+        yield nats
+
+
+def test_the_recipes_need_only_another_opening_line(nats, guide, reader, tmp_path):
+    # The first block of the guide creates the project.
+    reader.follow(guide[: guide.index("\n## ")])
+    reader.run("cargo add -q serde_json tempfile serde --features serde/derive")
+    runs = [("rust", "src/main.rs", "cargo run -q"), ("python", "main.py", f"{PYTHON} main.py")]
+    for language, file, command in runs:
+        for number, program in enumerate(programs(page("recipes.md"), language)):
+            with Served(tmp_path / f"{language}-{number}", nats) as served:
+                reader.save(file, connected(program, served.address))
+                reader.run(command, stated_output(program))
