@@ -7,7 +7,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
-use super::{After, Answer, Append, Page, Read, Request, StoreId};
+use super::{After, Answer, Append, EventPositions, Page, Read, Request, StoreId};
 use crate::feed::{Part, PartStep};
 use crate::{
     EventFraming, Filter, Framing as _, History, IoFailure, OPEN_END, Position, Query, ReadError,
@@ -187,8 +187,37 @@ impl<S: Source> Lookup<'_, S> {
             self.whole_batches(read, range)?
         };
         let cursor = self.cursor_before(end)?;
-        let position = if self.place == Place::Node { cursor } else { self.position_before(end) };
-        Ok(Page { frames, position, cursor: self.toggle_losses(read, cursor), has_more })
+        let position = self.saved_position_before(end)?;
+        let positions = if read.has_positions { self.positions_of(&frames)? } else { Vec::new() };
+        Ok(Page { frames, position, cursor: self.toggle_losses(read, cursor), has_more, positions })
+    }
+
+    fn positions_of(&mut self, frames: &[Bytes]) -> Result<Vec<EventPositions>, Stop> {
+        if self.place == Place::Node {
+            let cursors = frames.iter().filter_map(|frame| cursor_of(frame));
+            self.cursors.extend(cursors.map(|cursor| (cursor.seq(), cursor)));
+        }
+        let mut positions = Vec::with_capacity(frames.len());
+        // Finding the end of a batch takes time, so each is found only once.
+        let mut batch = Seq::ZERO..Seq::ZERO;
+        for frame in frames {
+            let seq = EventFraming::stated_seq(frame).expect("a selection returns only verified frames");
+            let mut batch_end = seq.next();
+            if EventFraming::continues(frame) {
+                if !batch.contains(&seq) {
+                    batch = self.source.with_view(|view| view.batch_start(seq)..view.batch_end(seq.next()));
+                }
+                batch_end = batch.end;
+            }
+            let own = self.saved_position_before(seq.next())?;
+            positions.push(EventPositions { own, batch_end: self.saved_position_before(batch_end)? });
+        }
+        Ok(positions)
+    }
+
+    /// Returns the position that a program gets, which is valid in as many places as possible.
+    fn saved_position_before(&mut self, end: Seq) -> Result<Position, Stop> {
+        if self.place == Place::Node { self.cursor_before(end) } else { Ok(self.position_before(end)) }
     }
 
     /// A cached state may contain an event that a salvage has lost since, and a new state would not. So the cursor of

@@ -41,6 +41,8 @@ pub struct Read {
     pub is_backwards: bool,
     /// The number after which a cached state began. The read fails if that state could not be computed again.
     pub start: Option<Seq>,
+    /// Whether the page states the positions of each event.
+    pub has_positions: bool,
 }
 
 /// The last event that a read leaves out.
@@ -92,6 +94,17 @@ pub struct Page {
     pub cursor: Position,
     /// Whether the page ends early.
     pub has_more: bool,
+    /// One entry for each frame, if the read has asked for them.
+    pub positions: Vec<EventPositions>,
+}
+
+/// The places after an event. A client cannot compute them, because a cluster names each event by its digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EventPositions {
+    /// The position of the event.
+    pub own: Position,
+    /// The position of the last event of its atomic batch.
+    pub batch_end: Position,
 }
 
 /// The reason why no server accepts a request.
@@ -194,7 +207,15 @@ impl Read {
     /// Returns a read of all matches after an event.
     #[must_use]
     pub const fn new(query: Query, after: After) -> Self {
-        Self { query, after, before: None, limit: None, is_backwards: false, start: None }
+        Self {
+            query,
+            after,
+            before: None,
+            limit: None,
+            is_backwards: false,
+            start: None,
+            has_positions: false,
+        }
     }
 }
 
@@ -300,7 +321,10 @@ impl Answer {
     /// missing page would look like a state without events.
     #[must_use]
     pub fn fits(&self, request: &Request) -> bool {
-        let has_all_pages = self.pages.len() == request.reads.len();
+        let is_whole =
+            |(page, read): (&Page, &Read)| !read.has_positions || page.positions.len() == page.frames.len();
+        let has_all_pages =
+            self.pages.len() == request.reads.len() && self.pages.iter().zip(&request.reads).all(is_whole);
         let Some(append) = &request.append else {
             return has_all_pages && self.stored.is_none() && self.conflict.is_none();
         };

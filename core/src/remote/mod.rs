@@ -17,12 +17,16 @@ mod look_up;
 mod message;
 mod serving;
 mod standing;
+#[cfg(feature = "json")]
+pub mod wire;
 
 pub use attempts::{Attempts, Cause, Failure, Nodes, Verdict};
 pub use call::CallId;
 pub use identity::{Identity, StoreId};
 pub use kept_turns::KeptTurns;
 pub use look_up::{Found, Place, Source, Stop, look_up};
-pub use message::{After, Answer, Append, InvalidRequest, Page, Read, Request, check_own_tags};
+pub use message::{
+    After, Answer, Append, EventPositions, InvalidRequest, Page, Read, Request, check_own_tags,
+};
 pub use serving::{Serving, Step, Wake};
 pub use standing::{Served, Standing};

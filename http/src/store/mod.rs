@@ -2,7 +2,6 @@
 
 pub(crate) mod reads;
 pub(crate) mod service;
-pub(crate) mod wire;
 
 use std::sync::Arc;
 
@@ -10,7 +9,7 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use strandline_core::remote::{Answer, Cause, Failure, Request};
+use strandline_core::remote::{Answer, Cause, Failure, Request, wire};
 
 use crate::backend::Backend;
 use crate::body::{CountedBody, Room, SHORT_BYTES_MAX, text};
@@ -68,7 +67,7 @@ pub(crate) async fn exchange<S: Backend>(
         Ok(response) => response,
         Err(Refusal::Server(problem)) => problem.into_response(),
         Err(Refusal::Store(status, failure)) => {
-            Problem::new(status, failure.message).with_kind(wire::kind_of(failure.cause))
+            Problem::new(status, failure.message).with_kind(wire::refusal::kind_of(failure.cause))
         }
     }
 }

@@ -131,7 +131,7 @@ impl StoreSelection {
 
     /// Takes the events of a page, and lets the next read continue after them.
     fn add(&mut self, page: Page) {
-        let Page { frames, position, cursor, has_more } = page;
+        let Page { frames, position, cursor, has_more, .. } = page;
         self.is_over = !has_more;
         self.read.limit = self.read.limit.map(|limit| limit.saturating_sub(frames.len()));
         self.events.extend(frames.into_iter().map(|frame| OwnedEvent { frame }));

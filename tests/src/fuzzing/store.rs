@@ -2,11 +2,13 @@
 
 use std::sync::LazyLock;
 
+use strandline::core::remote::wire::answer::{encode as encode_answer, parse as parse_answer};
+use strandline::core::remote::wire::refusal;
+use strandline::core::remote::wire::request::{encode as encode_request, parse as parse_request};
 use strandline::core::remote::{Answer, Found, Page, Place, Read, Request};
 use strandline::{
     Config, Directory, EventFraming, EventStore, Filter, Framing as _, OwnedDraft, OwnedEvent, Seq, Timestamp,
 };
-use strandline_http::fuzzing::store::{encode_answer, encode_request, parse_answer, parse_request};
 
 /// A store with batches of two events, of which the first batch is trimmed, and its retained events.
 static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
@@ -22,6 +24,7 @@ static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
 });
 
 pub(super) fn run(bytes: &[u8]) {
+    refusal::parse(500, bytes, |detail| detail.unwrap_or_default().into());
     if let Ok(answer) = parse_answer(bytes) {
         check_round_trip(&answer);
     }
@@ -74,6 +77,10 @@ fn check_lookup(request: &Request) {
             expected.truncate(page.frames.len());
         }
         assert_eq!(numbers(page), expected);
+        for (positions, seq) in page.positions.iter().zip(expected) {
+            assert_eq!(positions.own.seq(), seq);
+            assert_eq!(positions.batch_end.seq().get(), seq.get().next_multiple_of(2));
+        }
     }
 }
 

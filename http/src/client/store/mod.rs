@@ -10,19 +10,16 @@ use std::time::Duration;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, Response, StatusCode};
 use bytes::Bytes;
-use serde::Deserialize;
 use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
 use strandline::{EventStore, StoreError};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Cause, Failure, Nodes};
+use strandline_core::remote::{Answer, Cause, Failure, Nodes, wire};
 use tokio::time::{sleep, timeout};
 
-use super::error::NO_ROUTE;
 use super::refusal::refused;
 use super::route::{REPEAT_FOR, Route};
 use super::{Client, ClientError, Reuse, Token, no_answer};
 use crate::store::service::RuntimeClock;
-use crate::store::wire;
 pub use in_process::store_of;
 use own_runtime::OwnRuntime;
 
@@ -205,40 +202,18 @@ impl HttpLink {
     }
 }
 
-#[derive(Deserialize)]
-struct Refusal {
-    kind: String,
-    detail: String,
-}
-
 fn failure_of_refusal(response: &Response<Bytes>) -> Failure {
-    if let Ok(Refusal { kind, detail }) = serde_json::from_slice(response.body())
-        && let Some(cause) = wire::cause_of(&kind)
-    {
-        let is_too_long = response.status() == StatusCode::PAYLOAD_TOO_LARGE;
-        return Failure::new(if is_too_long { Cause::TooLong } else { cause }, detail);
-    }
-    match refused(response.status(), response.body()) {
-        ClientError::Refused { detail, .. }
-            if detail.strip_prefix(NO_ROUTE) == Some("/v1/store; see /v1/events") =>
-        {
-            Failure::new(Cause::Refused, "the server runs a release without `POST /v1/store`; upgrade it")
+    let status = response.status();
+    wire::refusal::parse(status.as_u16(), response.body(), |detail| {
+        let error = refused(status, response.body());
+        if status == StatusCode::UNAUTHORIZED && detail.is_some() {
+            return format!("{error}; a program passes its token to `connect_with`");
         }
-        ClientError::Refused { status: StatusCode::UNAUTHORIZED, detail } => Failure::new(
-            Cause::Refused,
-            format_args!("{detail}; a program passes its token to `connect_with`"),
-        ),
-        error => failure_of(&error),
-    }
+        error.to_string()
+    })
 }
 
 fn failure_of(error: &ClientError) -> Failure {
-    let cause = match error.status() {
-        Some(StatusCode::PAYLOAD_TOO_LARGE) => Cause::TooLong,
-        // A proxy can have passed the request on.
-        Some(status) if status.is_server_error() => return Failure::uncertain(error),
-        _ if error.is_temporary() => Cause::Temporary,
-        _ => Cause::Refused,
-    };
+    let cause = if error.is_temporary() { Cause::Temporary } else { Cause::Refused };
     Failure { may_take_effect: error.may_take_effect(), ..Failure::new(cause, error) }
 }

@@ -1,33 +1,18 @@
-//! The JSON of `POST /v1/store`, for the server and the client. `docs/store-protocol.md` describes it.
+//! The JSON of `POST /v1/store`, for the server and its clients in Rust and Python. `docs/store-protocol.md` describes it.
 
-pub(crate) mod answer;
-pub(crate) mod request;
+pub mod answer;
+pub mod refusal;
+pub mod request;
 
-use std::borrow::Cow;
+use alloc::borrow::Cow;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 
+use crate::{EventDraft, OwnedDraft, Tags, Timestamp};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Serialize, Serializer};
-use strandline_core::remote::Cause;
-use strandline_core::{EventDraft, OwnedDraft, Tags, Timestamp};
-
-/// The member `kind` of each refusal that has one.
-const KINDS: [(Cause, &str); 6] = [
-    (Cause::Invalid, "invalid"),
-    (Cause::StalePosition, "stale_position"),
-    (Cause::MissingEvents, "missing_events"),
-    (Cause::Corrupt, "corrupt"),
-    (Cause::Storage, "storage"),
-    (Cause::Refused, "refused"),
-];
-
-pub(crate) fn kind_of(cause: Cause) -> Option<&'static str> {
-    KINDS.iter().find(|(known, _)| *known == cause).map(|(_, kind)| *kind)
-}
-
-pub(crate) fn cause_of(kind: &str) -> Option<Cause> {
-    KINDS.iter().find(|(_, known)| *known == kind).map(|(cause, _)| *cause)
-}
 
 /// An event to send. A new one has no number, and does not state its batch.
 #[derive(Serialize)]
@@ -48,6 +33,10 @@ struct SentEvent<'a> {
     base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     continues: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    position: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batch_end: Option<String>,
 }
 
 impl<'a> SentEvent<'a> {
@@ -63,6 +52,8 @@ impl<'a> SentEvent<'a> {
             text,
             base64: text.is_none().then(|| BASE64_STANDARD.encode(event.payload)),
             continues: None,
+            position: None,
+            batch_end: None,
         }
     }
 }

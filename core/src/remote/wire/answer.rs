@@ -1,11 +1,12 @@
 //! Writes and parses an answer.
 
-use std::borrow::Cow;
+use alloc::borrow::Cow;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
 
-use bytes::Bytes;
+use crate::remote::{Answer, EventPositions, Page};
+use crate::{EventDraft, EventFraming, Framing as _, Position, Seq};
 use serde::{Deserialize, Serialize, Serializer};
-use strandline_core::remote::{Answer, Page};
-use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
 
 use super::{ReceivedEvent, SentEvent};
 
@@ -29,17 +30,18 @@ struct SentAnswer<'a> {
 #[derive(Serialize)]
 struct SentPage<'a> {
     #[serde(serialize_with = "serialize_events")]
-    events: &'a [Bytes],
+    events: &'a Page,
     position: String,
     cursor: String,
     more: bool,
 }
 
-fn serialize_events<S: Serializer>(frames: &[Bytes], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(frames.iter().map(|frame| sent_event(frame)))
+fn serialize_events<S: Serializer>(page: &Page, serializer: S) -> Result<S::Ok, S::Error> {
+    let frames = page.frames.iter().enumerate();
+    serializer.collect_seq(frames.map(|(index, frame)| sent_event(frame, page.positions.get(index))))
 }
 
-fn sent_event(frame: &[u8]) -> SentEvent<'_> {
+fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEvent<'a> {
     let event = EventFraming::decode(frame).expect("a lookup returns only verified frames");
     let fields = EventDraft {
         domain: event.domain,
@@ -51,21 +53,26 @@ fn sent_event(frame: &[u8]) -> SentEvent<'_> {
     SentEvent {
         sequence: Some(event.seq.get()),
         continues: Some(EventFraming::continues(frame)),
+        position: positions.map(|it| it.own.to_string()),
+        batch_end: positions.filter(|it| it.batch_end != it.own).map(|it| it.batch_end.to_string()),
         ..SentEvent::new(fields, EventFraming::tags(frame))
     }
 }
 
 /// Returns the most memory that an answer and its JSON need together, in bytes.
-pub(crate) fn memory_of(answer: &Answer) -> usize {
+#[must_use]
+pub fn memory_of(answer: &Answer) -> usize {
     let frames = answer.pages.iter().flat_map(|page| &page.frames);
     let events: usize = frames.map(|frame| 3 * frame.len() + MEMBERS_BYTES).sum();
-    events + (answer.pages.len() + 2) * MEMBERS_BYTES
+    let positions: usize = answer.pages.iter().map(|page| page.positions.len()).sum();
+    events + (2 * positions + answer.pages.len() + 2) * MEMBERS_BYTES
 }
 
 /// Returns the body of an answer.
-pub(crate) fn encode(answer: &Answer) -> Vec<u8> {
+#[must_use]
+pub fn encode(answer: &Answer) -> Vec<u8> {
     let pages = answer.pages.iter().map(|page| SentPage {
-        events: &page.frames,
+        events: page,
         position: page.position.to_string(),
         cursor: page.cursor.to_string(),
         more: page.has_more,
@@ -122,10 +129,17 @@ struct StoredEvent<'a> {
     #[serde(borrow)]
     base64: Option<Cow<'a, str>>,
     continues: bool,
+    #[serde(borrow)]
+    position: Option<Cow<'a, str>>,
+    #[serde(borrow)]
+    batch_end: Option<Cow<'a, str>>,
 }
 
 /// Parses the body of an answer.
-pub(crate) fn parse(json: &[u8]) -> Result<Answer, String> {
+///
+/// # Errors
+/// Returns the place and the cause of the first mistake.
+pub fn parse(json: &[u8]) -> Result<Answer, String> {
     let received: ReceivedAnswer<'_> = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     Ok(Answer {
         pages: received.reads.into_iter().map(parse_page).collect::<Result<_, _>>()?,
@@ -144,12 +158,21 @@ fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
         position: parse_position(&received.position)?,
         cursor: parse_position(&received.cursor)?,
         has_more: received.more,
+        positions: Vec::new(),
     };
     for event in received.events {
-        let StoredEvent { sequence, time, domain, event_type, source, tags, text, base64, continues } = event;
+        if let Some(own) = &event.position {
+            let batch_end = parse_position(event.batch_end.as_ref().unwrap_or(own))?;
+            page.positions.push(EventPositions { own: parse_position(own)?, batch_end });
+        }
+        let StoredEvent { sequence, time, domain, event_type, source, tags, text, base64, continues, .. } =
+            event;
         let fields =
             ReceivedEvent { time: Some(time), domain: Some(domain), event_type, source, tags, text, base64 };
         page.push(Seq::new(sequence), &fields.into_draft()?, continues).map_err(|error| error.to_string())?;
+    }
+    if ![0, page.frames.len()].contains(&page.positions.len()) {
+        return Err("only some events have a position".into());
     }
     Ok(page)
 }

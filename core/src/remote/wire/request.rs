@@ -3,23 +3,25 @@
 //! The parser takes one read, item or event at a time. So it stops at a limit before it has used much memory, and its
 //! errors can name the place.
 
-use std::borrow::Cow;
-use std::fmt::{self, Display};
-use std::marker::PhantomData;
+use alloc::borrow::Cow;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+use core::fmt::{self, Display};
+use core::marker::PhantomData;
 
+use crate::remote::{After, Append, CallId, InvalidRequest, Read, Request, StoreId};
+use crate::{Filter, OwnedDraft, Query, Seq};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use strandline_core::remote::{After, Append, CallId, InvalidRequest, Read, Request, StoreId};
-use strandline_core::{Filter, OwnedDraft, Query, Seq};
 
 use super::{ReceivedEvent, SentEvent};
-use crate::query::Item;
 
 #[derive(Serialize)]
 struct SentRequest<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    reads: Vec<SentRead>,
+    reads: Vec<SentRead<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     append: Option<SentAppend<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -33,8 +35,8 @@ struct SentRequest<'a> {
 }
 
 #[derive(Serialize)]
-struct SentRead {
-    query: Vec<Item>,
+struct SentRead<'a> {
+    query: Vec<SentItem<'a>>,
     after: SentAfter,
     #[serde(skip_serializing_if = "Option::is_none")]
     before: Option<u64>,
@@ -44,6 +46,20 @@ struct SentRead {
     backwards: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     start: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    positions: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct SentItem<'a> {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    types: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sources: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    domains: Vec<u8>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -70,16 +86,27 @@ impl From<After> for SentAfter {
     }
 }
 
-/// Returns the body of a request. It leaves out most members that have their default.
-pub(crate) fn encode(request: &Request) -> Vec<u8> {
-    let sent_read = |read: &Read| SentRead {
-        query: Item::all_of(&read.query),
+fn sent_read(read: &Read) -> SentRead<'_> {
+    let items = read.query.items().map(|(filter, tags)| SentItem {
+        types: filter.event_types().collect(),
+        sources: filter.sources().collect(),
+        domains: filter.domains().collect(),
+        tags: tags.iter().map(|tag| &**tag).collect(),
+    });
+    SentRead {
+        query: items.collect(),
         after: read.after.into(),
         before: read.before.map(Seq::get),
         limit: read.limit,
         backwards: read.is_backwards.then_some(true),
         start: read.start.map(Seq::get),
-    };
+        positions: read.has_positions.then_some(true),
+    }
+}
+
+/// Returns the body of a request. It leaves out most members that have their default.
+#[must_use]
+pub fn encode(request: &Request) -> Vec<u8> {
     let append = request.append.as_ref().map(|append| SentAppend {
         id: append.id().to_string(),
         after: append.after().map(SentAfter::from),
@@ -118,6 +145,7 @@ struct ReceivedRead<'a> {
     limit: Option<usize>,
     backwards: Option<bool>,
     start: Option<u64>,
+    positions: Option<bool>,
 }
 
 /// Unlike a query in a URL, this one may have values that no event has, as on a directory.
@@ -200,7 +228,10 @@ struct QueryBudget {
 }
 
 /// Parses and checks a request.
-pub(crate) fn parse(json: &str) -> Result<Request, String> {
+///
+/// # Errors
+/// Returns the place and the cause of the first mistake.
+pub fn parse(json: &str) -> Result<Request, String> {
     let received: ReceivedRequest<'_> = object(json).map_err(within("the body"))?;
     let mut budget = QueryBudget { items: Request::ITEMS_MAX, values: Request::VALUES_MAX };
     let mut reads = Vec::new();
@@ -236,6 +267,7 @@ fn parse_read(json: &RawValue, budget: &mut QueryBudget) -> Result<Read, String>
         limit: read.limit,
         is_backwards: read.backwards.unwrap_or(false),
         start: read.start.map(Seq::new),
+        has_positions: read.positions.unwrap_or(false),
     })
 }
 
@@ -277,7 +309,7 @@ fn parse_after(json: &RawValue) -> Result<After, String> {
     if let Ok(number) = json.get().parse() {
         return Ok(After::Number(Seq::new(number)));
     }
-    let position = crate::cloud_event::text(json).and_then(|text| text.parse().ok());
+    let position = serde_json::from_str::<String>(json.get()).ok().and_then(|text| text.parse().ok());
     let advice =
         "`after` is neither a number nor a position; send the whole `cursor` or `position` of an answer";
     position.map(After::Position).ok_or_else(|| advice.into())

@@ -1,0 +1,61 @@
+//! Names the cause of a refusal, and tells a client what an answer with another status than 200 means.
+
+use alloc::string::String;
+
+use serde::Deserialize;
+
+use crate::remote::{Cause, Failure};
+
+/// The member `kind` of each refusal that has one.
+const KINDS: [(Cause, &str); 6] = [
+    (Cause::Invalid, "invalid"),
+    (Cause::StalePosition, "stale_position"),
+    (Cause::MissingEvents, "missing_events"),
+    (Cause::Corrupt, "corrupt"),
+    (Cause::Storage, "storage"),
+    (Cause::Refused, "refused"),
+];
+
+/// The answer of a release without the route.
+const NO_ROUTE: &str = "there is nothing at /v1/store; see /v1/events";
+
+/// Returns the member `kind` for a cause.
+#[must_use]
+pub fn kind_of(cause: Cause) -> Option<&'static str> {
+    KINDS.iter().find(|(known, _)| *known == cause).map(|(_, kind)| *kind)
+}
+
+fn cause_of(kind: &str) -> Option<Cause> {
+    KINDS.iter().find(|(_, known)| *known == kind).map(|(cause, _)| *cause)
+}
+
+#[derive(Deserialize)]
+struct Problem {
+    kind: Option<String>,
+    detail: String,
+}
+
+/// Sorts an answer that is no success. If the route has not sent it, `describe` words the message. It gets the
+/// explanation of the server, or `None` if the answer is from a proxy.
+pub fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>) -> String) -> Failure {
+    let problem = serde_json::from_slice::<Problem>(body).ok();
+    let detail = problem.as_ref().map(|problem| problem.detail.as_str());
+    let cause = problem.as_ref().and_then(|problem| cause_of(problem.kind.as_deref()?));
+    if let Some((cause, detail)) = cause.zip(detail) {
+        return Failure::new(if status == 413 { Cause::TooLong } else { cause }, detail);
+    }
+    if detail == Some(NO_ROUTE) {
+        return Failure::new(
+            Cause::Refused,
+            "the server runs a release without `POST /v1/store`; upgrade it",
+        );
+    }
+    let message = describe(detail);
+    match status {
+        413 => Failure::new(Cause::TooLong, message),
+        408 | 425 | 429 if detail.is_some() => Failure::new(Cause::Temporary, message),
+        // A proxy can have passed the request on.
+        408 | 425 | 429 | 500.. => Failure::uncertain(message),
+        _ => Failure::new(Cause::Refused, message),
+    }
+}
