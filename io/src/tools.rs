@@ -8,6 +8,7 @@ pub use crate::bus::opening::{OpenedBus, open_bus};
 pub use crate::bus::recording::{Recorder, Records};
 pub use crate::bus::retention_thread::other_bytes;
 pub use crate::disk::address::address_in;
+pub use crate::disk::served::served_at;
 pub use crate::disk::sharing::{SharedNames, patiently, remove_aside, sweep};
 pub use crate::disk::sparse::SparseBytes;
 pub use crate::event_store::error::append_failure;

@@ -29,7 +29,7 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 #[derive(Debug, Serialize, Deserialize)]
 struct Contents {
     /// The address, as `pub` and `sub` accept it. The path of a socket can be relative to the directory of
-    /// the bus.
+    /// the bus. The library reads this member too, and expects it first.
     address: String,
     /// The path of the file with the token. The token itself is not copied.
     #[serde(default, skip_serializing_if = "Option::is_none")]

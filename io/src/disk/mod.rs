@@ -9,6 +9,7 @@ mod backlog;
 pub(crate) mod failure;
 pub(crate) mod layer;
 pub(crate) mod memory;
+pub(crate) mod served;
 pub(crate) mod sharing;
 #[cfg(test)]
 mod small_disk_tests;

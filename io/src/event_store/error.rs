@@ -5,6 +5,7 @@ use std::error::Error;
 use strandline_core::remote::{Cause, Failure, InvalidRequest};
 use strandline_core::{DraftError, ReadError, RecoveryError, Refusal, Seq, Unmet};
 
+use crate::disk::served::served_at;
 use crate::journal::error::{AppendError, DecideError};
 use crate::poisoned::Poisoned;
 use crate::store::files::directory::DirectoryError;
@@ -139,9 +140,16 @@ impl StoreError {
     pub(super) fn of_opening(error: &OpenError) -> Self {
         let message = error.to_string();
         match error {
-            OpenError::Directory(DirectoryError::Locked { .. }) | OpenError::AlreadyOpen(_) => {
-                Self::Locked { message }
+            OpenError::Directory(DirectoryError::Locked { path }) => {
+                let advice = |address| {
+                    format!(
+                        "{} is open in `strandline serve`; call `strandline_http::connect({address:?})` instead, or stop that server",
+                        path.display()
+                    )
+                };
+                Self::Locked { message: served_at(path).map_or(message, advice) }
             }
+            OpenError::AlreadyOpen(_) => Self::Locked { message },
             OpenError::Directory(DirectoryError::Address { .. }) => Self::Invalid { message },
             OpenError::Incomplete(_) => Self::MissingEvents { message },
             OpenError::Recovery { source: RecoveryError::Refused { refusal, .. }, .. } => match refusal {
