@@ -1,4 +1,4 @@
-"""Measures the module beside SQLite, in the current directory. With an argument, runs the rows that contain it."""
+"""Measures the module beside SQLite and PostgreSQL, in the current directory. With an argument, runs the rows that contain it."""
 
 from __future__ import annotations
 
@@ -6,24 +6,48 @@ import asyncio
 import contextlib
 import functools
 import multiprocessing
+import os
 import random
+import shutil
+import socket
 import sqlite3
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from uuid import UUID, uuid4
 
+import psycopg
 from eventsourcing.application import Application
 from eventsourcing.persistence import ApplicationRecorder, StoredEvent
+from psycopg_pool import AsyncConnectionPool
 
 import strandline
 
 STORES = ["strandline.eventsourcing", "eventsourcing.sqlite"]
 STATE = b'{"text":"%s"}' % (b"x" * 245)
 ROUNDS, SECONDS = 9, 0.5
+
+SCHEMA = """
+    CREATE TABLE balances (account bigint PRIMARY KEY, balance bigint NOT NULL);
+    CREATE TABLE events (seq bigserial PRIMARY KEY, account bigint NOT NULL, payload bytea NOT NULL);
+    CREATE INDEX ON events (account, seq);
+    INSERT INTO balances SELECT account, 1000000000 FROM generate_series(0, 100000) AS account"""
+LOCK = "SELECT balance FROM balances WHERE account = %s FOR UPDATE"
+UPDATE = "UPDATE balances SET balance = %s WHERE account = %s"
+INSERT = "INSERT INTO events (account, payload) VALUES (%s, %s)"
+DEBIT = """
+    WITH debited AS (UPDATE balances SET balance = balance - 1 WHERE account = %s AND balance > 0 RETURNING account)
+    INSERT INTO events (account, payload) SELECT account, %s FROM debited"""
+QUIET_ACCOUNTS = 10
+# More connections only wait for the lock of the busy row, and make PostgreSQL slower.
+POOL_SIZE = 4
+# PostgreSQL refuses to run as root, and then runs as this user.
+NOBODY = 65534
 
 
 @contextlib.contextmanager
@@ -68,20 +92,29 @@ def in_processes(processes: int, threads: int, versions: int, store: str) -> flo
         )
 
 
-async def debit_in_tasks(journal: strandline.Journal, start: float) -> float:
-    balances = strandline.States(10**9, lambda balance, event: balance - (event.type == "debited"))
-
-    def rule(balance: int) -> list[strandline.Event]:
-        return [strandline.Event("debited", "/bank", STATE, "account:1")] if balance > 0 else []
-
+async def count_in_tasks(work: Callable[[], Awaitable[object]], start: float) -> float:
     async def task() -> int:
         counted = 0
         while time.monotonic() < start + SECONDS:
-            assert await journal.decide_on_async(balances.of(strandline.Query(tags="account:1")), rule)
+            assert await work()
             counted += start <= time.monotonic() < start + SECONDS
         return counted
 
     return sum(await asyncio.gather(*(task() for _ in range(64)))) / SECONDS
+
+
+def new_balances() -> strandline.States[int]:
+    return strandline.States(10**9, lambda balance, event: balance - (event.type == "debited"))
+
+
+def debit_rule(tag: str, balance: int) -> list[strandline.Event]:
+    return [strandline.Event("debited", "/bank", STATE, tag)] if balance > 0 else []
+
+
+async def debit_in_tasks(journal: strandline.Journal, start: float, tag: str = "account:1") -> float:
+    balances = new_balances()
+    rule = functools.partial(debit_rule, tag)
+    return await count_in_tasks(lambda: journal.decide_on_async(balances.of(strandline.Query(tags=tag)), rule), start)
 
 
 def debit(store: str, folder: str, start: float) -> float:
@@ -147,6 +180,113 @@ def compare_loads(name: str) -> None:
         compare(name, lambda store: count(functools.partial(load, store), time.monotonic() + 0.2))
 
 
+@contextlib.contextmanager
+def strandline_server() -> Iterator[str]:
+    with tempfile.TemporaryDirectory(dir=".") as folder:
+        command = ["strandline", "serve", folder, "--max-size", "none", "--listen", "127.0.0.1:0"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as server:
+            assert server.stdout
+            try:
+                yield next(word for word in server.stdout.readline().split() if word.startswith("http://"))
+            finally:
+                server.terminate()
+
+
+@contextlib.contextmanager
+def postgres_server() -> Iterator[str]:
+    """Runs Debian's PostgreSQL with its default settings, so each commit is synced."""
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
+    user = NOBODY if os.getuid() == 0 else None
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    with tempfile.TemporaryDirectory(dir=os.getcwd()) as folder:
+        if user:
+            shutil.chown(folder, user)
+
+        def run(program: str, *arguments: str) -> None:
+            command = [str(programs / program), "--pgdata", folder, *arguments]
+            subprocess.run(command, user=user, cwd="/", stdout=subprocess.DEVNULL, check=True)
+
+        run("initdb", "--username=bench", "--auth=trust", "--no-sync")
+        run("pg_ctl", "start", "--wait", "--options", f"-h 127.0.0.1 -p {port} -k ''")
+        try:
+            settings = f"host=127.0.0.1 port={port} user=bench dbname=postgres"
+            with psycopg.connect(settings) as database:
+                database.execute(SCHEMA)
+            yield settings
+        finally:
+            run("pg_ctl", "stop", "--wait", "--mode=immediate")
+
+
+def quiet_in_strandline(address: str, first: int) -> float:
+    balances = new_balances()
+
+    def decide(call: int) -> None:
+        tag = f"account:{first + call % QUIET_ACCOUNTS}"
+        assert journal.decide_on(balances.of(strandline.Query(tags=tag)), functools.partial(debit_rule, tag))
+
+    with strandline.open(address) as journal:
+        return count(decide, time.monotonic() + 0.2)
+
+
+def busy_in_strandline(address: str, account: int) -> float:
+    with strandline.open(address) as journal:
+        return asyncio.run(debit_in_tasks(journal, time.monotonic() + 0.2, f"account:{account}"))
+
+
+def quiet_in_postgres(settings: str, is_transaction: bool, first: int) -> float:
+    def decide(call: int) -> None:
+        account = first + call % QUIET_ACCOUNTS
+        if not is_transaction:
+            assert cursor.execute(DEBIT, [account, STATE]).rowcount
+            return
+        ((balance,),) = cursor.execute(LOCK, [account]).fetchall()
+        assert balance > 0
+        cursor.execute(UPDATE, [balance - 1, account])
+        cursor.execute(INSERT, [account, STATE])
+        database.commit()
+
+    with psycopg.connect(settings, autocommit=not is_transaction, prepare_threshold=0) as database:
+        cursor = database.cursor()
+        return count(decide, time.monotonic() + 0.2)
+
+
+def busy_in_postgres(settings: str, is_transaction: bool, account: int) -> float:
+    async def decide(pool: AsyncConnectionPool) -> int:
+        async with pool.connection() as database:
+            cursor = database.cursor()
+            if not is_transaction:
+                return (await cursor.execute(DEBIT, [account, STATE])).rowcount
+            await cursor.execute(LOCK, [account])
+            ((balance,),) = await cursor.fetchall()
+            assert balance > 0
+            await cursor.execute(UPDATE, [balance - 1, account])
+            return (await cursor.execute(INSERT, [account, STATE])).rowcount
+
+    async def run() -> float:
+        options = {"autocommit": not is_transaction, "prepare_threshold": 0}
+        async with AsyncConnectionPool(settings, kwargs=options, min_size=POOL_SIZE, open=False) as pool:
+            await pool.wait()
+            return await count_in_tasks(functools.partial(decide, pool), time.monotonic() + 0.2)
+
+    return asyncio.run(run())
+
+
+def compare_served(name: str, ours: Callable[[str, int], float], theirs: Callable[[str, bool, int], float]) -> None:
+    """Each round has new accounts, so that no round begins with the load of a long one."""
+    with strandline_server() as address, postgres_server() as settings:
+        ways = [functools.partial(ours, address), *(functools.partial(theirs, settings, it) for it in (True, False))]
+        rounds = []
+        for number in range(ROUNDS):
+            rounds.append({way: way(number * QUIET_ACCOUNTS) for way in random.sample(ways, len(ways))})
+    cells = [name, f"{statistics.median(rates[ways[0]] for rates in rounds):,.0f}"]
+    for peer in ways[1:]:
+        rate = statistics.median(rates[peer] for rates in rounds)
+        low, ratio, high = statistics.quantiles(rates[ways[0]] / rates[peer] for rates in rounds)
+        cells.append(f"{rate:,.0f}: **{ratio:.2f}** ({low:.2f} to {high:.2f})")
+    print(f"| {' | '.join(cells)} |", flush=True)
+
+
 def main() -> None:
     print(f"| Calls in a second | Strandline | SQLite {sqlite3.sqlite_version} | Ratio |\n|---|---|---|---|")
     for work, versions in ("save a new aggregate", 1), ("save its next event", 100):
@@ -156,6 +296,11 @@ def main() -> None:
         compare_loads(name)
     for writers, processes in ("1 process", 1), ("4 processes", 4):
         compare(f"debit a busy account, {writers}", functools.partial(on_busy_account, processes))
+    print("\n| Decisions in a second | Strandline | Transaction | Single statement |\n|---|---|---|---|")
+    if is_chosen(name := "on a server, 1 thread on quiet accounts"):
+        compare_served(name, quiet_in_strandline, quiet_in_postgres)
+    if is_chosen(name := "on a server, 64 tasks on one busy account"):
+        compare_served(name, busy_in_strandline, busy_in_postgres)
 
 
 if __name__ == "__main__":

@@ -19,6 +19,8 @@ pub enum Kind {
     StorageError,
     Unconfirmed,
     ValueError,
+    Refused,
+    Unavailable,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

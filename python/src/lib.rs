@@ -3,6 +3,7 @@
 mod calls;
 mod envelope;
 mod events;
+mod exchange;
 mod failure;
 mod journals;
 mod matcher;
@@ -25,9 +26,11 @@ mod _native {
     use crate::envelope::{pack, unpack};
     #[pymodule_export]
     use crate::events::{content, is_call_tag};
+    #[pymodule_export]
+    use crate::exchange::Exchange;
     use crate::failure::Failure;
     #[pymodule_export]
-    use crate::matcher::Matcher;
+    use crate::matcher::{Interests, Matcher};
     #[pymodule_export]
     use crate::receipts::{clock_offset, is_stored};
     use crate::request::Answer;
@@ -38,6 +41,12 @@ mod _native {
     #[pyfunction]
     fn address_in(path: PathBuf) -> Option<String> {
         strandline::tools::address_in(&path)
+    }
+
+    /// Returns the address of the `strandline serve` that has a directory open.
+    #[pyfunction]
+    fn served_at(path: PathBuf) -> Option<String> {
+        strandline::tools::served_at(&path)
     }
 
     /// Creates a missing directory so that it survives a power loss.

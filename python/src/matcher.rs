@@ -1,10 +1,13 @@
-//! Tells which states an event changes, with the core's own comparison.
+//! Tells which states an event changes, and which followers it wakes, with the core's own comparison.
+
+use std::collections::BTreeSet;
 
 use pyo3::prelude::*;
+use strandline::core::feed;
 use strandline::{Event, OwnedDraft, Query, Seq, Timestamp};
 
 use crate::failure::Failure;
-use crate::request::{Draft, Item, checked, query_of};
+use crate::request::{Draft, Item, Row, checked, query_of};
 
 /// A list of queries.
 #[pyclass(frozen)]
@@ -42,5 +45,37 @@ impl Matcher {
             payload: &[],
         };
         (0..self.0.len()).filter(|index| self.0[*index].matches(&event, tags)).collect()
+    }
+}
+
+/// The queries of many followers, by the numbers of their tickets.
+#[pyclass]
+#[derive(Default)]
+pub struct Interests(feed::Interests<u64>);
+
+#[pymethods]
+impl Interests {
+    #[new]
+    fn new() -> Self {
+        Self::default()
+    }
+
+    fn insert(&mut self, ticket: u64, query: Vec<Item>) {
+        self.0.insert(ticket, &query_of(&query));
+    }
+
+    fn remove(&mut self, ticket: u64) {
+        self.0.remove(ticket);
+    }
+
+    /// Returns the tickets whose query matches one of the events. No query of a follower names a domain.
+    fn matching(&self, rows: Vec<Row>) -> BTreeSet<u64> {
+        let mut tickets = BTreeSet::new();
+        for Row(_, name, source, _, tags, _) in rows {
+            let event = OwnedDraft::new(name, source, "").tagged(tags);
+            let (fields, tags) = event.parts();
+            tickets.append(&mut self.0.matching(fields.domain, fields.source, fields.event_type, tags));
+        }
+        tickets
     }
 }

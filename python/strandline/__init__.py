@@ -1,6 +1,18 @@
 """A crash-safe event store. Begin with `open`, or use `strandline.eventsourcing` with the library of that name."""
 
-from ._errors import Closed, Conflict, Corrupt, Error, Locked, MissingEvents, StalePosition, StorageError, Unconfirmed
+from ._errors import (
+    Closed,
+    Conflict,
+    Corrupt,
+    Error,
+    Locked,
+    MissingEvents,
+    Refused,
+    StalePosition,
+    StorageError,
+    Unavailable,
+    Unconfirmed,
+)
 from ._journal import Journal, open
 from ._reading import Follower, Selection
 from ._states import State, States
@@ -18,12 +30,14 @@ __all__ = [
     "Locked",
     "MissingEvents",
     "Query",
+    "Refused",
     "Selection",
     "StalePosition",
     "State",
     "States",
     "StorageError",
     "StoredEvent",
+    "Unavailable",
     "Unconfirmed",
     "open",
 ]

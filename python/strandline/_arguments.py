@@ -73,11 +73,11 @@ def texts(name: str, value: object) -> tuple[str, ...]:
     return tuple(found)
 
 
-def directory(path: str) -> str:
+def directory(path: str, way_to_server: str) -> str:
     if address := _native.address_in(path):
         raise ValueError(
-            f"path must name a directory, but {address} is an address; Python cannot connect to a server yet, so "
-            "send HTTP requests to its /v1/events; for a directory with this name, pass an absolute path"
+            f"path must name a directory, but {address} is an address; {way_to_server}; "
+            "for a directory with this name, pass an absolute path"
         )
     if not path or "\0" in path:
         raise ValueError(f"path must name a directory, not {path!r}")

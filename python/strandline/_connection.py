@@ -77,7 +77,7 @@ class Connection:
             try:
                 unsent = unsent[self._socket.send(unsent, getattr(socket, "MSG_NOSIGNAL", 0)) :]
             except (BlockingIOError, ConnectionError) as error:
-                if not _is_from_socket(error):
+                if not is_from_socket(error):
                     raise
                 if isinstance(error, ConnectionError):
                     raise OwnerLeft from error
@@ -92,7 +92,7 @@ class Connection:
             try:
                 part = self._socket.recv(1 << 16)
             except ConnectionError as error:
-                if not _is_from_socket(error):
+                if not is_from_socket(error):
                     raise
                 # The messages before the end can still be read.
                 continue
@@ -122,10 +122,11 @@ class Connection:
         return "a process whose id is not visible here"
 
 
-def _is_from_socket(error: BaseException) -> bool:
-    """A signal handler can raise the same exceptions after a successful call. Under gevent, sockets have frames too."""
+def is_from_socket(error: BaseException) -> bool:
+    """A signal handler can raise the same exceptions after a successful call. Sockets can have frames too."""
     trace = error.__traceback__
     while trace and (trace := trace.tb_next):
-        if not trace.tb_frame.f_globals.get("__name__", "").startswith(("gevent.", "eventlet.")):
+        package = trace.tb_frame.f_globals.get("__name__", "").partition(".")[0]
+        if package not in ("socket", "ssl", "gevent", "eventlet"):
             return False
     return True

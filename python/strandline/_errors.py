@@ -13,6 +13,14 @@ class Unconfirmed(Error):
     """All events of the append may be stored, or none. Repeat it only under a condition that would notice them."""
 
 
+class Unavailable(Error):
+    """No server has answered in time, and the call has had no effect."""
+
+
+class Refused(Error):
+    """The server does not accept such calls from this program. For example, its token is wrong."""
+
+
 class Locked(Error):
     """Another process has the directory open, and does not share it or does not answer."""
 

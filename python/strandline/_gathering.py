@@ -19,6 +19,7 @@ from collections import deque
 from typing import Any, Generic, TypeVar
 
 from ._group import Answer, Call, Group
+from ._places import group_of
 
 P = TypeVar("P", bound="_Place")
 
@@ -51,7 +52,7 @@ class _Place:
         self._keys = []
         for state in () if call.is_alone else call.states:
             # A handle with a short timeout must not fail the calls of other handles.
-            self._keys.append((store.key, store._timeout, loop, state._query._items))
+            self._keys.append((store.key, store.timeout, loop, state._query._items))
 
     def find_line(self) -> Any:
         """Returns the line of an earlier call on one of the states, unless it is idle."""
@@ -157,7 +158,7 @@ class _ThreadPlace(_Place):
 class _Relay:
     """Runs the rules of a group. Each thread wakes the next one itself, which saves a switch between threads."""
 
-    def __init__(self, group: Group, places: list[_ThreadPlace]) -> None:
+    def __init__(self, group: Group[Any], places: list[_ThreadPlace]) -> None:
         self.group = group
         self._rest = iter(places)
         self._current: _ThreadPlace | None = None
@@ -244,7 +245,7 @@ class Threads(_Line[_ThreadPlace]):
 
     def _decide_first(self, place: _ThreadPlace) -> None:
         call = place.call
-        group = Group([call], caught=())
+        group = group_of([call], caught=())
         with self._first:
             try:
                 place.announce(self)
@@ -298,7 +299,7 @@ class Threads(_Line[_ThreadPlace]):
             pass
 
     def _serve(self, places: list[_ThreadPlace]) -> None:
-        group = Group([place.call for place in places], caught=(BaseException,))
+        group = group_of([place.call for place in places], caught=(BaseException,))
         try:
             group.turn.take(group.load)
             if _Relay(group, places).supervise():
@@ -348,7 +349,7 @@ class Tasks(_Line[_TaskPlace]):
 
     async def _work(self) -> None:
         while places := self._next_places():
-            group = Group([place.call for place in places], caught=(BaseException,))
+            group = group_of([place.call for place in places], caught=(BaseException,))
             try:
                 await self._serve(group, places)
             except BaseException as error:
@@ -359,7 +360,7 @@ class Tasks(_Line[_TaskPlace]):
             # The callers wake first, so their next calls can join the next group.
             await asyncio.sleep(0)
 
-    async def _serve(self, group: Group, places: list[_TaskPlace]) -> None:
+    async def _serve(self, group: Group[Any], places: list[_TaskPlace]) -> None:
         if not group.guess():
             await group.turn.take_async(group.load)
         for place in places:

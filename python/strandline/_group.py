@@ -7,17 +7,20 @@ Each rule sees the events of the rules before it. So its answer, even a refusal,
 from __future__ import annotations
 
 import weakref
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Generic, TypeVar, cast
 
 from . import _arguments as check
 from ._errors import Closed, Conflict, Error, unconfirmed
-from ._loading import Caught, Slot, load
+from ._loading import Caught, Slot
 from ._native import Matcher
-from ._states import Entry, State
-from ._store import Draft, Moment, Scope, Store, position_of
+from ._states import Entry, State, now
+from ._store import Draft, Moment, Store
 from ._turns import Turn
 from ._values import Event, drafts_of, is_revealed, listed, provisional
+
+S = TypeVar("S", bound=Store)
 
 ATTEMPTS_MAX = 32
 # After this many conflicts, a call decides alone, so that the states of other calls cannot defeat it.
@@ -31,10 +34,14 @@ class Call:
 
     # The numbers of its events, or its exception. `None` as long as it needs another attempt.
     outcome: range | BaseException | None = None
-    conflicts = 0
+    conflicts = 0.0
     # The duration of its slowest attempt.
     seconds = 0.0
     is_alone = False
+    # The turn that a server keeps for its next attempt.
+    kept_turn: int | None = None
+    # Whether that attempt must ask the server about its cached states.
+    must_read = False
 
     def __init__(self, store: Store, states: object, rule: Callable[..., object]) -> None:
         if isinstance(states, State):
@@ -47,6 +54,7 @@ class Call:
             raise check.wrong("rule", "a function", rule)
         self.store = store
         self.rule = rule
+        self.began = now()
         # Keeps its states between attempts, even if the cache does not.
         self.entries: dict[State[Any], Entry] = {}
 
@@ -71,10 +79,12 @@ class Answer:
     spoiled: frozenset[Slot] = frozenset()
 
 
-class Group:
-    def __init__(self, calls: Sequence[Call], caught: Caught) -> None:
+class Group(ABC, Generic[S]):
+    """A directory and a server differ only in the abstract steps."""
+
+    def __init__(self, calls: Sequence[Call], caught: Caught, turn: Turn[S]) -> None:
         self.calls = calls
-        self.turn = Turn(calls[0].store)
+        self.turn = turn
         self._caught = caught
         self._moment: Moment | None = None
         self._drafts: list[Draft] = []
@@ -84,8 +94,6 @@ class Group:
         self._changed: set[Slot] = set()
         self._spoiled: set[Slot] = set()
         self._is_stored = False
-        self._is_guess = False
-        self._is_only_writer = False
         self._find_states()
 
     def _find_states(self) -> None:
@@ -102,39 +110,34 @@ class Group:
                 own.append(slot)
         self._slots = list(slots.values())
         self._matcher = Matcher([slot.query for slot in self._slots])
-        self._query = [item for slot in self._slots for item in slot.query]
 
+    @abstractmethod
     def guess(self) -> bool:
-        """Skips the load if this process has just been the only writer. The append's condition checks the guess."""
-        link = self._store().link
-        # Only a successful append allows another guess.
-        moment = link.undisturbed_at
-        link.undisturbed_at = None
-        originals = [slot.entry.original.peek() for slot in self._slots]
-        # An original has the moment of an append only if it is immutable.
-        current = [folded for folded in originals if folded and folded.moment is moment]
-        if len(current) < len(originals):
-            return False
-        for slot, folded in zip(self._slots, current):
-            slot.advance(folded.value, is_immutable=True)
-        self._moment = current[0].moment
-        self._is_guess = True
-        self._is_only_writer = True
-        return True
+        """Takes the states from the cache, if that needs neither a request nor a fold. The append checks the guess."""
+
+    @abstractmethod
+    def _load(self) -> bool:
+        """Loads the states, and sets `_moment`. Returns `False` if the turn has not come yet."""
+
+    @abstractmethod
+    def _is_fresh_for(self, call: Call) -> bool:
+        """Whether the states have all events that were acknowledged before a call began."""
+
+    @abstractmethod
+    def _confirm(self) -> None:
+        """Ends an attempt without events. Answers that `_settle` does not get need another attempt."""
+
+    @abstractmethod
+    def _append(self, moment: Moment) -> bool | None:
+        """Appends the events, and calls `_settle` or `_note_defeat`. Returns the result of `store`."""
 
     def load(self) -> bool | None:
         """Loads the states of all calls. Returns `None` if the turn has not come yet."""
-        store = self._store()
-        self.turn.seconds = max(call.seconds for call in self.calls)
         try:
-            if not (moment := self.turn.ask(store, self._query)):
+            if not self._load():
                 return None
-            originals = [slot.entry.original.peek() for slot in self._slots]
-            self._is_only_writer = all(folded and folded.moment == moment for folded in originals)
-            self._moment = load(store, self._slots, moment, self._caught)
         except Error as error:
-            for call in self.calls:
-                self._refuse(call, error)
+            self._refuse_all(error)
             return False
         for call, slots in self._slots_of.items():
             for slot in slots:
@@ -223,7 +226,7 @@ class Group:
         self._drafts += answer.drafts
         self._bytes += answer.size
         result = range(first, len(self._drafts)) if answer.refusal is None else answer.refusal
-        if self._drafts or self._is_guess:
+        if self._drafts or not self._is_fresh_for(call):
             self._pending[call] = result
         else:
             call.outcome = result
@@ -233,7 +236,7 @@ class Group:
 
         That exception can be the timeout of its thread, which another attempt would lose.
         """
-        if call.outcome is None and (self._is_stored or not self._drafts):
+        if call.outcome is None and (self._is_stored or (not self._drafts and self._is_fresh_for(call))):
             call.outcome = answer.refusal
 
     def store(self) -> bool | None:
@@ -241,24 +244,18 @@ class Group:
 
         Returns `None` if the append must wait for the turn of an entity that it changes.
         """
-        moment = self._moment
-        if not (self._drafts and moment):
-            self.turn.leave(self._store())
+        if not (self._drafts and self._moment):
+            self._confirm()
             self._keep_unchanged()
             return False
         try:
-            numbers = self.turn.append(self._store(), self._drafts, Scope(self._query, moment.end, moment.position))
-        except Conflict:
-            self._note_conflict(moment)
+            is_stored = self._append(self._moment)
         except (Error, ValueError) as error:
             self._fail(error)
-        else:
-            if numbers is None:
-                return None
-            self._succeed(numbers, moment)
-            return True
-        self._keep_unchanged()
-        return False
+            is_stored = False
+        if is_stored is False:
+            self._keep_unchanged()
+        return is_stored
 
     def abort(self, error: BaseException) -> None:
         """Ends all calls, because the thread or task of the group has failed. The append may still succeed."""
@@ -267,30 +264,27 @@ class Group:
             if call.outcome is None:
                 call.outcome = error
 
-    def _succeed(self, numbers: range, moment: Moment) -> None:
+    def _settle(self, numbers: range) -> None:
+        """Gives each answer to its call, because the states have held, and all events are stored."""
         self._is_stored = True
         for call, result in self._pending.items():
             call.outcome = (numbers[result.start : result.stop] or range(0)) if isinstance(result, range) else result
-        # An empty journal may have had no history yet.
-        if not moment.end:
-            return
-        # The condition proves that no other event matches.
-        later = moment._replace(end=numbers[-1], position=position_of(numbers[-1], moment.position))
-        for slot in self._slots:
-            if not slot.has_failed and slot not in self._spoiled:
-                slot.keep(later)
-        self._store().link.undisturbed_at = later if self._is_only_writer else None
 
     def _keep_unchanged(self) -> None:
         """Saves the next decision a copy. The original of an immutable value is in the cache already."""
         for slot in self._slots:
             is_unchanged = slot not in self._changed and slot not in self._spoiled
-            if self._moment and is_unchanged and not slot.has_failed and not slot.is_immutable:
-                slot.keep(self._moment)
+            if self._moment and slot.moment and is_unchanged and not slot.has_failed and not slot.is_immutable:
+                slot.keep(slot.moment)
 
     def _fail(self, error: Exception) -> None:
         for call, result in self._pending.items():
             if call.outcome is None and isinstance(result, range) and result:
+                self._refuse(call, error)
+
+    def _refuse_all(self, error: Exception) -> None:
+        for call in self.calls:
+            if call.outcome is None:
                 self._refuse(call, error)
 
     def _refuse(self, call: Call, error: BaseException) -> None:
@@ -299,18 +293,17 @@ class Group:
         if call.store.is_closed or not is_foreign:
             call.outcome = error
 
-    def _note_conflict(self, moment: Moment) -> None:
+    def _note_defeat(self, weight: float, cause: Error | None = None) -> None:
         for call in self._pending:
-            call.conflicts += moment.has_turns
-            call.seconds = max(call.seconds, self.turn.seconds)
+            call.conflicts += weight
             call.is_alone |= call.conflicts >= GROUPED_ATTEMPTS_MAX
             if call.conflicts >= ATTEMPTS_MAX:
-                call.outcome = Conflict(
+                call.outcome = cause or Conflict(
                     f"the state changed during {ATTEMPTS_MAX} attempts in a row, so nothing was appended; "
                     "use decide_on for all appends to this entity, or make the rule faster"
                 )
 
-    def _store(self) -> Store:
+    def _store(self) -> S:
         """Any handle will do, but a cancelled call may have closed its own."""
         waiting = (call.store for call in self.calls if call.outcome is None and not call.store.is_closed)
-        return next(waiting, self.calls[0].store)
+        return cast(S, next(waiting, self.calls[0].store))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -12,11 +11,15 @@ from functools import partial
 from typing import Any, NoReturn, TypeVar, final
 
 from . import _arguments as check
+from ._directory.store import DirectoryStore
 from ._errors import Conflict
 from ._gathering import Tasks, Threads
 from ._group import Call
-from ._loading import Slot, load
+from ._loading import Slot
+from ._native import address_in
+from ._places import load_fresh, turn_of
 from ._reading import Follower, Selection
+from ._server.store import ServerStore
 from ._states import State
 from ._store import Cursor, Scope, Store, in_thread
 from ._turns import Turn
@@ -26,23 +29,45 @@ S = TypeVar("S")
 
 Events = Event | Iterable[Event]
 
+NAME = "event-journal"
+# `open` recognises this object, and so knows that its caller has passed no timeout.
 TIMEOUT = 10.0
+# It outlasts an election among the NATS servers of a cluster.
+SERVER_TIMEOUT = 60.0
 
 
 def open(
-    path: str | os.PathLike[str], *, name: str = "event-journal", shared: bool = True, timeout: float = TIMEOUT
+    path: str | os.PathLike[str],
+    *,
+    name: str = NAME,
+    shared: bool = True,
+    timeout: float = TIMEOUT,
+    token: str | None = None,
 ) -> Journal:
-    """Opens the journal `name` in the directory `path`, and creates both if they are missing. In a directory that
-    has other journals, the first append creates it.
+    """Opens the journal in a directory, on a server, or on a cluster. Threads, tasks and forks can share the result.
 
-    On Unix, forked children and other Python processes can use it too, unless `shared` is false. A call waits up to `timeout`
-    seconds for the one that owns it. Threads and tasks can share the result.
+    **A directory** and its journal `name` are created if they are missing. In a directory that has other journals, the
+    first append creates it. On Unix, other Python processes can use it too, unless `shared` is false. A call waits up
+    to `timeout` seconds for the one that owns it.
+
+    **A server** has an address such as `http://host:7878`, `https://host` or `unix:PATH`. For a cluster, separate the
+    addresses of its nodes by commas. Opening sends nothing. Each call sends the `token`, and gives up if no server
+    answers for `timeout` seconds, which is 60 by default.
     """
     if not isinstance(path, (str, os.PathLike)):
         raise check.wrong("path", "str or a Path", path)
-    path = check.directory(os.fsdecode(path))
-    shared, timeout = check.instance("shared", shared, bool), check.seconds("timeout", timeout)
-    return Journal(Store(path, check.text("name", name), shared, timeout))
+    name = check.text("name", name)
+    shared = check.instance("shared", shared, bool)
+    seconds = check.seconds("timeout", timeout)
+    token = None if token is None else check.text("token", token)
+    if not (isinstance(path, str) and address_in(path)):
+        directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
+        return Journal(DirectoryStore(directory, name, shared, seconds))
+    if name != NAME:
+        raise ValueError("name needs a directory, because a server has only one journal; tell events apart by tags")
+    if not shared:
+        raise ValueError("shared=False needs a directory, because a server accepts every client; leave it out")
+    return Journal(ServerStore(path, token, SERVER_TIMEOUT if timeout is TIMEOUT else seconds))
 
 
 @final
@@ -84,7 +109,7 @@ class Journal:
         before = None if before is None else check.number("before", before)
         limit = None if limit is None else check.number("limit", limit)
         backwards = check.instance("backwards", backwards, bool)
-        self._warn_if_absent()
+        self._store.warn_if_absent()
         return Selection(self._store, _query(query, source, type, tags), after, before, limit, backwards)
 
     def decide(self, query: Query, rule: Callable[[Selection], Events], *, after: int | str = 0) -> range:
@@ -93,7 +118,7 @@ class Journal:
         If a matching event has arrived meanwhile, the rule is called again, so it should have no other effects. It can
         return `[]`, or refuse with an exception. With `after`, it gets only the events that a saved state lacks.
         """
-        history, turn = self._load(query, rule, after), Turn(self._store)
+        history, turn = self._load(query, rule, after), turn_of(self._store)
         try:
             while events := listed("the result of rule", rule(history)):
                 with contextlib.suppress(Conflict):
@@ -113,11 +138,11 @@ class Journal:
 
     def read_state(self, state: State[S]) -> tuple[S, str]:
         """Returns the current value of a state, and its position. You can save both, and pass them to `start_from`."""
-        self._warn_if_absent()
+        self._store.warn_if_absent()
         check.instance("state", state, State)
         slot = Slot(state, state._entry(self._store), is_for_decision=False)
-        moment = load(self._store, [slot], self._store.now())
-        return slot.copy(), moment.position
+        position = load_fresh(self._store, slot)
+        return slot.copy(), position
 
     def follow(
         self,
@@ -134,7 +159,7 @@ class Journal:
         With a `timeout`, the loop ends when no event has come for that many seconds.
         """
         self._store.check_open()
-        self._warn_if_absent()
+        self._store.warn_if_absent()
         cursor = Cursor(self._store, Scope(_query(query, source, type, tags)._items, *check.start(after)))
         return Follower(cursor, math.inf if timeout is None else check.seconds("timeout", timeout))
 
@@ -146,7 +171,7 @@ class Journal:
         self, query: Query, rule: Callable[[Selection], Events | Awaitable[Events]], *, after: int | str = 0
     ) -> range:
         """Works like `decide` without blocking the loop. The rule runs in the task, and can be `async`."""
-        history, turn = await in_thread(lambda: self._load(query, rule, after)), Turn(self._store)
+        history, turn = await in_thread(lambda: self._load(query, rule, after)), turn_of(self._store)
         try:
             while True:
                 result = rule(history)
@@ -169,7 +194,7 @@ class Journal:
         return await in_thread(lambda: self.read_state(state))
 
     def close(self) -> None:
-        """Ends the followers of this handle. The last handle of a process releases the directory."""
+        """Ends the followers of this handle. The last handle of a process releases a directory."""
         self._store.close()
 
     def __enter__(self) -> Journal:
@@ -182,7 +207,7 @@ class Journal:
         raise TypeError("a Journal cannot be pickled or copied; pass its path, and open it again")
 
     def __repr__(self) -> str:
-        return f"<strandline.Journal {self._store.name!r} in {self._store.link.path!r}>"
+        return f"<strandline.Journal {self._store}>"
 
     def _load(self, query: Query, rule: object, after: int | str) -> Selection:
         """Reads all events, so that a rule that stops early cannot miss a loss."""
@@ -192,20 +217,11 @@ class Journal:
         history._load()
         return history
 
-    def _reload(self, turn: Turn, history: Selection) -> Selection | None:
-        return history._extended() if turn.ask(self._store, history._query._items) else None
+    def _reload(self, turn: Turn[Any], history: Selection) -> Selection | None:
+        return history._extended() if turn.has_come(self._store, history._scope) else None
 
-    def _append_decided(self, turn: Turn, events: list[Event], history: Selection) -> range | None:
+    def _append_decided(self, turn: Turn[Any], events: list[Event], history: Selection) -> range | None:
         return turn.append(self._store, drafts_of(events), Scope(history._query._items, *check.start(history.position)))
-
-    def _warn_if_absent(self) -> None:
-        store = self._store
-        others, store.others = store.others, None
-        if others and not store.link.has_listed_journals and not store.last():
-            store.link.has_listed_journals = True
-            names = ", ".join(others[:20]) + ", and more" * (len(others) > 20)
-            message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
-            logging.getLogger("strandline").warning(message, store.link.path, store.name, names)
 
 
 def _query(query: Query | None, source: Texts | None, type: Texts | None, tags: Texts) -> Query:

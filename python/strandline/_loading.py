@@ -8,22 +8,17 @@ from __future__ import annotations
 
 import contextlib
 import copy
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
-from itertools import pairwise
 from typing import Any
 
 from ._copies import copied, is_immutable
-from ._errors import Corrupt, MissingEvents, StalePosition
-from ._native import Matcher
 from ._states import Entry, Folded, Shelf, State
-from ._store import PAGE, Item, Moment, Page, Scope, Store, position_of
+from ._store import PAGE, Moment, Page
 from ._values import StoredEvent, stored_events
 
 # The exceptions that fail only the calls that need one state. A caller that works alone catches none.
 Caught = tuple[type[BaseException], ...]
-
-# No event has an empty type.
-_NOTHING: list[Item] = [((), ("",), (), None)]
 
 
 class Slot:
@@ -34,6 +29,8 @@ class Slot:
         self.query = state._query._items
         self.error: BaseException | None = None
         self.has_failed = False
+        # The moment to which the state was loaded.
+        self.moment: Moment | None = None
         # The value with the new events of the attempt so far. Only a decision has one.
         self.value: Any = None
         # Whether that value is immutable, and has never been copied.
@@ -79,14 +76,21 @@ class Slot:
         self.is_immutable = is_immutable
         self._unused.clear()
 
+    def resume(self, cached: Folded) -> None:
+        """Begins with an immutable value of the cache, which needs no load."""
+        self.moment = cached.moment
+        self.advance(cached.value, is_immutable=True)
+
     def keep(self, moment: Moment) -> None:
         """Caches the value of a decision, which must have exactly the stored events up to the moment."""
         shelf = self.entry.original if self.is_immutable else self.entry.spare
-        shelf.put(Folded(self.value, moment))
+        shelf.put(Folded(self.value, moment, self.is_immutable))
 
-    def _begin(self, original: _Catchup, spare: _Catchup | None) -> None:
+    def _begin(self, original: Catchup, spare: Catchup | None) -> None:
+        self.moment = original.moment
         argument = self.copied(original.value)
         if argument is original.value:
+            original.is_immutable = True
             self.advance(argument, is_immutable=True)
             if spare:
                 spare.take()
@@ -103,7 +107,7 @@ def _add_note(error: Exception, note: str) -> None:
         vars(error)["__notes__"] = [*others, note]
 
 
-class _Catchup:
+class Catchup:
     """A value that one caller has taken from its shelf, to fold further events into it."""
 
     def __init__(self, slot: Slot, shelf: Shelf, value: Any, moment: Moment | None) -> None:
@@ -111,7 +115,13 @@ class _Catchup:
         self.value = value
         # `None` for a start that no read has checked yet, and for a value that may be half changed.
         self.moment = moment
+        # Set when the load is complete.
+        self.is_immutable = False
         self._shelf = shelf
+
+    def restart(self) -> None:
+        self.moment = None
+        self.value = self.slot.copied(self.slot.entry.start.value)
 
     def start(self) -> tuple[int, str | None]:
         if self.moment:
@@ -137,36 +147,40 @@ class _Catchup:
         moment = self.moment
         self.moment = None
         if moment:
-            self._shelf.put(Folded(self.value, moment))
+            self._shelf.put(Folded(self.value, moment, self.is_immutable))
 
 
-def load(store: Store, slots: Sequence[Slot], moment: Moment, caught: Caught = ()) -> Moment:
-    """Brings each state to the moment or a later one, which it returns. Or gives the slot its error."""
-    loader = _Loader(store, slots, moment, caught)
-    try:
-        loader.run()
-        loader.end()
-    except BaseException:
-        # Unlike `finally`, this also runs if an interrupt hits `end` itself.
-        loader.end()
-        raise
-    return loader.moment
+class Loader(ABC):
+    """Takes the values of some states from the cache, lets `_catch_up` fold into them, and puts them back."""
 
-
-class _Loader:
-    def __init__(self, store: Store, slots: Sequence[Slot], moment: Moment, caught: Caught) -> None:
-        self.moment = moment
-        self._store = store
+    def __init__(self, slots: Sequence[Slot], caught: Caught) -> None:
         # All callers lock in the same order.
         self._slots = sorted(slots, key=lambda slot: id(slot.entry))
         self._caught = caught
-        self._taken: list[_Catchup] = []
+        self._taken: list[Catchup] = []
 
-    def run(self) -> None:
+    @abstractmethod
+    def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
+        """Whether a cached value can be continued."""
+
+    @abstractmethod
+    def _catch_up(self) -> None:
+        """Brings all taken values to the same event."""
+
+    def load(self) -> None:
+        try:
+            self._run()
+            self._end()
+        except BaseException:
+            # Unlike `finally`, this also runs if an interrupt hits `_end` itself.
+            self._end()
+            raise
+
+    def _run(self) -> None:
         for slot in self._slots:
             slot.entry.lock()
-        originals: dict[Slot, _Catchup] = {}
-        spares: dict[Slot, _Catchup | None] = {}
+        originals: dict[Slot, Catchup] = {}
+        spares: dict[Slot, Catchup | None] = {}
         for slot in self._slots:
             try:
                 originals[slot] = self._take(slot, slot.entry.original) or self._restart(slot)
@@ -181,104 +195,37 @@ class _Loader:
             except self._caught as error:
                 slot.fail(error)
 
-    def end(self) -> None:
+    def _end(self) -> None:
         for catchup in self._taken:
             catchup.put_back()
         for slot in self._slots:
             slot.entry.unlock()
 
-    def _take(self, slot: Slot, shelf: Shelf) -> _Catchup | None:
+    def _take(self, slot: Slot, shelf: Shelf) -> Catchup | None:
         if not (folded := shelf.take()):
             return None
-        catchup = _Catchup(slot, shelf, folded.value, folded.moment)
+        catchup = Catchup(slot, shelf, folded.value, folded.moment)
         self._taken.append(catchup)
-        if folded.moment.opening == self.moment.opening or self._still_holds(slot, folded.moment):
+        if self._still_holds(slot, folded.moment):
             return catchup
         self._taken.pop()
         return None
 
-    def _take_spare(self, slot: Slot, original: _Catchup) -> _Catchup | None:
+    def _take_spare(self, slot: Slot, original: Catchup) -> Catchup | None:
         # Reads advance only the original. A new copy is then cheaper than folding their events again.
         spare = slot.entry.spare.peek()
         if spare and original.moment and spare.moment.end + PAGE < original.moment.end:
             slot.entry.spare.take()
         return self._take(slot, slot.entry.spare)
 
-    def _restart(self, slot: Slot) -> _Catchup:
-        catchup = _Catchup(slot, slot.entry.original, slot.copied(slot.entry.start.value), None)
+    def _restart(self, slot: Slot) -> Catchup:
+        catchup = Catchup(slot, slot.entry.original, slot.copied(slot.entry.start.value), None)
         self._taken.append(catchup)
         return catchup
 
-    def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
-        """Whether the journal still has all events of a state from before it was opened again, as after a fork."""
-        # Once the process has closed the directory, other tools may have replaced the files, which nothing detects.
-        if earlier.epoch is not self.moment.epoch:
-            return False
+    def _fold(self, catchup: Catchup, page: Page, moment: Moment) -> None:
         try:
-            self._store.page(Scope(_NOTHING, slot.entry.start.after, earlier.position), 1)
-        except (MissingEvents, StalePosition):
-            return False
-        return True
-
-    def _catch_up(self) -> None:
-        """Values that start at the same event share their reads."""
-        # Another caller may have folded later events, which cannot be taken out again.
-        if any(catchup.moment and catchup.moment.end > self.moment.end for catchup in self._taken):
-            self.moment = self._store.now()
-        starts: dict[tuple[int, str | None], list[_Catchup]] = {}
-        for catchup in self._taken:
-            if catchup.moment and catchup.moment.end == self.moment.end:
-                catchup.moment = self.moment
-            else:
-                starts.setdefault(catchup.start(), []).append(catchup)
-        for together in starts.values():
-            self._read(together)
-
-    def _read(self, together: list[_Catchup]) -> None:
-        try:
-            self._fold_pages(together)
+            if not catchup.slot.has_failed:
+                catchup.fold(page, moment)
         except self._caught as error:
-            for catchup in together:
-                if catchup.slot.has_failed:
-                    continue
-                # A corrupt event must fail only the states that it matches.
-                if isinstance(error, Corrupt) and len(together) > 1:
-                    self._read([catchup])
-                else:
-                    catchup.slot.fail(error)
-
-    def _fold_pages(self, together: list[_Catchup]) -> None:
-        queries = [catchup.slot.query for catchup in together]
-        matcher = Matcher(queries) if len(together) > 1 else None
-        scope = Scope([item for query in queries for item in query], *together[0].start())
-        while not all(catchup.slot.has_failed for catchup in together):
-            page = self._store.batches(scope, self.moment.end + 1)
-            reached = self.moment
-            if page.has_more:
-                last = page.rows[-1][0]
-                reached = reached._replace(end=last, position=position_of(last, page.position))
-            parts = _divide(page, matcher, len(together)) if matcher else [page]
-            for catchup, part in zip(together, parts):
-                try:
-                    if not catchup.slot.has_failed:
-                        catchup.fold(part, reached)
-                except self._caught as error:
-                    catchup.slot.fail(error)
-            if not page.has_more:
-                return
-            scope = Scope(scope.query, reached.end, reached.position)
-
-
-def _divide(page: Page, matcher: Matcher, count: int) -> list[Page]:
-    """Returns the page that each query would have got alone."""
-    indexes: list[list[int]] = [[] for _ in range(count)]
-    for index, (_, type, source, _, tags, _) in enumerate(page.rows):
-        for query in matcher.of_stored(type, source, tags):
-            indexes[query].append(index)
-    ends = page.batch_ends()
-    parts = []
-    for own in indexes:
-        rows = [page.rows[index] for index in own]
-        linked = [page.rows[index][0] for index, later in pairwise(own) if ends[index] == ends[later]]
-        parts.append(Page(rows, page.has_more, page.end, page.position, linked))
-    return parts
+            catchup.slot.fail(error)

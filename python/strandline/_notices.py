@@ -1,8 +1,9 @@
-"""Waits for new events and for turns. While any caller waits, one thread fetches the notices of `src/notices.rs`."""
+"""Waits for new events and for turns. While any caller waits, one thread fetches the notices."""
 
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import itertools
 import os
@@ -10,7 +11,8 @@ import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterable
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,7 +20,8 @@ from ._errors import Error, OlderOwner, OwnerLeft
 from ._native import Request
 
 if TYPE_CHECKING:
-    from ._link import Link
+    from ._directory.link import Link
+    from ._store import Item, Store
 
 # The usual wait of one call, in seconds.
 SLICE = 0.1
@@ -28,6 +31,8 @@ POLL = 0.02
 RENEWAL = 5
 
 _numbers = itertools.count()
+# The notices that have a thread.
+_fetching: set[Notices] = set()
 
 
 class Tickets:
@@ -35,35 +40,49 @@ class Tickets:
 
     def __init__(self) -> None:
         self._references: dict[int, weakref.ref[Ticket]] = {}
+        # Replaced after each new ticket.
+        self.last_change = object()
 
     def add(self, ticket: Ticket) -> None:
         if ticket.number not in self._references:
             self._references[ticket.number] = weakref.ref(ticket, partial(self._references.pop, ticket.number))
+            self.last_change = object()
+
+    def numbers(self) -> set[int]:
+        return set(self._references.copy())
+
+    def find(self, number: int) -> Ticket | None:
+        reference = self._references.get(number)
+        return reference() if reference else None
 
     def notify(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            reference = self._references.get(number)
-            if reference and (ticket := reference()):
+            if ticket := self.find(number):
                 ticket.notify()
 
     def notify_all(self) -> None:
         self.notify(self._references.copy())
 
 
-class Notices:
-    """The tickets of one process in one directory."""
+class Notices(ABC):
+    """The tickets of one process in one directory, or at one server."""
+
+    # A caller waits this many times `RENEWAL` for a notice.
+    patience = 1
 
     def __init__(self) -> None:
         self.tickets = Tickets()
-        self.process, self._owner, self._needed_until = os.getpid(), 0, 0.0
+        self.process, self._needed_until = os.getpid(), 0.0
+        # Whether the thread gets the notices for tickets that are armed from now on.
+        self.is_connected = False
         self._thread: threading.Thread | None = None
         # Wakes each ticket that waits now.
         self.sleepers: dict[int, Callable[[], object]] = {}
 
-    def keep_fetching(self, link: Link) -> None:
+    def keep_fetching(self) -> None:
         self._needed_until = time.monotonic() + 2 * SLICE
         if not (self._thread and self._thread.is_alive()):
-            self._thread = thread = threading.Thread(target=self._work, args=[link], name="strandline", daemon=True)
+            self._thread = thread = threading.Thread(target=self._work, name="strandline", daemon=True)
             thread.start()
 
     def pause(self) -> None:
@@ -78,10 +97,12 @@ class Notices:
             with contextlib.suppress(RuntimeError):
                 wake()
 
-    def _work(self, link: Link) -> None:
+    def _work(self) -> None:
         try:
-            self._fetch(link)
+            _fetching.add(self)
+            self._fetch()
         finally:
+            _fetching.discard(self)
             if self._thread is threading.current_thread():
                 self._thread = None
             # A caller that still waits starts the next thread.
@@ -94,8 +115,22 @@ class Notices:
             return False
         return bool(self.sleepers) or time.monotonic() < self._needed_until
 
-    def _fetch(self, link: Link) -> None:
-        while self._is_needed():
+    @abstractmethod
+    def _fetch(self) -> None:
+        """Passes notices to the tickets as long as the thread is needed."""
+
+
+class OwnerNotices(Notices):
+    """The notices of `src/notices.rs`."""
+
+    def __init__(self, link: Link) -> None:
+        super().__init__()
+        # A link releases its directory when its last handle is dropped, so it must not be part of a cycle.
+        self._link = weakref.ref(link)
+        self._owner = 0
+
+    def _fetch(self) -> None:
+        while self._is_needed() and (link := self._link()):
             # A wait in Rust would stop all greenlets of an owner.
             waits, known = "gevent.monkey" not in sys.modules, self._owner
             try:
@@ -103,6 +138,7 @@ class Notices:
             except (Error, OSError, OwnerLeft, OlderOwner):
                 # Each caller finds the next owner, or gets its error, with its own request.
                 self._owner, numbers, waits = 0, [], False
+            self.is_connected = bool(self._owner)
             if known and known == self._owner:
                 self.tickets.notify(numbers)
             else:
@@ -114,13 +150,16 @@ class Notices:
 class Ticket:
     """Identifies a caller to the owner. A notice only means that the caller should ask again."""
 
-    def __init__(self, link: Link) -> None:
-        self._link, self._notices, self.number = link, link.notices, next(_numbers)
+    def __init__(self, store: Store, query: Sequence[Item] = ()) -> None:
+        self._store, self._notices, self.number = store, store.notices, next(_numbers)
+        # The query of a follower.
+        self.query = query
         self._due = 0.0
 
     def arm(self) -> int:
         """Forgets earlier notices, and returns the number for the next request."""
-        self._notices, self._due = self._link.notices, time.monotonic() + RENEWAL
+        self._notices = self._store.notices
+        self._due = time.monotonic() + RENEWAL * self._notices.patience
         self._notices.tickets.add(self)
         return self.number
 
@@ -163,7 +202,7 @@ class Ticket:
         if self._is_due():
             return False
         try:
-            self._notices.keep_fetching(self._link)
+            self._notices.keep_fetching()
         except RuntimeError:
             # No thread can be started, for example during the exit. So the caller polls.
             self._due = 0
@@ -171,3 +210,13 @@ class Ticket:
 
     def _is_due(self) -> bool:
         return time.monotonic() >= self._due or self._notices.process != os.getpid()
+
+
+@atexit.register
+def _pause_all() -> None:
+    for notices in _fetching.copy():
+        notices.pause()
+
+
+if os.name == "posix":
+    os.register_at_fork(before=_pause_all, after_in_child=_fetching.clear)

@@ -12,7 +12,7 @@ from typing import NamedTuple, final, overload
 
 from . import _arguments as check
 from ._errors import Closed
-from ._store import PAGE, Cursor, Page, Scope, Store, in_thread, position_of
+from ._store import PAGE, Cursor, Page, Scope, Store, in_thread
 from ._values import Condition, Query, StoredEvent, stored_events
 
 
@@ -32,10 +32,9 @@ class Selection(Sequence[StoredEvent]):
         self._scope = Scope(query._items, *check.start(after))
         self._first = store.page(self._scope, PAGE if limit is None else limit, before, backwards, links=True)
         self._events: list[StoredEvent] | None = None
-        end, self.position = self._first.end, self._first.position
+        self.position = self._first.position_of(max(self._first.end, self._scope.after))
         if limit is not None and not backwards and len(self) == limit:
-            end = self[-1].seq if limit else 0
-        self.position = position_of(max(end, self._scope.after), self.position)
+            self.position = self[-1].position if limit else self._first.position_of(self._scope.after)
 
     def unchanged(self) -> Condition:
         """Returns the condition that no matching event came after the selection."""
@@ -78,8 +77,8 @@ class Selection(Sequence[StoredEvent]):
 
 class _Step(NamedTuple):
     event: StoredEvent
-    # The number up to which nothing else matches, if the event is the last match of its atomic batch.
-    batch_end: int
+    # The position up to which nothing else matches, if the event is the last match of its atomic batch.
+    batch_end: str
 
 
 @final
@@ -107,7 +106,7 @@ class Follower:
 
         It also advances over events that do not match.
         """
-        return self._position or position_of(self._after, self._cursor.store.page(self._cursor.scope, 0).position)
+        return self._position or self._cursor.store.page(self._cursor.scope, 0).position_of(self._after)
 
     def close(self) -> None:
         """Ends the loop after the current atomic batch, also from another thread."""
@@ -152,19 +151,18 @@ class Follower:
                 if self._is_inside:
                     raise
 
-    def _read(self) -> Page:
-        return self._cursor.read(links=True, waits=self._timeout > 0)
+    def _read(self) -> tuple[Page, Scope]:
+        return self._cursor.read(waits=self._timeout > 0)
 
-    def _take(self, page: Page) -> None:
-        scope = self._cursor.after(page)
+    def _take(self, page: Page, scope: Scope) -> None:
         ends = page.batch_ends()
         if ends and not page.has_more:
             ends = [*ends[:-1], scope.after]
-        steps = deque(map(_Step, stored_events(page), ends))
-        self._position = self._position or position_of(self._after, page.position)
+        steps = deque(map(_Step, stored_events(page), map(page.position_of, ends)))
+        self._position = self._position or page.position_of(self._after)
         if not steps:
             self._is_inside = False
-            self._position = scope.position
+            self._position = page.position_of(scope.after)
         # In one statement, so that an interrupt can neither skip nor repeat the page.
         self._steps, self._cursor.scope = steps, scope
 
@@ -174,7 +172,7 @@ class Follower:
         event, batch_end = self._steps[0]
         is_inside = event.continues_batch
         if not is_inside:
-            self._position = position_of(batch_end, event.position)
+            self._position = batch_end
         self._is_inside = is_inside
         del self._steps[0]
         return event
@@ -184,12 +182,12 @@ class Follower:
             with self._alone():
                 for seconds in self._attempts():
                     if not seconds or self._cursor.ticket.wait(seconds):
-                        self._take(self._read())
+                        self._take(*self._read())
         return self._next(StopIteration)
 
     async def __anext__(self) -> StoredEvent:
         with self._alone():
             for seconds in self._attempts():
                 if not seconds or await self._cursor.ticket.wait_async(seconds):
-                    self._take(await in_thread(self._read))
+                    self._take(*await in_thread(self._read))
         return self._next(StopAsyncIteration)

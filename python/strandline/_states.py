@@ -15,7 +15,7 @@ from typing import Any, Generic, NamedTuple, TypeVar, final
 from . import _arguments as check
 from ._connection import check_cancellation
 from ._copies import are_equal, copied
-from ._store import Moment, Store
+from ._store import Moment, Page, Store
 from ._values import Query, StoredEvent
 
 S = TypeVar("S")
@@ -25,7 +25,8 @@ DROPPED_STARTS_MAX = 2
 # A caller stops waiting for the load of another after this many slices without progress.
 SLICE, PATIENCE = 0.1, 50
 
-_uses = itertools.count()
+# Returns a number that is higher than all earlier ones.
+now = itertools.count(1).__next__
 
 
 @final
@@ -95,7 +96,7 @@ class State(Generic[S]):
             entries.append(entry)
             # Another thread may have added the same state first.
             entry = self._start.find_known(entries) or entry
-        entry.last_use = next(_uses)
+        entry.last_use = now()
         if self._start is not self._kind._start:
             entry.user = weakref.ref(self)
         return entry
@@ -144,6 +145,17 @@ class Folded(NamedTuple):
 
     value: Any
     moment: Moment
+    # Whether the value is known to be immutable.
+    is_immutable: bool = False
+
+
+class News(NamedTuple):
+    """The events that a server has sent with its last answer, and that no fold has got yet."""
+
+    # The cursor after which they begin.
+    after: str
+    page: Page
+    moment: Moment
 
 
 class Shelf:
@@ -175,7 +187,8 @@ class Entry:
         self.original = Shelf()
         # The copy of a mutable value on which the last decision has tried its events.
         self.spare = Shelf()
-        self.last_use = next(_uses)
+        self.news: News | None = None
+        self.last_use = now()
         # The last `State` that has used a saved value. The initial value needs none, because `States` holds it.
         self.user: weakref.ref[State[Any]] | None = None
         self.pages_read = 0

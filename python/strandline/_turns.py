@@ -2,59 +2,56 @@
 
 from __future__ import annotations
 
-import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Generic, TypeVar
 
-from ._native import Request
 from ._notices import Ticket
-from ._store import Draft, Item, Moment, Scope, Store, in_thread
+from ._store import Draft, Scope, Store, in_thread
 
+S = TypeVar("S", bound=Store)
 T = TypeVar("T")
 
 
-class Turn:
-    def __init__(self, store: Store, seconds: float = 0) -> None:
-        self.ticket, self._has_asked = Ticket(store.link), False
-        # How long the last attempt has taken. The next turn lasts longer than that.
-        self.seconds, self._since = seconds, time.monotonic()
+class Turn(ABC, Generic[S]):
+    """The turn of one decision. Each call names a store, because any handle of the journal will do."""
 
-    def ask(self, store: Store, query: Sequence[Item]) -> Moment | None:
-        """Returns the end of the journal if the turn has come."""
-        self._has_asked = True
-        moment = store.begin(query, self.seconds, self.ticket.arm())
-        self._since = time.monotonic()
-        return moment
+    def __init__(self, store: S) -> None:
+        self.ticket = Ticket(store)
+        # Whether the owner or the server may keep a turn, or a place in the line, for this caller.
+        self._is_held = False
+
+    @abstractmethod
+    def has_come(self, store: S, scope: Scope) -> bool:
+        """Asks for the turn on a query. Use it with `take`."""
+
+    @abstractmethod
+    def append(self, store: S, drafts: Sequence[Draft], condition: Scope) -> range | None:
+        """Ends the turn with an append, or raises `Conflict`.
+
+        Returns `None` while another caller has the turn of an entity that the events change. Use it with `take`.
+        """
+
+    @abstractmethod
+    def leave(self, store: S) -> None:
+        """Ends the turn without an append."""
 
     def take(self, attempt: Callable[[], T | None]) -> T:
-        """Repeats an attempt, which calls `ask` or `append`, until it has a result."""
+        """Repeats an attempt, which calls `has_come` or `append`, until it has a result."""
         while (result := attempt()) is None:
             while not self.ticket.wait():
                 pass
         return result
 
     async def take_async(self, attempt: Callable[[], T | None]) -> T:
-        while (result := await in_thread(attempt)) is None:
+        while (result := await self._in_thread(attempt)) is None:
             while not await self.ticket.wait_async():
                 pass
         return result
 
-    def append(self, store: Store, drafts: Sequence[Draft], condition: Scope) -> range | None:
-        """Ends the turn with an append. Also raises `Conflict` if another caller has the turn of the condition.
+    async def leave_async(self, store: S) -> None:
+        if self._is_held:
+            await self._in_thread(lambda: self.leave(store))
 
-        Returns `None` while another caller has the turn of an entity that the events change. Use it with `take`.
-        """
-        self._has_asked = False
-        self.seconds = time.monotonic() - self._since
-        numbers = store.append(drafts, condition, self.ticket.arm())
-        self._has_asked = not numbers
-        return numbers or None
-
-    def leave(self, store: Store) -> None:
-        if self._has_asked:
-            self._has_asked = False
-            store.link.tell(Request.leave(store.name, self.ticket.number))
-
-    async def leave_async(self, store: Store) -> None:
-        if self._has_asked:
-            await in_thread(lambda: self.leave(store))
+    async def _in_thread(self, step: Callable[[], T]) -> T:
+        return await in_thread(step)

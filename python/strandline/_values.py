@@ -141,6 +141,8 @@ def stored_events(page: Page) -> list[StoredEvent]:
         }
         event = object.__new__(StoredEvent)
         _set_fields(event, fields)
+        if page.irregular and seq in page.irregular:
+            fields["position"] = page.irregular[seq]
         events.append(event)
     return events
 

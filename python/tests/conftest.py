@@ -3,12 +3,52 @@ import sys
 import textwrap
 
 import pytest
+from servers import Nats, Served
 
 import strandline
 
 
+def pytest_addoption(parser):
+    parser.addoption("--cluster", action="store_true", help="use a cluster; needs the feature nats, and NATS_SERVER")
+
+
+def pytest_configure(config):
+    config.addinivalue_line("markers", "directory: the test depends on the owner of a directory")
+
+
+def pytest_generate_tests(metafunc):
+    """Each test with a `journal` runs in every place."""
+    remote = ["cluster" if metafunc.config.getoption("cluster") else "server"]
+    if "journal" in metafunc.fixturenames:
+        is_local = metafunc.definition.get_closest_marker("directory")
+        metafunc.parametrize("place", ["owner", "guest", *([] if is_local else remote)])
+    elif "served" in metafunc.fixturenames:
+        metafunc.parametrize("place", remote)
+
+
 @pytest.fixture
-def path(tmp_path, request):
+def place():
+    return "owner"
+
+
+@pytest.fixture(scope="session")
+def nats(tmp_path_factory):
+    with Nats(tmp_path_factory.mktemp("nats")) as nats:
+        yield nats
+
+
+@pytest.fixture
+def served(place, tmp_path, request):
+    """One server, or three nodes."""
+    nats = request.getfixturevalue("nats") if place == "cluster" else None
+    with Served(tmp_path, nats) as served:
+        yield served
+
+
+@pytest.fixture
+def path(place, tmp_path, request):
+    if place in ("server", "cluster"):
+        return request.getfixturevalue("served").address
     return tmp_path / getattr(request, "param", "bank")
 
 
@@ -32,9 +72,9 @@ def spawn(path):
             process.kill()
 
 
-@pytest.fixture(params=["owner", "guest"])
-def journal(request, path, spawn):
-    if request.param == "guest":
+@pytest.fixture
+def journal(place, path, spawn):
+    if place == "guest":
         spawn()
     with strandline.open(path, timeout=600) as journal:
         yield journal

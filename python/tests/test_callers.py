@@ -72,10 +72,10 @@ def test_an_interrupt_at_any_call_fails_only_its_own_thread(journal):
     assert journal.read_state(state)[0] == [event.data for event in journal.select()]
 
 
-def test_a_timeout_fails_only_its_own_greenlet(path, spawn):
+def test_a_timeout_fails_only_its_own_greenlet(journal, path):
     program = """if True:
         from gevent import monkey; monkey.patch_all()
-        import gevent, random, strandline, sys
+        import gevent, itertools, random, strandline, sys
         journal = strandline.open(sys.argv[1], timeout=600)
         state = strandline.States(0, lambda count, _: count + 1).of(strandline.Query(tags="seat"))
         timeouts = []
@@ -90,13 +90,14 @@ def test_a_timeout_fails_only_its_own_greenlet(path, spawn):
         def patient():
             while sell() and len(timeouts) < 200:
                 pass
+        follower = gevent.spawn(lambda: [event.seq for event in itertools.islice(journal.follow(), 10)])
         others = [gevent.spawn(hasty) for _ in range(5)]
         gevent.joinall([gevent.spawn(patient) for _ in range(10)], raise_error=True)
         gevent.killall(others)
+        assert follower.get() == list(range(1, 11))
         sold = [int(event.data) for event in journal.select()]
         assert sold == list(range(len(sold)))
     """
-    spawn()
     subprocess.run([sys.executable, "-c", program, path], check=True)
 
 
@@ -157,6 +158,7 @@ def test_the_exception_of_a_slow_rule_in_a_line_reaches_its_caller(journal):
     assert (type(late.exception()), len(journal.select())) == (TimeoutError, 1)
 
 
+@pytest.mark.directory
 def test_an_append_waits_for_the_turn_of_an_entity_that_it_changes(journal):
     store = journal._store
     request = States(False, lambda *_: True).of(Query(tags="request"))

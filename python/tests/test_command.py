@@ -8,6 +8,8 @@ import pytest
 import strandline
 from strandline import Condition, Event, Query
 
+pytestmark = pytest.mark.directory
+
 EVENT = Event("sold", "/shop", '{"n":1}', "seat")
 
 

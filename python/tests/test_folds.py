@@ -170,6 +170,14 @@ def test_each_rule_and_read_sees_a_fold_of_the_stored_events(path, reading):
             check_model(journal, Model(shape, READINGS[reading]), random.Random(reading + name))
 
 
+@pytest.mark.parametrize("reading", READINGS)
+def test_a_server_gives_the_same_states(served, reading):
+    shapes = list(SHAPES.values())
+    shape = shapes[list(READINGS).index(reading) % len(shapes)]
+    with strandline.open(served.address, timeout=600) as journal:
+        check_model(journal, Model(shape, READINGS[reading]), random.Random(reading))
+
+
 def check_model(journal, model, choices):
     states = States(model.shape.initial(), model.fold, capacity=choices.choice([0, 1, 9, 9, 9]))
     numbers = iter(range(10**6))
@@ -269,6 +277,7 @@ class Tracked:
         return self
 
 
+@pytest.mark.directory
 def test_a_decision_copies_a_mutable_state_once(journal):
     state = States(Tracked(), Tracked.fold).of(SEAT)
     saved = state.start_from(*journal.read_state(state))
@@ -407,8 +416,8 @@ def test_waiting_callers_add_no_work_if_each_decision_needs_its_own_sync(path, m
     last = States(0, lambda _, event: event.seq)
     requests = States(False, lambda *_: True, capacity=0)
     loaded = []
-    load = strandline._group.load
-    monkeypatch.setattr(strandline._group, "load", lambda *all: loaded.extend(all[1]) or load(*all))
+    load = strandline._directory.group.load
+    monkeypatch.setattr(strandline._directory.group, "load", lambda *all: loaded.extend(all[1]) or load(*all))
     with strandline.open(path) as journal:
         calls = [([last.of(SEAT), requests.of(Query(tags=str(n)))], lambda *_: SOLD) for n in range(200)]
         assert together(journal, calls) == [range(n + 1, n + 2) for n in range(200)]

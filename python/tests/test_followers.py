@@ -56,16 +56,16 @@ def test_the_position_is_always_between_two_batches(journal):
 def test_an_append_wakes_only_the_followers_that_it_matches(journal, monkeypatch):
     monkeypatch.setattr(_notices, "RENEWAL", 10**6)
     reads = []
-    page = journal._store.page
-    monkeypatch.setattr(journal._store, "page", lambda *all, **more: reads.append(1) or page(*all, **more))
+    news = journal._store.news
+    monkeypatch.setattr(journal._store, "news", lambda *all: reads.append(1) or news(*all))
 
     async def run():
         idle = [journal.follow(tags=["shop", f"user:{n}"]) for n in range(40)]
         idle += [journal.follow(source="/other"), journal.follow(type="other", tags="shop")]
         waits = [asyncio.ensure_future(anext(follower, None)) for follower in idle]
         busy = journal.follow(source="/shop")
-        notices = journal._store.link.notices
-        while not notices._owner or len(notices.sleepers) < len(idle):
+        notices = journal._store.notices
+        while not notices.is_connected or len(notices.sleepers) < len(idle):
             await asyncio.sleep(0.01)
         for _ in range(50):
             await journal.append_async(Event("sold", "/shop", tags="shop"))
@@ -83,7 +83,7 @@ def test_an_append_wakes_only_the_followers_that_it_matches(journal, monkeypatch
 def test_a_waiting_follower_ends_at_its_close_and_passes_other_events(journal, monkeypatch):
     monkeypatch.setattr(_notices, "RENEWAL", 10**6)
     follower = journal.follow(tags="seat")
-    notices = journal._store.link.notices
+    notices = journal._store.notices
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(list, follower)
         while not notices.sleepers:

@@ -1,4 +1,4 @@
-"""The calls of a journal, for an owner and for a guest."""
+"""The calls of a journal, in every place."""
 
 import asyncio
 import random
@@ -209,15 +209,16 @@ def test_the_content_of_a_cloud_event_is_its_data(journal, data, content):
     assert journal.select()[0].data == data
 
 
+@pytest.mark.directory
 def test_no_event_shows_the_tag_of_a_request(journal):
     event = Event("t", "/s", tags=["a", "strandline.call:" + "0f" * 16])
     assert seen_by_folds(journal, event, lambda event: event.tags) == {("a",)}
 
 
-@pytest.mark.parametrize("address", ["http://user:secret@a:7878", Path("https://a"), "unix:bus", "localhost:7878"])
+@pytest.mark.parametrize("address", [Path("http://user:secret@a:7878"), "nats://user:secret@a", "localhost:7878"])
 def test_an_address_does_not_become_a_directory(tmp_path, monkeypatch, address):
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(ValueError, match=r"is an address.*HTTP") as raised:
+    with pytest.raises(ValueError, match=r"^path .* address") as raised:
         strandline.open(address)
     assert "secret" not in str(raised.value)
     assert not list(tmp_path.iterdir())

@@ -13,6 +13,8 @@ import pytest
 import strandline
 from strandline import Event
 
+pytestmark = pytest.mark.directory
+
 EVENT = Event("sold", "/shop")
 
 
@@ -88,7 +90,7 @@ def test_an_idle_child_does_not_keep_the_lock_of_a_killed_parent(path, spawn):
 def test_a_stopped_owner_causes_errors_and_its_late_answer_is_ignored(path, spawn):
     owner = spawn()
     with strandline.open(path, timeout=600) as patient, strandline.open(path, timeout=600) as journal:
-        journal._store._timeout = 1
+        journal._store.timeout = 1
         stop(owner)
         with pytest.raises(strandline.Unconfirmed):
             journal.append(EVENT)
@@ -193,7 +195,7 @@ def test_a_daemon_thread_in_a_takeover_does_not_hold_up_the_exit(spawn):
     program = """
         import atexit, threading
         atexit._run_exitfuncs()
-        holder = threading.Thread(target=strandline._link._lock.acquire)
+        holder = threading.Thread(target=strandline._directory.link._lock.acquire)
         holder.start(), holder.join()
         class Application:
             def __del__(self, journal=journal, write=os.write, Closed=strandline.Closed):

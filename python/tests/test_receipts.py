@@ -7,7 +7,7 @@ import pytest
 from test_processes import kill
 
 import strandline
-from strandline import Condition, Event, Query, _native, _store
+from strandline import Condition, Event, Query, _directory, _native
 from strandline._connection import RECEIPT, Connection
 
 EVENT = Event("sold", "/shop", tags=["b", "a", "b"])
@@ -62,9 +62,9 @@ def test_any_doubt_is_unconfirmed(interrupted, monkeypatch, spawn, command, path
     if cause == "trimmed":
         steps.append(lambda: command("compact", path, "--through", "2"))
     elif cause == "does not share":
-        steps += [lambda: spawn(options="shared=False"), lambda: setattr(journal._store, "_timeout", 1)]
+        steps += [lambda: spawn(options="shared=False"), lambda: setattr(journal._store, "timeout", 1)]
     else:
-        monkeypatch.setattr(_store, "clock_offset", lambda: _native.clock_offset() + 2000)
+        monkeypatch.setattr(_directory.store, "clock_offset", lambda: _native.clock_offset() + 2000)
     with pytest.raises(strandline.Unconfirmed, match=cause):
         journal.append(EVENT)
 

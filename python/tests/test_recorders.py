@@ -17,6 +17,8 @@ from strandline import eventsourcing as ours
 from strandline.eventsourcing import _classic
 from strandline.eventsourcing._factory import journal_name
 
+pytestmark = pytest.mark.directory
+
 
 def is_inserted(recorder, events, **more):
     try:

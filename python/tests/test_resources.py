@@ -9,8 +9,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 import strandline
 from strandline import Event, Query, _notices
+
+pytestmark = pytest.mark.directory
 
 EVENT = Event("sold", "/shop")
 

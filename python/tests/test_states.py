@@ -1,4 +1,4 @@
-"""Decisions on folded states, for an owner and for a guest."""
+"""Decisions on folded states, in every place."""
 
 import asyncio
 import contextlib
@@ -129,6 +129,7 @@ def test_a_blocked_rule_and_a_cancelled_task_stop_no_other_call(journal):
     assert [int(event.data) for event in journal.select()] == list(range(10))
 
 
+@pytest.mark.directory
 def test_a_decider_waits_for_the_turn_of_another(journal):
     store, other = journal._store, [("sold", "/shop", b"", ["seat"], 1)]
     assert store.begin(SEAT._items, 5, 10**9) and not store.begin(SEAT._items, 0, 10**9 + 1)

@@ -18,10 +18,10 @@ import weakref
 from collections.abc import Callable
 from typing import Any
 
-from . import _native
-from ._connection import Connection, check_cancellation
-from ._errors import Closed, Error, Locked, OlderOwner, OwnerLeft, StorageError
-from ._notices import Notices
+from .. import _native
+from .._connection import Connection, check_cancellation
+from .._errors import Closed, Error, Locked, OlderOwner, OwnerLeft, StorageError
+from .._notices import OwnerNotices
 
 # Processes with different numbers cannot share a directory. `src/request.rs` shows how to avoid a new one.
 PROTOCOL = 1
@@ -64,7 +64,7 @@ class Link:
         self.key, self.is_shared = key, key[2]
         # The open handles, and the names of their journals.
         self._users: weakref.WeakKeyDictionary[object, str] = weakref.WeakKeyDictionary()
-        self.notices, self.has_listed_journals = Notices(), False
+        self.notices, self.has_listed_journals = OwnerNotices(self), False
         # The moment of the last decision, if no other writer came just before it.
         self.undisturbed_at: object = None
         # Replaced whenever the last handle is closed.
@@ -95,13 +95,20 @@ class Link:
                 continue
             deadline = deadline or time.monotonic() + timeout
             if time.monotonic() >= deadline:
-                raise Locked(
-                    f"{self.path} is open in a process that does not share it with this one, such as `strandline serve`, "
+                raise self._locked(
+                    f"{self.path} is open in a process that does not share it with this one, such as a Rust program, "
                     f"one with shared=False, one of another user or release, or one whose {SOCKET} was deleted; "
                     "close it there first"
                 )
             check_cancellation()
             time.sleep(PAUSE)
+
+    def _locked(self, usual: str) -> Locked:
+        if not (address := _native.served_at(self.path)):
+            return Locked(usual)
+        return Locked(
+            f"{self.path} is open in `strandline serve`; call strandline.open({address!r}) instead, or stop that server"
+        )
 
     def ask(self, request: _native.Request, timeout: float) -> Any:
         """Asks the current owner once."""
@@ -153,7 +160,7 @@ class Link:
             except Locked as error:
                 if self.is_shared:
                     return False
-                raise Locked(f"{error}; processes can share it only on Unix, and all need shared=True") from None
+                raise self._locked(f"{error}; processes can share it only on Unix, and all need shared=True") from None
             try:
                 if self.is_shared:
                     owner.serve(self._address, self._greeting)
@@ -176,7 +183,7 @@ class Link:
             owner, idle, process = self._owner, self._idle, self._process
             self._owner, self._idle, self._process, self.undisturbed_at = None, [], os.getpid(), None
             if process != self._process:
-                self.notices = Notices()
+                self.notices = OwnerNotices(self)
             elif owner:
                 owner.close()
             # Other threads take connections without the lock.

@@ -14,11 +14,11 @@ from eventsourcing.dcb.persistence import DCBInfrastructureFactory
 from eventsourcing.utils import Environment, EnvType, resolve_topic, strtobool
 
 from .. import _arguments as check
+from .._directory.store import DirectoryStore
 from .._journal import TIMEOUT, Journal
-from .._store import Store
 from ._classic import AggregateRecorder, ApplicationRecorder, ProcessRecorder, TrackingRecorder
 from ._dcb import DCBRecorder
-from ._recorder import Recorder, translated
+from ._recorder import NO_SERVER, Recorder, translated
 
 R = TypeVar("R", bound=Recorder)
 T = TypeVar("T")
@@ -38,7 +38,7 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
     def __init__(self, env: Environment | EnvType | None) -> None:
         super().__init__(env)
         self._journals: list[Journal] = []
-        self._path = self._setting("STRANDLINE_PATH", lambda path: check.directory(str(path)), "")
+        self._path = self._setting("STRANDLINE_PATH", lambda path: check.directory(str(path), NO_SERVER), "")
         self._shared = self._setting("STRANDLINE_SHARED", strtobool, True)
         self._timeout = self._setting("STRANDLINE_TIMEOUT", lambda text: check.seconds("it", float(text)), TIMEOUT)
         self._creates = bool(self._setting("CREATE_TABLE", strtobool, True))
@@ -90,6 +90,6 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
                 f"{os.path.abspath(self._path)} has no journal {name}, and CREATE_TABLE forbids creating it; "
                 "check STRANDLINE_PATH, or start once with CREATE_TABLE=yes"
             )
-        journal = Journal(Store(self._path, name, self._shared, self._timeout, creates=True))
+        journal = Journal(DirectoryStore(self._path, name, self._shared, self._timeout, creates=True))
         self._journals.append(journal)
         return journal

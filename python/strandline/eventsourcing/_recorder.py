@@ -14,11 +14,17 @@ from eventsourcing import persistence as es
 
 from .. import _arguments as check
 from .. import _errors as errors
+from .._directory.store import DirectoryStore, scope_after
 from .._journal import Journal
-from .._store import PAGE, Cursor, Item, Row, Scope, Store
+from .._store import PAGE, Cursor, Item, Row, Scope
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+NO_SERVER = (
+    "an application cannot use a server, because it needs journals of its own; to run on several machines, "
+    "move its events to PostgreSQL, and set PERSISTENCE_MODULE=eventsourcing.postgres"
+)
 
 
 class Unconfirmed(errors.Unconfirmed, es.PersistenceError):
@@ -48,7 +54,7 @@ def clamped(number: int | None) -> int:
     return min(max(number or 0, 0), check.NUMBER_MAX)
 
 
-def warn_past_end(store: Store, last: int, after: int) -> None:
+def warn_past_end(store: DirectoryStore, last: int, after: int) -> None:
     """The library's own stores answer such a read with no events, so programs expect no exception."""
     logging.getLogger("strandline").warning(
         "%s ends with event %d, but a reader starts after %d, so it will skip the events in between; "
@@ -63,7 +69,10 @@ class Recorder:
     """Stores its records in a journal that nothing else appends to."""
 
     def __init__(self, journal: Journal) -> None:
-        self._store = check.instance("journal", journal, Journal)._store
+        store = check.instance("journal", journal, Journal)._store
+        if not isinstance(store, DirectoryStore):
+            raise ValueError(f"journal must be in a directory: {NO_SERVER}")  # noqa: TRY004
+        self._store = store
         self._warned: tuple[int, int] | None = None
 
     def _select(
@@ -86,11 +95,12 @@ class Recorder:
 class Feed:
     """The events of a subscription."""
 
-    def __init__(self, store: Store, query: Sequence[Item], after: int | None) -> None:
+    def __init__(self, store: DirectoryStore, query: Sequence[Item], after: int | None) -> None:
         self._after, last = clamped(after), store.last()
         if self._after > last:
             warn_past_end(store, last, self._after)
         self._rows: deque[Row] = deque()
+        self._store = store
         self._cursor = Cursor(store, Scope(query, min(self._after, last)))
 
     def next(self, is_stopped: Callable[[], bool]) -> Row:
@@ -101,8 +111,12 @@ class Feed:
                     if (row := self._rows.popleft())[0] > self._after:
                         return row
                 elif not waits or cursor.store.is_closed or cursor.ticket.wait():
-                    page = cursor.read(links=False)
-                    self._rows, cursor.scope, waits = deque(page.rows), cursor.after(page), not page.has_more
+                    page = self._store.page(cursor.scope, ticket=cursor.ticket.arm())
+                    self._rows, cursor.scope, waits = (
+                        deque(page.rows),
+                        scope_after(cursor.scope, page),
+                        not page.has_more,
+                    )
         except errors.Closed:
             # The collector closes an application too, and then an end would hide events. A runner that is
             # collected with it stops its subscription from another thread.

@@ -1,0 +1,1 @@
+"""A journal in a directory, which this process or another one owns."""

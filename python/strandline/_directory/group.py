@@ -1,0 +1,81 @@
+"""The steps of a group in a directory: it takes its turn, loads its states, and appends under their condition."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from .._errors import Conflict
+from .._group import Call, Group
+from .._loading import Caught
+from .._store import Moment, Scope, position_of
+from .loading import load
+from .store import DirectoryStore, DirectoryTurn
+
+
+class DirectoryGroup(Group[DirectoryStore]):
+    turn: DirectoryTurn
+
+    def __init__(self, calls: Sequence[Call], caught: Caught, store: DirectoryStore) -> None:
+        super().__init__(calls, caught, DirectoryTurn(store))
+        self._query = [item for slot in self._slots for item in slot.query]
+        self._is_guess = False
+        self._is_only_writer = False
+
+    def guess(self) -> bool:
+        """Skips the load if this process has just been the only writer."""
+        link = self._store().link
+        # Only a successful append allows another guess.
+        moment = link.undisturbed_at
+        link.undisturbed_at = None
+        originals = [slot.entry.original.peek() for slot in self._slots]
+        # An original has the moment of an append only if it is immutable.
+        current = [folded for folded in originals if folded and folded.moment is moment]
+        if len(current) < len(originals):
+            return False
+        for slot, folded in zip(self._slots, current):
+            slot.resume(folded)
+        self._moment = current[0].moment
+        self._is_guess = True
+        self._is_only_writer = True
+        return True
+
+    def _load(self) -> bool:
+        store = self._store()
+        self.turn.seconds = max(call.seconds for call in self.calls)
+        if not (moment := self.turn.ask(store, self._query)):
+            return False
+        originals = [slot.entry.original.peek() for slot in self._slots]
+        self._is_only_writer = all(folded and folded.moment == moment for folded in originals)
+        self._moment = load(store, self._slots, moment, self._caught)
+        return True
+
+    def _is_fresh_for(self, call: Call) -> bool:
+        return not self._is_guess
+
+    def _confirm(self) -> None:
+        self.turn.leave(self._store())
+
+    def _append(self, moment: Moment) -> bool | None:
+        try:
+            numbers = self.turn.append(self._store(), self._drafts, Scope(self._query, moment.end, moment.position))
+        except Conflict:
+            for call in self._pending:
+                call.seconds = max(call.seconds, self.turn.seconds)
+            self._note_defeat(moment.has_turns)
+            return False
+        if numbers is None:
+            return None
+        self._settle(numbers)
+        self._keep(numbers, moment)
+        return True
+
+    def _keep(self, numbers: range, moment: Moment) -> None:
+        # An empty journal may have had no history yet.
+        if not moment.end:
+            return
+        # The condition proves that no other event matches.
+        later = moment._replace(end=numbers[-1], position=position_of(numbers[-1], moment.position))
+        for slot in self._slots:
+            if not slot.has_failed and slot not in self._spoiled:
+                slot.keep(later)
+        self._store().link.undisturbed_at = later if self._is_only_writer else None

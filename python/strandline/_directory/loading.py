@@ -1,0 +1,98 @@
+"""Brings cached states to one moment of a directory."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from .._errors import Corrupt, MissingEvents, StalePosition
+from .._loading import Catchup, Caught, Loader, Slot
+from .._native import Matcher
+from .._store import NOTHING, Moment, Page, Scope, position_of
+from .store import DirectoryStore
+
+
+def load(store: DirectoryStore, slots: Sequence[Slot], moment: Moment, caught: Caught = ()) -> Moment:
+    """Brings each state to the moment or a later one, which it returns. Or gives the slot its error."""
+    loader = _DirectoryLoader(store, slots, moment, caught)
+    loader.load()
+    return loader.moment
+
+
+class _DirectoryLoader(Loader):
+    def __init__(self, store: DirectoryStore, slots: Sequence[Slot], moment: Moment, caught: Caught) -> None:
+        super().__init__(slots, caught)
+        self.moment = moment
+        self._store = store
+
+    def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
+        """Whether the journal still has all events of a state from before it was opened again, as after a fork."""
+        if earlier.opening == self.moment.opening:
+            return True
+        # Once the process has closed the directory, other tools may have replaced the files, which nothing detects.
+        if earlier.epoch is not self.moment.epoch:
+            return False
+        try:
+            self._store.page(Scope(NOTHING, slot.entry.start.after, earlier.position), 1)
+        except (MissingEvents, StalePosition):
+            return False
+        return True
+
+    def _catch_up(self) -> None:
+        """Values that start at the same event share their reads."""
+        # Another caller may have folded later events, which cannot be taken out again.
+        if any(catchup.moment and catchup.moment.end > self.moment.end for catchup in self._taken):
+            self.moment = self._store.now()
+        starts: dict[tuple[int, str | None], list[Catchup]] = {}
+        for catchup in self._taken:
+            if catchup.moment and catchup.moment.end == self.moment.end:
+                catchup.moment = self.moment
+            else:
+                starts.setdefault(catchup.start(), []).append(catchup)
+        for together in starts.values():
+            self._read(together)
+
+    def _read(self, together: list[Catchup]) -> None:
+        try:
+            self._fold_pages(together)
+        except self._caught as error:
+            for catchup in together:
+                if catchup.slot.has_failed:
+                    continue
+                # A corrupt event must fail only the states that it matches.
+                if isinstance(error, Corrupt) and len(together) > 1:
+                    self._read([catchup])
+                else:
+                    catchup.slot.fail(error)
+
+    def _fold_pages(self, together: list[Catchup]) -> None:
+        queries = [catchup.slot.query for catchup in together]
+        matcher = Matcher(queries) if len(together) > 1 else None
+        scope = Scope([item for query in queries for item in query], *together[0].start())
+        while not all(catchup.slot.has_failed for catchup in together):
+            page = self._store.batches(scope, self.moment.end + 1)
+            reached = self.moment
+            if page.has_more:
+                last = page.rows[-1][0]
+                reached = reached._replace(end=last, position=position_of(last, page.position))
+            parts = _divide(page, matcher, len(together)) if matcher else [page]
+            for catchup, part in zip(together, parts):
+                self._fold(catchup, part, reached)
+            if not page.has_more:
+                return
+            scope = Scope(scope.query, reached.end, reached.position)
+
+
+def _divide(page: Page, matcher: Matcher, count: int) -> list[Page]:
+    """Returns the page that each query would have got alone."""
+    indexes: list[list[int]] = [[] for _ in range(count)]
+    for index, (_, type, source, _, tags, _) in enumerate(page.rows):
+        for query in matcher.of_stored(type, source, tags):
+            indexes[query].append(index)
+    ends = page.batch_ends()
+    parts = []
+    for own in indexes:
+        rows = [page.rows[index] for index in own]
+        linked = [page.rows[index][0] for index, later in pairwise(own) if ends[index] == ends[later]]
+        parts.append(Page(rows, page.has_more, page.end, page.position, linked))
+    return parts

@@ -1,0 +1,178 @@
+"""The reads, appends and turns of a journal, as requests to the owner of its directory."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Sequence
+from typing import Any
+
+from .._errors import Closed, Error, Interrupted, OlderOwner, unconfirmed
+from .._native import Request, clock_offset, is_stored
+from .._notices import Notices
+from .._store import PAGE, Draft, Item, Moment, Page, Scope, Store, position_of
+from .._turns import Turn
+from .link import Link
+
+
+class DirectoryStore(Store):
+    """A handle of one journal in a directory."""
+
+    def __init__(self, path: str, name: str, shared: bool, timeout: float, creates: bool | None = None) -> None:
+        super().__init__(timeout)
+        self.name = name
+        self.link = Link.join(path, shared, self, name)
+        self.key = f"{self.link.key} {name}"
+        # The journals of the directory, if this one was not among them when it was opened.
+        self.others: list[str] | None = None
+        try:
+            try:
+                self.others = self._call(Request.open(name, creates))
+            except OlderOwner:
+                self.last()
+        except BaseException:
+            self.close()
+            raise
+
+    def __str__(self) -> str:
+        return f"{self.name!r} in {self.link.path!r}"
+
+    @property
+    def notices(self) -> Notices:
+        return self.link.notices
+
+    def close(self) -> None:
+        super().close()
+        self.link.leave(self)
+
+    def check_open(self) -> None:
+        if self.is_closed:
+            raise Closed(f"{self.link.path}: the journal is closed; open it again")
+
+    def warn_if_absent(self) -> None:
+        others, self.others = self.others, None
+        if others and not self.link.has_listed_journals and not self.last():
+            self.link.has_listed_journals = True
+            names = ", ".join(others[:20]) + ", and more" * (len(others) > 20)
+            message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
+            logging.getLogger("strandline").warning(message, self.link.path, self.name, names)
+
+    def _call(self, request: Request) -> Any:
+        self.check_open()
+        return self.link.call(request, self.timeout)
+
+    def append(self, events: Sequence[Draft], condition: Scope | None, ticket: int | None = None) -> range:
+        """Returns the new numbers. There are none if the ticket must wait for the turn of an entity of the events."""
+        while True:
+            offset = clock_offset()
+            try:
+                return range(*self._call(Request.append(self.name, events, condition, ticket)))
+            except Interrupted as interrupted:
+                first, time = interrupted.args
+            if self._is_stored(events, first, time, offset):
+                return range(first, first + len(events))
+
+    def _is_stored(self, events: Sequence[Draft], first: int, time: int, offset: int | None) -> bool:
+        """Lets the core compare a receipt with what the next owner has."""
+        try:
+            scope, last = Scope((), first - 1), self.last()
+            found = list(self.rows(scope, self.page(scope, PAGE, first + len(events)))) if last >= first else []
+        except (Error, OSError, ValueError) as error:
+            # Any other exception would promise that nothing is stored.
+            raise unconfirmed(f"the owner ended during an append, and then: {error}") from error
+        if (verdict := is_stored((first, time), events, found, last, offset)) is None:
+            raise unconfirmed(f"{self.link.path}: the owner ended during an append, and the clock was set back")
+        return verdict
+
+    def begin(self, query: Sequence[Item] = (), seconds: float = 0, ticket: int | None = None) -> Moment | None:
+        """Returns the end of the journal, unless the ticket must wait for its turn on the query."""
+        try:
+            begun = self._call(Request.begin(self.name, query, int(seconds * 1000), ticket))
+        except OlderOwner:
+            page = self.page(Scope(()), 0)
+            opening = self.link.notices, position_of(0, page.position)
+            return Moment(self.link.epoch, opening, page.end, page.position, has_turns=False)
+        return Moment(self.link.epoch, *begun) if begun else None
+
+    def now(self) -> Moment:
+        moment = self.begin()
+        assert moment, "only a ticket can wait"
+        return moment
+
+    def page(
+        self,
+        scope: Scope,
+        limit: int = PAGE,
+        before: int | None = None,
+        backwards: bool = False,
+        links: bool = False,
+        ticket: int | None = None,
+    ) -> Page:
+        return Page(*self._call(Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)))
+
+    def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
+        page = self.batches(scope, ticket=ticket)
+        return page, scope_after(scope, page)
+
+    def batches(self, scope: Scope, before: int | None = None, ticket: int | None = None) -> Page:
+        """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
+        page = self.page(scope, PAGE, before, links=True, ticket=ticket)
+        if not page.linked or page.linked[-1] != page.rows[-1][0]:
+            return page
+        whole = Page([], True, page.end, page.position, [], [])
+        assert whole.linked is not None and whole.ends is not None
+        while True:
+            linked = page.links()
+            # Rows after the last complete batch are left to the next page.
+            count = len(page.rows)
+            while count and page.rows[count - 1][0] in linked:
+                count -= 1
+            whole.rows.extend(page.rows[: count or None])
+            whole.ends.extend(page.batch_ends()[: count or None])
+            whole.linked.extend(linked)
+            if count or not page.rows:
+                return whole._replace(has_more=page.has_more or count < len(page.rows))
+            rest = Scope(scope.query, page.rows[-1][0], whole.position)
+            page = self.page(rest, PAGE, whole.end + 1, links=True)
+
+    def last(self) -> int:
+        """Returns the number of the last event."""
+        return self.page(Scope(()), 0).end
+
+
+def scope_after(scope: Scope, page: Page) -> Scope:
+    after = page.rows[-1][0] if page.has_more else max(page.end, scope.after)
+    return Scope(scope.query, after, position_of(after, page.position))
+
+
+class DirectoryTurn(Turn[DirectoryStore]):
+    """A caller asks for its turn before it loads, and gets a notice if it has to wait."""
+
+    def __init__(self, store: DirectoryStore) -> None:
+        super().__init__(store)
+        # How long the last attempt has taken. The next turn lasts longer than that.
+        self.seconds = 0.0
+        self._since = time.monotonic()
+
+    def has_come(self, store: DirectoryStore, scope: Scope) -> bool:
+        return self.ask(store, scope.query) is not None
+
+    def ask(self, store: DirectoryStore, query: Sequence[Item]) -> Moment | None:
+        """Returns the end of the journal if the turn has come."""
+        self._is_held = True
+        moment = store.begin(query, self.seconds, self.ticket.arm())
+        self._since = time.monotonic()
+        return moment
+
+    def append(self, store: DirectoryStore, drafts: Sequence[Draft], condition: Scope) -> range | None:
+        """Also raises `Conflict` if another caller has the turn of the condition."""
+        self._is_held = False
+        self.seconds = time.monotonic() - self._since
+        numbers = store.append(drafts, condition, self.ticket.arm())
+        self._is_held = not numbers
+        return numbers or None
+
+    def leave(self, store: DirectoryStore) -> None:
+        if self._is_held:
+            self._is_held = False
+            store.link.tell(Request.leave(store.name, self.ticket.number))

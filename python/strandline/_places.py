@@ -1,0 +1,42 @@
+"""Chooses the steps for the place of a journal: a directory, or a server."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from ._directory import loading as directory_loading
+from ._directory.group import DirectoryGroup
+from ._directory.store import DirectoryStore, DirectoryTurn
+from ._group import Call, Group
+from ._loading import Caught, Slot
+from ._server import loading as server_loading
+from ._server.group import ServerGroup
+from ._server.store import ServerStore, ServerTurn
+from ._store import Store
+from ._turns import Turn
+
+
+def group_of(calls: Sequence[Call], caught: Caught) -> Group[Any]:
+    store = calls[0].store
+    if type(store) is DirectoryStore:
+        return DirectoryGroup(calls, caught, store)
+    assert type(store) is ServerStore
+    return ServerGroup(calls, caught, store)
+
+
+def turn_of(store: Store) -> Turn[Any]:
+    if type(store) is DirectoryStore:
+        return DirectoryTurn(store)
+    assert type(store) is ServerStore
+    return ServerTurn(store)
+
+
+def load_fresh(store: Store, slot: Slot) -> str:
+    """Loads a state with all events that are acknowledged by now, and returns its position."""
+    if type(store) is DirectoryStore:
+        return directory_loading.load(store, [slot], store.now()).position
+    assert type(store) is ServerStore
+    server_loading.load(store, [slot], is_fresh=True, may_guess=False)
+    assert slot.moment
+    return slot.moment.position

@@ -1,0 +1,1 @@
+"""A journal on a server or a cluster. `docs/store-protocol.md` describes its requests."""

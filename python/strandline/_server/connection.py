@@ -1,0 +1,184 @@
+"""A connection to a server. It waits in Python's own socket code, which handles Ctrl-C and works under gevent."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import http.client
+import io
+import math
+import os
+import select
+import socket
+import ssl
+from collections.abc import Callable
+from typing import Any, NamedTuple, cast
+
+from .._connection import is_from_socket
+from .addresses import Address
+
+# The longest wait without a look at the cancellation, in seconds.
+SLICE = 0.1
+# The longest answer. It has about 1 MiB of events, and the rest of an atomic batch.
+ANSWER_BYTES_MAX = 128 << 20
+# An attempt gets another second for this many bytes of its request.
+UPLOAD_BYTES_PER_SECOND = 1_000_000
+# The codes of OpenSSL for a certificate that does not have the name or the number of the host.
+WRONG_NAME = 62, 64
+
+
+class Broken(Exception):
+    """An attempt has ended without a response. No user sees this."""
+
+    def __init__(self, message: str, is_lasting: bool = False) -> None:
+        super().__init__(message)
+        # Whether another attempt at this server would fail too.
+        self.is_lasting = is_lasting
+
+
+class Response(NamedTuple):
+    status: int
+    body: bytes
+    # The seconds of `Retry-After`.
+    pause: float
+
+
+class Connection(io.RawIOBase):
+    """Carries one request at a time. `http.client` reads each response from this stream."""
+
+    def __init__(self, address: Address) -> None:
+        self._address = address
+        self._socket: socket.socket | None = None
+        # False from a request until the end of its response, because a late response must not reach another request.
+        self.is_idle = False
+        # Whether the server may have got the whole request.
+        self.has_sent = False
+        self._slices_max = 0
+        self._check: Callable[[], object] = bool
+
+    def close(self) -> None:
+        """`http.client` calls this after each response. Only `disconnect` closes the socket."""
+
+    def disconnect(self) -> None:
+        if self._socket:
+            self._socket.close()
+
+    __del__ = disconnect
+
+    def is_usable(self) -> bool:
+        """Whether the server has left this idle connection open."""
+        assert self._socket
+        if not hasattr(select, "poll"):
+            return not select.select([self._socket], [], [], 0)[0]
+        readable = select.poll()
+        readable.register(self._socket, select.POLLIN)
+        return not readable.poll(0)
+
+    def post(self, body: bytes, limit: float, check: Callable[[], object]) -> Response:
+        """Raises `Broken` after `limit` seconds of silence. During each wait, `check` can raise its own exception."""
+        self.is_idle = False
+        self.has_sent = False
+        self._slices_max = math.ceil((limit + len(body) / UPLOAD_BYTES_PER_SECOND) / SLICE)
+        self._check = check
+        if not self._socket:
+            self._connect(limit)
+        try:
+            self._send(b"%s%d\r\n\r\n%s" % (self._address.head, len(body), body))
+        except Broken:
+            # A server that refuses a long body need not read it, but its response explains why.
+            self._slices_max = 1
+            with contextlib.suppress(Broken):
+                response = self._receive()
+                self.is_idle = False
+                return response
+            raise
+        self.has_sent = True
+        return self._receive()
+
+    def _connect(self, limit: float) -> None:
+        _, scheme, host, port, _ = self._address
+        try:
+            if scheme == "unix":
+                self._socket = socket.socket(socket.AF_UNIX)
+                self._socket.settimeout(limit)
+                self._socket.connect(host)
+            else:
+                self._socket = socket.create_connection((host, port), limit)
+                self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if scheme == "https":
+                context = _tls(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"))
+                self._socket = context.wrap_socket(self._socket, server_hostname=host)
+        except OSError as error:
+            if not is_from_socket(error):
+                raise
+            raise _explained(error) from None
+        self._socket.settimeout(SLICE)
+
+    def _send(self, request: bytes) -> None:
+        assert self._socket
+        unsent = memoryview(request)
+        while unsent:
+            unsent = unsent[self._patiently(self._socket.send, unsent) :]
+
+    def _receive(self) -> Response:
+        response = http.client.HTTPResponse(cast(socket.socket, self))
+        try:
+            response.begin()
+            body = response.read(ANSWER_BYTES_MAX)
+        except http.client.RemoteDisconnected:
+            raise Broken("the server has closed the connection") from None
+        except http.client.HTTPException as error:
+            raise Broken(f"the answer is incomplete, or not HTTP ({type(error).__name__})") from None
+        if len(body) == ANSWER_BYTES_MAX:
+            raise Broken("the answer is longer than that of a store; check the address", is_lasting=True)
+        if response.length:
+            raise Broken("the server has closed the connection during its answer")
+        self.is_idle = not response.will_close
+        pause = response.getheader("Retry-After", "") if response.status != 200 else ""
+        return Response(response.status, body, float(pause) if pause.isascii() and pause.isdigit() else 0)
+
+    def makefile(self, _mode: str) -> io.BufferedReader:
+        return io.BufferedReader(self)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        assert self._socket
+        return self._patiently(self._socket.recv_into, buffer)
+
+    def _patiently(self, transfer: Callable[[memoryview], int], buffer: memoryview) -> int:
+        # Counting slices leaves out the time for which this process is stopped.
+        for _ in range(self._slices_max):
+            try:
+                return transfer(buffer)
+            except OSError as error:
+                if not is_from_socket(error):
+                    raise
+                # With a number, the system has given up the connection.
+                if not isinstance(error, TimeoutError) or error.errno:
+                    raise Broken(f"the connection failed: {error}") from None
+            self._check()
+        raise Broken("the server does not answer")
+
+
+@functools.lru_cache(maxsize=1)
+def _tls(file: str | None, _folder: str | None) -> ssl.SSLContext:
+    """OpenSSL itself reads the two variables that are the arguments. Loading the authorities takes a while."""
+    # The authorities of the system can remain, and would hide this mistake behind an unknown issuer.
+    if file and not os.access(file, os.R_OK):
+        raise Broken(f"SSL_CERT_FILE names {file!r}, which cannot be read; correct it", is_lasting=True)
+    return ssl.create_default_context()
+
+
+def _explained(error: OSError) -> Broken:
+    """Adds a remedy to a failed handshake, unless another attempt can succeed."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        remedy = "to trust a private authority, name its certificate in SSL_CERT_FILE"
+        if error.verify_code in WRONG_NAME:
+            remedy = "use a name of the certificate in the address"
+        return Broken(f"no TLS connection is possible: {error.verify_message}; {remedy}", is_lasting=True)
+    if type(error) is ssl.SSLError and not any(word in str(error) for word in ("EOF", "INTERNAL_ERROR")):
+        remedy = "check the port, or use http:// if the server has no TLS"
+        return Broken(f"no TLS connection is possible: {error}; {remedy}", is_lasting=True)
+    return Broken(f"the connection failed: {error}")

@@ -1,0 +1,166 @@
+"""The steps of a group on a server. Rules run on cached states, and one request checks these states and appends."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from .._errors import Error
+from .._group import Answer as RuleAnswer
+from .._group import Call, Group
+from .._loading import Caught, Slot
+from .._states import News, now
+from .._store import Draft, Moment, Page
+from .client import Answer
+from .loading import STALE, load, moment_of, read_after
+from .store import ServerStore, ServerTurn, end_own_turn
+
+# On a cluster, turns do not protect a decision from the other nodes. So it may lose this many times as often.
+NODE_PATIENCE = 32
+# A cached state keeps the events of its last append for the next load, unless they have more bytes than this.
+NEWS_BYTES_MAX = 4096
+
+
+class ServerGroup(Group[ServerStore]):
+    turn: ServerTurn
+
+    def __init__(self, calls: Sequence[Call], caught: Caught, store: ServerStore) -> None:
+        kept = next((call.kept_turn for call in calls if call.kept_turn), None)
+        super().__init__(calls, caught, ServerTurn(store, kept))
+        self._has_kept_turn = kept is not None
+        self._may_guess = not any(call.must_read for call in calls)
+        for call in calls:
+            call.kept_turn = None
+            call.must_read = False
+        # The states have all events that were acknowledged before this time.
+        self._fresh_at = 0
+
+    def guess(self) -> bool:
+        if not self._may_guess:
+            return False
+        cached = [slot.entry.original.peek() for slot in self._slots]
+        usable = [folded for folded in cached if folded and folded.is_immutable]
+        if len(usable) < len(cached) or len({folded.moment.end for folded in usable}) > 1:
+            return False
+        if any(slot.entry.news for slot in self._slots):
+            return False
+        for slot, folded in zip(self._slots, usable):
+            slot.resume(folded)
+        self._note_moments()
+        return True
+
+    def _load(self) -> bool:
+        if self.guess():
+            return True
+        try:
+            load(self._store(), self._slots, self._caught, is_fresh=False, may_guess=self._may_guess)
+        except ValueError:
+            if not self._split():
+                raise
+            return True
+        self._note_moments()
+        return True
+
+    def _loaded(self) -> dict[Slot, Moment]:
+        return {slot: slot.moment for slot in self._slots if slot.moment and not slot.has_failed}
+
+    def _note_moments(self) -> None:
+        if moments := list(self._loaded().values()):
+            self._moment = moments[0]
+            self._fresh_at = min(moment.fresh_at for moment in moments)
+
+    def answer(self, call: Call) -> RuleAnswer:
+        if not self._has_kept_turn:
+            return super().answer(call)
+        token = end_own_turn.set(lambda: self.turn.leave(self._store()))
+        try:
+            return super().answer(call)
+        finally:
+            end_own_turn.reset(token)
+
+    def _is_fresh_for(self, call: Call) -> bool:
+        return self._fresh_at > call.began
+
+    def _confirm(self) -> None:
+        """Reads the states again if an answer depends on them. That request also ends the turn."""
+        is_needed = any(call.outcome is None and not self._is_fresh_for(call) for call in self.calls)
+        if not (is_needed and self._moment):
+            self.turn.leave(self._store())
+            return
+        try:
+            answer, asked_at = self._send(None)
+        except STALE as error:
+            self._distrust(error)
+        except (Error, ValueError) as error:
+            if not (isinstance(error, ValueError) and self._split()):
+                self._refuse_all(error)
+        else:
+            self._leave_news(answer, asked_at)
+            if not any(page.rows or page.has_more for page in answer.pages):
+                self._fresh_at = asked_at
+                self._settle(range(0))
+
+    def _append(self, moment: Moment) -> bool:
+        try:
+            answer, asked_at = self._send(self._drafts)
+        except STALE as error:
+            self._distrust(error)
+            return False
+        except ValueError:
+            if self._split():
+                return False
+            raise
+        if answer.stored is None:
+            self._leave_news(answer, asked_at)
+            # Only a node answers a conflict without being sure that it has all events.
+            self._note_defeat(1 if answer.is_fresh else 1 / NODE_PATIENCE)
+            self._keep_turn()
+            return False
+        numbers = range(answer.stored, answer.stored + len(self._drafts))
+        self._settle(numbers)
+        for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
+            self._keep(slot, News(earlier.cursor, page, moment_of(page, answer, asked_at)), numbers)
+        return True
+
+    def _send(self, drafts: Sequence[Draft] | None) -> tuple[Answer, int]:
+        reads = [read_after(slot, moment.cursor) for slot, moment in self._loaded().items()]
+        asked_at = now()
+        return self.turn.send(self._store(), reads, drafts), asked_at
+
+    def _keep(self, slot: Slot, news: News, numbers: range) -> None:
+        """Lets the next decision on a state begin without a request."""
+        rows = news.page.rows
+        # Another writer can be faster than the answer.
+        has_only_own = not news.page.has_more and not (rows and rows[-1][0] > numbers[-1])
+        if has_only_own and slot not in self._spoiled:
+            slot.keep(news.moment)
+            if slot.is_immutable:
+                return
+        if _bytes_of(news.page) <= NEWS_BYTES_MAX:
+            slot.entry.news = news
+
+    def _leave_news(self, answer: Answer, asked_at: int) -> None:
+        for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
+            slot.entry.news = News(earlier.cursor, page, moment_of(page, answer, asked_at))
+
+    def _keep_turn(self) -> None:
+        for call in self._pending:
+            if call.outcome is None:
+                call.kept_turn = self.turn.hand_over()
+                return
+        self.turn.leave(self._store())
+
+    def _distrust(self, error: Error) -> None:
+        """Lets the next attempt find out with a read which states a refusal concerns."""
+        self._note_defeat(1, error)
+        for call in self.calls:
+            call.must_read = True
+
+    def _split(self) -> bool:
+        """Lets each call decide alone, if there are several. The limits of a request must not fail a modest call."""
+        for call in self.calls:
+            call.is_alone = True
+        return len(self.calls) > 1
+
+
+def _bytes_of(page: Page) -> int:
+    return sum(64 + len(row[3]) for row in page.rows)

@@ -1,0 +1,106 @@
+"""Brings cached states up to date, with one request for all of them.
+
+Each value has its own cursor, which the server checks with every read and append. So a cached value is only a guess,
+and needs no request before a rule runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from .._errors import Corrupt, MissingEvents, StalePosition
+from .._loading import Catchup, Caught, Loader, Slot
+from .._states import now
+from .._store import Moment, Page
+from .client import Answer, Read, Request
+from .store import ServerStore
+
+# The refusals that can be due to a cached value.
+STALE = StalePosition, MissingEvents, Corrupt
+
+
+def read_after(slot: Slot, cursor: str | int) -> Read:
+    return Read(slot.query, cursor, start=slot.entry.start.after, positions=True)
+
+
+def moment_of(page: Page, answer: Answer, asked_at: int) -> Moment:
+    assert page.cursor
+    fresh_at = asked_at if answer.is_fresh and not page.has_more else 0
+    return Moment(None, None, page.end, page.position, cursor=page.cursor, fresh_at=fresh_at)
+
+
+def load(store: ServerStore, slots: Sequence[Slot], caught: Caught = (), *, is_fresh: bool, may_guess: bool) -> None:
+    """Brings all states to the same moment, or gives a slot its error."""
+    _ServerLoader(store, slots, caught, is_fresh, may_guess).load()
+
+
+class _ServerLoader(Loader):
+    def __init__(
+        self, store: ServerStore, slots: Sequence[Slot], caught: Caught, is_fresh: bool, may_guess: bool
+    ) -> None:
+        super().__init__(slots, caught)
+        self._store = store
+        self._is_fresh = is_fresh
+        self._may_guess = may_guess
+        self._restarted: set[Catchup] = set()
+
+    def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
+        return True
+
+    def _catch_up(self) -> None:
+        is_behind = self._fold_news() or not (self._may_guess and self._are_aligned())
+        while is_behind and (working := self._working()):
+            try:
+                is_behind = self._read(working)
+            except STALE:
+                # Such a refusal must fail only the states that it concerns.
+                for catchup in working:
+                    self._read_alone(catchup)
+
+    def _working(self) -> list[Catchup]:
+        return [catchup for catchup in self._taken if not catchup.slot.has_failed]
+
+    def _are_aligned(self) -> bool:
+        ends = {catchup.moment and catchup.moment.end for catchup in self._working()}
+        return len(ends) <= 1 and None not in ends
+
+    def _fold_news(self) -> bool:
+        """Folds the pages that the last attempt has got. Returns whether one of them has ended early."""
+        has_more = False
+        for catchup in self._working():
+            news = catchup.slot.entry.news
+            if news and catchup.moment and catchup.moment.cursor == news.after:
+                self._fold(catchup, news.page, news.moment)
+                has_more |= news.page.has_more
+        for slot in self._slots:
+            slot.entry.news = None
+        return has_more
+
+    def _read(self, catchups: list[Catchup]) -> bool:
+        """Folds the next page of each value. Returns whether one of them has ended early."""
+        wanted = [self._next_read(catchup) for catchup in catchups]
+        reads = list(dict.fromkeys(wanted))
+        asked_at = now()
+        answer = self._store.send(Request(reads, is_fresh=self._is_fresh))
+        pages = dict(zip(reads, answer.pages))
+        for catchup, read in zip(catchups, wanted):
+            self._fold(catchup, pages[read], moment_of(pages[read], answer, asked_at))
+        return any(page.has_more for page in answer.pages)
+
+    def _next_read(self, catchup: Catchup) -> Read:
+        start = catchup.slot.entry.start
+        cursor = catchup.moment.cursor if catchup.moment else start.position
+        return read_after(catchup.slot, cursor or start.after)
+
+    def _read_alone(self, catchup: Catchup) -> None:
+        """A cache never changes a result. So a refusal is final only if it does not depend on a cached value."""
+        try:
+            self._read([catchup])
+        except STALE as error:
+            if catchup.moment and catchup not in self._restarted:
+                self._restarted.add(catchup)
+                catchup.restart()
+            elif isinstance(error, self._caught):
+                catchup.slot.fail(error)
+            else:
+                raise

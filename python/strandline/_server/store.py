@@ -1,0 +1,181 @@
+"""The reads and appends of a journal, as requests to a server."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
+from typing import TypeVar
+
+from .._errors import Conflict, Error, MissingEvents, StalePosition
+from .._notices import Notices
+from .._store import NOTHING, PAGE, Draft, Page, Scope, Store, in_thread, number_of
+from .._turns import Turn
+from . import addresses
+from .client import Answer, Client, Read, Request, new_id
+from .watch import Watch
+
+# How often an append gets a new cursor because a trim or a restore has invalidated the last one.
+RENEWALS_MAX = 3
+# The seconds for the request that ends a turn. The turn has expired by then anyway.
+END_TURN_TIMEOUT = 1
+
+T = TypeVar("T")
+
+# Set while a rule runs. An append inside that rule would wait for the turn of its own caller.
+end_own_turn: ContextVar[Callable[[], object] | None] = ContextVar("end_own_turn", default=None)
+
+
+class ServerStore(Store):
+    """A handle of the journal of a server, or of a cluster. Creating it sends nothing."""
+
+    def __init__(self, text: str, token: str | None, timeout: float) -> None:
+        super().__init__(timeout)
+        nodes = addresses.parse(text, token)
+        self.client = Client(nodes, self.timeout)
+        # The addresses include the token, so no handle can use the permission of another.
+        self.key = nodes
+        self._watch = Watch(self.client)
+        # The end of the store in the last answer.
+        self._cursor: str | None = None
+
+    def __str__(self) -> str:
+        return f"at {self.client.name!r}"
+
+    @property
+    def notices(self) -> Notices:
+        if self._watch.process != os.getpid():
+            self._watch = Watch(self.client)
+        return self._watch
+
+    def close(self) -> None:
+        self.client.close()
+        super().close()
+
+    def check_open(self) -> None:
+        self.client.check_open()
+
+    def send(self, request: Request) -> Answer:
+        answer = self.client.send(request)
+        if number_of(answer.cursor):
+            self._cursor = answer.cursor
+        return answer
+
+    def append(self, events: Sequence[Draft], condition: Scope | None) -> range:
+        if end_turn := end_own_turn.get():
+            end_turn()
+        if condition:
+            return numbers_of(self.send(Request([unmatched(condition)], events)), events)
+        # With a recent cursor, the server can prove that it has not trimmed an earlier attempt.
+        cursor = self._cursor
+        for _ in range(RENEWALS_MAX):
+            with contextlib.suppress(StalePosition, MissingEvents):
+                return self._append_after(cursor, events)
+            cursor = None
+        return self._append_after(None, events)
+
+    def _append_after(self, cursor: str | None, events: Sequence[Draft]) -> range:
+        cursor = cursor or self.send(Request(is_fresh=False)).cursor
+        return numbers_of(self.send(Request((), events, cursor)), events)
+
+    def page(
+        self, scope: Scope, limit: int = PAGE, before: int | None = None, backwards: bool = False, links: bool = False
+    ) -> Page:
+        limit = min(limit, PAGE)
+        wanted = Read(scope.query, scope.after, before, limit, backwards, positions=True)
+        # These reads have no events. They state where the whole selection begins and ends.
+        start = Read(NOTHING, scope.after, limit=0)
+        end = Read(NOTHING, scope.after, before, limit=0, backwards=True)
+        page, at_start, at_end = self._read(scope, [wanted, start, end], before)
+        irregular = {**(page.irregular or {}), scope.after: at_start.position, page.end: page.position}
+        has_more = page.has_more or len(page.rows) == limit
+        whole = Page(page.rows, has_more, at_end.end, at_end.position, page.linked, page.ends, irregular, at_end.cursor)
+        if links and (before is not None or (has_more and not backwards)):
+            self._link_newest(scope, whole, backwards)
+        return whole
+
+    def _link_newest(self, scope: Scope, page: Page, backwards: bool) -> None:
+        """Notes whether the atomic batch of the newest event has a further match, which the page does not show."""
+        assert page.linked is not None and page.ends is not None
+        newest = 0 if backwards else -1
+        if page.rows and (seq := page.rows[newest][0]) < (batch_end := page.ends[newest]):
+            rest = Read(scope.query, seq, batch_end + 1, limit=1)
+            (found,) = self._read(Scope(scope.query, seq, page.cursor), [rest], None)
+            if found.rows:
+                page.linked.append(seq)
+
+    def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
+        wanted = Read(scope.query, scope.after, positions=True)
+        page, at_start = self._read(scope, [wanted, Read(NOTHING, scope.after, limit=0)], None)
+        while page.has_more and not page.rows:
+            (page,) = self.send(Request([wanted._replace(after=page.cursor or page.end)])).pages
+        assert page.irregular is not None
+        page.irregular[scope.after] = at_start.position
+        return page, Scope(scope.query, page.end, page.cursor)
+
+    def _read(self, scope: Scope, reads: list[Read], before: int | None) -> list[Page]:
+        """Sends reads, together with one that fails unless the store has the position of the scope."""
+        if scope.position is None:
+            return self.send(Request(reads)).pages
+        # A node that has this position has all earlier events.
+        is_covered = before is not None and before <= number_of(scope.position) + 1
+        proof = Read(NOTHING, scope.position, limit=0)
+        return self.send(Request([proof, *reads], is_fresh=not is_covered)).pages[1:]
+
+
+class ServerTurn(Turn[ServerStore]):
+    """The server lets each append wait for its turn. After a conflict, it keeps that turn for the next append."""
+
+    def __init__(self, store: ServerStore, kept: int | None = None) -> None:
+        super().__init__(store)
+        self._number = kept or new_id()
+        self._is_held = kept is not None
+
+    def has_come(self, store: ServerStore, scope: Scope) -> bool:
+        return True
+
+    def append(self, store: ServerStore, drafts: Sequence[Draft], condition: Scope) -> range:
+        return numbers_of(self.send(store, [unmatched(condition)], drafts), drafts)
+
+    def send(self, store: ServerStore, reads: Sequence[Read], drafts: Sequence[Draft] | None) -> Answer:
+        """Appends in this turn. Without events, ends the turn with a fresh read."""
+        number = self._number if drafts or self._is_held else None
+        self._is_held = False
+        answer = store.send(Request(reads, drafts, turn=number))
+        self._is_held = answer.has_turn
+        return answer
+
+    async def _in_thread(self, step: Callable[[], T]) -> T:
+        if not self._is_held:
+            return await in_thread(step)
+        # The appends that wait for this turn may occupy all threads of the loop's executor.
+        executor = ThreadPoolExecutor(1, "strandline-turn")
+        try:
+            return await in_thread(step, executor)
+        finally:
+            executor.shutdown(wait=False)
+
+    def hand_over(self) -> int | None:
+        """Returns the number of the turn for the next attempt, if the server keeps it."""
+        number = self._number if self._is_held else None
+        self._is_held = False
+        return number
+
+    def leave(self, store: ServerStore) -> None:
+        if number := self.hand_over():
+            with contextlib.suppress(Error):
+                store.client.send(Request(turn=number, is_fresh=False), END_TURN_TIMEOUT)
+
+
+def unmatched(condition: Scope) -> Read:
+    return Read(condition.query, condition.position or condition.after, limit=0)
+
+
+def numbers_of(answer: Answer, events: Sequence[Draft]) -> range:
+    if answer.stored is None:
+        raise Conflict(
+            f"event {answer.conflict} breaks the condition, so nothing was appended; read it, and decide again"
+        )
+    return range(answer.stored, answer.stored + len(events))

@@ -1,0 +1,169 @@
+"""The way to a server: addresses, tokens and TLS, and the errors that lead there."""
+
+import ssl
+import subprocess
+
+import pytest
+from eventsourcing.application import Application
+from eventsourcing.persistence import InfrastructureFactoryError
+from proxy import Proxy, response
+from servers import Processes, Served
+
+import strandline
+from strandline import Event
+from strandline.eventsourcing import ApplicationRecorder
+
+EVENT = Event("sold", "/shop")
+TOKEN = "0123456789abcdef"
+
+
+@pytest.fixture
+def alone(tmp_path):
+    with Served(tmp_path) as served:
+        yield served
+
+
+@pytest.mark.parametrize(
+    ("address", "options", "start"),
+    [
+        ("http://", {}, "path"),
+        ("http://u:secret@a:99999", {}, "path"),
+        ("http://u:secret#@a", {}, "path"),
+        ("http://a:7878?token=secret", {}, "path"),
+        ("http://a:7878,b:7878", {}, "path"),
+        ("http://a:7878,", {}, "path"),
+        ("http://a:7878\n", {}, "path"),
+        ("http://a..b", {}, "path"),
+        ("http://a,unix:b", {}, "path"),
+        ("unix:", {}, "path"),
+        ("http://a", {"name": "bank"}, "name"),
+        ("http://a", {"shared": False}, "shared"),
+        ("http://a", {"token": "secret\n"}, "token"),
+    ],
+)
+def test_a_mistake_is_refused_at_once_and_shows_no_secret(tmp_path, monkeypatch, address, options, start):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(ValueError, match=f"^{start}") as raised:
+        strandline.open(address, **options)
+    assert "secret" not in str(raised.value)
+    assert not list(tmp_path.iterdir())
+
+
+def test_only_a_server_gets_a_minute_by_default(path):
+    def timeout_of(place, **options):
+        with strandline.open(place, token=TOKEN, **options) as journal:
+            return journal._store.timeout
+
+    assert [timeout_of(path), timeout_of("http://a"), timeout_of("http://a", timeout=10.0)] == [10, 60, 10]
+
+
+def test_each_handle_needs_the_token(tmp_path):
+    (tmp_path / "token").write_text(TOKEN)
+    flags = "--max-size", "none", "--token-file", tmp_path / "token"
+    with Served(tmp_path, flags=flags) as served, strandline.open(served.address, token=TOKEN, timeout=600) as journal:
+        assert journal.append(EVENT) == range(1, 2)
+        for token in None, "wrong":
+            with strandline.open(served.address, token=token, timeout=600) as other:
+                assert other._store.key != journal._store.key
+                with pytest.raises(strandline.Refused, match="as token="):
+                    other.append(EVENT)
+
+
+def test_a_proxy_gets_the_path_and_the_login_of_an_address(alone):
+    with Proxy(alone.address) as proxy:
+        host = proxy.address.removeprefix("http://")
+        with strandline.open(f"http://me:se%2Ccret@{host}/events/", timeout=600) as journal:
+            journal.select()
+            assert "cret" not in repr(journal)
+        assert proxy.heads == [("/events/v1/store", host, "Basic bWU6c2UsY3JldA==")]
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "error", "advice"),
+    [
+        (200, b"<html>", strandline.Refused, "check the address"),
+        (302, b"", strandline.Refused, "no redirect"),
+        (404, b"<html>", strandline.Refused, "check the path"),
+        (404, b'{"detail": "there is nothing at /v1/store; see /v1/events"}', strandline.Refused, "upgrade"),
+        (413, b"", ValueError, "client_max_body_size"),
+    ],
+)
+def test_the_answer_of_another_program_is_explained(alone, status, body, error, advice):
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
+        proxy.change = lambda *_: response(status, body)
+        with pytest.raises(error, match=advice):
+            journal.select()
+
+
+def test_a_server_refuses_a_request_above_its_limit(alone):
+    with strandline.open(alone.address, timeout=600) as journal:
+        with pytest.raises(ValueError, match=r"^events"):
+            journal.append(Event("t", "/s", b"\xff" * (15 << 20)))
+        assert journal.append(Event("t", "/s", b"\xff" * (10 << 20))) == range(1, 2)
+        assert journal.select()[0].data == b"\xff" * (10 << 20)
+
+
+def test_a_server_that_drops_events_by_default_refuses_appends(tmp_path):
+    with Served(tmp_path, flags=()) as served, pytest.raises(strandline.Refused, match="--max-size none"):
+        strandline.open(served.address, timeout=600).append(EVENT)
+
+
+def test_tls_needs_a_trusted_certificate_with_the_name_of_the_server(alone, tmp_path, monkeypatch):
+    def append(address):
+        with strandline.open(address, timeout=600) as journal:
+            return journal.append(EVENT)
+
+    key, certificate = tmp_path / "key", tmp_path / "certificate"
+    request = [
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-subj",
+        "/CN=test",
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+    ]
+    subprocess.run([*request, "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certificate, key)
+    with Proxy(alone.address, tls) as proxy:
+        for trusted, address, advice in [
+            ("", proxy.address, "name its certificate in SSL_CERT_FILE"),
+            (tmp_path / "missing", proxy.address, "cannot be read"),
+            (certificate, proxy.address.replace("127.0.0.1", "localhost"), "a name of the certificate"),
+            (certificate, alone.address.replace("http", "https"), "use http://"),
+        ]:
+            monkeypatch.setenv("SSL_CERT_FILE", str(trusted))
+            with pytest.raises(strandline.Refused, match=advice):
+                append(address)
+        assert not proxy.requests
+        assert append(proxy.address) == range(1, 2)
+
+
+@pytest.mark.parametrize("shared", [True, False])
+@pytest.mark.parametrize("flags", [["--listen", "127.0.0.1:0"], ["--unix", "bank/socket"]])
+def test_a_served_directory_names_the_address_to_open(path, shared, flags):
+    with Processes() as processes:
+        command = "strandline", "serve", "bank", "--max-size", "none", *flags
+        server = processes.run(*command, cwd=path.parent, stdout=subprocess.PIPE)
+        assert server.stdout.readline()
+        with pytest.raises(strandline.Locked, match="is open in `strandline serve`") as raised:
+            strandline.open(path, shared=shared, timeout=0)
+        with strandline.open(str(raised.value).split("'")[1], timeout=600) as journal:
+            assert journal.append(EVENT) == range(1, 2)
+    # The file with the address has outlasted the killed server.
+    with strandline.open(path, shared=not shared), pytest.raises(strandline.Locked) as raised:
+        strandline.open(path, shared=shared, timeout=0)
+    assert "serve" not in str(raised.value).replace(str(path), "")
+
+
+def test_the_adapter_for_eventsourcing_names_the_way_to_postgresql(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(InfrastructureFactoryError, match=r"STRANDLINE_PATH.*PostgreSQL.*eventsourcing\.postgres"):
+        Application({"PERSISTENCE_MODULE": "strandline.eventsourcing", "STRANDLINE_PATH": "http://a:7878"})
+    with pytest.raises(ValueError, match="PostgreSQL"):
+        ApplicationRecorder(strandline.open("http://a:7878"))
+    assert not list(tmp_path.iterdir())
