@@ -10,6 +10,7 @@ mod matcher;
 mod notices;
 mod receipts;
 mod request;
+mod response;
 #[cfg(unix)]
 mod server;
 
@@ -36,6 +37,8 @@ mod _native {
     use crate::request::Answer;
     #[pymodule_export]
     use crate::request::{Request, decode};
+    #[pymodule_export]
+    use crate::response::usual_body;
 
     /// Returns the address that a path is, without its credentials.
     #[pyfunction]

@@ -12,11 +12,17 @@ import select
 import socket
 import ssl
 from collections.abc import Callable
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
 from .._connection import is_from_socket
+from .._native import usual_body
 from .addresses import Address
 
+A = TypeVar("A")
+T = TypeVar("T")
+
+# The most bytes of the first read of a response.
+FIRST_BYTES = 1 << 16
 # The longest wait without a look at the cancellation, in seconds.
 SLICE = 0.1
 # The longest answer. It has about 1 MiB of events, and the rest of an atomic batch.
@@ -44,7 +50,7 @@ class Response(NamedTuple):
 
 
 class Connection(io.RawIOBase):
-    """Carries one request at a time. `http.client` reads each response from this stream."""
+    """Carries one request at a time. `http.client` reads long and unusual responses from this stream."""
 
     def __init__(self, address: Address) -> None:
         self._address = address
@@ -53,6 +59,7 @@ class Connection(io.RawIOBase):
         self.is_idle = False
         # Whether the server may have got the whole request.
         self.has_sent = False
+        self._unread = b""
         self._slices_max = 0
         self._check: Callable[[], object] = bool
 
@@ -121,6 +128,15 @@ class Connection(io.RawIOBase):
             unsent = unsent[self._patiently(self._socket.send, unsent) :]
 
     def _receive(self) -> Response:
+        assert self._socket
+        self._unread = self._patiently(self._socket.recv, FIRST_BYTES)
+        if (body := usual_body(self._unread)) is None:
+            return self._receive_any()
+        self._unread = b""
+        self.is_idle = True
+        return Response(200, body, 0)
+
+    def _receive_any(self) -> Response:
         response = http.client.HTTPResponse(cast(socket.socket, self))
         try:
             response.begin()
@@ -133,7 +149,7 @@ class Connection(io.RawIOBase):
             raise Broken("the answer is longer than that of a store; check the address", is_lasting=True)
         if response.length:
             raise Broken("the server has closed the connection during its answer")
-        self.is_idle = not response.will_close
+        self.is_idle = not (response.will_close or self._unread)
         pause = response.getheader("Retry-After", "") if response.status != 200 else ""
         return Response(response.status, body, float(pause) if pause.isascii() and pause.isdigit() else 0)
 
@@ -145,13 +161,18 @@ class Connection(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         assert self._socket
-        return self._patiently(self._socket.recv_into, buffer)
+        if not self._unread:
+            return self._patiently(self._socket.recv_into, buffer)
+        count = min(len(buffer), len(self._unread))
+        buffer[:count] = self._unread[:count]
+        self._unread = self._unread[count:]
+        return count
 
-    def _patiently(self, transfer: Callable[[memoryview], int], buffer: memoryview) -> int:
+    def _patiently(self, transfer: Callable[[A], T], argument: A) -> T:
         # Counting slices leaves out the time for which this process is stopped.
         for _ in range(self._slices_max):
             try:
-                return transfer(buffer)
+                return transfer(argument)
             except OSError as error:
                 if not is_from_socket(error):
                     raise
