@@ -54,6 +54,17 @@ fn gap(from: u64, to: u64, reason: &str) -> Value {
 }
 
 #[test]
+#[cfg(unix)]
+fn a_served_directory_names_the_address_to_connect_to() {
+    let place = Place::new();
+    let (_server, address) = serve(&place, ANY_PORT, &["--max-size", "none"]);
+    let Err(StoreError::Locked { message, .. }) = EventStore::open(&place.journal) else {
+        panic!("the directory is not locked");
+    };
+    assert!(message.contains(&format!("`strandline_http::connect({address:?})`")), "{message}");
+}
+
+#[test]
 fn the_lines_are_those_of_a_subscription() {
     let place = Place::new();
     let (_server, address) = serve(&place, ANY_PORT, &["--max-size", "none"]);

@@ -11,7 +11,7 @@ const JSON: &str = "Content-Type: application/json";
 const BODIES: &[&str] = &[
     "{}",
     r#"{"append":{"id":"00000000000000000000000000000001","after":0,"events":[{"type":"t","source":"/s","tags":["a"],"text":"1"},{"type":"t","source":"/s","tags":["a"],"base64":"/w==","domain":2,"time":1000}]}}"#,
-    r#"{"reads":[{"query":[{"tags":["a"],"types":["t"],"sources":["/s"],"domains":[1,2]}],"after":0,"before":3,"limit":2,"backwards":true}],"fresh":false}"#,
+    r#"{"reads":[{"query":[{"tags":["a"],"types":["t"],"sources":["/s"],"domains":[1,2]}],"after":0,"before":3,"limit":2,"backwards":true,"positions":true}],"fresh":false}"#,
     r#"{"reads":[{"query":[{}],"start":0}],"wait_ms":1}"#,
     r#"{"reads":[{"query":[{"tags":["a"]}]}],"turn":"00000000000000000000000000000002","append":{"id":"00000000000000000000000000000003","events":[{"type":"t","source":"/s"}]}}"#,
     r#"{"reads":[{"query":[{}],"after":99}]}"#,
