@@ -1,4 +1,4 @@
-//! One request to a server, without its I/O. The messages, and the choice of what to repeat, are those of the core.
+//! One request to a server, without its I/O. The messages, and the choice of what to repeat, are those of the Rust client.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -7,12 +7,13 @@ use pyo3::prelude::*;
 use strandline::core::Monotonic;
 use strandline::core::remote::{
     After, Answer, Append, Attempts, CallId, Cause, Failure as Refusal, InvalidRequest, Nodes, Page, Read,
-    Request, Verdict, wire,
+    Request, Verdict,
 };
 use strandline::{EventFraming, Framing as _, Seq};
 
 use crate::failure::{Failure, Kind};
 use crate::request::{Draft, Item, Row, checked, query_of};
+use crate::wire;
 
 /// A position, or a number.
 #[derive(FromPyObject)]
@@ -176,9 +177,12 @@ impl Exchange {
 /// Words a refusal that the route has not sent. A proxy gives no `detail`.
 fn describe(status: u16, detail: Option<&str>) -> String {
     let remedy = match (detail, status) {
-        (Some(detail), 401) => return format!("{detail}; a program passes its token to `open` as token="),
+        (Some(detail), 401) => {
+            return format!("{detail}; in Python, pass the token of this server to `open` as token=");
+        }
         (Some(detail), _) => return format!("the server answered {status}: {detail}"),
         (None, 300..=399) => "the client follows no redirect, so correct the address",
+        (None, 400) => "check whether the address needs https://",
         (None, 401 | 403) => "check the access rules of the proxy",
         (None, 404 | 405) => "check the path in the address",
         (None, 413) => "raise its limit for bodies, such as `client_max_body_size` of nginx",

@@ -46,7 +46,26 @@ pub enum Cause {
     Temporary,
 }
 
+/// The program that has written a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sender {
+    /// The server of the store.
+    Server,
+    /// Any other program, which may have passed the request on.
+    Proxy,
+}
+
 impl Failure {
+    /// Sorts a response that states no cause by its HTTP status.
+    pub fn of_status(status: u16, sender: Sender, message: impl Display) -> Self {
+        match status {
+            413 => Self::new(Cause::TooLong, message),
+            408 | 425 | 429 if sender == Sender::Server => Self::new(Cause::Temporary, message),
+            408 | 425 | 429 | 500.. => Self::uncertain(message),
+            _ => Self::new(Cause::Refused, message),
+        }
+    }
+
     /// Returns a failure that has had no effect.
     pub fn new(cause: Cause, message: impl Display) -> Self {
         Self { cause, message: message.to_string(), may_take_effect: false }
@@ -70,7 +89,7 @@ impl From<ReadError> for Failure {
             }
             ReadError::OtherHistory { position } if is_cursor(position) => {
                 let message = format_args!(
-                    "the position {position} does not fit: it is from before a restore, from another store, or from a cluster, whose positions only a server accepts; connect to a server, or discard the saved state and build it again from the start"
+                    "the position {position} does not fit: it is from before a restore, or from another store; discard the saved state, and build it again from the start. If it is from a cluster, and this program has opened a directory, connect to a server instead"
                 );
                 return Self::new(Cause::StalePosition, message);
             }

@@ -17,10 +17,8 @@ mod look_up;
 mod message;
 mod serving;
 mod standing;
-#[cfg(feature = "json")]
-pub mod wire;
 
-pub use attempts::{Attempts, Cause, Failure, Nodes, Verdict};
+pub use attempts::{Attempts, Cause, Failure, Nodes, Sender, Verdict};
 pub use call::CallId;
 pub use identity::{Identity, StoreId};
 pub use kept_turns::KeptTurns;

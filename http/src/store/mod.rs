@@ -2,6 +2,7 @@
 
 pub(crate) mod reads;
 pub(crate) mod service;
+pub(crate) mod wire;
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use strandline_core::remote::{Answer, Cause, Failure, Request, wire};
+use strandline_core::remote::{Answer, Cause, Failure, Request};
 
 use crate::backend::Backend;
 use crate::body::{CountedBody, Room, SHORT_BYTES_MAX, text};

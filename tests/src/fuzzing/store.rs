@@ -2,12 +2,12 @@
 
 use std::sync::LazyLock;
 
-use strandline::core::remote::wire::answer::{encode as encode_answer, parse as parse_answer};
-use strandline::core::remote::wire::refusal;
-use strandline::core::remote::wire::request::{encode as encode_request, parse as parse_request};
 use strandline::core::remote::{Answer, Found, Page, Place, Read, Request};
 use strandline::{
     Config, Directory, EventFraming, EventStore, Filter, Framing as _, OwnedDraft, OwnedEvent, Seq, Timestamp,
+};
+use strandline_http::fuzzing::store::{
+    encode_answer, encode_request, parse_answer, parse_refusal, parse_request,
 };
 
 /// A store with batches of two events, of which the first batch is trimmed, and its retained events.
@@ -24,7 +24,7 @@ static STORE: LazyLock<(EventStore, Vec<OwnedEvent>)> = LazyLock::new(|| {
 });
 
 pub(super) fn run(bytes: &[u8]) {
-    refusal::parse(500, bytes, |detail| detail.unwrap_or_default().into());
+    parse_refusal(bytes);
     if let Ok(answer) = parse_answer(bytes) {
         check_round_trip(&answer);
     }

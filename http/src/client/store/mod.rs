@@ -13,13 +13,14 @@ use bytes::Bytes;
 use strandline::tools::{Attempt, Boxed, Link, Timer, store_on};
 use strandline::{EventStore, StoreError};
 use strandline_core::Monotonic;
-use strandline_core::remote::{Answer, Cause, Failure, Nodes, wire};
+use strandline_core::remote::{Answer, Cause, Failure, Nodes};
 use tokio::time::{sleep, timeout};
 
 use super::refusal::refused;
 use super::route::{REPEAT_FOR, Route};
 use super::{Client, ClientError, Reuse, Token, no_answer};
 use crate::store::service::RuntimeClock;
+use crate::store::wire;
 pub use in_process::store_of;
 use own_runtime::OwnRuntime;
 

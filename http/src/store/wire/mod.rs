@@ -1,18 +1,16 @@
 //! The JSON of `POST /v1/store`, for the server and its clients in Rust and Python. `docs/store-protocol.md` describes it.
+//!
+//! The Python module compiles this folder too, so it must use nothing else of this crate.
 
-pub mod answer;
-pub mod refusal;
-pub mod request;
+pub(crate) mod answer;
+pub(crate) mod refusal;
+pub(crate) mod request;
 
-use alloc::borrow::Cow;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
-use crate::{EventDraft, OwnedDraft, Tags, Timestamp};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use serde::{Serialize, Serializer};
+use std::borrow::Cow;
+use strandline_core::{EventDraft, OwnedDraft, Tags, Timestamp};
 
 /// An event to send. A new one has no number, and does not state its batch.
 #[derive(Serialize)]

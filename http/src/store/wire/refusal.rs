@@ -1,10 +1,7 @@
 //! Names the cause of a refusal, and tells a client what an answer with another status than 200 means.
 
-use alloc::string::String;
-
 use serde::Deserialize;
-
-use crate::remote::{Cause, Failure};
+use strandline_core::remote::{Cause, Failure, Sender};
 
 /// The member `kind` of each refusal that has one.
 const KINDS: [(Cause, &str); 6] = [
@@ -20,8 +17,7 @@ const KINDS: [(Cause, &str); 6] = [
 const NO_ROUTE: &str = "there is nothing at /v1/store; see /v1/events";
 
 /// Returns the member `kind` for a cause.
-#[must_use]
-pub fn kind_of(cause: Cause) -> Option<&'static str> {
+pub(crate) fn kind_of(cause: Cause) -> Option<&'static str> {
     KINDS.iter().find(|(known, _)| *known == cause).map(|(_, kind)| *kind)
 }
 
@@ -37,7 +33,7 @@ struct Problem {
 
 /// Sorts an answer that is no success. If the route has not sent it, `describe` words the message. It gets the
 /// explanation of the server, or `None` if the answer is from a proxy.
-pub fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>) -> String) -> Failure {
+pub(crate) fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>) -> String) -> Failure {
     let problem = serde_json::from_slice::<Problem>(body).ok();
     let detail = problem.as_ref().map(|problem| problem.detail.as_str());
     let cause = problem.as_ref().and_then(|problem| cause_of(problem.kind.as_deref()?));
@@ -50,12 +46,6 @@ pub fn parse(status: u16, body: &[u8], describe: impl FnOnce(Option<&str>) -> St
             "the server runs a release without `POST /v1/store`; upgrade it",
         );
     }
-    let message = describe(detail);
-    match status {
-        413 => Failure::new(Cause::TooLong, message),
-        408 | 425 | 429 if detail.is_some() => Failure::new(Cause::Temporary, message),
-        // A proxy can have passed the request on.
-        408 | 425 | 429 | 500.. => Failure::uncertain(message),
-        _ => Failure::new(Cause::Refused, message),
-    }
+    let sender = if detail.is_some() { Sender::Server } else { Sender::Proxy };
+    Failure::of_status(status, sender, describe(detail))
 }

@@ -1,12 +1,9 @@
 //! Writes and parses an answer.
 
-use alloc::borrow::Cow;
-use alloc::string::{String, ToString as _};
-use alloc::vec::Vec;
-
-use crate::remote::{Answer, EventPositions, Page};
-use crate::{EventDraft, EventFraming, Framing as _, Position, Seq};
 use serde::{Deserialize, Serialize, Serializer};
+use std::borrow::Cow;
+use strandline_core::remote::{Answer, EventPositions, Page};
+use strandline_core::{EventDraft, EventFraming, Framing as _, Position, Seq};
 
 use super::{ReceivedEvent, SentEvent};
 
@@ -60,8 +57,7 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
 }
 
 /// Returns the most memory that an answer and its JSON need together, in bytes.
-#[must_use]
-pub fn memory_of(answer: &Answer) -> usize {
+pub(crate) fn memory_of(answer: &Answer) -> usize {
     let frames = answer.pages.iter().flat_map(|page| &page.frames);
     let events: usize = frames.map(|frame| 3 * frame.len() + MEMBERS_BYTES).sum();
     let positions: usize = answer.pages.iter().map(|page| page.positions.len()).sum();
@@ -69,8 +65,7 @@ pub fn memory_of(answer: &Answer) -> usize {
 }
 
 /// Returns the body of an answer.
-#[must_use]
-pub fn encode(answer: &Answer) -> Vec<u8> {
+pub(crate) fn encode(answer: &Answer) -> Vec<u8> {
     let pages = answer.pages.iter().map(|page| SentPage {
         events: page,
         position: page.position.to_string(),
@@ -136,10 +131,7 @@ struct StoredEvent<'a> {
 }
 
 /// Parses the body of an answer.
-///
-/// # Errors
-/// Returns the place and the cause of the first mistake.
-pub fn parse(json: &[u8]) -> Result<Answer, String> {
+pub(crate) fn parse(json: &[u8]) -> Result<Answer, String> {
     let received: ReceivedAnswer<'_> = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     Ok(Answer {
         pages: received.reads.into_iter().map(parse_page).collect::<Result<_, _>>()?,

@@ -3,18 +3,14 @@
 //! The parser takes one read, item or event at a time. So it stops at a limit before it has used much memory, and its
 //! errors can name the place.
 
-use alloc::borrow::Cow;
-use alloc::format;
-use alloc::string::{String, ToString as _};
-use alloc::vec::Vec;
-use core::fmt::{self, Display};
-use core::marker::PhantomData;
-
-use crate::remote::{After, Append, CallId, InvalidRequest, Read, Request, StoreId};
-use crate::{Filter, OwnedDraft, Query, Seq};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::fmt::{self, Display};
+use std::marker::PhantomData;
+use strandline_core::remote::{After, Append, CallId, InvalidRequest, Read, Request, StoreId};
+use strandline_core::{Filter, OwnedDraft, Query, Seq};
 
 use super::{ReceivedEvent, SentEvent};
 
@@ -105,8 +101,7 @@ fn sent_read(read: &Read) -> SentRead<'_> {
 }
 
 /// Returns the body of a request. It leaves out most members that have their default.
-#[must_use]
-pub fn encode(request: &Request) -> Vec<u8> {
+pub(crate) fn encode(request: &Request) -> Vec<u8> {
     let append = request.append.as_ref().map(|append| SentAppend {
         id: append.id().to_string(),
         after: append.after().map(SentAfter::from),
@@ -228,10 +223,7 @@ struct QueryBudget {
 }
 
 /// Parses and checks a request.
-///
-/// # Errors
-/// Returns the place and the cause of the first mistake.
-pub fn parse(json: &str) -> Result<Request, String> {
+pub(crate) fn parse(json: &str) -> Result<Request, String> {
     let received: ReceivedRequest<'_> = object(json).map_err(within("the body"))?;
     let mut budget = QueryBudget { items: Request::ITEMS_MAX, values: Request::VALUES_MAX };
     let mut reads = Vec::new();
