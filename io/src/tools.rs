@@ -27,7 +27,7 @@ pub use crate::store::copy::destination::Destination;
 pub use crate::store::copy::salvage::{SalvageNote, SalvageSource};
 pub use crate::store::copy::split::split_at;
 pub use crate::store::files::manifest::manifest_of;
-pub use crate::store::files::membership::{read_membership, write_membership};
+pub use crate::store::files::membership::{check_no_node, read_membership, write_membership};
 pub use crate::store::files::side_files::side_files;
 pub use crate::store::inspect::as_opened::as_opened;
 pub use crate::store::inspect::list;

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use strandline::core::receipt::Receipt;
+use strandline::tools::check_no_node;
 use strandline::{Condition, Directory, EventJournal, OwnedDraft, Position, Query, ReadError, ReadUpTo, Seq};
 
 use crate::failure::{Failure, Kind};
@@ -17,11 +18,14 @@ const PAGE_BYTES: usize = 1 << 20;
 pub struct Calls {
     journals: Journals,
     notices: Notices,
+    /// The reason to refuse every append, if the directory is that of a node.
+    refusal: Option<String>,
 }
 
 impl Calls {
     pub fn new(directory: Directory) -> Self {
-        Self { journals: Journals::new(directory), notices: Notices::new() }
+        let refusal = check_no_node(&**directory.disk()).err();
+        Self { journals: Journals::new(directory), notices: Notices::new(), refusal }
     }
 
     /// Finishes the accepted appends, and refuses all later calls. The result has the directory's lock.
@@ -91,6 +95,9 @@ impl Calls {
         ticket: Option<Ticket>,
         announce: impl Fn(Receipt),
     ) -> Result<Option<Answer>, Failure> {
+        if let Some(refusal) = &self.refusal {
+            return Err(Kind::Locked.with(refusal));
+        }
         let Found::Open(open) = self.journals.get(name, options.process, Some(true))? else {
             unreachable!("an append creates its journal");
         };

@@ -9,7 +9,9 @@ use std::thread;
 
 use serde_json::{Value, json};
 use strandline::bus::EventBus;
-use strandline::{EventStore, OwnedDraft, Query, States, StoreError};
+use strandline::core::cluster::{ClusterAddress, Membership};
+use strandline::tools::write_membership;
+use strandline::{Config, Directory, EventStore, OwnedDraft, Query, States, StoreError};
 use strandline_testkit::ReservedPort;
 
 use crate::http::serve;
@@ -62,6 +64,19 @@ fn a_served_directory_names_the_address_to_connect_to() {
         panic!("the directory is not locked");
     };
     assert!(message.contains(&format!("`strandline_http::connect({address:?})`")), "{message}");
+}
+
+#[test]
+fn the_directory_of_a_node_opens_as_a_store_only_after_it_has_left_its_cluster() {
+    let place = Place::new();
+    let directory = Directory::open(&place.journal).unwrap();
+    write_membership(&**directory.disk(), &Membership::new(ClusterAddress::default())).unwrap();
+    assert!(matches!(EventStore::open_with(&directory, Config::default()), Err(StoreError::Locked { .. })));
+    drop(directory);
+    let refused = EventStore::open(&place.journal).unwrap_err();
+    assert!(refused.to_string().contains("belongs to a node"), "{refused}");
+    drop(serve(&place, ANY_PORT, &[]));
+    store(&place, 1..=1, "t");
 }
 
 #[test]

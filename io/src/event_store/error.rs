@@ -40,7 +40,7 @@ pub enum StoreError {
     #[error("{message}")]
     #[non_exhaustive]
     Refused { message: String },
-    /// Another handle or process has the directory open.
+    /// Another handle or process has the directory open, or it belongs to a node of a cluster.
     #[error("{message}")]
     #[non_exhaustive]
     Locked { message: String },

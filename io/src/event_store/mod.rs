@@ -20,6 +20,7 @@ use crate::journal::decide::sets::StateSet;
 use crate::journal::decide::states::State;
 use crate::journal::{EVENT_JOURNAL, EventJournal};
 use crate::store::files::directory::Directory;
+use crate::store::files::membership::check_no_node;
 use error::StoreError;
 use feed::StoreFeed;
 use local::Local;
@@ -74,7 +75,9 @@ impl EventStore {
     /// # Errors
     /// Fails if the directory is [locked](StoreError::Locked), corrupt or unusable. No event is changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
-        EventJournal::open(path).map(Self::from).map_err(|error| StoreError::of_opening(&error))
+        let directory = Directory::open(path).map_err(|error| StoreError::of_opening(&error.into()))?;
+        check_no_node(&**directory.disk()).map_err(|message| StoreError::Locked { message })?;
+        EventJournal::open_in(&directory).map(Self::from).map_err(|error| StoreError::of_opening(&error))
     }
 
     /// Works like [`open`](Self::open) with other settings, or on another disk, such as
@@ -83,6 +86,7 @@ impl EventStore {
     /// # Errors
     /// Returns the errors of `open`.
     pub fn open_with(directory: &Directory, config: Config) -> Result<Self, StoreError> {
+        check_no_node(&**directory.disk()).map_err(|message| StoreError::Locked { message })?;
         match EventJournal::open_with(directory, EVENT_JOURNAL, config) {
             Ok((journal, _report)) => Ok(journal.into()),
             Err(error) => Err(StoreError::of_opening(&error)),

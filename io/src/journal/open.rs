@@ -47,8 +47,12 @@ impl EventJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        let (directory, intent) = (Directory::open(path)?, Intent::new(Accepts::Nothing, true));
-        Ok(Self::open_for(&directory, EVENT_JOURNAL, Config::default(), intent, Indexes::IfTagged)?.0)
+        Self::open_in(&Directory::open(path)?)
+    }
+
+    pub(crate) fn open_in(directory: &Directory) -> Result<Self, OpenError> {
+        let intent = Intent::new(Accepts::Nothing, true);
+        Ok(Self::open_for(directory, EVENT_JOURNAL, Config::default(), intent, Indexes::IfTagged)?.0)
     }
 }
 

@@ -23,6 +23,20 @@ pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
     bytes.map(|bytes| Membership::decode(&bytes).ok_or_else(corrupt)).transpose()
 }
 
+/// Checks that a program may write to a directory without asking a cluster.
+///
+/// # Errors
+/// Returns a message if the directory is that of a node, unless the node has already continued alone.
+pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
+    match read_membership(disk)? {
+        Some(Membership { address, left_at: None, .. }) => Err(format!(
+            "the directory belongs to a node of the cluster `{}`, whose other nodes may have newer events; connect to the addresses of the nodes instead. To leave the cluster for good, stop all nodes, and delete the file `{FILE}`",
+            address.name.escape_debug()
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Stores the cluster of a directory. A full disk only prevents the first version of the file.
 ///
 /// # Errors
