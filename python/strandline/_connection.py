@@ -7,7 +7,7 @@ import select
 import socket
 import struct
 import sys
-import threading
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
 
@@ -19,12 +19,12 @@ SLICE = 100
 # The first byte of a receipt, as in `src/server.rs`.
 RECEIPT = b"\x02"
 
-# Set in a thread that works for a task. It ends the thread's waits when the task is cancelled.
-cancellation: ContextVar[threading.Event | None] = ContextVar("cancellation", default=None)
+# Tells whether nobody needs the current call any more, for example because its task is cancelled. That ends its waits.
+cancellation: ContextVar[Callable[[], bool]] = ContextVar("cancellation", default=bool)
 
 
 def check_cancellation() -> None:
-    if (event := cancellation.get()) and event.is_set():
+    if cancellation.get()():
         raise Closed("the task was cancelled")
 
 
@@ -127,6 +127,6 @@ def is_from_socket(error: BaseException) -> bool:
     trace = error.__traceback__
     while trace and (trace := trace.tb_next):
         package = trace.tb_frame.f_globals.get("__name__", "").partition(".")[0]
-        if package not in ("socket", "ssl", "gevent", "eventlet"):
+        if package not in ("socket", "ssl", "gevent", "eventlet", "strandline"):
             return False
     return True

@@ -57,6 +57,15 @@ class Interrupted(Exception):
     """The owner has ended during an append. The arguments are its receipt. No user sees this."""
 
 
+class Broken(Exception):
+    """An attempt at a server has ended without a response. No user sees this."""
+
+    def __init__(self, message: str, is_lasting: bool = False) -> None:
+        super().__init__(message)
+        # Whether another attempt at this server would fail too.
+        self.is_lasting = is_lasting
+
+
 def unconfirmed(cause: object) -> Unconfirmed:
     advice = "the events may be stored, so repeat the append only under a condition that would notice them"
     return Unconfirmed(f"{cause}; {advice}")

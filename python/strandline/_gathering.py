@@ -54,8 +54,11 @@ class _Place:
             # A handle with a short timeout must not fail the calls of other handles.
             self._keys.append((store.key, store.timeout, loop, state._query._items))
 
-    def find_line(self) -> Any:
-        """Returns the line of an earlier call on one of the states, unless it is idle."""
+    def find_line(self, last: _Line[Any] | None) -> Any:
+        """Returns the line of an earlier call on one of the states, unless it is idle. `last` is that of its own attempt."""
+        if last and last.kept_turn:
+            # The request of another line may be waiting for that turn.
+            return last if last.is_active() and not self.call.is_alone else None
         for key in self._keys:
             earlier = _newest.get(key)
             if earlier and earlier.line.is_active():
@@ -78,11 +81,23 @@ class _Place:
 
 
 class _Line(Generic[P]):
-    def __init__(self) -> None:
+    def __init__(self, last: _Line[P] | None) -> None:
+        # The turn that a server keeps for the next group. A new line takes it from the last line of its caller.
+        self.kept_turn: int | None = last._take_turn() if last else None
         self._waiting: deque[P] = deque()
         # The places that have left the line. They stay announced for a while, so that their callers find it again.
         self._served: list[P] = []
         self._group_size = CALLS_MAX
+
+    def is_active(self) -> bool:
+        raise NotImplementedError
+
+    def _take_turn(self) -> int | None:
+        turn, self.kept_turn = self.kept_turn, None
+        return turn
+
+    def _keep_turn(self, group: Group[Any]) -> None:
+        self.kept_turn = group.kept_turn or self.kept_turn
 
     def _add(self, place: P, is_retry: bool) -> None:
         place.announce(self)
@@ -214,9 +229,10 @@ class _Relay:
 class Threads(_Line[_ThreadPlace]):
     """The first caller decides by itself. A thread is started only if further calls arrive meanwhile."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, last: Threads | None) -> None:
+        super().__init__(last)
         self._is_stuck = False
+        self._is_first_storing = False
         # Held while the first caller decides.
         self._first = threading.Lock()
         # Held by the thread of the line.
@@ -228,16 +244,17 @@ class Threads(_Line[_ThreadPlace]):
     def decide_on(cls, call: Call) -> range:
         # In a group, the exception of a signal handler would pass for a refusal, which a conflict discards.
         call.is_alone = threading.current_thread() is threading.main_thread()
-        is_retry = False
+        last = None
         while call.outcome is None:
             place = _ThreadPlace(call)
-            if not (line := place.find_line()):
-                cls()._decide_first(place)
-            elif not line._wait(place, is_retry):
+            if not (line := place.find_line(last)):
+                line = cls(last)
+                line._decide_first(place)
+            elif not line._wait(place, is_retry=last is not None):
                 # The line can still write to the old object, but will get no events for it.
                 call = copy.copy(call)
                 call.is_alone = True
-            is_retry = True
+            last = line
         return call.result()
 
     def is_active(self) -> bool:
@@ -245,15 +262,18 @@ class Threads(_Line[_ThreadPlace]):
 
     def _decide_first(self, place: _ThreadPlace) -> None:
         call = place.call
-        group = group_of([call], caught=())
+        group = group_of([call], (), self._take_turn())
         with self._first:
             try:
                 place.announce(self)
                 group.turn.take(group.load)
                 if group.wants(call):
                     group.accept(call, group.answer(call))
+                self._is_first_storing = True
                 group.turn.take(group.store)
+                self._keep_turn(group)
             finally:
+                self._is_first_storing = False
                 place.forget()
                 group.turn.leave(call.store)
 
@@ -283,23 +303,34 @@ class Threads(_Line[_ThreadPlace]):
         # A caller adds its place before it looks at the lock, so either it or this loop notices the other.
         while self._waiting and self._worker.acquire(blocking=False):
             try:
-                if self._first.acquire(timeout=RULE_PATIENCE):
-                    self._first.release()
+                self._wait_for_first()
                 while places := self._next_places():
                     self._serve(places)
                     self._linger()
             finally:
                 self._worker.release()
 
+    def _wait_for_first(self) -> None:
+        """Leaves a slow rule behind, but no append. The next group would wait for the turn that its conflict brings."""
+        while not self._first.acquire(timeout=RULE_PATIENCE):
+            if not self._is_first_storing:
+                return
+        self._first.release()
+
     def _linger(self) -> None:
         """Lets the callers that were just served join the next group, as long as they keep coming."""
         expected = len(self._waiting) + len(self._served)
+        patience = LINGER
+        if self.kept_turn:
+            # The calls without an outcome are sure to come, and all should use the turn.
+            expected = len(self._waiting) + sum(place.call.outcome is None for place in self._served)
+            patience = RULE_PATIENCE
         self._bell.acquire(blocking=False)
-        while expected > 1 and len(self._waiting) < expected and self._bell.acquire(timeout=LINGER):
+        while expected > 1 and len(self._waiting) < expected and self._bell.acquire(timeout=patience):
             pass
 
     def _serve(self, places: list[_ThreadPlace]) -> None:
-        group = group_of([place.call for place in places], caught=(BaseException,))
+        group = group_of([place.call for place in places], (BaseException,), self._take_turn())
         try:
             group.turn.take(group.load)
             if _Relay(group, places).supervise():
@@ -308,6 +339,7 @@ class Threads(_Line[_ThreadPlace]):
                 group.turn.leave(places[0].call.store)
         except BaseException as error:  # noqa: BLE001 (the callers get it)
             group.abort(error)
+        self._keep_turn(group)
         self._settle(places)
 
 
@@ -327,21 +359,21 @@ class _TaskPlace(_Place):
 
 
 class Tasks(_Line[_TaskPlace]):
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        super().__init__()
+    def __init__(self, loop: asyncio.AbstractEventLoop, last: Tasks | None) -> None:
+        super().__init__(last)
         self._task = loop.create_task(self._work())
         self._task.add_done_callback(self._end)
 
     @classmethod
     async def decide_on(cls, call: Call) -> range:
         loop = asyncio.get_running_loop()
-        is_retry = False
+        last = None
         while call.outcome is None:
             place = _TaskPlace(call, loop)
-            line = place.find_line() or cls(loop)
-            line._add(place, is_retry)
+            line = place.find_line(last) or cls(loop, last)
+            line._add(place, is_retry=last is not None)
             await place.released
-            is_retry = True
+            last = line
         return call.result()
 
     def is_active(self) -> bool:
@@ -349,13 +381,14 @@ class Tasks(_Line[_TaskPlace]):
 
     async def _work(self) -> None:
         while places := self._next_places():
-            group = group_of([place.call for place in places], caught=(BaseException,))
+            group = group_of([place.call for place in places], (BaseException,), self._take_turn())
             try:
                 await self._serve(group, places)
             except BaseException as error:
                 group.abort(error)
                 raise
             finally:
+                self._keep_turn(group)
                 self._settle(places)
             # The callers wake first, so their next calls can join the next group.
             await asyncio.sleep(0)

@@ -38,10 +38,10 @@ class Call:
     # The duration of its slowest attempt.
     seconds = 0.0
     is_alone = False
-    # The turn that a server keeps for its next attempt.
-    kept_turn: int | None = None
-    # Whether that attempt must ask the server about its cached states.
+    # Whether its next attempt must ask the server about its cached states.
     must_read = False
+    # Whether it has had nothing to append. A node must then send fresh states, so that such an answer is final.
+    has_refused = False
 
     def __init__(self, store: Store, states: object, rule: Callable[..., object]) -> None:
         if isinstance(states, State):
@@ -81,6 +81,9 @@ class Answer:
 
 class Group(ABC, Generic[S]):
     """A directory and a server differ only in the abstract steps."""
+
+    # The turn that a server keeps for the next group, after a conflict.
+    kept_turn: int | None = None
 
     def __init__(self, calls: Sequence[Call], caught: Caught, turn: Turn[S]) -> None:
         self.calls = calls
@@ -147,7 +150,7 @@ class Group(ABC, Generic[S]):
 
     def wants(self, call: Call) -> bool:
         """Whether the rule of a call can run now. A call without an outcome otherwise needs the next attempt."""
-        if not self._moment or self._spoiled or self._bytes > BYTES_MAX:
+        if not self._moment or call.outcome is not None or self._spoiled or self._bytes > BYTES_MAX:
             return False
         for slot in self._slots_of[call]:
             if slot.has_failed:
@@ -259,7 +262,11 @@ class Group(ABC, Generic[S]):
 
     def abort(self, error: BaseException) -> None:
         """Ends all calls, because the thread or task of the group has failed. The append may still succeed."""
-        self._fail(unconfirmed("the thread or task that appended for this call was interrupted"))
+        failure = unconfirmed(
+            f"the thread or task that appended for this call was interrupted by {type(error).__name__}"
+        )
+        failure.__cause__ = error
+        self._fail(failure)
         for call in self.calls:
             if call.outcome is None:
                 call.outcome = error

@@ -55,7 +55,7 @@ def open(
     answers for `timeout` seconds, which is 60 by default.
     """
     if not isinstance(path, (str, os.PathLike)):
-        raise check.wrong("path", "str or a Path", path)
+        raise check.wrong("path", "a Path, or a str with a path or with addresses and commas", path)
     name = check.text("name", name)
     shared = check.instance("shared", shared, bool)
     seconds = check.seconds("timeout", timeout)
@@ -204,7 +204,7 @@ class Journal:
         self.close()
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a Journal cannot be pickled or copied; pass its path, and open it again")
+        raise TypeError("a Journal cannot be pickled or copied; pass its path or address, and open it again")
 
     def __repr__(self) -> str:
         return f"<strandline.Journal {self._store}>"

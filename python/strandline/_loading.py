@@ -183,7 +183,7 @@ class Loader(ABC):
         spares: dict[Slot, Catchup | None] = {}
         for slot in self._slots:
             try:
-                originals[slot] = self._take(slot, slot.entry.original) or self._restart(slot)
+                originals[slot] = self._take_original(slot)
                 spares[slot] = self._take_spare(slot, originals[slot]) if slot._is_for_decision else None
             except self._caught as error:
                 slot.fail(error)
@@ -210,6 +210,9 @@ class Loader(ABC):
             return catchup
         self._taken.pop()
         return None
+
+    def _take_original(self, slot: Slot) -> Catchup:
+        return self._take(slot, slot.entry.original) or self._restart(slot)
 
     def _take_spare(self, slot: Slot, original: Catchup) -> Catchup | None:
         # Reads advance only the original. A new copy is then cheaper than folding their events again.

@@ -17,12 +17,12 @@ from ._store import Store
 from ._turns import Turn
 
 
-def group_of(calls: Sequence[Call], caught: Caught) -> Group[Any]:
+def group_of(calls: Sequence[Call], caught: Caught, kept_turn: int | None) -> Group[Any]:
     store = calls[0].store
     if type(store) is DirectoryStore:
         return DirectoryGroup(calls, caught, store)
     assert type(store) is ServerStore
-    return ServerGroup(calls, caught, store)
+    return ServerGroup(calls, caught, store, kept_turn)
 
 
 def turn_of(store: Store) -> Turn[Any]:

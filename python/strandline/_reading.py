@@ -11,6 +11,7 @@ from itertools import chain, islice
 from typing import NamedTuple, final, overload
 
 from . import _arguments as check
+from ._connection import cancellation
 from ._errors import Closed
 from ._store import PAGE, Cursor, Page, Scope, Store, in_thread
 from ._values import Condition, Query, StoredEvent, stored_events
@@ -152,7 +153,12 @@ class Follower:
                     raise
 
     def _read(self) -> tuple[Page, Scope]:
-        return self._cursor.read(waits=self._timeout > 0)
+        is_cancelled = cancellation.get()
+        token = cancellation.set(lambda: self._is_over() or is_cancelled())
+        try:
+            return self._cursor.read(waits=self._timeout > 0)
+        finally:
+            cancellation.reset(token)
 
     def _take(self, page: Page, scope: Scope) -> None:
         ends = page.batch_ends()

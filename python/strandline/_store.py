@@ -93,7 +93,7 @@ class Moment(NamedTuple):
 async def in_thread(call: Callable[[], T], executor: Executor | None = None) -> T:
     """Works like `asyncio.to_thread`, but the thread stops waiting with its task, because the exit waits for it."""
     context, is_over = contextvars.copy_context(), threading.Event()
-    context.run(cancellation.set, is_over)
+    context.run(cancellation.set, is_over.is_set)
     try:
         return await asyncio.get_running_loop().run_in_executor(executor, context.run, _without_stop, call)
     finally:

@@ -3,6 +3,7 @@ import sys
 import textwrap
 
 import pytest
+from proxy import Proxy
 from servers import Nats, Served
 
 import strandline
@@ -78,6 +79,32 @@ def journal(place, path, spawn):
         spawn()
     with strandline.open(path, timeout=600) as journal:
         yield journal
+
+
+@pytest.fixture
+def proxy(served):
+    with Proxy(served.addresses[0]) as proxy:
+        yield proxy
+
+
+@pytest.fixture
+def near(proxy):
+    """A handle whose requests pass the proxy."""
+    with strandline.open(proxy.address, timeout=600) as journal:
+        yield journal
+
+
+@pytest.fixture
+def far(served):
+    """A handle like that of another machine. It shares no cache with `near`, and prefers another node."""
+    with strandline.open(",".join(reversed(served.addresses)), timeout=600) as journal:
+        yield journal
+
+
+@pytest.fixture
+def alone(tmp_path):
+    with Served(tmp_path) as served:
+        yield served
 
 
 @pytest.fixture

@@ -19,6 +19,8 @@ class Proxy(ThreadingHTTPServer):
         self.requests = []
         self.heads = []
         self.connections = 0
+        # Gets each request before the server does.
+        self.hold = lambda request: None
         # Gets each request and the bytes of its response, and returns the bytes to send. Other bytes end the connection.
         self.change = lambda request, response: response
 
@@ -46,6 +48,7 @@ class Handler(BaseHTTPRequestHandler):
         request = json.loads(body)
         self.server.requests.append(request)
         self.server.heads.append((self.path, self.headers["Host"], self.headers["Authorization"]))
+        self.server.hold(request)
         with contextlib.closing(http.client.HTTPConnection(self.server.target)) as target:
             target.request("POST", "/v1/store", body, {"Content-Type": "application/json"})
             answer = target.getresponse()

@@ -2,6 +2,7 @@
 
 import ssl
 import subprocess
+import sys
 
 import pytest
 from eventsourcing.application import Application
@@ -17,12 +18,6 @@ EVENT = Event("sold", "/shop")
 TOKEN = "0123456789abcdef"
 
 
-@pytest.fixture
-def alone(tmp_path):
-    with Served(tmp_path) as served:
-        yield served
-
-
 @pytest.mark.parametrize(
     ("address", "options", "start"),
     [
@@ -35,6 +30,7 @@ def alone(tmp_path):
         ("http://a:7878\n", {}, "path"),
         ("http://a..b", {}, "path"),
         ("http://a,unix:b", {}, "path"),
+        ("unix:a,http://u:secret@b", {}, "path"),
         ("unix:", {}, "path"),
         ("http://a", {"name": "bank"}, "name"),
         ("http://a", {"shared": False}, "shared"),
@@ -141,6 +137,14 @@ def test_tls_needs_a_trusted_certificate_with_the_name_of_the_server(alone, tmp_
                 append(address)
         assert not proxy.requests
         assert append(proxy.address) == range(1, 2)
+        # A worker of gunicorn patches `ssl` after its parent has used the journal.
+        program = f"""if True:
+            import strandline
+            strandline.open("{proxy.address}", timeout=600).select()
+            from gevent import monkey; monkey.patch_all()
+            assert strandline.open("{proxy.address}", timeout=600).select()
+        """
+        subprocess.run([sys.executable, "-c", program], check=True)
 
 
 @pytest.mark.parametrize("shared", [True, False])

@@ -19,10 +19,13 @@ def number(position):
 
 @pytest.mark.parametrize("closed", ["follower", "journal"])
 @pytest.mark.parametrize("batch", [[SOLD] * 3, [SOLD] * 2500, [Event("t", "/s", bytes(600_000))] * 5], ids=len)
-def test_a_close_ends_the_loop_after_the_current_batch(journal, path, closed, batch):
+def test_a_close_ends_the_loop_after_the_current_batch(journal, place, path, closed, batch):
     async def collect(follower, close):
         return [close() or event.seq async for event in follower]
 
+    if place == "cluster":
+        # Its batches are limited to 900 KiB.
+        batch = [Event(event.type, event.source, event.data[:150_000], event.tags) for event in batch]
     for _ in range(2):
         journal.append(batch)
     for is_async in False, True:

@@ -31,7 +31,8 @@ def test_selections_equal_a_scan(journal):
         Event(choices.choice("ab"), choices.choice("xy"), bytes(choices.randrange(3000)), choices.sample("pqr", 2))
         for _ in range(2500)
     ]
-    journal.append(events)
+    for first in range(0, len(events), 500):
+        journal.append(events[first : first + 500])
     queries = [
         (Query(), lambda e: True),
         (Query(source=["x", "y"], tags="p"), lambda e: "p" in e.tags),

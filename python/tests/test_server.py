@@ -1,9 +1,9 @@
 """What only a server or a cluster can do to a journal: lose answers, end, and be changed by other machines."""
 
 import asyncio
+import contextlib
 import itertools
 import json
-import shutil
 import signal
 import subprocess
 import threading
@@ -14,124 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from proxy import Proxy, response
 from servers import Served
+from shop import OTHER, SEAT, counter, sell, sold, together, wait_until
 
 import strandline
 from strandline import Condition, Event, Query, States, _notices
-from strandline._server import watch
-
-SEAT = Query(tags="seat")
-OTHER = Event("other", "/shop")
-
-
-def counter(kind=int):
-    """Returns a state that is immutable or mutable."""
-    if kind is int:
-        return States(0, lambda count, _: count + 1).of(SEAT)
-    return States([], lambda sold, event: sold.append(event.data) or sold).of(SEAT)
-
-
-def sell(sold):
-    return Event("sold", "/shop", str(sold if isinstance(sold, int) else len(sold)), "seat")
-
-
-def sold(journal):
-    return [int(event.data) for event in journal.select(SEAT)]
-
-
-def wait_until(is_done):
-    while not is_done():
-        time.sleep(0.005)
-
-
-@pytest.fixture
-def proxy(served):
-    with Proxy(served.addresses[0]) as proxy:
-        yield proxy
-
-
-@pytest.fixture
-def near(proxy):
-    """A handle whose requests pass the proxy."""
-    with strandline.open(proxy.address, timeout=600) as journal:
-        yield journal
-
-
-@pytest.fixture
-def far(served):
-    """A handle like that of another machine. It shares no cache with `near`, and prefers another node."""
-    with strandline.open(",".join(reversed(served.addresses)), timeout=600) as journal:
-        yield journal
-
-
-@pytest.fixture
-def alone(tmp_path):
-    with Served(tmp_path) as served:
-        yield served
-
-
-@pytest.mark.parametrize("kind", [int, list])
-def test_a_decision_on_a_cached_state_is_one_request_on_one_connection(served, proxy, near, kind):
-    state = counter(kind)
-    near.decide_on(state, sell)
-    proxy.requests.clear()
-    for _ in range(5):
-        near.decide_on(state, sell)
-        asyncio.run(near.decide_on_async(state, sell))
-    assert near.decide_on(state, lambda _: []) == range(0)
-    near.read_state(state)
-    assert (len(proxy.requests), proxy.connections) == (12, 1)
-    assert sold(near) == list(range(11))
-
-
-def test_waiting_tasks_share_a_request(served, proxy, near):
-    state = counter()
-    requests = States(False, lambda *_: True, capacity=0)
-
-    async def run():
-        calls = ([state, requests.of(Query(tags=f"request:{n}"))] for n in range(64))
-        await asyncio.gather(*(near.decide_on_async(states, lambda count, _: sell(count)) for states in calls))
-
-    asyncio.run(run())
-    assert len(proxy.requests) == 2
-    assert sold(near) == list(range(64))
-
-
-@pytest.mark.parametrize("kind", [int, list])
-def test_no_answer_rests_on_an_outdated_cache(served, near, far, kind):
-    state = counter(kind)
-
-    def refuse(value):
-        raise LookupError(int(sell(value).data))
-
-    for count in range(1, 30, 3):
-        far.append(sell(count - 1))
-        with pytest.raises(LookupError) as raised:
-            near.decide_on(state, refuse)
-        assert raised.value.args == (count,)
-        far.append(sell(count))
-        near.decide_on(state, sell)
-    assert sold(far) == list(range(30))
-
-
-def test_a_refusal_ends_although_other_machines_keep_writing(served, near, far):
-    state = counter()
-    near.decide_on(state, sell)
-    seen = []
-    assert near.decide_on(state, lambda count: seen.append(count) or far.append(sell(count)) and []) == range(0)
-    assert seen == [1, 2]
-
-
-def test_after_a_conflict_a_decision_keeps_its_turn_until_it_ends(served, proxy, near, far):
-    state = counter()
-    near.decide_on(state, sell)
-    for rule in sell, lambda count: [sell(count)] * (count < 4):
-        far.decide_on(counter(), sell)
-        proxy.requests.clear()
-        near.decide_on(state, rule)
-        first, second = proxy.requests
-        assert first["turn"] == second["turn"]
-    assert "append" not in second
-    assert sold(far) == list(range(4))
+from strandline._server import connection, watch
 
 
 @pytest.mark.parametrize(
@@ -268,6 +155,17 @@ def test_every_position_is_valid_at_every_node(served, far):
             assert [5 - len(journal.select(after=position)) for position in positions] == numbers
 
 
+def test_only_the_directory_of_a_node_refuses_appends_after_its_server(served, far):
+    far.append(sell(0))
+    served.kill()
+    with strandline.open(served.directories[-1]) as journal:
+        assert sold(journal) == [0]
+        is_node = len(served.directories) > 1
+        with pytest.raises(strandline.Locked, match="belongs to a node") if is_node else contextlib.nullcontext():
+            journal.decide_on(counter(), sell)
+        assert sold(journal) == [0] + [1] * (not is_node)
+
+
 def test_positions_move_between_a_directory_and_its_server(alone):
     directory = alone.directories[0]
     alone.kill()
@@ -283,68 +181,6 @@ def test_positions_move_between_a_directory_and_its_server(alone):
     with strandline.open(directory) as journal:
         assert [list(journal.select(after=position)) for position in positions] == [[]] * 3
         assert sold(journal) == [0, 1]
-
-
-@pytest.mark.parametrize("kind", [int, list])
-@pytest.mark.parametrize("call", ["decide", "refuse", "read", "follow"])
-def test_nothing_outlasts_a_directory_that_was_put_back(alone, tmp_path, kind, call):
-    state = counter(kind)
-    directory = alone.directories[0]
-    with strandline.open(alone.address, timeout=600) as journal:
-        journal.decide_on(state, sell)
-        alone.kill()
-        shutil.copytree(directory, tmp_path / "copy")
-        alone.start()
-        journal.decide_on(state, sell)
-        follower = journal.follow(timeout=0)
-        assert len(list(follower)) == 2
-        alone.kill()
-        shutil.rmtree(directory)
-        shutil.copytree(tmp_path / "copy", directory)
-        alone.start()
-        journal.append([OTHER, OTHER])
-        if call == "follow":
-            with pytest.raises(strandline.StalePosition):
-                next(follower)
-        elif call == "read":
-            assert sell(journal.read_state(state)[0]) == sell(1)
-        else:
-            journal.decide_on(state, lambda value: [sell(value)] * (call == "decide" or sell(value) == sell(1)))
-            assert sold(journal) == [0, 1]
-
-
-def test_after_a_trim_a_cached_state_fails_like_a_new_one_and_no_other_call(alone, command):
-    state = counter()
-    with strandline.open(alone.address, timeout=600) as journal:
-        journal.decide_on(state, sell)
-        saved = state.start_from(*journal.read_state(state))
-        journal.append(OTHER)
-        alone.kill()
-        command("compact", alone.directories[0], "--through", "1")
-        alone.start()
-
-        async def run():
-            calls = (journal.decide_on_async(it, sell) for it in (state, saved, counter(), saved))
-            return await asyncio.gather(*calls, return_exceptions=True)
-
-        assert list(map(type, asyncio.run(run()))) == [strandline.MissingEvents, range] * 2
-        with pytest.raises(strandline.MissingEvents):
-            journal.decide_on(state, lambda _: [])
-        assert journal.append(OTHER) == range(5, 6)
-
-
-@pytest.mark.parametrize("is_in_query", [False, True])
-def test_the_limits_of_a_request_fail_only_the_call_that_exceeds_them(served, far, is_in_query):
-    state = counter()
-    wide = States(0, lambda *_: 0).of(Query(type=[str(n) for n in range(17_000 if is_in_query else 1)]))
-    reserved = Event("t", "/s", tags="strandline.call:" + "0" * 32)
-
-    async def run():
-        calls = (state, sell), ([state, wide], lambda *_: reserved), (state, sell)
-        return await asyncio.gather(*(far.decide_on_async(*call) for call in calls), return_exceptions=True)
-
-    assert list(map(type, asyncio.run(run()))) == [range, ValueError, range]
-    assert sold(far) == [0, 1]
 
 
 @pytest.mark.parametrize("values_max", [0, 1000])
@@ -367,6 +203,25 @@ def test_waiting_followers_need_no_executor_thread_and_share_a_request(
 
     asyncio.run(run())
     assert proxy.connections < 50
+
+
+@pytest.mark.parametrize("size", [0, 2 << 20], ids=["unasked", "beyond the page"])
+def test_a_follower_gets_an_event_that_the_shared_request_has_passed(alone, monkeypatch, size):
+    monkeypatch.setattr(_notices, "RENEWAL", 10**6)
+    # The request of the first follower goes on, although a second one has come.
+    monkeypatch.setattr(connection, "SLICE", 600)
+    may_go_on = threading.Event()
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as near:
+        proxy.hold = lambda request: "wait_ms" in request and may_go_on.wait()
+        with ThreadPoolExecutor() as pool, near:
+            first = pool.submit(next, near.follow(Query(type="other") | SEAT if size else Query(type="other")))
+            wait_until(lambda: any("wait_ms" in request for request in proxy.requests))
+            second = pool.submit(next, near.follow(SEAT))
+            wait_until(lambda: len(near._store.notices.sleepers) == 2)
+            for event in Event("other", "/shop", bytes(size)), Event("other", "/shop", bytes(size)), sell(0):
+                near.append(event)
+            may_go_on.set()
+            assert (first.result().seq, second.result().seq) == (1, 3)
 
 
 def test_a_follower_misses_nothing_while_servers_are_killed(served, far, monkeypatch):
@@ -394,7 +249,8 @@ def test_forks_use_the_handle_of_their_parent(served, spawn, far):
         for _ in range(20):
             journal.decide_on(state, sell)
         assert [next(follower).seq for _ in range(80)] == list(range(2, 82))
-        print("done")
+        assert journal._store.notices.process == os.getpid()
+        os.write(1, b"done ")
     """
     assert spawn(program).stdout.read().split() == ["done"] * 4
     assert sold(far) == list(range(81))
@@ -438,3 +294,30 @@ def test_an_interrupted_request_leaves_no_answer_for_the_next_one(served, proxy,
     may_answer.set()
     assert (near.append(sell(0), Condition(SEAT)), proxy.connections) == (range(1, 2), 2)
     assert len(proxy.requests) == 2
+
+
+def test_the_timeouts_of_waiting_calls_do_not_add_up(alone):
+    # This fold allows only one call in each group.
+    state = States(0, lambda _, event: event.seq).of(SEAT)
+    with Proxy(alone.address) as proxy, strandline.open(proxy.address, timeout=600) as journal:
+        journal.decide_on(state, sell)
+        journal.read_state(state)
+        journal._store.client._timeout = 1
+        proxy.requests.clear()
+        proxy.change = lambda *_: b""
+        results = together(journal, *[(state, sell)] * 8)
+    assert list(map(type, results)) == [strandline.Unconfirmed] + [strandline.Unavailable] * 7
+    assert len({request["append"]["id"] for request in proxy.requests}) == 1
+
+
+@pytest.mark.parametrize("closed", ["follower", "journal"])
+def test_a_close_ends_a_follower_whose_server_is_silent(served, proxy, near, closed):
+    may_answer = threading.Event()
+    proxy.hold = lambda _: may_answer.wait()
+    follower = near.follow()
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(list, follower)
+        wait_until(lambda: proxy.requests)
+        (follower if closed == "follower" else near).close()
+        assert waiting.result() == []
+    may_answer.set()

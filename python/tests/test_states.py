@@ -138,10 +138,11 @@ def test_a_decider_waits_for_the_turn_of_another(journal):
     assert journal.append(sell(0)) == range(1, 2)
 
 
-def test_a_rule_that_is_always_defeated_ends_with_a_conflict(journal):
+def test_a_rule_that_is_always_defeated_ends_with_a_conflict(journal, place):
     with pytest.raises(strandline.Conflict, match="32 attempts"):
         journal.decide_on(counter().of(SEAT), lambda sold: journal.append(sell(sold)) and sell(-1))
-    assert len(journal.select()) == 32
+    # A node cannot tell whether its turn could have prevented a defeat.
+    assert len(journal.select()) == (32 * 32 if place == "cluster" else 32)
 
 
 def test_after_a_trim_only_a_saved_state_decides(path, command):

@@ -9,7 +9,7 @@ import socket
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
 
-FORMS = "use http://HOST:PORT, https://HOST:PORT or unix:PATH"
+FORMS = "use http://HOST:PORT, https://HOST:PORT, or a single unix:PATH"
 
 
 class Address(NamedTuple):
@@ -32,10 +32,11 @@ class Address(NamedTuple):
 def parse(addresses: str, token: str | None) -> tuple[Address, ...]:
     if token is not None and re.search("[\0-\x1f\x7f]", token):
         raise ValueError("token has a control character, such as the line feed at the end of a file; strip it")
-    if addresses.startswith("unix:"):
-        return (_socket(addresses, token),)
     # Other commas belong to a path or a password.
-    return tuple(_url(address, token) for address in re.split(r",\s*(?=https?://|unix:)", addresses))
+    listed = re.split(r",\s*(?=https?://|unix:)", addresses)
+    if len(listed) == 1 and addresses.startswith("unix:"):
+        return (_socket(addresses, token),)
+    return tuple(_url(address, token) for address in listed)
 
 
 def _socket(address: str, token: str | None) -> Address:

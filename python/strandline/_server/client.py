@@ -10,11 +10,12 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from .._connection import check_cancellation
-from .._errors import Closed, Unavailable, unconfirmed
+from .._errors import Broken, Closed, Unavailable, Unconfirmed, unconfirmed
 from .._native import Exchange
+from .._states import now
 from .._store import Draft, Item, Page
 from .addresses import Address
-from .connection import SLICE, Broken, Connection
+from .connection import SLICE, Connection
 
 # Each idle connection costs the server a file descriptor.
 IDLE_MAX = 64
@@ -72,6 +73,8 @@ class Client:
     def __init__(self, addresses: Sequence[Address], timeout: float) -> None:
         self.name = ",".join(address.name for address in addresses)
         self.is_closed = False
+        # The time of `_states.now` at which a request began that has used up its timeout, unless one has succeeded since.
+        self.silent_since = 0
         self._addresses = addresses
         self._timeout = timeout
         self._preferred = 0
@@ -94,21 +97,27 @@ class Client:
     ) -> Answer:
         """Repeats a request until a server has answered, or until another attempt is useless.
 
-        During each wait, `check` can end the request with `Closed`.
+        During each wait, `check` can end the request with an exception.
         """
         self.check_open()
         store = self._store
         nodes = len(self._addresses), self._preferred
         exchange = Exchange(request, new_id(), store, nodes, int(1000 * (timeout or self._timeout)))
+        asked_at = now()
+        deadline = time.monotonic() + self._timeout
         try:
             fields = self._repeat(exchange, check)
         except Closed as error:
             if request.events:
                 raise unconfirmed(error) from None
             raise
-        except Unavailable:
-            self.check_open()
+        except (Unavailable, Unconfirmed) as error:
+            if time.monotonic() >= deadline - SLICE:
+                self.silent_since = asked_at
+            if isinstance(error, Unavailable):
+                self.check_open()
             raise
+        self.silent_since = 0
         answer = Answer([Page(*page) for page in fields[0]], *fields[1:])
         # A late answer to an earlier request must not replace the store that has answered meanwhile.
         if store and store == self._store:

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import http.client
 import io
 import math
-import os
 import select
 import socket
-import ssl
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar, cast
 
 from .._connection import is_from_socket
+from .._errors import Broken
 from .._native import usual_body
 from .addresses import Address
 
@@ -29,17 +27,6 @@ SLICE = 0.1
 ANSWER_BYTES_MAX = 128 << 20
 # An attempt gets another second for this many bytes of its request.
 UPLOAD_BYTES_PER_SECOND = 1_000_000
-# The codes of OpenSSL for a certificate that does not have the name or the number of the host.
-WRONG_NAME = 62, 64
-
-
-class Broken(Exception):
-    """An attempt has ended without a response. No user sees this."""
-
-    def __init__(self, message: str, is_lasting: bool = False) -> None:
-        super().__init__(message)
-        # Whether another attempt at this server would fail too.
-        self.is_lasting = is_lasting
 
 
 class Response(NamedTuple):
@@ -113,12 +100,13 @@ class Connection(io.RawIOBase):
                 self._socket = socket.create_connection((host, port), limit)
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if scheme == "https":
-                context = _tls(os.environ.get("SSL_CERT_FILE"), os.environ.get("SSL_CERT_DIR"))
-                self._socket = context.wrap_socket(self._socket, server_hostname=host)
+                from .tls import secured
+
+                self._socket = secured(self._socket, host)
         except OSError as error:
             if not is_from_socket(error):
                 raise
-            raise _explained(error) from None
+            raise Broken(f"the connection failed: {error}") from None
         self._socket.settimeout(SLICE)
 
     def _send(self, request: bytes) -> None:
@@ -181,25 +169,3 @@ class Connection(io.RawIOBase):
                     raise Broken(f"the connection failed: {error}") from None
             self._check()
         raise Broken("the server does not answer")
-
-
-@functools.lru_cache(maxsize=1)
-def _tls(file: str | None, _folder: str | None) -> ssl.SSLContext:
-    """OpenSSL itself reads the two variables that are the arguments. Loading the authorities takes a while."""
-    # The authorities of the system can remain, and would hide this mistake behind an unknown issuer.
-    if file and not os.access(file, os.R_OK):
-        raise Broken(f"SSL_CERT_FILE names {file!r}, which cannot be read; correct it", is_lasting=True)
-    return ssl.create_default_context()
-
-
-def _explained(error: OSError) -> Broken:
-    """Adds a remedy to a failed handshake, unless another attempt can succeed."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        remedy = "to trust a private authority, name its certificate in SSL_CERT_FILE"
-        if error.verify_code in WRONG_NAME:
-            remedy = "use a name of the certificate in the address"
-        return Broken(f"no TLS connection is possible: {error.verify_message}; {remedy}", is_lasting=True)
-    if type(error) is ssl.SSLError and not any(word in str(error) for word in ("EOF", "INTERNAL_ERROR")):
-        remedy = "check the port, or use http:// if the server has no TLS"
-        return Broken(f"no TLS connection is possible: {error}; {remedy}", is_lasting=True)
-    return Broken(f"the connection failed: {error}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from .._errors import Error
+from .._errors import Error, Unavailable
 from .._group import Answer as RuleAnswer
 from .._group import Call, Group
 from .._loading import Caught, Slot
@@ -23,23 +23,30 @@ NEWS_BYTES_MAX = 4096
 class ServerGroup(Group[ServerStore]):
     turn: ServerTurn
 
-    def __init__(self, calls: Sequence[Call], caught: Caught, store: ServerStore) -> None:
-        kept = next((call.kept_turn for call in calls if call.kept_turn), None)
+    def __init__(self, calls: Sequence[Call], caught: Caught, store: ServerStore, kept: int | None) -> None:
         super().__init__(calls, caught, ServerTurn(store, kept))
         self._has_kept_turn = kept is not None
         self._may_guess = not any(call.must_read for call in calls)
         for call in calls:
-            call.kept_turn = None
             call.must_read = False
+        self._end_outwaited_calls()
         # The states have all events that were acknowledged before this time.
         self._fresh_at = 0
+
+    def _end_outwaited_calls(self) -> None:
+        """A call that has waited in its line during the whole timeout of another request needs no timeout of its own."""
+        for call in self.calls:
+            assert isinstance(call.store, ServerStore)
+            client = call.store.client
+            if call.began < client.silent_since:
+                call.outcome = Unavailable(f"{client.name}: no server could answer within the timeout; check them")
 
     def guess(self) -> bool:
         if not self._may_guess:
             return False
         cached = [slot.entry.original.peek() for slot in self._slots]
         usable = [folded for folded in cached if folded and folded.is_immutable]
-        if len(usable) < len(cached) or len({folded.moment.end for folded in usable}) > 1:
+        if len(usable) < len(cached) or len({folded.moment.cursor for folded in usable}) > 1:
             return False
         if any(slot.entry.news for slot in self._slots):
             return False
@@ -49,10 +56,11 @@ class ServerGroup(Group[ServerStore]):
         return True
 
     def _load(self) -> bool:
-        if self.guess():
+        if self.guess() or all(call.outcome is not None for call in self.calls):
             return True
+        is_fresh = any(call.has_refused for call in self.calls)
         try:
-            load(self._store(), self._slots, self._caught, is_fresh=False, may_guess=self._may_guess)
+            load(self._store(), self._slots, self._caught, is_fresh=is_fresh, may_guess=self._may_guess)
         except ValueError:
             if not self._split():
                 raise
@@ -86,6 +94,8 @@ class ServerGroup(Group[ServerStore]):
         if not (is_needed and self._moment):
             self.turn.leave(self._store())
             return
+        for call in self._pending:
+            call.has_refused = True
         try:
             answer, asked_at = self._send(None)
         except STALE as error:
@@ -113,7 +123,9 @@ class ServerGroup(Group[ServerStore]):
             self._leave_news(answer, asked_at)
             # Only a node answers a conflict without being sure that it has all events.
             self._note_defeat(1 if answer.is_fresh else 1 / NODE_PATIENCE)
-            self._keep_turn()
+            if any(call.outcome is None for call in self._pending):
+                self.kept_turn = self.turn.hand_over()
+            self.turn.leave(self._store())
             return False
         numbers = range(answer.stored, answer.stored + len(self._drafts))
         self._settle(numbers)
@@ -141,13 +153,6 @@ class ServerGroup(Group[ServerStore]):
     def _leave_news(self, answer: Answer, asked_at: int) -> None:
         for (slot, earlier), page in zip(self._loaded().items(), answer.pages):
             slot.entry.news = News(earlier.cursor, page, moment_of(page, answer, asked_at))
-
-    def _keep_turn(self) -> None:
-        for call in self._pending:
-            if call.outcome is None:
-                call.kept_turn = self.turn.hand_over()
-                return
-        self.turn.leave(self._store())
 
     def _distrust(self, error: Error) -> None:
         """Lets the next attempt find out with a read which states a refusal concerns."""

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from .._errors import Corrupt, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
-from .._states import now
+from .._states import News, now
 from .._store import Moment, Page
 from .client import Answer, Read, Request
 from .store import ServerStore
@@ -43,9 +43,29 @@ class _ServerLoader(Loader):
         self._is_fresh = is_fresh
         self._may_guess = may_guess
         self._restarted: set[Catchup] = set()
+        self._news: dict[Slot, News] = {}
 
     def _still_holds(self, slot: Slot, earlier: Moment) -> bool:
         return True
+
+    def _take_original(self, slot: Slot) -> Catchup:
+        original = super()._take_original(slot)
+        # The news leave the cache first. If a fold fails on them, the next load asks the server.
+        news, slot.entry.news = slot.entry.news, None
+        if news and news.after == _cursor_of(original):
+            self._news[slot] = news
+        return original
+
+    def _take_spare(self, slot: Slot, original: Catchup) -> Catchup | None:
+        """The server checks only one cursor of a state, so a spare value must be able to share it."""
+        usable = [_cursor_of(original)]
+        if news := self._news.get(slot):
+            usable.append(news.moment.cursor)
+        spare = self._take(slot, slot.entry.spare)
+        if spare and _cursor_of(spare) not in usable:
+            self._taken.remove(spare)
+            return None
+        return spare
 
     def _catch_up(self) -> None:
         is_behind = self._fold_news() or not (self._may_guess and self._are_aligned())
@@ -61,19 +81,17 @@ class _ServerLoader(Loader):
         return [catchup for catchup in self._taken if not catchup.slot.has_failed]
 
     def _are_aligned(self) -> bool:
-        ends = {catchup.moment and catchup.moment.end for catchup in self._working()}
-        return len(ends) <= 1 and None not in ends
+        cursors = set(map(_cursor_of, self._working()))
+        return len(cursors) <= 1 and None not in cursors
 
     def _fold_news(self) -> bool:
         """Folds the pages that the last attempt has got. Returns whether one of them has ended early."""
         has_more = False
         for catchup in self._working():
-            news = catchup.slot.entry.news
-            if news and catchup.moment and catchup.moment.cursor == news.after:
+            news = self._news.get(catchup.slot)
+            if news and news.after == _cursor_of(catchup):
                 self._fold(catchup, news.page, news.moment)
                 has_more |= news.page.has_more
-        for slot in self._slots:
-            slot.entry.news = None
         return has_more
 
     def _read(self, catchups: list[Catchup]) -> bool:
@@ -89,8 +107,7 @@ class _ServerLoader(Loader):
 
     def _next_read(self, catchup: Catchup) -> Read:
         start = catchup.slot.entry.start
-        cursor = catchup.moment.cursor if catchup.moment else start.position
-        return read_after(catchup.slot, cursor or start.after)
+        return read_after(catchup.slot, _cursor_of(catchup) or start.position or start.after)
 
     def _read_alone(self, catchup: Catchup) -> None:
         """A cache never changes a result. So a refusal is final only if it does not depend on a cached value."""
@@ -104,3 +121,7 @@ class _ServerLoader(Loader):
                 catchup.slot.fail(error)
             else:
                 raise
+
+
+def _cursor_of(catchup: Catchup) -> str | None:
+    return catchup.moment.cursor if catchup.moment else None

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import TypeVar
 
-from .._errors import Conflict, Error, MissingEvents, StalePosition
+from .._errors import Closed, Conflict, Error, MissingEvents, StalePosition
 from .._notices import Notices
 from .._store import NOTHING, PAGE, Draft, Page, Scope, Store, in_thread, number_of
 from .._turns import Turn
@@ -51,11 +51,13 @@ class ServerStore(Store):
         return self._watch
 
     def close(self) -> None:
-        self.client.close()
+        # A group must see that this handle is closed before it gets `Closed` from the client.
         super().close()
+        self.client.close()
 
     def check_open(self) -> None:
-        self.client.check_open()
+        if self.is_closed:
+            raise Closed(f"{self.client.name}: the journal is closed; open it again")
 
     def send(self, request: Request) -> Answer:
         answer = self.client.send(request)

@@ -10,7 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 
-from .._errors import Closed, Error
+from .._errors import Error
 from .._native import Interests
 from .._notices import SLICE, Notices, Tickets
 from .._store import Item
@@ -22,6 +22,10 @@ WAIT_MS = 10_000
 VALUES_MAX = 1000
 
 _EVERYTHING: Item = ((), (), (), None)
+
+
+class _Outdated(Exception):
+    """The current request lacks the query of a follower, or no follower waits any more."""
 
 
 class Watch(Notices):
@@ -40,12 +44,12 @@ class Watch(Notices):
             try:
                 cursor = self._continue(queries, cursor, may_wait) if cursor else self._begin(queries)
                 may_wait = True
-            except (Error, ValueError) as error:
+            except _Outdated:
                 # New queries must not keep every request from ending.
                 may_wait = False
-                if self._client.is_closed or not isinstance(error, Closed):
-                    cursor = None
-                    self._give_up()
+            except (Error, ValueError):
+                cursor = None
+                self._give_up()
         self.is_connected = False
 
     def _begin(self, queries: _Queries) -> str:
@@ -60,7 +64,7 @@ class Watch(Notices):
             self._check_need()
             queries.update()
             if may_wait and queries.unasked:
-                raise Closed("another follower has come")
+                raise _Outdated
 
         request = Request([Read(queries.ask(), cursor)], wait_ms=WAIT_MS if may_wait else 0)
         answer = self._client.send(request, check=check)
@@ -75,7 +79,7 @@ class Watch(Notices):
 
     def _check_need(self) -> None:
         if not self._is_needed():
-            raise Closed("no follower waits")
+            raise _Outdated
 
     def _give_up(self) -> None:
         """Each follower gets the error with its own request, if it concerns that follower."""
