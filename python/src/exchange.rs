@@ -245,7 +245,8 @@ fn page_fields(page: &Page) -> PageFields {
             linked.push(pair[0].own.seq().min(pair[1].own.seq()).get());
         }
     }
-    let (end, position) = (page.position.seq().get(), page.position.to_string());
+    let end = page.position.seq().get();
+    let position = page.position.to_string();
     let irregular = irregular_positions(page, &position);
     PageFields(rows, page.has_more, end, position, linked, ends, irregular, page.cursor.to_string())
 }
