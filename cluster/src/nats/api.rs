@@ -31,7 +31,9 @@ const REPEAT: Duration = Duration::from_millis(400);
 /// The reason why a request failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum ApiError {
-    #[error("the stream was deleted, or is not created yet; if that lasts, {RECREATE}")]
+    #[error(
+        "the stream was deleted; {RECREATE} (in a new cluster, wait until the first node has created it)"
+    )]
     Deleted,
     #[error("no NATS server is connected; start the servers, and check the network and the credentials")]
     Disconnected,
