@@ -1,6 +1,14 @@
 //! The condition of an append: optimistic concurrency for the events that match a query.
 
-use crate::{AppendError, CommitId, EventFraming, Filter, OPEN_END, Query, ReadError, Seq, Trims, View};
+use core::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use crate::index::{IndexNeed, Search};
+use crate::{
+    AppendError, CommitId, EventFraming, Filter, OPEN_END, Query, ReadError, ReadRequest, SelectionEnd, Seq,
+    Trims, View,
+};
 
 /// The condition that no event which matches a filter or a query came after a number.
 ///
@@ -110,13 +118,36 @@ impl Condition {
 
     /// Searches the sealed segments of a journal, which no longer change. The result is a condition for that journal
     /// whose [`check`](Self::check) searches only the later events. `None` if that would save nothing.
+    /// Keep `sealed` until that check, so that the journal keeps the index of the later events in memory.
+    ///
+    /// `read` returns bytes of an index file, or `None` if this thread must not wait for the disk.
+    ///
+    /// # Errors
+    /// Returns a read that was declined, or an index to rebuild. The caller must then start again.
     #[doc(hidden)]
-    #[must_use]
-    pub fn searched_in(&self, sealed: &View<EventFraming>) -> Option<Self> {
-        let (from, end) = (self.first(), sealed.written_end());
-        let searched = || (end, sealed.matching(&self.query, from, end).next_back());
-        (from.max(sealed.first()) < end && sealed.is_indexed())
-            .then(|| Self { searched: searched(), ..self.clone() })
+    pub fn searched_in(
+        &self,
+        sealed: &View<EventFraming>,
+        mut read: impl FnMut(ReadRequest) -> Option<Bytes>,
+    ) -> Result<Option<Self>, IndexNeed> {
+        let end = sealed.written_end();
+        let mut left = self.first().max(sealed.first())..end;
+        if left.is_empty() || !sealed.is_indexed() {
+            return Ok(None);
+        }
+        let mut search = Search::default();
+        let mut found = None;
+        while found.is_none() && !left.is_empty() {
+            match search.need() {
+                Some(need @ IndexNeed::Read(request)) => search.handle(&read(request).ok_or(need)?),
+                Some(need @ IndexNeed::Rebuild(_)) => return Err(need),
+                None => search.run(sealed, (&self.query).into(), &mut left, SelectionEnd::Newest, |hit| {
+                    found = Some(hit.seq);
+                    ControlFlow::Break(())
+                }),
+            }
+        }
+        Ok(Some(Self { searched: (end, found), ..self.clone() }))
     }
 
     /// Checks the condition against the written events of a journal. Events without an index count as unknown.
@@ -134,10 +165,13 @@ impl Condition {
             return Err(Unmet::PastEnd { last: end.previous() });
         }
         let mut checked = events.segments().rev().take_while(|segment| segment.end() > from);
-        if let Some(segment) = checked.find(|segment| !segment.is_empty() && segment.events().is_none()) {
+        if let Some(segment) = checked.find(|segment| !segment.is_empty() && !segment.is_indexed()) {
             return Err(Unmet::Unknown { through: segment.end().previous() });
         }
         let (searched_end, found) = self.searched;
+        if events.needs_index_file(from.max(searched_end)) {
+            return Err(Unmet::Unknown { through: end.previous() });
+        }
         let later = events.matching(&self.query, from.max(searched_end), end).next_back();
         if let Some(seq) = later.or(found.filter(|seq| *seq >= events.first())) {
             debug_assert!(seq >= self.first(), "an event that the writer has seen is no conflict");

@@ -59,6 +59,22 @@ pub enum Verify {
     /// If the last record of a segment is longer than 256 KiB, the whole segment is still read. So is a
     /// segment whose [index](Config::index_events) is needed, unless a side file has that index.
     Tail,
+    /// Only the events that no side file has indexed yet, and the last indexed event of each segment. After a clean
+    /// close, that is at most 1 MiB, and a few kilobytes for each segment. Corruption among the other events fails
+    /// the reads that reach it.
+    ///
+    /// The journal keeps its index in side files, and searches them without loading them. A bus, a session and a
+    /// journal of opaque records treat this value like [`Tail`](Self::Tail).
+    Quick,
+}
+
+impl Verify {
+    /// Returns the setting for a journal that cannot leave its index in files.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn at_least_tail(self) -> Self {
+        if matches!(self, Self::Quick) { Self::Tail } else { self }
+    }
 }
 
 /// The settings of a journal. Start with the default and change individual settings. If you use this crate

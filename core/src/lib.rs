@@ -119,13 +119,15 @@ mod seq;
 pub mod session;
 mod time;
 
-/// The side files of sealed segments, from which a large bus starts without reading its events.
+/// The side files of segments, from which a large journal opens without reading its events.
 #[doc(hidden)]
 pub mod side {
     pub use crate::index::identities::{
         Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
     };
-    pub use crate::index::{Fingerprint, SideFile, StoredIndex};
+    pub use crate::index::{
+        Fingerprint, IndexFile, IndexFileId, IndexNeed, IndexedPrefix, SideFile, StoredIndex, TierLoad,
+    };
 }
 
 pub use bus::retention::{DiskUsage, Retention, TrimReason};

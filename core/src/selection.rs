@@ -2,17 +2,18 @@
 //!
 //! A plan takes the places of the next matches from the index. Only planning needs the [`View`], so a reader
 //! takes the journal's lock once for many events. Under that lock, it searches only a part of the last segment.
-//! The next poll searches the sealed segments, in a copy of their indexes.
+//! The next poll searches the sealed segments, in a copy of their indexes. It asks for the blocks of those indexes
+//! that are in files.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
-use core::ops::Range;
+use core::ops::{ControlFlow, Range};
 
 use bytes::{Buf as _, Bytes};
 
 use crate::framing::{Frame, Front, front};
 use crate::index::missing::Absence;
-use crate::index::{Extent, ReadSpan};
+use crate::index::{Hit, IndexNeed, ReadSpan, Search};
 use crate::{
     EventFraming, History, IoFailure, Layout, OPEN_END, Position, Query, ReadError, ReadRequest, SegmentId,
     Seq, Trims, View,
@@ -32,6 +33,24 @@ pub enum SelectionEnd {
     Newest,
 }
 
+impl SelectionEnd {
+    /// Takes the item at this end.
+    pub(crate) fn next_of<T>(self, items: &mut impl DoubleEndedIterator<Item = T>) -> Option<T> {
+        match self {
+            Self::Oldest => items.next(),
+            Self::Newest => items.next_back(),
+        }
+    }
+
+    /// Moves this end of `left` past some searched numbers.
+    pub(crate) fn pass(self, left: &mut Range<Seq>, searched: Range<Seq>) {
+        match self {
+            Self::Oldest => left.start = searched.end.min(left.end),
+            Self::Newest => left.end = searched.start.max(left.start),
+        }
+    }
+}
+
 /// The result of [`SelectionCursor::poll`].
 #[doc(hidden)]
 #[derive(Debug)]
@@ -42,6 +61,8 @@ pub enum SelectionStep {
     Plan,
     /// The caller must read these bytes and pass them to [`SelectionCursor::handle_read`].
     Read(ReadRequest),
+    /// The caller must do this work and call [`SelectionCursor::handle_index`].
+    Index(IndexNeed),
     /// All events were returned, or there was an error.
     End,
 }
@@ -70,6 +91,7 @@ pub struct SelectionCursor {
     plan_events: Option<usize>,
     /// The numbers that the next poll searches at one end, and the sealed segments that have them.
     deferred: Option<(SelectionEnd, Range<Seq>, Arc<View<EventFraming>>)>,
+    search: Search,
     span: ReadSpan,
     /// The number of events that the next read may cover besides the first.
     ahead: usize,
@@ -91,17 +113,10 @@ struct Planned {
 }
 
 impl Planned {
-    fn new(found: &Extent<'_>, view: &View<EventFraming>) -> Self {
-        let Extent { seq, segment, offset } = *found;
+    fn new(hit: Hit<'_>, view: &View<EventFraming>) -> Self {
+        let Hit { seq, segment, bytes } = hit;
         let frame = view.frame_in_memory(seq);
-        Self {
-            seq,
-            segment: segment.id(),
-            layout: segment.layout(),
-            bytes: offset..found.end(),
-            frame,
-            is_sparse: true,
-        }
+        Self { seq, segment: segment.id(), layout: segment.layout(), bytes, frame, is_sparse: true }
     }
 
     /// Returns the frame, if it is read. A caller that keeps it must not keep the events of other entities in memory.
@@ -113,7 +128,8 @@ impl Planned {
     fn take(&mut self, mut own: Bytes, base: u64) -> Result<(), ReadError> {
         let Self { seq: expected, segment, .. } = *self;
         let (read, end) = (own.len(), base + own.len() as u64);
-        let position = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX).min(read);
+        let position =
+            |offset: u64| usize::try_from(offset.saturating_sub(base)).unwrap_or(usize::MAX).min(read);
         // Unlike a slice, this allocates nothing if the event was read alone.
         own.truncate(position(self.bytes.end));
         own.advance(position(self.bytes.start));
@@ -149,6 +165,7 @@ impl SelectionCursor {
             newest: VecDeque::new(),
             plan_events: None,
             deferred: None,
+            search: Search::default(),
             span: ReadSpan::QUERY,
             ahead: 0,
             failed: None,
@@ -207,6 +224,7 @@ impl SelectionCursor {
 
     fn retain(&mut self, keeps: impl Fn(Seq) -> bool) {
         self.deferred = None;
+        self.search = Search::default();
         self.oldest.retain(|planned| keeps(planned.seq));
         self.newest.retain(|planned| keeps(planned.seq));
     }
@@ -224,25 +242,42 @@ impl SelectionCursor {
         if self.failed.is_some() || self.unchecked.is_some() || self.covered.is_some() {
             return true;
         }
-        if let Some((end, range, sealed)) = self.deferred.take() {
+        if self.search.need().is_none()
+            && let Some((end, mut range, sealed)) = self.deferred.take()
+        {
             if end == SelectionEnd::Oldest && self.plan_events.is_none() {
                 sealed.prefetch((&self.query).into(), range.start, range.end);
             }
-            self.search(end, range, &sealed);
+            self.search(end, &mut range, &sealed);
+            if self.search.need().is_some() {
+                self.deferred = Some((end, range, sealed));
+            }
         }
-        !self.unplanned.is_empty() && self.plans(end).0.is_empty()
+        self.search.need().is_none() && !self.unplanned.is_empty() && self.plans(end).0.is_empty()
     }
 
-    /// Whether an event was found, and not returned yet.
+    /// Whether an event was found and not returned yet, or an index file may have one.
     #[must_use]
     pub fn has_planned(&self) -> bool {
-        !self.oldest.is_empty() || !self.newest.is_empty()
+        !self.oldest.is_empty() || !self.newest.is_empty() || self.search.need().is_some()
+    }
+
+    /// Takes the answer to a [`SelectionStep::Index`].
+    pub fn handle_index(&mut self, answer: &[u8]) {
+        if let Some(IndexNeed::Rebuild(_)) = self.search.need() {
+            // This copy of the view still has the bad file.
+            self.deferred = None;
+        }
+        self.search.handle(answer);
     }
 
     /// Returns the next event at one end, or what is needed to get it.
     pub fn poll(&mut self, end: SelectionEnd) -> SelectionStep {
         if self.needs_plan(end) {
             return SelectionStep::Plan;
+        }
+        if let Some(need) = self.search.need() {
+            return SelectionStep::Index(need);
         }
         let (own, other) = self.plans(end);
         if own.is_empty() {
@@ -322,7 +357,7 @@ impl SelectionCursor {
             None => {}
         }
         let Range { start: from, end: to } = self.unplanned;
-        if from >= to || !self.plans(end).0.is_empty() {
+        if from >= to || !self.plans(end).0.is_empty() || self.search.need().is_some() {
             return Ok(());
         }
         let (mut start, mut stop, is_back) = (from, to, end == SelectionEnd::Newest);
@@ -337,38 +372,42 @@ impl SelectionCursor {
         let border = sealed.map_or(start, |sealed| sealed.written_end().clamp(start, stop));
         match sealed.filter(|_| if is_back { border == stop } else { border > start }) {
             Some(sealed) => self.deferred = Some((end, start..border, Arc::clone(sealed))),
-            None => self.search(end, view.short_search((&self.query).into(), border..stop, is_back), view),
+            None => {
+                let mut range = view.short_search((&self.query).into(), border..stop, is_back);
+                self.search(end, &mut range, view);
+            }
         }
         Ok(())
     }
 
     /// Plans the matches that are nearest to one end of the unplanned numbers. `sound` has no trimmed or lost
-    /// events.
-    fn search(&mut self, end: SelectionEnd, sound: Range<Seq>, view: &View<EventFraming>) {
-        debug_assert!(self.plans(end).0.is_empty(), "a plan is used up before the next one");
-        debug_assert!(!sound.is_empty(), "each search makes progress");
+    /// events, and keeps the numbers that are not searched yet.
+    fn search(&mut self, end: SelectionEnd, sound: &mut Range<Seq>, view: &View<EventFraming>) {
         let count =
             self.plan_events.unwrap_or(if end == SelectionEnd::Oldest { PLAN_EVENTS.start } else { 1 });
-        let matches = view.matches((&self.query).into(), sound.start, sound.end);
-        let planned = |found| Planned::new(&found, view);
-        // A plan with fewer events than its limit has searched the whole range.
-        let last_of_full = |plan: &VecDeque<Planned>| plan.get(count - 1).map(|last| last.seq);
-        match end {
+        let plan = match end {
             SelectionEnd::Oldest => {
                 assert_eq!(sound.start, self.unplanned.start, "a search skips no older event");
-                self.oldest.extend(matches.take(count).map(planned));
-                self.unplanned.start = last_of_full(&self.oldest).map_or(sound.end, Seq::next);
+                &mut self.oldest
             }
             SelectionEnd::Newest => {
                 assert_eq!(sound.end, self.unplanned.end, "a search skips no newer event");
-                self.newest.extend(matches.rev().take(count).map(planned));
-                self.unplanned.end = last_of_full(&self.newest).unwrap_or(sound.start);
+                &mut self.newest
             }
+        };
+        self.search.run(view, (&self.query).into(), sound, end, |hit| {
+            plan.push_back(Planned::new(hit, view));
+            if plan.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        match end {
+            SelectionEnd::Oldest => self.unplanned.start = sound.start,
+            SelectionEnd::Newest => self.unplanned.end = sound.end,
         }
         debug_assert!(
             self.oldest.iter().chain(self.newest.iter().rev()).is_sorted_by(|a, b| a.seq < b.seq),
             "the plans have each event once, in order"
         );
-        self.plan_events = Some((4 * count).min(PLAN_EVENTS.end));
+        let is_complete = self.search.need().is_none();
+        self.plan_events = Some(if is_complete { (4 * count).min(PLAN_EVENTS.end) } else { count });
     }
 }

@@ -17,7 +17,9 @@ pub use crate::event_store::remote::store_on;
 pub use crate::event_store::remote::turns::{SharedTurn, SharedTurns};
 pub use crate::journal::decide::folded::{decide_on, read_state};
 pub use crate::journal::decide::host::{Host, Locked, Wait};
-pub use crate::journal::side_files::{RunningJournal, Unshared, store_index};
+pub use crate::journal::side_files::{
+    RunningJournal, Unshared, adopt_side_files, load_tier, serve_index, store_index, store_last_index,
+};
 pub use crate::platform::codes;
 pub use crate::session::opening::{BlockingJournal, SessionJournals, restore_engine};
 pub use crate::session::provenance::{open_request, provenance};

@@ -18,5 +18,6 @@ pub(crate) mod server_flags;
 pub(crate) mod source;
 pub mod units;
 pub(crate) mod values;
+pub(crate) mod verified;
 
 pub use crate::deprecated::lines;

@@ -183,7 +183,8 @@ impl Survey {
             return;
         };
         let known = self.manifest().map_or(Some(Manifest::UNCHECKED), |manifest| manifest.understated);
-        let is_whole = verify == Verify::All || self.files.len() == 1;
+        let has_skipped_last = view.last().is_some_and(crate::SegmentView::has_stored_index);
+        let is_whole = verify == Verify::All || self.files.len() == 1 && !has_skipped_last;
         self.extent = Some(Extent {
             oldest: oldest.id.0,
             stated_first: report.stated_first,

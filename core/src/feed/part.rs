@@ -6,6 +6,7 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use crate::SelectionEnd::Oldest;
+use crate::index::IndexNeed;
 use crate::{
     EventFraming, Framing as _, IoFailure, Query, ReadError, ReadRequest, SelectionCursor, SelectionStep,
     Seq, View,
@@ -38,6 +39,8 @@ pub enum PartStep {
     Plan,
     /// The caller must read these bytes and pass them to [`Part::handle_read`].
     Read(ReadRequest),
+    /// The caller must do this work and call [`Part::handle_index`].
+    Index(IndexNeed),
     /// The part is complete.
     Done,
 }
@@ -61,6 +64,7 @@ impl Part {
                 }
                 SelectionStep::Plan => break,
                 SelectionStep::Read(request) => return PartStep::Read(request),
+                SelectionStep::Index(need) => return PartStep::Index(need),
                 SelectionStep::End => {
                     self.stage = Stage::Done;
                     return PartStep::Done;
@@ -95,6 +99,11 @@ impl Part {
     /// Takes the result of a [`PartStep::Read`].
     pub fn handle_read(&mut self, answer: Result<Bytes, IoFailure>) {
         self.cursor.handle_read(Oldest, answer);
+    }
+
+    /// Takes the answer to a [`PartStep::Index`].
+    pub fn handle_index(&mut self, answer: &[u8]) {
+        self.cursor.handle_index(answer);
     }
 
     pub(crate) fn into_frames(self) -> (Range<Seq>, Vec<Bytes>) {

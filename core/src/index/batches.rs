@@ -3,7 +3,8 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::numbers::{Fields, Numbers, Packed, Parts};
+use super::numbers::{Packed, blocks};
+use super::sections::{Fields, Parts, Tier};
 use super::{SegmentView, View};
 use crate::{Framing, Seq};
 
@@ -23,13 +24,18 @@ impl Batches {
     }
 
     pub(super) fn encode(&self, out: &mut Parts) {
-        Packed::new(self.linked.iter().flat_map(|words| words.iter().copied())).encode(out);
+        Packed::new(self.linked.iter().flat_map(|words| words.iter().copied())).encode(Tier::Batches, out);
     }
 
     /// Reads the bits of a segment with this many records.
     pub(super) fn decode(fields: &mut Fields, records: u64) -> Option<Self> {
-        let words = Packed::decode(fields).filter(|words| words.len() as u64 <= records.div_ceil(64))?;
-        let linked = (words.len() > 0).then(|| Arc::new(Numbers::Packed(words).iter().collect()));
+        let words = Packed::decode(Tier::Batches, fields)
+            .filter(|words| words.len() as u64 <= records.div_ceil(64))?;
+        let mut unpacked = Vec::with_capacity(words.len());
+        for block in blocks(0..words.len()) {
+            unpacked.extend(words.part(block));
+        }
+        let linked = (words.len() > 0).then(|| Arc::new(unpacked));
         Some(Self { linked, unread: 0 })
     }
 

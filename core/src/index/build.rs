@@ -1,4 +1,4 @@
-//! Builds the index of events for a running journal that was opened without one.
+//! Builds the index of events for a running journal that was opened without one, or whose index file is bad.
 //!
 //! From the start of a build, commits add their events to an index of the last segment, as always. So the
 //! events to read from the files do not grow, and the build ends however fast the writers are. Each finished
@@ -9,9 +9,9 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::{EventIndex, SegmentView, SparseIndex, View};
+use super::{EventIndex, IndexFileId, SegmentView, SparseIndex, View};
 use crate::framing::{Frame, Front, front};
-use crate::{EventFraming, IoCause, IoFailure, Layout, ReadError, ReadRequest, SegmentId, Seq};
+use crate::{EventFraming, Framing, IoCause, IoFailure, Layout, ReadError, ReadRequest, SegmentId, Seq};
 
 /// Reads the events of one segment that are missing in its index. It needs no access to the journal.
 ///
@@ -101,9 +101,33 @@ impl IndexBuilder {
 }
 
 impl SegmentView {
-    /// The events that are not in the index.
+    /// The events that are not in the index in memory.
     pub(super) fn unindexed(&self) -> Range<Seq> {
         self.first..Seq::new(self.end.get().saturating_sub(self.events.as_deref().map_or(0, EventIndex::len)))
+    }
+
+    /// Identifies the index file, if the first events are indexed only there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn index_file(&self) -> Option<IndexFileId> {
+        self.file_in_use().map(super::IndexFile::id)
+    }
+
+    fn builder(&self, seed: u64, turn: Arc<()>) -> IndexBuilder {
+        let left = self.unindexed();
+        IndexBuilder {
+            segment: self.id,
+            layout: self.layout,
+            // Files of events have no header.
+            offset: 0,
+            end: self.end_before(left.end),
+            is_whole: self.events.is_none(),
+            left,
+            need: 0,
+            known: self.index.clone(),
+            index: EventIndex::new(seed),
+            _turn: turn,
+        }
     }
 }
 
@@ -113,7 +137,7 @@ impl View<EventFraming> {
     #[must_use]
     pub fn is_indexed(&self) -> bool {
         // A build ends with the oldest segment.
-        self.segments.front().is_none_or(|oldest| oldest.events().is_some())
+        self.segments.front().is_none_or(SegmentView::is_indexed)
     }
 
     /// Returns a builder for the newest segment that needs one, unless another builder exists. From now on, new
@@ -125,25 +149,22 @@ impl View<EventFraming> {
         let turn = Arc::new(());
         self.builder = Arc::downgrade(&turn);
         self.segments.back_mut()?.events.get_or_insert_with(|| Arc::new(EventIndex::new(seed)));
-        let segment = self.segments.iter().rfind(|segment| segment.events().is_none())?;
-        let left = segment.unindexed();
-        Some(IndexBuilder {
-            segment: segment.id,
-            layout: segment.layout,
-            // Files of events have no header.
-            offset: 0,
-            end: segment.end_before(left.end),
-            is_whole: segment.events.is_none(),
-            left,
-            need: 0,
-            known: segment.index.clone(),
-            index: EventIndex::new(seed),
-            _turn: turn,
-        })
+        let segment = self.segments.iter().rfind(|segment| !segment.is_indexed())?;
+        Some(segment.builder(seed, turn))
+    }
+}
+
+#[doc(hidden)]
+impl<F: Framing> View<F> {
+    /// Returns a builder for the events of a bad index file. `None` if the view no longer uses that file.
+    #[must_use]
+    pub fn rebuilder(&self, bad: IndexFileId, seed: u64) -> Option<IndexBuilder> {
+        let segment = self.segments.iter().find(|segment| segment.index_file() == Some(bad))?;
+        Some(segment.builder(seed, Arc::default()))
     }
 
     /// Takes the index of a finished builder. Ignores it if its segment was removed, or no longer needs it.
-    pub(crate) fn add_index(&mut self, built: IndexBuilder) {
+    pub fn add_index(&mut self, built: IndexBuilder) {
         self.sealed = None;
         let Some(segment) = self.segments.iter_mut().rfind(|segment| segment.id == built.segment) else {
             return;
@@ -156,6 +177,10 @@ impl View<EventFraming> {
             index.append(later);
         }
         segment.events = Some(Arc::new(index));
+        if segment.file.take().is_some() {
+            segment.side.was_bad = true;
+            segment.side.indexed_bytes = Some(0);
+        }
         debug_assert!(segment.unindexed().is_empty(), "a build completes the index");
     }
 }

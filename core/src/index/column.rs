@@ -9,7 +9,8 @@ use hashbrown::HashTable;
 use siphasher::sip::SipHasher13;
 
 use super::packed_column::PackedColumn;
-use super::positions::{List, Stored};
+use super::positions::{Joined, List, Stored};
+use super::sections::FromFile;
 
 /// The most slots in `Growing::recent`.
 const RECENT_MAX: usize = 4096;
@@ -30,34 +31,40 @@ impl Column {
     pub(super) fn push(&mut self, text: &[u8], at: usize) {
         match self {
             Self::Growing(column) => column.push(text, at),
-            // Recovery continues a sealed segment if the creation of the next one is unfinished.
+            // The segment has grown since its index was stored.
             Self::Packed(column) => {
-                let mut unpacked = Self::new(column.seed);
+                let mut unpacked = Growing::new(column.seed);
                 unpacked.append(self, 0);
                 unpacked.push(text, at);
-                *self = unpacked;
+                *self = Self::Growing(unpacked);
             }
         }
     }
 
-    /// Adds all events of `later`. Its first event gets the position `first`.
-    pub(super) fn append(&mut self, later: &Self, first: usize) {
-        let add = |(text, list): (&[u8], List<'_>)| {
-            list.iter().for_each(|at| self.push(text, first.saturating_add(at)));
-        };
-        match later {
-            Self::Growing(later) => (0..later.entries.len()).filter_map(|id| later.get(id)).for_each(add),
-            Self::Packed(later) => later.iter().for_each(add),
+    /// Adds all events of `later`, which get these positions.
+    pub(super) fn append(&mut self, later: &Self, positions: Range<usize>) {
+        match self {
+            Self::Growing(column) => column.append(later, positions.start),
+            Self::Packed(column) => *column = join(column, later, positions),
+        }
+    }
+
+    fn for_each_text<'a>(&'a self, visit: impl FnMut((&'a [u8], List<'a>))) {
+        match self {
+            Self::Growing(column) => {
+                (0..column.entries.len()).filter_map(|id| column.get(id)).for_each(visit);
+            }
+            Self::Packed(column) => column.iter().for_each(visit),
         }
     }
 
     /// Returns the events that have a text.
-    pub(super) fn find(&self, text: &[u8]) -> Option<List<'_>> {
+    pub(super) fn find<'a>(&'a self, text: &[u8], fetched: FromFile<'a>) -> Option<List<'a>> {
         match self {
             Self::Growing(column) => {
                 column.get(column.find(hash(column.seed, text), text)? as usize).map(|(_, list)| list)
             }
-            Self::Packed(column) => column.find(text),
+            Self::Packed(column) => column.find(text, fetched),
         }
     }
 
@@ -68,7 +75,7 @@ impl Column {
             let Self::Packed(column) = column else { continue };
             let known = hashed.filter(|(seed, _)| *seed == column.seed);
             let (_, hash) = *hashed.insert(known.unwrap_or_else(|| (column.seed, hash(column.seed, text))));
-            all ^= column.candidates(hash).and_then(<[u8]>::first).unwrap_or(&0);
+            all ^= column.candidates(hash, None).and_then(<[u8]>::first).unwrap_or(&0);
         }
         core::hint::black_box(all);
     }
@@ -78,11 +85,36 @@ impl Column {
         match self {
             Self::Growing(column) => {
                 let hashes: Vec<_> = column.entries.iter().map(|entry| entry.hash).collect();
-                Arc::new(PackedColumn::new((column.seed, events), &hashes, |id| column.get(id)))
+                let get = |id| {
+                    let (text, earlier) = column.get(id)?;
+                    Some((text, Joined { earlier, later: List::EMPTY, shift: events }))
+                };
+                Arc::new(PackedColumn::new((column.seed, events), &hashes, get))
             }
-            Self::Packed(column) => Arc::clone(column),
+            Self::Packed(column) if column.events == events => Arc::clone(column),
+            // Events without tags have followed, and the bytes of an entry depend on the number of events.
+            Self::Packed(column) => join(column, &Self::new(column.seed), column.events..events),
         }
     }
+}
+
+/// Packs two adjacent columns as one. The events of `later` get these positions. Unpacking `earlier` instead would
+/// take several times its memory.
+fn join(earlier: &PackedColumn, later: &Column, positions: Range<usize>) -> Arc<PackedColumn> {
+    let mut texts: Vec<&[u8]> = earlier.iter().map(|(text, _)| text).collect();
+    later.for_each_text(|(text, _)| {
+        if earlier.find(text, None).is_none() {
+            texts.push(text);
+        }
+    });
+    let hashes: Vec<u64> = texts.iter().map(|text| hash(earlier.seed, text)).collect();
+    let get = |id: usize| {
+        let text = *texts.get(id)?;
+        let earlier = earlier.find(text, None).unwrap_or(List::EMPTY);
+        let later = later.find(text, None).unwrap_or(List::EMPTY);
+        Some((text, Joined { earlier, later, shift: positions.start }))
+    };
+    Arc::new(PackedColumn::new((earlier.seed, positions.end), &hashes, get))
 }
 
 /// A column to which events can be added quickly.
@@ -161,6 +193,15 @@ impl Growing {
         self.entries.get_mut(id as usize).into_iter().for_each(|entry| entry.positions.push(at));
     }
 
+    /// Adds all events of `later`. Its first event gets the position `first`.
+    fn append(&mut self, later: &Column, first: usize) {
+        later.for_each_text(|(text, list)| {
+            for at in list.iter() {
+                self.push(text, first.saturating_add(at));
+            }
+        });
+    }
+
     fn slot(&self, ending: u64) -> usize {
         // Fibonacci hashing: the highest bits depend on all bits of the key.
         let [first, second, ..] = ending.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
@@ -236,7 +277,7 @@ mod tests {
     use super::*;
 
     fn positions(column: &Column, text: &[u8]) -> Vec<usize> {
-        column.find(text).map(|list| list.iter().collect()).unwrap_or_default()
+        column.find(text, None).map(|list| list.iter().collect()).unwrap_or_default()
     }
 
     #[test]
@@ -248,6 +289,16 @@ mod tests {
             [a, b, a].iter().enumerate().for_each(|(at, text)| column.push(text, at));
             assert_eq!([positions(&column, a), positions(&column, b)], [vec![0, 2], vec![1]], "{a:?} {b:?}");
         }
+    }
+
+    #[test]
+    fn a_tag_of_all_packed_events_does_not_spread_to_later_events_without_tags() {
+        let mut column = Column::new(7);
+        column.push(b"tag", 0);
+        column.push(b"tag", 1);
+        let grown = Column::Packed(column.packed(2)).packed(300);
+        assert_eq!(grown.events, 300, "a file states only this number");
+        assert_eq!(positions(&Column::Packed(grown), b"tag"), [0, 1]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use core::ops::Range;
 use super::column::Column;
 use super::numbers::Numbers;
 use super::positions::{List, Matches, Set, Stored};
+use super::sections::FromFile;
 use super::{SegmentView, View};
 use crate::query::Wanted;
 use crate::{Event, EventFraming, Filter, Framing as _, LOST_TYPE, SegmentId, Seq, Timestamp};
@@ -137,14 +138,14 @@ impl EventIndex {
             later.len() == 0 || later.first == self.seq(self.offsets.len()),
             "joined indexes are adjacent"
         );
-        let first = self.offsets.len();
+        let positions = self.offsets.len()..self.offsets.len() + later.offsets.len();
         later.offsets.iter().for_each(|offset| self.offsets.push(offset));
         self.digest = self.digest.wrapping_add(later.digest);
         self.last_digest = if later.len() > 0 { later.last_digest } else { self.last_digest };
-        self.sources.append(&later.sources, first);
-        self.event_types.append(&later.event_types, first);
-        self.domains.append(&later.domains, first);
-        self.tags.append(&later.tags, first);
+        self.sources.append(&later.sources, positions.clone());
+        self.event_types.append(&later.event_types, positions.clone());
+        self.domains.append(&later.domains, positions.clone());
+        self.tags.append(&later.tags, positions);
         self.has_lost |= later.has_lost;
         // An entry also stands for slightly newer events. So keep it, even if it is close to the last one.
         let newest = self.age_times.last().map(u64::cast_signed);
@@ -169,7 +170,7 @@ impl EventIndex {
 
     /// Returns the number of events in `from..to` that match the filter.
     pub(crate) fn count(&self, filter: &Filter, from: Seq, to: Seq) -> u64 {
-        let matches = self.search(filter.into(), from, to);
+        let matches = self.search(filter.into(), from, to, None);
         // An event has one text in each field of a filter, so only an intersection needs a search.
         let count = if matches!(matches.set, Set::All(_)) { matches.count() } else { matches.set.len_max() };
         // The lists of a side file may overlap.
@@ -183,7 +184,7 @@ impl EventIndex {
         from: Seq,
         to: Seq,
     ) -> impl DoubleEndedIterator<Item = Place> + use<'a> {
-        self.search(wanted, from, to).filter_map(|at| self.place(at))
+        self.search(wanted, from, to, None).filter_map(|at| self.place(at))
     }
 
     /// Iterates over the events in `from..to` that match, or are placeholders for lost events.
@@ -193,9 +194,9 @@ impl EventIndex {
         from: Seq,
         to: Seq,
     ) -> impl DoubleEndedIterator<Item = Place> + use<'a> {
-        let mut matches = self.search(wanted, from, to);
+        let mut matches = self.search(wanted, from, to, None);
         if self.has_lost
-            && let Some(lost) = self.event_types.find(LOST_TYPE.as_bytes())
+            && let Some(lost) = self.event_types.find(LOST_TYPE.as_bytes(), None)
         {
             matches.set = matches.set.or(Set::List(lost.within(&matches.range)));
         }
@@ -204,30 +205,43 @@ impl EventIndex {
 
     /// Returns a limit for the number of steps that [`matches`](Self::matches) takes.
     pub(super) fn steps_max(&self, wanted: Wanted<'_>, from: Seq, to: Seq) -> usize {
-        self.search(wanted, from, to).set.len_max()
+        self.search(wanted, from, to, None).set.len_max()
     }
 
-    fn search(&self, wanted: Wanted<'_>, from: Seq, to: Seq) -> Matches<'_> {
+    /// Returns the positions of the events in `from..to` that match.
+    pub(super) fn search<'a>(
+        &'a self,
+        wanted: Wanted<'_>,
+        from: Seq,
+        to: Seq,
+        fetched: FromFile<'a>,
+    ) -> Matches<'a> {
         let range = self.range(from, to);
-        let items = wanted.items().filter_map(|(filter, tags)| self.item(filter, tags, &range));
+        let items = wanted.items().filter_map(|(filter, tags)| self.item(filter, tags, &range, fetched));
         Matches { set: items.fold(Set::EMPTY, Set::or), range }
     }
 
     /// Returns the events in `range` that pass a filter and have all the tags. `None` if there can be none.
-    fn item(&self, filter: &Filter, tags: &[Box<str>], range: &Range<usize>) -> Option<Set<'_>> {
+    fn item<'a>(
+        &'a self,
+        filter: &Filter,
+        tags: &[Box<str>],
+        range: &Range<usize>,
+        fetched: FromFile<'a>,
+    ) -> Option<Set<'a>> {
         let mut item = None;
         for tag in tags {
-            narrow(&mut item, &self.tags, core::iter::once(tag.as_bytes()), range)?;
+            narrow(&mut item, &self.tags, core::iter::once(tag.as_bytes()), range, fetched)?;
         }
-        narrow(&mut item, &self.sources, filter.sources().map(str::as_bytes), range)?;
-        narrow(&mut item, &self.event_types, filter.event_types().map(str::as_bytes), range)?;
-        narrow(&mut item, &self.domains, filter.domain_bytes(), range)?;
+        narrow(&mut item, &self.sources, filter.sources().map(str::as_bytes), range, fetched)?;
+        narrow(&mut item, &self.event_types, filter.event_types().map(str::as_bytes), range, fetched)?;
+        narrow(&mut item, &self.domains, filter.domain_bytes(), range, fetched)?;
         Some(item.unwrap_or_else(|| Set::List(List::new(Stored::Run, range.clone()))))
     }
 
     /// Returns the first range of events in `from..to` that are only placeholders for lost events.
     pub(crate) fn lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
-        let lost = self.has_lost.then(|| self.event_types.find(LOST_TYPE.as_bytes()))??;
+        let lost = self.has_lost.then(|| self.event_types.find(LOST_TYPE.as_bytes(), None))??;
         let range = self.range(from, to);
         let lost = lost.within(&range);
         // The positions in a side file may be out of order.
@@ -272,7 +286,16 @@ impl EventIndex {
         (self.earliest? < times.end).then_some(Seq::new(self.age_events.get(low)?))
     }
 
-    const fn seq(&self, at: usize) -> Seq {
+    /// Returns the bytes from the event at a position to the next one. The last event reaches up to `end`. Returns
+    /// `None` if no event can have these bytes.
+    pub(super) fn bytes_of(&self, at: usize, end: u64, fetched: FromFile<'_>) -> Option<Range<u64>> {
+        let offset = |at: usize| self.offsets.get_from(at, fetched).map(|offset| offset & !UNREADABLE);
+        let start = offset(at)?;
+        let next = if at + 1 < self.offsets.len() { offset(at + 1)? } else { end };
+        (start <= next && next <= end).then_some(start..next)
+    }
+
+    pub(super) const fn seq(&self, at: usize) -> Seq {
         Seq::new(self.first.get().saturating_add(at as u64))
     }
 
@@ -296,11 +319,12 @@ fn narrow<'a, 't>(
     column: &'a Column,
     texts: impl ExactSizeIterator<Item = &'t [u8]>,
     range: &Range<usize>,
+    fetched: FromFile<'a>,
 ) -> Option<()> {
     if texts.len() == 0 {
         return Some(());
     }
-    let lists = texts.filter_map(|text| Some(Set::List(column.find(text)?.within(range))));
+    let lists = texts.filter_map(|text| Some(Set::List(column.find(text, fetched)?.within(range))));
     let found = lists.fold(Set::EMPTY, Set::or);
     match found.len_max() {
         0 => return None,
@@ -326,7 +350,8 @@ impl View<EventFraming> {
     ///
     /// # Panics
     /// Panics if the filter is not empty and the view has no index of events.
-    /// [`Config::index_events`](crate::Config::index_events) enables the index.
+    /// [`Config::index_events`](crate::Config::index_events) enables the index. With
+    /// [`Verify::Quick`](crate::Verify::Quick), the view has only the index of the newest events.
     #[must_use]
     pub fn count_matches(&self, filter: &Filter, from: Seq, to: Seq) -> u64 {
         let (from, to) = (from.max(self.first()), to.min(self.written_end()));
@@ -362,7 +387,7 @@ impl View<EventFraming> {
     #[must_use]
     pub fn first_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
         let (from, to) = (from.max(self.first()), to.min(self.written_end()));
-        self.indexes(from, to).find_map(|(_, events)| events.lost(from, to)).inspect(|lost| {
+        self.pieces(from, to).find_map(|piece| piece.index.lost(from, to)).inspect(|lost| {
             debug_assert!(
                 from <= lost.start && lost.start < lost.end && lost.end <= to,
                 "a loss is in the range"
@@ -434,21 +459,26 @@ impl View<EventFraming> {
             let Some(text) = tags.first().map(|tag| &**tag).or_else(|| filter.sources().next()) else {
                 continue;
             };
-            let columns =
-                self.indexes(from, to).map(|(_, it)| if tags.is_empty() { &it.sources } else { &it.tags });
+            let indexes = self.pieces(from, to).map(|piece| piece.index);
+            let columns = indexes.map(|index| if tags.is_empty() { &index.sources } else { &index.tags });
             Column::prefetch(columns, text.as_bytes());
         }
     }
 
-    /// The indexes of the segments that overlap `from..to`.
+    /// The segments that have events of `from..to`.
+    pub(super) fn overlapping(&self, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = &SegmentView> {
+        let begin = self.segments.partition_point(|segment| segment.end() <= from);
+        let end = self.segments.partition_point(|segment| segment.first() < to).max(begin);
+        self.segments.range(begin..end).filter(|segment| !segment.is_empty())
+    }
+
+    /// The indexes of the segments that overlap `from..to`. They must be in memory.
     pub(crate) fn indexes(
         &self,
         from: Seq,
         to: Seq,
     ) -> impl DoubleEndedIterator<Item = (&SegmentView, &EventIndex)> {
-        let begin = self.segments.partition_point(|segment| segment.end() <= from);
-        let end = self.segments.partition_point(|segment| segment.first() < to).max(begin);
-        self.segments.range(begin..end).filter(|segment| !segment.is_empty()).filter_map(move |segment| {
+        self.overlapping(from, to).filter_map(move |segment| {
             // A scan that starts inside a segment has not indexed the events before its start.
             let is_covered = segment.unindexed().end <= from.max(self.first).max(segment.first);
             let events = segment.events.as_deref().filter(|_| is_covered);

@@ -97,10 +97,11 @@ impl View<EventFraming> {
         all.filter_map(|absence| absence.error.map(|_| absence.events))
     }
 
-    /// Whether a written event in a range matches, or may have matched.
+    /// Whether a written event in a range matches or may have matched, or only an index file could rule that out.
     pub(crate) fn may_match(&self, wanted: Wanted<'_>, range: Range<Seq>) -> bool {
         !range.is_empty()
-            && (self.matches(wanted, range.start, range.end).next().is_some()
+            && (self.needs_index_file(range.start)
+                || self.matches(wanted, range.start, range.end).next().is_some()
                 || self.unknown(range).next().is_some())
     }
 

@@ -1,15 +1,21 @@
 //! The state of a journal that readers need: its segments, where their records are, and the newest commits.
 
 mod batches;
+mod blocks;
 mod build;
 mod column;
 mod events;
+mod file;
 pub(crate) mod identities;
+mod memory;
 pub(crate) mod missing;
 mod numbers;
 mod packed_column;
 mod places;
 mod positions;
+mod prefix;
+mod search;
+mod sections;
 mod stored;
 
 use alloc::collections::VecDeque;
@@ -27,7 +33,13 @@ use batches::Batches;
 pub use build::IndexBuilder;
 pub use events::EventPlace;
 pub(crate) use events::{EventIndex, Place};
-pub(crate) use places::{Extent, ReadSpan};
+pub use file::{IndexFile, IndexFileId};
+pub use memory::TierLoad;
+pub(crate) use places::ReadSpan;
+pub use prefix::IndexedPrefix;
+pub(crate) use prefix::PrefixEnd;
+pub use search::IndexNeed;
+pub(crate) use search::{Hit, Search};
 use stored::SideBytes;
 pub use stored::{Fingerprint, SideFile, StoredIndex};
 
@@ -55,9 +67,11 @@ pub struct View<F: Framing> {
     side_bytes: u64,
     /// Alive while an [`IndexBuilder`] works for this view.
     builder: Weak<()>,
-    /// A copy of the sealed segments, which a selection searches without the journal's lock. `None` after they
-    /// have changed.
+    /// A copy of the sealed segments, which a selection searches without the journal's lock. It also has the
+    /// events of the last segment whose index is in a file. `None` after they have changed.
     sealed: Option<Arc<Self>>,
+    /// All such copies that may still be in use.
+    copies: Vec<Weak<Self>>,
     framing: PhantomData<fn() -> F>,
 }
 
@@ -77,6 +91,7 @@ impl<F: Framing> View<F> {
             side_bytes: 0,
             builder: Weak::new(),
             sealed: None,
+            copies: Vec::new(),
             framing: PhantomData,
         }
     }
@@ -173,9 +188,20 @@ impl<F: Framing> View<F> {
 
     /// Makes the copy of the sealed segments, if there is none.
     pub(crate) fn share_sealed(&mut self) {
-        let Some(end) = self.last().map(SegmentView::first).filter(|_| self.sealed.is_none()) else { return };
-        let segments = self.segments.range(..self.segments.len() - 1).cloned().collect();
-        self.sealed = Some(Arc::new(Self { segments, ..Self::empty(end) }.with_trimmed()));
+        if self.sealed.is_some() {
+            return;
+        }
+        let Some(last) = self.last() else { return };
+        let mut segments: VecDeque<_> = self.segments.range(..self.segments.len() - 1).cloned().collect();
+        let mut end = last.first;
+        if last.file_in_use().is_some() {
+            end = last.unindexed().end;
+            segments.push_back(SegmentView { end, events: None, ..last.clone() });
+        }
+        let copy = Arc::new(Self { segments, ..Self::empty(end) }.with_trimmed());
+        self.copies.retain(|copy| copy.strong_count() > 0);
+        self.copies.push(Arc::downgrade(&copy));
+        self.sealed = Some(copy);
     }
 
     /// Returns the copy of the sealed segments. It also has their trimmed events.
@@ -281,8 +307,10 @@ pub struct SegmentView {
     durable_bytes: u64,
     index: SparseIndex,
     batches: Batches,
-    /// Clones of a view share the index, so that cloning stays cheap.
+    /// The index of the last events, or of all. Clones of a view share it, so that cloning stays cheap.
     events: Option<Arc<EventIndex>>,
+    /// The index of the events before those.
+    file: Option<Arc<IndexFile>>,
     has_stored_index: bool,
     side: SideBytes,
     /// The salt of the marks. `None` if there are none.
@@ -305,6 +333,7 @@ impl SegmentView {
             index: SparseIndex::default(),
             batches: Batches::default(),
             events: None,
+            file: None,
             has_stored_index: false,
             side: SideBytes::default(),
             salt: None,
@@ -376,7 +405,7 @@ impl SegmentView {
         self.events.as_ref()?.offset(seq)
     }
 
-    /// The index of the events, if there is a complete one.
+    /// The index of the events, if there is a complete one in memory.
     pub(crate) fn events(&self) -> Option<&EventIndex> {
         self.events.as_deref().filter(|_| self.unindexed().is_empty())
     }

@@ -6,7 +6,9 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _};
+
+use super::sections::{Fields, FromFile, Parts, Section, Tier};
 
 /// The numbers of one block.
 pub(super) const BLOCK: usize = 256;
@@ -35,9 +37,13 @@ impl Numbers {
     }
 
     pub(super) fn get(&self, at: usize) -> Option<u64> {
+        self.get_from(at, None)
+    }
+
+    pub(super) fn get_from(&self, at: usize, fetched: FromFile<'_>) -> Option<u64> {
         match self {
             Self::Growing(numbers) => numbers.get(at).copied(),
-            Self::Packed(numbers) => numbers.get(at),
+            Self::Packed(numbers) => numbers.get(at, fetched),
         }
     }
 
@@ -65,12 +71,12 @@ impl Numbers {
 }
 
 /// Numbers that no longer change. Clones share their bytes.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Packed {
     len: usize,
-    lines: Bytes,
+    lines: Section,
     /// The distances of all blocks. Seven more bytes follow the last one.
-    bits: Bytes,
+    bits: Section,
 }
 
 /// The description of a block.
@@ -116,9 +122,13 @@ impl Line {
     }
 
     /// Returns the number at a position of the block.
-    fn number(self, bits: &[u8], at: usize) -> u64 {
+    fn number(self, bits: &Section, at: usize, fetched: FromFile<'_>) -> u64 {
+        if self.width == 0 {
+            return self.height(at);
+        }
         let bit = at * usize::from(self.width);
-        let word = bits.get((self.start as usize).saturating_add(bit / 8)..).and_then(<[u8]>::first_chunk);
+        let start = (self.start as usize).saturating_add(bit / 8);
+        let word = bits.get(start, 8, fetched).and_then(<[u8]>::first_chunk);
         let mask = u64::MAX.checked_shr(64u32.saturating_sub(self.width.into())).unwrap_or(0);
         self.height(at).wrapping_add(word.map_or(0, |word| u64::from_le_bytes(*word) >> (bit % 8) & mask))
     }
@@ -158,43 +168,43 @@ impl Packed {
             len += block.len();
         }
         bits.resize(if bits.is_empty() { 0 } else { bits.len() + 7 }, 0);
-        Self { len, lines: lines.into_boxed_slice().into(), bits: bits.into_boxed_slice().into() }
+        Self { len, lines: lines.into(), bits: bits.into() }
     }
 
     pub(super) const fn len(&self) -> usize {
         self.len
     }
 
-    pub(super) fn get(&self, at: usize) -> Option<u64> {
-        self.line(at).map(|line| line.number(&self.bits, at % BLOCK))
+    pub(super) fn get(&self, at: usize, fetched: FromFile<'_>) -> Option<u64> {
+        self.line(at, fetched).map(|line| line.number(&self.bits, at % BLOCK, fetched))
     }
 
     /// Iterates over the numbers of a range that is in one block.
     pub(super) fn part(&self, range: Range<usize>) -> impl Iterator<Item = u64> {
-        let line = self.line(range.start);
+        let line = self.line(range.start, None);
         let (line, end) =
             (line.unwrap_or(Line { base: 0, rise: 0, start: 0, width: 0 }), range.end.min(self.len));
-        let bits = &self.bits[..];
-        (range.start..end).map(move |at| line.number(bits, at % BLOCK))
+        (range.start..end).map(move |at| line.number(&self.bits, at % BLOCK, None))
     }
 
-    fn line(&self, at: usize) -> Option<Line> {
-        let bytes: &[u8; LINE_LEN] = self.lines.get(at / BLOCK * LINE_LEN..)?.first_chunk()?;
+    fn line(&self, at: usize, fetched: FromFile<'_>) -> Option<Line> {
+        let bytes: &[u8; LINE_LEN] =
+            self.lines.get(at / BLOCK * LINE_LEN, LINE_LEN, fetched)?.first_chunk()?;
         let mut fields = &bytes[..];
         let (base, rise) = (fields.get_u64_le(), fields.get_u64_le());
         (at < self.len).then(|| Line { base, rise, start: fields.get_u32_le(), width: fields.get_u8() })
     }
 
-    pub(super) fn encode(&self, out: &mut Parts) {
+    pub(super) fn encode(&self, tier: Tier, out: &mut Parts) {
         out.number(self.len as u64);
-        out.0.push(self.lines.clone());
-        out.bytes(&self.bits);
+        out.section_of_known_len(tier, &self.lines);
+        out.section(tier, &self.bits);
     }
 
-    pub(super) fn decode(fields: &mut Fields) -> Option<Self> {
-        let len = usize::try_from(fields.number()?).ok()?;
-        let lines = fields.take(len.div_ceil(BLOCK).checked_mul(LINE_LEN)?)?;
-        Some(Self { len, lines, bits: fields.bytes()? })
+    pub(super) fn decode(tier: Tier, fields: &mut Fields) -> Option<Self> {
+        let len = fields.count()?;
+        let lines = fields.section_of_known_len(tier, len.div_ceil(BLOCK).checked_mul(LINE_LEN)?)?;
+        Some(Self { len, lines, bits: fields.section(tier)? })
     }
 }
 
@@ -202,39 +212,6 @@ impl Packed {
 pub(super) fn blocks(range: Range<usize>) -> impl DoubleEndedIterator<Item = Range<usize>> {
     let all = if range.is_empty() { 0..0 } else { range.start / BLOCK..range.end.div_ceil(BLOCK) };
     all.map(move |block| range.start.max(block * BLOCK)..range.end.min((block + 1) * BLOCK))
-}
-
-/// The bytes of a file, without copies of the long ones.
-#[derive(Default)]
-pub(super) struct Parts(pub(super) Vec<Bytes>);
-
-impl Parts {
-    pub(super) fn number(&mut self, number: u64) {
-        self.0.push(Bytes::copy_from_slice(&number.to_le_bytes()));
-    }
-
-    pub(super) fn bytes(&mut self, bytes: &Bytes) {
-        self.number(bytes.len() as u64);
-        self.0.push(bytes.clone());
-    }
-}
-
-/// The rest of a file that [`Parts`] has written.
-pub(super) struct Fields(pub(super) Bytes);
-
-impl Fields {
-    pub(super) fn number(&mut self) -> Option<u64> {
-        self.0.try_get_u64_le().ok()
-    }
-
-    pub(super) fn bytes(&mut self) -> Option<Bytes> {
-        let len = usize::try_from(self.number()?).ok()?;
-        self.take(len)
-    }
-
-    fn take(&mut self, len: usize) -> Option<Bytes> {
-        (len <= self.0.len()).then(|| self.0.split_to(len))
-    }
 }
 
 #[cfg(test)]

@@ -6,11 +6,12 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _};
 
 use super::column::{hash, number};
-use super::numbers::{Fields, Packed, Parts};
-use super::positions::{List, Stored};
+use super::numbers::Packed;
+use super::positions::{Joined, List, Stored};
+use super::sections::{Fields, FromFile, Parts, Section, Tier};
 
 /// The average number of texts in a bucket.
 const BUCKET_TEXTS: usize = 7;
@@ -25,11 +26,11 @@ const LONG: u8 = u8::MAX;
 pub(super) struct PackedColumn {
     pub(super) seed: u64,
     /// The number of events.
-    events: usize,
+    pub(super) events: usize,
     /// For each bucket, the [`bits`] of all its texts, and the offset of its first entry.
-    buckets: Bytes,
+    buckets: Section,
     /// Each text with its positions, or with their place in `positions`.
-    entries: Bytes,
+    entries: Section,
     positions: Packed,
 }
 
@@ -38,7 +39,7 @@ impl PackedColumn {
     pub(super) fn new<'a>(
         (seed, events): (u64, usize),
         hashes: &[u64],
-        get: impl Fn(usize) -> Option<(&'a [u8], List<'a>)>,
+        get: impl Fn(usize) -> Option<(&'a [u8], Joined<'a>)>,
     ) -> Self {
         let (ends, sorted) = sort_into_buckets(hashes);
         let (mut buckets, mut entries, mut positions) = (Vec::new(), Vec::new(), Vec::new());
@@ -52,34 +53,41 @@ impl PackedColumn {
                 put_list(&list, events, &mut entries, &mut positions);
             }
         }
-        let [buckets, entries] = [buckets, entries].map(|bytes| bytes.into_boxed_slice().into());
+        let [buckets, entries] = [buckets, entries].map(Section::from);
         Self { seed, events, buckets, entries, positions: Packed::new(positions.into_iter().map(u64::from)) }
     }
 
     /// Returns the events that have a text.
-    pub(super) fn find(&self, wanted: &[u8]) -> Option<List<'_>> {
-        let mut entries = self.candidates(hash(self.seed, wanted))?;
-        core::iter::from_fn(|| self.take_entry(&mut entries)).find(|(text, _)| *text == wanted).map(|it| it.1)
+    pub(super) fn find<'a>(&'a self, wanted: &[u8], fetched: FromFile<'a>) -> Option<List<'a>> {
+        let mut entries = self.candidates(hash(self.seed, wanted), fetched)?;
+        loop {
+            let (text, list) = self.take_entry(&mut entries, fetched)?;
+            if text == wanted {
+                return Some(list);
+            }
+        }
     }
 
     /// Returns the entries among which a text with this hash is. `None` if the column certainly lacks it.
-    pub(super) fn candidates(&self, hash: u64) -> Option<&[u8]> {
-        let mut fields = self.buckets.get(bucket(hash, self.buckets.len() / BUCKET_LEN) * BUCKET_LEN..)?;
-        if fields.try_get_u64_le().ok()? & bits(hash) != bits(hash) {
+    pub(super) fn candidates<'a>(&'a self, hash: u64, fetched: FromFile<'a>) -> Option<&'a [u8]> {
+        let field = |at: usize| self.buckets.get(at, 8, fetched)?.try_get_u64_le().ok();
+        let first_entry = |bucket: usize| usize::try_from(field(bucket + 8)?).ok();
+        let bucket = bucket(hash, self.buckets.len() / BUCKET_LEN) * BUCKET_LEN;
+        if field(bucket)? & bits(hash) != bits(hash) {
             return None;
         }
-        let mut next = || usize::try_from(fields.try_get_u64_le().ok()?).ok();
-        let (start, _, end) = (next()?, next(), next());
-        self.entries.get(start..end.unwrap_or(self.entries.len()))
+        let start = first_entry(bucket)?;
+        let end = first_entry(bucket + BUCKET_LEN).unwrap_or(self.entries.len());
+        self.entries.get(start, end.checked_sub(start)?, fetched)
     }
 
     /// Iterates over the texts and their events.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], List<'_>)> {
-        let mut entries = &self.entries[..];
-        core::iter::from_fn(move || self.take_entry(&mut entries))
+        let mut entries = self.entries.whole();
+        core::iter::from_fn(move || self.take_entry(&mut entries, None))
     }
 
-    fn take_entry<'a>(&'a self, rest: &mut &'a [u8]) -> Option<(&'a [u8], List<'a>)> {
+    fn take_entry<'a>(&'a self, rest: &mut &'a [u8], fetched: FromFile<'a>) -> Option<(&'a [u8], List<'a>)> {
         let len = match rest.try_get_u8().ok()? {
             LONG => rest.try_get_u16_le().ok()?,
             len => len.into(),
@@ -90,7 +98,8 @@ impl PackedColumn {
             LONG => {
                 let start = usize::try_from(rest.try_get_u64_le().ok()?).ok()?;
                 let end = start.checked_add(rest.try_get_u32_le().ok()? as usize)?;
-                List::new(Stored::Packed(&self.positions), start..end.min(self.positions.len()).max(start))
+                let end = end.min(self.positions.len()).max(start);
+                List::new(Stored::Packed(&self.positions, fetched), start..end)
             }
             count => {
                 let (count, width) = (usize::from(count), width(self.events));
@@ -102,14 +111,16 @@ impl PackedColumn {
 
     pub(super) fn encode(&self, out: &mut Parts) {
         out.number(self.seed);
-        out.bytes(&self.buckets);
-        out.bytes(&self.entries);
-        self.positions.encode(out);
+        out.section(Tier::Filters, &self.buckets);
+        out.section(Tier::Lists, &self.entries);
+        self.positions.encode(Tier::Lists, out);
     }
 
     pub(super) fn decode(fields: &mut Fields, events: usize) -> Option<Self> {
-        let (seed, buckets, entries) = (fields.number()?, fields.bytes()?, fields.bytes()?);
-        Some(Self { seed, events, buckets, entries, positions: Packed::decode(fields)? })
+        let seed = fields.number()?;
+        let buckets = fields.section(Tier::Filters)?;
+        let entries = fields.section(Tier::Lists)?;
+        Some(Self { seed, events, buckets, entries, positions: Packed::decode(Tier::Lists, fields)? })
     }
 }
 
@@ -123,7 +134,7 @@ fn put_text(text: &[u8], entries: &mut Vec<u8>) {
     entries.put_slice(text);
 }
 
-fn put_list(list: &List<'_>, events: usize, entries: &mut Vec<u8>, positions: &mut Vec<u32>) {
+fn put_list(list: &Joined<'_>, events: usize, entries: &mut Vec<u8>, positions: &mut Vec<u32>) {
     match u8::try_from(list.len()) {
         _ if list.len() == events => entries.put_u8(0),
         Ok(count @ 1..=INLINE_MAX) => {

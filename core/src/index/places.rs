@@ -111,7 +111,11 @@ impl View<EventFraming> {
     pub(crate) fn short_search(&self, wanted: Wanted<'_>, range: Range<Seq>, is_back: bool) -> Range<Seq> {
         let Range { start: from, end: to } = range;
         let steps = |(_, events): (_, &EventIndex)| events.steps_max(wanted, from, to) as u64;
-        if from.until(to) <= STEPS_MAX || self.indexes(from, to).map(steps).sum::<u64>() <= STEPS_MAX {
+        // A journal with a lock searches its index files only in a copy of the view.
+        if from.until(to) <= STEPS_MAX
+            || self.needs_index_file(from)
+            || self.indexes(from, to).map(steps).sum::<u64>() <= STEPS_MAX
+        {
             return range;
         }
         if is_back { Seq::new(to.get() - STEPS_MAX)..to } else { from..Seq::new(from.get() + STEPS_MAX) }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::numbers::Packed;
+use super::sections::FromFile;
 
 /// Where the positions of a [`List`] are.
 #[derive(Clone, Copy)]
@@ -14,7 +15,7 @@ pub(super) enum Stored<'a> {
     Plain(&'a [u32]),
     /// Each position has this many bytes, the lowest first.
     Inline(&'a [u8], usize),
-    Packed(&'a Packed),
+    Packed(&'a Packed, FromFile<'a>),
 }
 
 /// Ascending positions.
@@ -26,6 +27,8 @@ pub(super) struct List<'a> {
 }
 
 impl<'a> List<'a> {
+    pub(super) const EMPTY: Self = Self::new(Stored::Run, 0..0);
+
     pub(super) const fn new(stored: Stored<'a>, left: Range<usize>) -> Self {
         Self { stored, left }
     }
@@ -37,7 +40,7 @@ impl<'a> List<'a> {
             Stored::Inline(bytes, width) => bytes
                 .get(at * width..(at + 1) * width)
                 .map(|bytes| bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte))),
-            Stored::Packed(positions) => positions.get(at),
+            Stored::Packed(positions, fetched) => positions.get(at, fetched),
         };
         position.and_then(|position| usize::try_from(position).ok()).unwrap_or(usize::MAX)
     }
@@ -64,6 +67,25 @@ impl<'a> List<'a> {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
         self.left.clone().map(|at| self.get(at))
+    }
+}
+
+/// The positions of a text in two adjacent indexes.
+pub(super) struct Joined<'a> {
+    pub(super) earlier: List<'a>,
+    pub(super) later: List<'a>,
+    /// The position of the first event of the later index.
+    pub(super) shift: usize,
+}
+
+impl Joined<'_> {
+    pub(super) fn len(&self) -> usize {
+        self.earlier.len() + self.later.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
+        let later = self.later.iter().map(|at| at.saturating_add(self.shift));
+        self.earlier.iter().chain(later)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The side files of a sealed segment, and the format of the one that has its index. They hold only what can
-//! be derived from the segment. So they are written in place, and a file that is torn or stale is built again.
+//! The side files of a segment. They hold only what can be derived from the segment. So they are written in place,
+//! and a file that is torn or stale is built again.
 
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
@@ -7,14 +7,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::batches::Batches;
-use super::numbers::{Fields, Parts};
-use super::{EventIndex, SegmentView, View};
+use super::file::{Body, Described};
+use super::{SegmentView, View};
 use crate::names::FileName;
 use crate::{Framing, JournalName, SegmentId, Seq};
-
-/// The magic and the version of an index.
-const INDEX: u64 = u64::from_le_bytes(*b"SLIX\x02\0\0\0");
 
 /// The kind of a side file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +39,10 @@ impl SideFile {
 pub(super) struct SideBytes {
     index: Option<u64>,
     identities: Option<u64>,
+    /// The bytes of the segment that its index file describes. 0 if the file has to be replaced in any case.
+    pub(super) indexed_bytes: Option<u64>,
+    /// Whether a search has found that the index file is missing or invalid.
+    pub(super) was_bad: bool,
 }
 
 /// Identifies the events of a segment by their numbers, their offsets and their checksums.
@@ -73,67 +73,74 @@ impl Fingerprint {
     }
 }
 
-/// All that a scan learns about the events of a sealed segment.
+impl Body {
+    pub(super) const fn fingerprint(&self) -> Fingerprint {
+        self.events.fingerprint(self.segment.first)
+    }
+
+    /// Whether this is the index of a segment that has an index already.
+    pub(super) fn describes_all_of(&self, segment: &SegmentView) -> bool {
+        Some(self.segment) == segment.described() && Some(self.fingerprint()) == segment.fingerprint()
+    }
+}
+
+/// All that a scan learns about the events of a segment. It is completely in memory.
 #[derive(Clone, Debug)]
 pub struct StoredIndex {
-    first: Seq,
-    /// The length and the salt of the segment.
-    file: (u64, u64),
-    events: EventIndex,
-    batches: Batches,
+    pub(super) body: Body,
+    pub(super) is_version_2: bool,
 }
 
 impl StoredIndex {
-    /// Packs the index of a sealed segment. Returns `None` if it has no index or no salt.
+    /// Packs the index of a segment. Returns `None` if it has no salt, or if its index is not completely in memory.
     #[must_use]
     pub fn of(segment: &SegmentView) -> Option<Self> {
-        let (file, batches) = ((segment.bytes, segment.salt?), segment.batches.clone());
-        Some(Self { first: segment.first, file, events: segment.events()?.packed(), batches })
+        let body = Body {
+            segment: segment.described()?,
+            events: segment.events()?.packed(),
+            batches: segment.batches.clone(),
+        };
+        Some(Self { body, is_version_2: false })
+    }
+
+    /// Adds the events that have followed in a segment. Returns `None` unless this is the index of those before them.
+    #[must_use]
+    pub fn extended_to(self, segment: &SegmentView) -> Option<Self> {
+        if self.fingerprint() != segment.file_in_use()?.body.fingerprint() {
+            return None;
+        }
+        let mut events = self.body.events;
+        if let Some(later) = &segment.events {
+            events.append(later);
+        }
+        Self::of(&segment.clone().with_events(Some(events)))
     }
 
     /// The events that the index describes.
     #[must_use]
-    pub fn fingerprint(&self) -> Fingerprint {
-        self.events.fingerprint(self.first)
+    pub const fn fingerprint(&self) -> Fingerprint {
+        self.body.fingerprint()
     }
 
     /// Returns the bytes of the file.
     #[must_use]
-    pub fn encode(&self) -> Vec<Bytes> {
-        let mut out = Parts::default();
-        [INDEX, self.first.get(), self.file.0, self.file.1].into_iter().for_each(|number| out.number(number));
-        self.events.encode(&mut out);
-        self.batches.encode(&mut out);
-        let checksum = out.0.iter().fold(0, |checksum, part| crc32c::crc32c_append(checksum, part));
-        out.0.push(Bytes::copy_from_slice(&checksum.to_le_bytes()));
-        out.0
+    pub fn encode(&self) -> Vec<u8> {
+        self.body.encode()
     }
 
-    /// Reads a file. Returns `None` if it is corrupt or has another version.
+    /// Reads a file. Returns `None` if it is corrupt or has an unknown version.
     #[must_use]
     pub fn decode(file: &Bytes) -> Option<Self> {
-        let (covered, checksum) = file.split_last_chunk()?;
-        let mut fields = Fields(file.slice_ref(covered));
-        if crc32c::crc32c(covered) != u32::from_le_bytes(*checksum) || fields.number()? != INDEX {
-            return None;
-        }
-        let (first, file) = (Seq::new(fields.number()?), (fields.number()?, fields.number()?));
-        let events = EventIndex::decode(&mut fields, first, file.0)?;
-        let batches = Batches::decode(&mut fields, events.len())?;
-        fields.0.is_empty().then_some(Self { first, file, events, batches })
+        let current = Body::decode(file);
+        let is_version_2 = current.is_none();
+        let body = current.or_else(|| Body::decode_version_2(file))?;
+        body.events.can_be_in(body.segment.bytes).then_some(Self { body, is_version_2 })
     }
 
-    /// Whether this is the index of a segment of which only both ends were read. `file` is its length and its
-    /// salt, and `last` the frame of its last event.
-    pub(crate) fn fits(&self, file: (u64, u64), end: Seq, last: &[u8]) -> bool {
-        self.file == file && self.fingerprint().end == end && self.events.ends_with(last)
-    }
-
-    /// Whether this is the index of a segment that has an index already.
+    /// Whether this is what [`of`](Self::of) would store for a segment.
     #[must_use]
     pub fn equals(&self, segment: &SegmentView) -> bool {
-        Some(self.file) == Some(segment.bytes).zip(segment.salt)
-            && Some(self.fingerprint()) == segment.fingerprint()
+        !self.is_version_2 && self.body.describes_all_of(segment)
     }
 }
 
@@ -142,7 +149,26 @@ impl SegmentView {
     #[doc(hidden)]
     #[must_use]
     pub fn fingerprint(&self) -> Option<Fingerprint> {
-        self.events().map(|events| events.fingerprint(self.first))
+        let Some(file) = self.file_in_use() else {
+            return self.events().map(|events| events.fingerprint(self.first));
+        };
+        let later = self.events.as_ref().map_or(0, |events| events.fingerprint(self.first).digest);
+        let digest = file.body.fingerprint().digest.wrapping_add(later);
+        Some(Fingerprint { first: self.first, end: self.end, digest })
+    }
+
+    pub(super) fn described(&self) -> Option<Described> {
+        Some(Described { first: self.first, bytes: self.bytes, salt: self.salt? })
+    }
+
+    /// The bytes that the index file does not describe.
+    pub(crate) fn bytes_after_index_file(&self) -> u64 {
+        self.bytes.saturating_sub(self.side.indexed_bytes.unwrap_or(0))
+    }
+
+    /// Whether there is an index file, but a better one could be written.
+    pub(crate) fn has_outdated_index_file(&self) -> bool {
+        self.side.indexed_bytes.is_some_and(|bytes| bytes < self.bytes)
     }
 
     /// Whether the index was read from its file.
@@ -157,14 +183,10 @@ impl SegmentView {
         self.salt.is_some() && self.events().is_some_and(|events| !events.is_packed())
     }
 
-    /// Takes the index of a scan that has not read the events.
-    pub(crate) fn take_stored(&mut self, stored: StoredIndex) {
-        self.replace_index(stored);
-        self.has_stored_index = true;
-    }
-
     pub(crate) fn replace_index(&mut self, stored: StoredIndex) {
-        (self.events, self.batches) = (Some(Arc::new(stored.events)), stored.batches);
+        self.events = Some(Arc::new(stored.body.events));
+        self.batches = stored.body.batches;
+        self.file = None;
     }
 
     /// Returns the length of a side file, as [`SideBytes`] has it.
@@ -201,18 +223,32 @@ impl<F: Framing> View<F> {
         whole.map(SegmentView::side_bytes).fold(self.bytes_since(seq), u64::saturating_add)
     }
 
-    /// Returns a segment, unless it is the last one.
-    pub(crate) fn sealed_mut(&mut self, id: SegmentId) -> Option<&mut SegmentView> {
+    pub(crate) fn segment_mut(&mut self, id: SegmentId) -> Option<&mut SegmentView> {
         let at = self.segments.binary_search_by_key(&id, SegmentView::id).ok()?;
-        let is_sealed = at + 1 < self.segments.len();
         self.sealed = None;
-        self.segments.get_mut(at).filter(|_| is_sealed)
+        self.segments.get_mut(at)
     }
 
-    /// Notes the length of a side file. Returns `false` if there is no such sealed segment.
+    /// Returns a segment, unless it is the last one.
+    pub(crate) fn sealed_mut(&mut self, id: SegmentId) -> Option<&mut SegmentView> {
+        if self.last()?.id == id { None } else { self.segment_mut(id) }
+    }
+
+    /// Notes how many bytes of a segment its index file describes.
+    pub(crate) fn note_indexed_bytes(&mut self, segment: SegmentId, bytes: u64) {
+        if let Some(segment) = self.segment_mut(segment) {
+            segment.side.indexed_bytes = Some(bytes);
+        }
+    }
+
+    /// Notes the length of a side file. Returns `false` if there is no such segment, or if it cannot have this file.
     #[doc(hidden)]
     pub fn note_side_file(&mut self, segment: SegmentId, kind: SideFile, len: u64) -> bool {
-        let Some(SegmentView { side, .. }) = self.sealed_mut(segment) else { return false };
+        let segment = match kind {
+            SideFile::Index => self.segment_mut(segment),
+            SideFile::Identities => self.sealed_mut(segment),
+        };
+        let Some(SegmentView { side, .. }) = segment else { return false };
         match kind {
             SideFile::Index => side.index = Some(len),
             SideFile::Identities => side.identities = Some(len),

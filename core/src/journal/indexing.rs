@@ -1,7 +1,8 @@
 //! Adds the index of events to a running journal.
 
 use super::Journal;
-use crate::{EventFraming, IndexBuilder, View};
+use crate::side::{IndexFileId, TierLoad};
+use crate::{EventFraming, Framing, IndexBuilder, View};
 
 #[doc(hidden)]
 impl Journal<EventFraming> {
@@ -22,9 +23,28 @@ impl Journal<EventFraming> {
     pub fn note_refilled(&mut self) {
         self.view.unaccepted.clear();
     }
+}
+
+#[doc(hidden)]
+impl<F: Framing> Journal<F> {
+    /// Works like [`View::rebuilder`].
+    #[must_use]
+    pub fn rebuilder(&self, bad: IndexFileId) -> Option<IndexBuilder> {
+        self.view.rebuilder(bad, self.config.salt_seed)
+    }
 
     /// Takes the index of a finished builder.
     pub fn add_index(&mut self, built: IndexBuilder) {
         self.view.add_index(built);
+    }
+
+    /// Works like [`View::plan_index_memory`].
+    pub fn plan_index_memory(&mut self, bytes_max: usize) -> Option<TierLoad> {
+        self.view.plan_index_memory(bytes_max)
+    }
+
+    /// Works like [`View::add_tier`].
+    pub fn add_tier(&mut self, load: TierLoad) {
+        self.view.add_tier(load);
     }
 }

@@ -3,8 +3,8 @@
 
 use super::Journal;
 use super::commit::{Phase, Unwritten};
-use crate::side::{Fingerprint, SideFile, StoredIndex};
-use crate::{Framing, SegmentId, SegmentView};
+use crate::side::{Fingerprint, IndexFile, SideFile, StoredIndex};
+use crate::{Framing, SegmentId, SegmentView, Verify};
 
 #[doc(hidden)]
 impl<F: Framing> Journal<F> {
@@ -13,7 +13,36 @@ impl<F: Framing> Journal<F> {
     pub fn without_side_file(&self, kind: SideFile, above: u64) -> impl Iterator<Item = &SegmentView> {
         let sealed =
             self.view.segments().rev().skip(1).take_while(|segment| segment.end() > self.view.first());
-        sealed.filter(move |segment| segment.bytes() > above && segment.side_file(kind).is_none())
+        sealed.filter(move |segment| {
+            let is_outdated = kind == SideFile::Index && segment.has_outdated_index_file();
+            segment.bytes() > above && (is_outdated || segment.side_file(kind).is_none())
+        })
+    }
+
+    /// Returns the last segment of a closed journal, if a new index file would save the next opening from reading
+    /// more than `above` bytes.
+    pub fn last_to_index(&self, above: u64) -> Option<&SegmentView> {
+        let last = self.view.last()?;
+        let is_closed = matches!(self.phase, Phase::Closed);
+        (is_closed && !last.is_empty() && last.bytes_after_index_file() > above).then_some(last)
+    }
+
+    /// Notes how many bytes of a segment its index file describes, or would describe if its write had not failed.
+    pub fn note_indexed_bytes(&mut self, segment: SegmentId, bytes: u64) {
+        self.view.note_indexed_bytes(segment, bytes);
+    }
+
+    /// Takes an index file that was just written. With [`Verify::Quick`], it replaces the index in memory.
+    pub fn note_index_file(&mut self, file: IndexFile) {
+        if self.config.verify == Verify::Quick {
+            self.view.use_index_file(file);
+        }
+    }
+
+    /// Whether a sealed segment has an index that is not packed, or an index file that is outdated.
+    pub fn has_index_to_tend(&self) -> bool {
+        let mut sealed = self.view.segments().rev().skip(1);
+        sealed.any(|segment| segment.is_unpacked() || segment.has_outdated_index_file())
     }
 
     /// Returns the newest sealed segment whose index can be packed, and is not packed yet.
@@ -31,16 +60,16 @@ impl<F: Framing> Journal<F> {
         })
     }
 
-    /// Replaces the index of a sealed segment with the same one in its packed form. Returns whether it has.
+    /// Replaces the index of a segment with the same one in its packed form. Returns whether it has.
     pub fn take_packed(&mut self, packed: StoredIndex) -> bool {
-        let segment = self.view.sealed_mut(packed.fingerprint().segment());
+        let segment = self.view.segment_mut(packed.fingerprint().segment());
         segment
             .filter(|segment| packed.equals(segment))
             .map(|segment| segment.replace_index(packed))
             .is_some()
     }
 
-    /// Reserves the room for a side file of a sealed segment, in place of any earlier one. Returns whether the
+    /// Reserves the room for a side file of a segment, in place of any earlier one. Returns whether the
     /// file may exist. After a failed write, a length of 0 releases the room and prevents another attempt.
     pub fn reserve_side_file(&mut self, segment: SegmentId, kind: SideFile, len: u64) -> bool {
         let last = match &self.phase {
@@ -56,7 +85,7 @@ impl<F: Framing> Journal<F> {
             _ => self.active.end.saturating_add(F::MARK_LEN as u64),
         };
         let last = last.max(self.active.extent).max(self.config.segment_bytes);
-        let earlier = self.view.sealed_mut(segment).and_then(|segment| segment.side_file(kind)).unwrap_or(0);
+        let earlier = self.view.segment_mut(segment).and_then(|segment| segment.side_file(kind)).unwrap_or(0);
         let fits = len <= earlier || last.saturating_add(len - earlier) <= self.room(self.sealed_bytes());
         fits && self.view.note_side_file(segment, kind, len)
     }

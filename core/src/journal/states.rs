@@ -50,7 +50,10 @@ impl Journal<EventFraming> {
     /// Whether all events that a state may lack are in memory.
     #[must_use]
     pub fn is_recent(&self, seen: Seen) -> bool {
-        let is_in_memory = |seen: Seen| seen.end >= self.view.written_end() || self.view.tail().has(seen.end);
+        let is_in_memory = |seen: Seen| {
+            let is_in_tail = seen.end >= self.view.written_end() || self.view.tail().has(seen.end);
+            is_in_tail && !self.view.needs_index_file(seen.end)
+        };
         self.view.is_indexed() && self.after_rollbacks(seen).is_some_and(is_in_memory)
     }
 
@@ -68,7 +71,7 @@ impl Journal<EventFraming> {
         let written_end = self.view.written_end();
         let mut frames = Vec::new();
         if seen.end < written_end {
-            if self.view.first_lost(seen.end, written_end).is_some() {
+            if self.view.needs_index_file(seen.end) || self.view.first_lost(seen.end, written_end).is_some() {
                 return None;
             }
             for seq in self.view.matching(query, seen.end, written_end) {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::cursor::{blank_cursor, cursor_of, is_cursor, toggle_losses};
 use super::{After, Answer, Append, EventPositions, Page, Read, Request, StoreId};
 use crate::feed::{Part, PartStep};
+use crate::index::IndexNeed;
 use crate::{
     EventFraming, Filter, Framing as _, History, IoFailure, OPEN_END, Position, Query, ReadError,
     ReadRequest, SelectionCursor, SelectionEnd, SelectionStep, Seq, Trims, View,
@@ -27,6 +28,14 @@ pub trait Source {
 
     /// Reads bytes of a segment. `None` if this thread must not wait for the disk.
     fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>>;
+
+    /// Does what the search of an index file needs. The default is for a journal whose index is in memory.
+    ///
+    /// # Errors
+    /// Fails if this thread must not wait for the disk, or if a bad index cannot be rebuilt.
+    fn serve_index(&mut self, _need: IndexNeed) -> Result<Bytes, Stop> {
+        Err(ReadError::NotIndexed.into())
+    }
 }
 
 /// The kind of place that has the journal. It determines the positions and cursors of an answer.
@@ -323,6 +332,7 @@ impl<S: Source> Lookup<'_, S> {
                 PartStep::Read(request) => {
                     part.handle_read(self.source.read(request).ok_or(Stop::NeedsDisk)?);
                 }
+                PartStep::Index(need) => part.handle_index(&self.source.serve_index(need)?),
                 PartStep::Done => break,
             }
         }
@@ -377,6 +387,7 @@ impl<S: Source> Lookup<'_, S> {
                     let bytes = self.source.read(request).ok_or(Stop::NeedsDisk)?;
                     selection.handle_read(side, bytes);
                 }
+                SelectionStep::Index(need) => selection.handle_index(&self.source.serve_index(need)?),
                 SelectionStep::End => return Ok(None),
             }
         }

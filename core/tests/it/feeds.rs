@@ -44,6 +44,7 @@ impl Reader {
             match part.poll(bytes_max) {
                 PartStep::Plan => part.plan(view)?,
                 PartStep::Read(read) => part.handle_read(Ok(self.store.read(read))),
+                PartStep::Index(_) => panic!("the index is in memory"),
                 PartStep::Done => return Ok(part),
             }
         }

@@ -63,6 +63,7 @@ impl World {
                     PartStep::Plan if part.plan(view).is_err() => return (found, false),
                     PartStep::Plan => {}
                     PartStep::Read(read) => part.handle_read(Ok(self.store.read(read))),
+                    PartStep::Index(_) => panic!("the index is in memory"),
                     PartStep::Done => break,
                 }
             }

@@ -39,7 +39,7 @@ fn build(journal: &mut Events, disk: &Disk) {
 }
 
 fn first_index(journal: &Events) -> Vec<u8> {
-    StoredIndex::of(journal.view().segments().next().unwrap()).unwrap().encode().concat()
+    StoredIndex::of(journal.view().segments().next().unwrap()).unwrap().encode()
 }
 
 /// Returns the condition that no event of this time came after a number.
@@ -146,7 +146,10 @@ fn counts_and_conditions_need_an_index_only_for_the_events_that_they_search() {
     assert_eq!((count(Filter::all(), 9), count(Filter::all().domain(1), 2)), (4, 0));
     assert_eq!(journal.view().first_lost(Seq::new(4), Seq::new(4)), None);
     build(&mut journal, &disk);
-    assert_eq!(none_at(9, 0).searched_in(journal.view_to_search().shared_sealed().unwrap()), None);
+    assert_eq!(
+        none_at(9, 0).searched_in(journal.view_to_search().shared_sealed().unwrap(), |_| None).unwrap(),
+        None
+    );
     let (through, last) = (Seq::new(3), Seq::new(5));
     assert_eq!(
         [2, 3, 5, 6].map(|after| none_at(9, after).check(journal.view())),
@@ -158,8 +161,12 @@ fn counts_and_conditions_need_an_index_only_for_the_events_that_they_search() {
 fn a_condition_that_was_searched_in_advance_keeps_its_conflict_until_the_event_is_trimmed() {
     let (mut journal, _) = written(true, &[1, 2, 3, 4]);
     let sealed = journal.view_to_search().shared_sealed().unwrap().clone();
-    assert_eq!(none_at(2, 3).searched_in(&sealed), None, "no sealed event is left to search");
-    let (searched, seq) = (none_at(2, 1).searched_in(&sealed).unwrap(), Seq::new(2));
+    assert_eq!(
+        none_at(2, 3).searched_in(&sealed, |_| None).unwrap(),
+        None,
+        "no sealed event is left to search"
+    );
+    let (searched, seq) = (none_at(2, 1).searched_in(&sealed, |_| None).unwrap().unwrap(), Seq::new(2));
     assert_eq!(searched.after().get(), 1);
     let without_match = written(true, &[0; 4]).0;
     assert_eq!(

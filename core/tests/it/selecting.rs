@@ -88,6 +88,7 @@ impl World {
                 }
                 SelectionStep::Plan => cursor.plan(end, self.journal.view())?,
                 SelectionStep::Read(request) => cursor.handle_read(end, self.read(request)),
+                SelectionStep::Index(_) => panic!("the index is in memory"),
                 SelectionStep::End => return Ok(None),
             }
         }
@@ -498,6 +499,7 @@ fn plans_and_reads_grow_with_the_events_that_the_caller_has_taken() {
                     reads.push(request.len / EVENT_BYTES);
                     cursor.handle_read(end, world.read(request));
                 }
+                SelectionStep::Index(_) => panic!("the index is in memory"),
                 SelectionStep::End => break,
             }
         }

@@ -68,7 +68,7 @@ fn sealed(view: &Events) -> impl Iterator<Item = &SegmentView> {
 }
 
 fn index_files(view: &Events) -> Vec<Bytes> {
-    sealed(view).map(|segment| StoredIndex::of(segment).unwrap().encode().concat().into()).collect()
+    sealed(view).map(|segment| StoredIndex::of(segment).unwrap().encode().into()).collect()
 }
 
 /// Scans after `prepare`. Also returns the number of bytes that the scan itself has read.

@@ -88,6 +88,7 @@ impl Store {
                 SelectionStep::Event(frame) => frames.push(frame),
                 SelectionStep::Plan => cursor.plan(end, self.view())?,
                 SelectionStep::Read(read) => cursor.handle_read(end, Ok(self.read(read))),
+                SelectionStep::Index(_) => panic!("the index is in memory"),
                 SelectionStep::End => return Ok(numbers(&frames)),
             }
         }

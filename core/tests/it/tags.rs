@@ -199,7 +199,7 @@ fn query() -> impl Strategy<Value = Query> {
 /// Replaces each sealed index with one that was read from the bytes of its file.
 fn pack(journal: &mut Events) {
     while let Some(segment) = journal.unpacked() {
-        let file: Bytes = StoredIndex::of(segment).unwrap().encode().concat().into();
+        let file: Bytes = StoredIndex::of(segment).unwrap().encode().into();
         assert!(journal.take_packed(StoredIndex::decode(&file).unwrap()));
     }
 }
@@ -237,7 +237,7 @@ proptest! {
             let (from, to) = (Seq::new(from / 3), Seq::new(from / 3 + len));
             let condition = Condition::unmatched(query.clone(), from);
             let sealed = journal.view_to_search().shared_sealed().unwrap().clone();
-            if let Some(searched) = condition.searched_in(&sealed) {
+            if let Some(searched) = condition.searched_in(&sealed, |_| None).unwrap() {
                 for view in [journal.view(), trimmed.view()] {
                     prop_assert_eq!(searched.check(view), condition.check(view));
                 }

@@ -12,6 +12,7 @@ use super::opening::{OpenedBus, open_bus};
 use super::recording::Records;
 use super::{BusOpenError, BusSettings, Closer, EventBus, Inner, State};
 use crate::clock::{seeded, timestamp};
+use crate::journal::side_files::IndexFiles;
 use crate::journal::{EVENT_JOURNAL, Journal};
 use crate::poisoned::Poisoned;
 use crate::store::files::directory::Directory;
@@ -72,10 +73,12 @@ impl EventBus {
         let (records_lease, events_lease) = (lease(SUBSCRIPTIONS)?, lease(EVENT_JOURNAL)?);
         let OpenedBus { events, records, restore, budget, has_chosen_size } =
             open_bus(directory.disk(), &settings, limits, SizeRules::default())?;
+        let index_files = IndexFiles { above: budget.side_files_above, is_left_to_bus: true };
+        let no_files = IndexFiles { above: u64::MAX, ..index_files };
         let (records, subscriptions) =
-            Journal::start(records, records_lease, &budget.records_config(&settings.events), None)?;
+            Journal::start(records, records_lease, &budget.records_config(&settings.events), no_files)?;
         let (events, report) =
-            Journal::start(events, events_lease, &budget.events_config(&settings.events), None)?;
+            Journal::start(events, events_lease, &budget.events_config(&settings.events), index_files)?;
         let config = budget.config;
         let (own, default) = (config.retention, Retention::default());
         let drops_by_default =

@@ -72,16 +72,20 @@ impl EventStore {
     /// Opens the store in a directory, and creates both if they are missing. Only one handle and its clones can have a
     /// directory open.
     ///
+    /// The call reads little, however large the store is, because it uses [`Verify::Quick`](crate::Verify::Quick). Each
+    /// event is verified when it is read.
+    ///
     /// # Errors
     /// Fails if the directory is [locked](StoreError::Locked), corrupt or unusable. No event is changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         let directory = Directory::open(path).map_err(|error| StoreError::of_opening(&error.into()))?;
         check_no_node(&**directory.disk()).map_err(|message| StoreError::Locked { message })?;
-        EventJournal::open_in(&directory).map(Self::from).map_err(|error| StoreError::of_opening(&error))
+        let journal = EventJournal::open_in(&directory, strandline_core::Verify::Quick);
+        journal.map(Self::from).map_err(|error| StoreError::of_opening(&error))
     }
 
     /// Works like [`open`](Self::open) with other settings, or on another disk, such as
-    /// [`Directory::in_memory`].
+    /// [`Directory::in_memory`]. The default settings verify all events, so set [`Config::verify`] for a large store.
     ///
     /// # Errors
     /// Returns the errors of `open`.

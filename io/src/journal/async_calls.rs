@@ -139,11 +139,8 @@ impl EventJournal {
         condition: Option<&Condition>,
         drafts: impl Fn() -> D,
     ) -> Result<Range<Seq>, AppendError> {
-        if condition.is_some() {
-            self.ensure_index_async().await?;
-        }
-        let searched = self.search_sealed(condition)?;
-        let condition = searched.as_ref().or(condition);
+        let searched = self.search_sealed_async(condition).await?;
+        let condition = searched.condition.as_ref().or(condition);
         let append = || self.append_with_ticket(|state| state.append_if(condition, drafts()));
         let last = self.append_with_room(append).await?;
         Ok(batch_range(last, drafts().len()))

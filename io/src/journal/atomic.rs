@@ -124,7 +124,7 @@ impl EventJournal {
             let receipt = Receipt { first: state.core()?.next_seq(), time: timestamp() };
             let pending = state.append_at(
                 receipt.time,
-                searched.as_ref().or(condition),
+                searched.condition.as_ref().or(condition),
                 drafts.iter().map(OwnedDraft::parts),
             )?;
             if !pending.is_conflict {
@@ -148,7 +148,7 @@ impl EventJournal {
         drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Range<Seq>, AppendError> {
         let searched = self.search_sealed(condition)?;
-        let condition = searched.as_ref().or(condition);
+        let condition = searched.condition.as_ref().or(condition);
         let last = self.append_waiting(|state| state.append_if(condition, drafts.clone()))?;
         Ok(batch_range(last, drafts.len()))
     }
@@ -180,7 +180,7 @@ impl EventJournal {
         drafts: impl Drafts<'a, EventFraming>,
     ) -> Result<Ticket<EventFraming>, AppendError> {
         let searched = self.search_sealed(condition)?;
-        let condition = searched.as_ref().or(condition);
+        let condition = searched.condition.as_ref().or(condition);
         self.append_with_ticket(|state| state.append_if(condition, drafts))
     }
 }

@@ -6,6 +6,7 @@
 //! - It preallocates space, and prepares a spare: a file of zeros that becomes the next segment.
 //! - It removes trimmed segments.
 //! - It lets a worker pack and store the index of a sealed segment. In a bus, the retention thread does that.
+//! - After a close, it stores the index of the last segment.
 //!
 //! The thread sleeps until another thread wakes it or the core's next deadline is reached. Without work and
 //! without a deadline it retires, and the next wake-up starts a new one. So an idle journal has no thread. If
@@ -18,7 +19,7 @@ use strandline_core::{CommitId, Config, Framing, Monotonic, SegmentId, SegmentVi
 
 use crate::journal::commit::LeadUntil;
 use crate::journal::shared::{Parked, Shared, State};
-use crate::journal::side_files::tend_index;
+use crate::journal::side_files::{store_last_index, tend_index};
 use crate::sync::thread::{self, ThreadId};
 use crate::sync::{Locked, MutexGuard};
 use crate::threads::shifts::{Duty, IDLE, Shifts};
@@ -166,7 +167,7 @@ impl<F: Framing> Shared<F> {
             // A failure is harmless, because the next segment then gets a new file.
             let _ = self.performer.prepare_spare(len);
             state = self.lock();
-        } else if self.side_files_above.is_some() && state.has_unpacked_index() {
+        } else if !self.index_files.is_left_to_bus && state.has_unpacked_index() {
             // The commits of tasks would wait for this thread.
             let shared = state.housekeeping.shared.clone();
             state.housekeeping.has_packed = true;
@@ -207,9 +208,9 @@ impl<F: Framing> Shared<F> {
     }
 
     /// Returns when the indexes of all sealed segments are packed and stored, also by another thread.
-    fn tend_indexes(&self) {
+    pub(super) fn tend_indexes(&self) {
         let _turn = self.tending.locked();
-        while self.side_files_above.is_some_and(|above| tend_index(self, above)) {}
+        while tend_index(self, self.index_files.above) {}
     }
 
     fn end_housekeeping(&self, state: MutexGuard<'_, State<F>>) {
@@ -223,6 +224,10 @@ impl<F: Framing> Shared<F> {
         if let Some(Err(failure)) = closed.map(|view| self.performer.note_closed(&view)) {
             // The closing mark states the same, so nothing is lost.
             tracing::warn!("{}: the manifest was not updated: {failure}", self.performer.journal());
+        }
+        if self.index_files.above < u64::MAX {
+            let _turn = self.tending.locked();
+            store_last_index(self, self.index_files.above);
         }
         self.performer.release_manifest();
         self.performer.close_files();
@@ -310,7 +315,7 @@ impl<F: Framing> State<F> {
         let active = self.view().segments().next_back().map(SegmentView::id);
         std::mem::replace(&mut self.housekeeping.packed_before, active) != active
             && self.poisoned().is_none()
-            && self.core().is_ok_and(|core| core.unpacked().is_some())
+            && self.core().is_ok_and(|core| core.has_index_to_tend())
     }
 
     /// Returns the length of the spare file to prepare now, if any. Returns it only once for each active

@@ -1,29 +1,82 @@
 //! The index of events, which conditions and selections need. A missing one is built on first use.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use strandline_core::{Condition, EventFraming, IndexBuilder, ReadError, Seq};
+use bytes::Bytes;
+use strandline_core::side::{IndexNeed, TierLoad};
+use strandline_core::{
+    Condition, Config, EventFraming, IndexBuilder, ReadError, ReadRequest, Seq, Verify, View,
+};
 
 use crate::journal::EventJournal;
 use crate::journal::error::AppendError;
-use crate::journal::read::open_journal::OpenJournalFiles;
 use crate::journal::read::reader::forked;
 use crate::journal::shared::Shared;
+use crate::journal::side_files::{ask, load_tier, serve_index};
 use crate::poisoned::Poisoned;
+use crate::sync::Locked as _;
+
+/// The default of [`EventJournal::set_index_cache_bytes`].
+const INDEX_CACHE_BYTES: usize = 32 << 20;
+
+/// The budget of a journal that searches its index in files.
+pub(crate) struct IndexMemory {
+    bytes_max: AtomicUsize,
+    /// The number of reads that searches have made.
+    reads: AtomicU64,
+}
+
+impl IndexMemory {
+    pub(crate) fn of(config: &Config) -> Option<Self> {
+        let new = Self { bytes_max: AtomicUsize::new(INDEX_CACHE_BYTES), reads: AtomicU64::new(0) };
+        (config.verify == Verify::Quick).then_some(new)
+    }
+}
+
+/// The result of searching the sealed segments for a condition. Keep it until the journal has checked the condition.
+#[derive(Default)]
+pub(super) struct Searched {
+    /// The condition to use in place of the original one, if any.
+    pub(super) condition: Option<Condition>,
+    /// While this copy exists, the index of all later events stays in memory.
+    _sealed: Option<Arc<View<EventFraming>>>,
+}
 
 impl EventJournal {
-    /// Builds a missing index, and searches the sealed segments for a condition without the lock. Returns the
-    /// condition to use in its place, if any.
-    pub(super) fn search_sealed(
-        &self,
-        condition: Option<&Condition>,
-    ) -> Result<Option<Condition>, AppendError> {
-        let Some(condition) = condition else { return Ok(None) };
+    /// Sets how many bytes of its index files the journal may keep in memory. The default is 32 MiB. A larger cache
+    /// makes the loads of a large store faster. Without [`Verify::Quick`], the whole index is in memory anyway.
+    pub fn set_index_cache_bytes(&self, bytes: usize) {
+        let shared = self.shared();
+        if let Some(memory) = &shared.index_memory {
+            memory.bytes_max.store(bytes, Ordering::Relaxed);
+            ask(&**shared, |core| core.plan_index_memory(bytes));
+        }
+    }
+
+    /// Builds a missing index, and searches the sealed segments for a condition without the lock.
+    pub(super) fn search_sealed(&self, condition: Option<&Condition>) -> Result<Searched, AppendError> {
+        let Some(condition) = condition else { return Ok(Searched::default()) };
         if self.needs_index()? {
             self.shared().ensure_index()?;
         }
-        let sealed = self.shared().try_lock()?.core()?.view_to_search().shared_sealed().cloned();
-        Ok(sealed.and_then(|sealed| condition.searched_in(&sealed)))
+        self.shared().search_sealed(condition)
+    }
+
+    /// Works like [`search_sealed`](Self::search_sealed), but leaves all reads to a worker.
+    pub(super) async fn search_sealed_async(
+        &self,
+        condition: Option<&Condition>,
+    ) -> Result<Searched, AppendError> {
+        let Some(condition) = condition else { return Ok(Searched::default()) };
+        self.ensure_index_async().await?;
+        if let Ok(searched) = self.shared().try_search(condition, |_| None)? {
+            return Ok(searched);
+        }
+        self.shared().process.check()?;
+        let shared = Arc::clone(self.shared());
+        let condition = condition.clone();
+        self.shared().workers.run(move || shared.search_sealed(&condition)).await
     }
 
     /// Waits until the events are indexed. However many tasks wait, they keep only one worker.
@@ -43,6 +96,55 @@ impl EventJournal {
 }
 
 impl Shared<EventFraming> {
+    fn search_sealed(&self, condition: &Condition) -> Result<Searched, AppendError> {
+        loop {
+            match self.try_search(condition, |request| Some(self.read_index_blocks(request)))? {
+                Ok(searched) => return Ok(searched),
+                Err(need) => self.serve_index(need)?,
+            };
+        }
+    }
+
+    /// Searches the current copy of the sealed segments, as far as `read` allows that.
+    fn try_search(
+        &self,
+        condition: &Condition,
+        read: impl FnMut(ReadRequest) -> Option<Bytes>,
+    ) -> Result<Result<Searched, IndexNeed>, Poisoned> {
+        let sealed = self.try_lock()?.core()?.view_to_search().shared_sealed().cloned();
+        let Some(sealed) = sealed else { return Ok(Ok(Searched::default())) };
+        let searched = condition.searched_in(&sealed, read);
+        Ok(searched.map(|condition| Searched { condition, _sealed: Some(sealed) }))
+    }
+
+    /// Does what the search of an index file needs. Call this without the journal's lock.
+    pub(crate) fn serve_index(&self, need: IndexNeed) -> Result<Bytes, ReadError> {
+        if let IndexNeed::Read(request) = need {
+            return Ok(self.read_index_blocks(request));
+        }
+        self.process.check().map_err(|_| forked(Seq::ZERO))?;
+        // Threads that have found the same bad file wait here, and then have nothing left to do.
+        let turn = self.tending.locked();
+        let answer = serve_index(self, need);
+        drop(turn);
+        self.tend_indexes();
+        answer
+    }
+
+    /// Reads bytes of an index file. Now and then, it also loads more of the index into memory.
+    fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
+        let bytes = self.performer.read_index_blocks(request);
+        let Some(memory) = &self.index_memory else { return bytes };
+        let reads = memory.reads.fetch_add(1, Ordering::Relaxed) + 1;
+        if reads.is_multiple_of(TierLoad::AFTER_READS)
+            && let Err(rebuild) = load_tier(self, memory.bytes_max.load(Ordering::Relaxed))
+        {
+            // Only a search that needs the bad blocks has to fail.
+            _ = self.serve_index(rebuild);
+        }
+        bytes
+    }
+
     /// Indexes one segment after the other. After an error, the next call continues with the same segment.
     pub(crate) fn ensure_index(self: &Arc<Self>) -> Result<(), ReadError> {
         while let Some(builder) = self.next_builder()? {
@@ -75,10 +177,7 @@ impl Shared<EventFraming> {
     }
 
     fn build(self: &Arc<Self>, mut builder: IndexBuilder) -> Result<(), ReadError> {
-        let mut files = OpenJournalFiles::new(Arc::clone(self));
-        while let Some(request) = builder.next_read() {
-            builder.handle_read(files.read(request))?;
-        }
+        self.performer.run_builder(&mut builder)?;
         self.lock().core().map_err(|_| ReadError::NotIndexed)?.add_index(builder);
         Ok(())
     }

@@ -10,7 +10,7 @@ use crate::clock::seeded;
 use crate::disk::whole_file::read_whole;
 use crate::journal::housekeeping::Housekeeping;
 use crate::journal::shared::Shared;
-use crate::journal::side_files::{STORED_ABOVE, adopt_side_files};
+use crate::journal::side_files::{IndexFiles, STORED_ABOVE, adopt_side_files};
 use crate::journal::{EVENT_JOURNAL, EventJournal, Handle, Journal, RecordJournal};
 use crate::store::files::directory::{Directory, Lease};
 use crate::store::files::listing::files_of;
@@ -47,12 +47,13 @@ impl EventJournal {
     /// Returns an [`OpenError`] if the directory or the journal cannot be opened. A corrupt journal is not
     /// changed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
-        Self::open_in(&Directory::open(path)?)
+        Self::open_in(&Directory::open(path)?, Verify::All)
     }
 
-    pub(crate) fn open_in(directory: &Directory) -> Result<Self, OpenError> {
+    pub(crate) fn open_in(directory: &Directory, verify: Verify) -> Result<Self, OpenError> {
+        let config = Config { verify, ..Config::default() };
         let intent = Intent::new(Accepts::Nothing, true);
-        Ok(Self::open_for(directory, EVENT_JOURNAL, Config::default(), intent, Indexes::IfTagged)?.0)
+        Ok(Self::open_for(directory, EVENT_JOURNAL, config, intent, Indexes::IfTagged)?.0)
     }
 }
 
@@ -104,6 +105,7 @@ impl<F: Framing> Journal<F> {
         name: &str,
         config: Config,
     ) -> Result<(Self, Report), OpenError> {
+        let config = Config { verify: config.verify.at_least_tail(), ..config };
         Self::open_for(directory, name, config, Intent::of_session(), Indexes::IfConfigured)
     }
 
@@ -119,6 +121,8 @@ impl<F: Framing> Journal<F> {
             // A trim frees only whole segments, so with fewer than two it would have to remove most records.
             config.segment_bytes = config.segments_bytes_max / 4;
         }
+        let has_events = F::layout(F::VERSION_MAX).has_tags();
+        config.index_events |= has_events && config.verify == Verify::Quick;
         let lease = directory.lease(&name)?;
         // With `Verify::Tail`, the index would make the opening read segments that it otherwise skips.
         let index_events = config.index_events
@@ -131,7 +135,7 @@ impl<F: Framing> Journal<F> {
         if config.index_events {
             adopt_side_files(&mut opened, above);
         }
-        Self::start(opened, lease, &config, Some(above))
+        Self::start(opened, lease, &config, IndexFiles { above, is_left_to_bus: false })
     }
 
     /// Starts the housekeeping of an open journal.
@@ -139,7 +143,7 @@ impl<F: Framing> Journal<F> {
         opened: Opened<F>,
         lease: Lease,
         config: &Config,
-        side_files_above: Option<u64>,
+        index_files: IndexFiles,
     ) -> Result<(Self, Report), OpenError> {
         let Opened { core, performer, report, history, .. } = opened;
         let name = performer.journal().clone();
@@ -149,7 +153,7 @@ impl<F: Framing> Journal<F> {
         let standby = Standby::get(&FOR_JOURNALS).map_err(OpenError::Thread)?;
         let shared = Arc::new_cyclic(|shared| {
             let housekeeping = Housekeeping::new(shared.clone(), standby);
-            Shared::new((core, performer, history), lease, (config, side_files_above), housekeeping)
+            Shared::new((core, performer, history), lease, config, index_files, housekeeping)
         });
         shared.wake_housekeeping(&mut shared.lock());
         Ok((Self { handle: Arc::new(Handle { shared, name }) }, report))

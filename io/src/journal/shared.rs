@@ -19,6 +19,8 @@ use crate::journal::commit::{CommitCounter, Commits, Outcome, SharedOutcome};
 use crate::journal::decide::running::Deciders;
 use crate::journal::error::AppendError;
 use crate::journal::housekeeping::{Housekeeping, SparePlan};
+use crate::journal::index::IndexMemory;
+use crate::journal::side_files::IndexFiles;
 use crate::journal::ticket::Pending;
 use crate::poisoned::Poisoned;
 use crate::store::files::directory::Lease;
@@ -55,9 +57,10 @@ pub(crate) struct Shared<F: Framing> {
     pub(crate) last_ends: LastEnds,
     /// It changes only when a journal opens.
     pub(crate) history: History,
-    /// The housekeeping stores the index of a segment with more bytes. `None` if it leaves the indexes to a bus.
-    pub(crate) side_files_above: Option<u64>,
-    /// Held by the thread that packs and stores indexes.
+    pub(crate) index_files: IndexFiles,
+    /// `None` if the whole index stays in memory.
+    pub(crate) index_memory: Option<IndexMemory>,
+    /// Held by the thread that packs, rebuilds or stores indexes.
     pub(crate) tending: Mutex<()>,
     /// Distinguishes this journal from all others that the process has opened.
     pub(crate) id: u64,
@@ -199,7 +202,8 @@ impl<F: Framing> Shared<F> {
     pub(crate) fn new(
         (core, performer, history): (Core<F>, Performer, History),
         lease: Lease,
-        (config, side_files_above): (&Config, Option<u64>),
+        config: &Config,
+        index_files: IndexFiles,
         housekeeping: Housekeeping<F>,
     ) -> Self {
         let counted = CommitCounter::from(core.view().written_end());
@@ -248,7 +252,8 @@ impl<F: Framing> Shared<F> {
             process: Process::current(),
             last_ends,
             history,
-            side_files_above,
+            index_files,
+            index_memory: IndexMemory::of(config),
             tending: Mutex::new(()),
             id: next_journal_id(),
             drops_by_default: AtomicBool::new(false),

@@ -1,9 +1,12 @@
-//! Packs the indexes of sealed segments, and keeps them in side files. The simulator runs these steps too.
+//! Packs the indexes of segments, keeps them in side files, and reads them for searches. The simulator runs these steps too.
 
 use std::cell::RefCell;
 
-use strandline_core::side::{IdentityHead, SideFile, StoredIndex};
-use strandline_core::{EventFraming, Framing, Journal as Core, SegmentId, SegmentView};
+use bytes::Bytes;
+use strandline_core::side::{IdentityHead, IndexFile, IndexFileId, IndexNeed, SideFile, StoredIndex};
+use strandline_core::{
+    EventFraming, Framing, Journal as Core, ReadError, SegmentFile, SegmentId, SegmentView,
+};
 
 use crate::disk::whole_file::read_whole;
 use crate::journal::shared::Shared;
@@ -13,6 +16,19 @@ use crate::store::open::Opened;
 
 /// A plain journal stores the index of a segment with more bytes. A shorter segment is read as quickly.
 pub(crate) const STORED_ABOVE: u64 = 64 * 1024;
+
+/// A close stores the index of the last segment only after this many times as many new bytes, because it has to write
+/// the whole index again.
+const LAST_INDEX_FACTOR: u64 = 16;
+
+/// The index files that a journal writes.
+#[derive(Clone, Copy)]
+pub(crate) struct IndexFiles {
+    /// A sealed segment with more bytes gets one.
+    pub(crate) above: u64,
+    /// Whether a bus writes those of sealed segments. Otherwise, the housekeeping does.
+    pub(crate) is_left_to_bus: bool,
+}
 
 /// A journal that other threads may use between two calls.
 pub trait RunningJournal<F: Framing = EventFraming> {
@@ -82,17 +98,95 @@ pub(crate) fn store<F: Framing>(
     is_written
 }
 
-/// Packs and stores the index of the newest segment of more than `above` bytes that has no such file. Returns
-/// whether a file was written.
+/// Packs and stores the index of the newest segment of more than `above` bytes whose file is missing or
+/// outdated. Returns whether a file was written.
 pub fn store_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> bool {
     let segment = ask(journal, |core| {
         core.without_side_file(SideFile::Index, above).find(|it| it.layout().has_marks()).cloned()
     });
-    let Some(index) = segment.as_ref().and_then(StoredIndex::of) else { return false };
+    segment.is_some_and(|segment| store_index_of(journal, segment))
+}
+
+/// Works like [`store_index`] for the last segment of a closed journal.
+pub fn store_last_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64) -> bool {
+    let last = ask(journal, |core| core.last_to_index(above.saturating_mul(LAST_INDEX_FACTOR)).cloned());
+    last.is_some_and(|last| store_index_of(journal, last))
+}
+
+fn store_index_of<F: Framing>(journal: &dyn RunningJournal<F>, segment: SegmentView) -> bool {
+    let id = segment.id();
+    let segment_bytes = segment.bytes();
+    let Some(index) = whole_index(journal, &segment) else { return false };
+    // From now on, no new search needs the file that is about to be replaced.
     ask(journal, |core| core.take_packed(index.clone()));
-    let parts = index.encode();
-    let len = parts.iter().map(|part| part.len() as u64).sum();
-    store(journal, (index.fingerprint().segment(), SideFile::Index), len, parts.into_iter().map(Vec::from))
+    // This frees the unpacked index, without the journal's lock.
+    drop(segment);
+
+    let bytes = index.encode();
+    let len = bytes.len() as u64;
+    let file = IndexFile::open(&bytes, len);
+    let is_written = store(journal, (id, SideFile::Index), len, std::iter::once(bytes));
+    ask(journal, |core| core.note_indexed_bytes(id, segment_bytes));
+    if is_written && let Some(file) = file {
+        hand_over(journal, file, Core::note_index_file);
+    }
+    is_written
+}
+
+/// Returns the packed index of all events of a segment, including those that only its file has.
+fn whole_index<F: Framing>(journal: &dyn RunningJournal<F>, segment: &SegmentView) -> Option<StoredIndex> {
+    let Some(file) = segment.index_file() else { return StoredIndex::of(segment) };
+    let earlier = journal.performer().read_index(segment.id(), segment.bytes());
+    if let Some(whole) = earlier.and_then(|earlier| earlier.extended_to(segment)) {
+        return Some(whole);
+    }
+    rebuild(journal, file).ok()?;
+    let rebuilt = ask(journal, |core| core.view().segments().find(|it| it.id() == segment.id()).cloned());
+    StoredIndex::of(&rebuilt?)
+}
+
+/// Does what the search of an index file needs, and returns the answer for it.
+///
+/// # Errors
+/// Fails if the file is bad, and its segment cannot be read either.
+pub fn serve_index<F: Framing>(journal: &dyn RunningJournal<F>, need: IndexNeed) -> Result<Bytes, ReadError> {
+    match need {
+        IndexNeed::Read(request) => Ok(journal.performer().read_index_blocks(request)),
+        IndexNeed::Rebuild(file) => rebuild(journal, file).map(|()| Bytes::new()),
+    }
+}
+
+/// Replaces a bad index file with an index in memory, unless the journal no longer uses that file.
+fn rebuild<F: Framing>(journal: &dyn RunningJournal<F>, bad: IndexFileId) -> Result<(), ReadError> {
+    let builder = ask(journal, |core| Some(core.rebuilder(bad))).ok_or(ReadError::NotIndexed)?;
+    let Some(mut builder) = builder else { return Ok(()) };
+    journal.performer().run_builder(&mut builder)?;
+    hand_over(journal, builder, Core::add_index);
+    Ok(())
+}
+
+/// Loads the most useful part of the index files that fits into `bytes_max`. Returns whether there was one.
+///
+/// # Errors
+/// Returns the need to rebuild its file.
+pub fn load_tier<F: Framing>(journal: &dyn RunningJournal<F>, bytes_max: usize) -> Result<bool, IndexNeed> {
+    let Some(mut load) = ask(journal, |core| core.plan_index_memory(bytes_max)) else { return Ok(false) };
+    let request = load.request();
+    let bytes = journal.performer().read_index_blocks(request);
+    journal.performer().close_index_file(request.segment);
+    load.handle_read(&bytes).map_err(IndexNeed::Rebuild)?;
+    hand_over(journal, load, Core::add_tier);
+    Ok(true)
+}
+
+/// Passes a value to the state machine, unless that must no longer be used.
+fn hand_over<F: Framing, T>(journal: &dyn RunningJournal<F>, value: T, take: fn(&mut Core<F>, T)) {
+    let mut value = Some(value);
+    journal.with_core(&mut |core| {
+        if let Some(value) = value.take() {
+            take(core, value);
+        }
+    });
 }
 
 /// Works like [`store_index`], or else only packs an index. Returns whether it has done either.
@@ -106,19 +200,43 @@ pub(crate) fn tend_index<F: Framing>(journal: &dyn RunningJournal<F>, above: u64
 
 /// Counts the side files of a journal that was just opened. Removes those that are wrong or have no room, and
 /// stores the missing indexes of segments of more than `above` bytes.
-pub(crate) fn adopt_side_files<F: Framing>(Opened { core, performer, .. }: &mut Opened<F>, above: u64) {
+pub fn adopt_side_files<F: Framing>(Opened { core, performer, .. }: &mut Opened<F>, above: u64) {
     performer.begin_side_files();
     let mut files = side_files(&**performer.disk(), performer.journal());
     // An index saves the most time for its size.
     files.sort_by_key(|(_, kind, _)| *kind);
     for (id, kind, len) in files {
-        let segment = core.view().segments().find(|segment| segment.id() == id);
-        let is_right = segment.is_some_and(|segment| is_right(performer, segment, kind, len));
-        if !(is_right && core.reserve_side_file(id, kind, len)) {
+        let last = core.view().segments().next_back().map(|it| SegmentFile { id: it.id(), len: it.bytes() });
+        let stays = match last {
+            Some(last) if last.id == id => {
+                kind == SideFile::Index && adopt_last_index(core, performer, last, len)
+            }
+            _ => {
+                let segment = core.view().segments().find(|segment| segment.id() == id);
+                let is_right = segment.is_some_and(|segment| is_right(performer, segment, kind, len));
+                is_right && core.reserve_side_file(id, kind, len)
+            }
+        };
+        if !stays {
             performer.remove_side_file(id, kind);
         }
     }
     while store_index(&Unshared::new(performer, core), above) {}
+}
+
+/// Counts the index file of the last segment. Returns whether it can stay.
+fn adopt_last_index<F: Framing>(
+    core: &mut Core<F>,
+    performer: &Performer,
+    last: SegmentFile,
+    len: u64,
+) -> bool {
+    let Some(prefix) = performer.proven_index(last) else { return false };
+    let has_room = core.reserve_side_file(last.id, SideFile::Index, len);
+    if has_room {
+        core.note_indexed_bytes(last.id, prefix.bytes());
+    }
+    has_room
 }
 
 fn is_right(performer: &Performer, segment: &SegmentView, kind: SideFile, len: u64) -> bool {

@@ -215,6 +215,7 @@ impl Host for Machine {
                 SelectionStep::Read(request) => {
                     cursor.handle_read(end, Ok(driven.read(request).expect("reads work")));
                 }
+                SelectionStep::Index(_) => unreachable!("the index is in memory"),
                 SelectionStep::End => return Ok((frames, true)),
             }
         }

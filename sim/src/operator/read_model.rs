@@ -96,6 +96,7 @@ impl ReadModel {
                         let read = opened.performer.read(request, &mut bytes);
                         part.handle_read(read.map(|len| bytes[..len].to_vec().into()));
                     }
+                    PartStep::Index(_) => unreachable!("the index is in memory"),
                     PartStep::Done => break,
                 }
             }

@@ -11,10 +11,10 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use strandline::bus::{BusOpenError, BusSettings, EVENT_JOURNAL, EventBus, SUBSCRIPTIONS};
 use strandline::tools::{LimitsFrom, others_if_absent};
-use strandline::{Directory, Disk, StdDisk, Verify, io_failure, open_to_read};
+use strandline::{Directory, Disk, StdDisk, io_failure, open_to_read};
 use strandline_core::directory::BusLimits;
 use strandline_core::{IoCause, IoOperation, JournalName};
 use strandline_http::{ConnectionLimits, DiskMeasures, Guard, Listener, Origin, OwnSocket, ServerSettings};
@@ -23,6 +23,7 @@ use tokio::net::TcpListener;
 use crate::input::running_server::{ServerFile, tcp_address, unix_address};
 use crate::input::server_flags::{check_unix_sockets, read_token};
 use crate::input::units::{parse_duration, parse_size};
+use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::log::escaped_fields;
 use crate::output::log_queue;
@@ -69,19 +70,11 @@ pub(crate) struct Flags {
     /// Largest number of missed events that a subscriber gets instead of a gap, or `none` [default: 1000]
     #[arg(long, value_name = "N", value_parser = parse_replay_limit)]
     replay_limit: Option<u64>,
-    /// Which events to verify at the start. Readers always verify what they read
+    /// Which events to verify at the start, where `quick` means `tail`. Readers always verify what they read
     #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
     verify: Verified,
     #[command(flatten)]
     nodes: nodes::NodeFlags,
-}
-
-#[derive(Clone, Copy, ValueEnum)]
-enum Verified {
-    /// All events
-    All,
-    /// The newest segment, and only both ends of each older one whose index an earlier start has stored
-    Tail,
 }
 
 /// The age at which events are dropped, in milliseconds; `None` means never.
@@ -143,10 +136,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     let measures = DiskMeasures::default();
     let directory = Directory::open_through(&flags.directory, |disk| measures.of(layer(disk)))?;
     let mut bus_settings = BusSettings::default();
-    bus_settings.events.verify = match flags.verify {
-        Verified::All => Verify::All,
-        Verified::Tail => Verify::Tail,
-    };
+    bus_settings.events.verify = flags.verify.into();
     let (bus, report) = EventBus::open_limited(&directory, bus_settings, limits).map_err(not_opened)?;
     for (journal, report) in [(EVENT_JOURNAL, &report.events), (SUBSCRIPTIONS, &report.subscriptions)] {
         if let strandline_core::Verdict::TornTail(cut) = &report.verdict {

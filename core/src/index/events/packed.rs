@@ -2,11 +2,12 @@
 
 use alloc::sync::Arc;
 
-use super::{EventIndex, digest_of};
+use super::EventIndex;
 use crate::index::Fingerprint;
 use crate::index::column::Column;
-use crate::index::numbers::{Fields, Numbers, Packed, Parts, blocks};
+use crate::index::numbers::{Numbers, Packed, blocks};
 use crate::index::packed_column::PackedColumn;
+use crate::index::sections::{Fields, Parts, Tier};
 use crate::{EventFraming, Framing as _, LOST_TYPE, Seq, Timestamp};
 
 impl EventIndex {
@@ -34,28 +35,42 @@ impl EventIndex {
         Fingerprint { first, end: Seq::new(first.get().saturating_add(self.len())), digest: self.digest }
     }
 
-    /// Whether this is the frame of the last event.
-    pub(in crate::index) fn ends_with(&self, frame: &[u8]) -> bool {
-        self.offsets.last().is_some_and(|offset| digest_of(frame, offset) == self.last_digest)
+    pub(in crate::index) fn last_offset(&self) -> Option<u64> {
+        self.offsets.last()
+    }
+
+    pub(in crate::index) const fn last_digest(&self) -> u64 {
+        self.last_digest
+    }
+
+    pub(in crate::index) const fn has_lost(&self) -> bool {
+        self.has_lost
+    }
+
+    /// Whether events can have these offsets in a segment of this length.
+    pub(in crate::index) fn can_be_in(&self, bytes: u64) -> bool {
+        are_possible(&self.offsets.packed(), bytes)
     }
 
     pub(in crate::index) fn encode(&self, out: &mut Parts) {
         let earliest = self.earliest.map_or(0, |earliest| earliest.as_millis().cast_unsigned());
         [self.digest, self.last_digest, earliest].into_iter().for_each(|number| out.number(number));
-        self.numbers().iter().for_each(|numbers| numbers.encode(out));
+        self.offsets.packed().encode(Tier::Offsets, out);
+        self.age_times.packed().encode(Tier::Lists, out);
+        self.age_events.packed().encode(Tier::Lists, out);
         self.columns().iter().for_each(|column| column.encode(out));
     }
 
-    /// Reads the index of a segment that begins with `first` and has `bytes`.
-    pub(in crate::index) fn decode(fields: &mut Fields, first: Seq, bytes: u64) -> Option<Self> {
+    /// Reads the index of a segment that begins with `first`.
+    pub(in crate::index) fn decode(fields: &mut Fields, first: Seq) -> Option<Self> {
         let (digest, last_digest) = (fields.number()?, fields.number()?);
         let earliest = Some(Timestamp::from_millis(fields.number()?.cast_signed()));
-        let offsets = Packed::decode(fields).filter(|offsets| are_possible(offsets, bytes))?;
-        let mut numbers = || Packed::decode(fields).map(Numbers::Packed);
+        let offsets = Packed::decode(Tier::Offsets, fields)?;
+        let mut numbers = || Packed::decode(Tier::Lists, fields).map(Numbers::Packed);
         let (age_times, age_events) = (numbers()?, numbers()?);
         let mut column = || PackedColumn::decode(fields, offsets.len()).map(Arc::new);
         let columns = [column()?, column()?, column()?, column()?];
-        let has_lost = columns[1].find(LOST_TYPE.as_bytes()).is_some();
+        let has_lost = columns[1].find(LOST_TYPE.as_bytes(), None).is_some();
         let ([sources, event_types, domains, tags], offsets) =
             (columns.map(Column::Packed), Numbers::Packed(offsets));
         Some(Self {
@@ -75,7 +90,6 @@ impl EventIndex {
     }
 }
 
-/// Whether events can have these offsets in a segment of this length.
 fn are_possible(offsets: &Packed, bytes: u64) -> bool {
     let after = |end: u64, offset: u64| {
         if offset < end { u64::MAX } else { offset.saturating_add(EventFraming::FRAME_LEN_MIN as u64) }

@@ -29,7 +29,7 @@ use verdict::{Diagnosis, Evidence};
 
 use crate::config::BLOCK_BYTES;
 use crate::files::Naming;
-use crate::index::StoredIndex;
+use crate::index::IndexedPrefix;
 use crate::{
     Batch, Config, Framing, IoFailure, Listing, ReadRequest, RecoveryPolicy, SegmentFile, SegmentId,
     SegmentView, Seq, Timestamp, Verify, View,
@@ -40,7 +40,7 @@ use crate::{
 pub struct ScanOptions {
     /// How to treat invalid bytes at the end of a journal if they may be a torn write.
     pub policy: RecoveryPolicy,
-    /// Which records to verify. With [`Verify::Tail`], the report counts only the marks that were read.
+    /// Which records to verify. The report counts only the marks that were read.
     pub verify: Verify,
     /// The size in bytes of the aligned blocks that a disk writes completely or not at all. Default 512. Only
     /// simulations change it.
@@ -152,7 +152,7 @@ pub struct Scan<F: Framing> {
     undone: Seq,
     /// Where to continue after the header and first mark of the first file. `None` to read all records.
     start: Option<StartPoint>,
-    stored: BTreeMap<SegmentId, StoredIndex>,
+    stored: BTreeMap<SegmentId, IndexedPrefix>,
     /// The valid frames that were found [ahead](Ahead).
     checked: BTreeMap<SegmentId, Box<SegmentWalk>>,
 }
@@ -162,7 +162,7 @@ pub struct Scan<F: Framing> {
 enum Stage {
     /// The beginning of a file: its header, its first mark and the frames after them.
     Head,
-    /// The end of a segment whose other records are not verified.
+    /// The last record of a segment, or of its stored index. The records before it are not verified.
     End(SegmentWalk),
     Frames(SegmentWalk),
     /// More bytes of a frame that is larger than one read. The number is the length of the frame.
@@ -264,6 +264,9 @@ impl<F: Framing> Scan<F> {
         };
         match core::mem::replace(&mut self.stage, Stage::Head) {
             Stage::Head => self.read_head(bytes, verified),
+            Stage::End(walk) if self.options.index_events.is_some() => {
+                self.check_prefix(walk, bytes, request.offset)
+            }
             Stage::End(walk) => self.check_end(walk, bytes, request.offset),
             Stage::Frames(walk) => self.walk(walk, bytes, request.offset, verified),
             Stage::Carry(walk, need) => self.gather(walk, need, bytes, verified),
@@ -361,7 +364,7 @@ impl<F: Framing> Scan<F> {
                     return self.request_read(offset, ReadRequest::LEN_MAX);
                 }
                 if self.is_skipped(self.at) && head.layout.has_marks() {
-                    return self.read_end(walk, END_LEN);
+                    return self.skip_records(walk);
                 }
                 self.walk(walk, bytes, 0, verified)
             }

@@ -1,38 +1,77 @@
-//! Checks the end of a segment that has a successor, without reading all of it.
+//! Skips records without reading them: those of a stored index, or else those of a segment that has a successor.
 
 use alloc::boxed::Box;
 
 use super::evidence::ProofCriteria;
 use super::segment::SegmentWalk;
-use super::{Scan, ScanStep, Stage};
+use super::{Scan, ScanStep, Stage, VerifiedFrames};
 use crate::framing::Frame;
-use crate::index::StoredIndex;
-use crate::{Bounds, Framing, Layout, ReadRequest, SegmentFile, Seq, Verify};
+use crate::index::IndexedPrefix;
+use crate::{Bounds, Framing, Layout, ReadRequest, Seq, Verify};
 
 /// If a scan verifies only the beginning and the end of a file, it first reads this many bytes of each.
-pub(super) const END_LEN: usize = 16 * 1024;
+pub(super) const END_LEN: usize = 4 * 1024;
 
 impl<F: Framing> Scan<F> {
-    /// Whether only the beginning and the end of the file at this position are verified. A short file is
-    /// verified completely, and so is one whose index is needed and not stored.
+    /// Whether records of the file at this position may stay unverified. A short file is verified completely, and so
+    /// is one whose index is needed and not stored.
     pub(super) fn is_skipped(&self, at: usize) -> bool {
-        let may_skip = |file: &SegmentFile| match self.options.index_events {
-            Some(_) => self.stored.contains_key(&file.id),
-            None => file.len > ReadRequest::LEN_MAX as u64,
-        };
-        self.options.verify == Verify::Tail
-            && at + 1 < self.files.len()
-            && self.files.get(at).is_some_and(may_skip)
+        let Some(file) = self.files.get(at) else { return false };
+        let has_successor = at + 1 < self.files.len();
+        match (self.options.verify, self.options.index_events) {
+            (Verify::All, _) => false,
+            (_, None) => has_successor && file.len > ReadRequest::LEN_MAX as u64,
+            (Verify::Tail, Some(_)) => has_successor && self.stored.contains_key(&file.id),
+            (Verify::Quick, Some(_)) => self.stored.contains_key(&file.id),
+        }
     }
 
-    /// Takes the stored index of a segment. With [`Verify::Tail`], the scan uses it if it fits both ends of the
-    /// segment. Call this before the first read.
+    /// Takes the stored index of a segment. If it fits and [`Verify`] allows it, the scan skips its events. Call this
+    /// before the first read.
     #[doc(hidden)]
-    pub fn add_stored(&mut self, stored: StoredIndex) {
-        self.stored.insert(stored.fingerprint().segment(), stored);
+    pub fn add_stored(&mut self, stored: impl Into<IndexedPrefix>) {
+        let stored = stored.into();
+        self.stored.insert(stored.segment(), stored);
     }
 
-    pub(super) fn read_end(mut self: Box<Self>, walk: SegmentWalk, len: usize) -> ScanStep<F> {
+    /// Reads the last of the records that may be [skipped](Self::is_skipped).
+    pub(super) fn skip_records(mut self: Box<Self>, walk: SegmentWalk) -> ScanStep<F> {
+        if self.options.index_events.is_none() {
+            return self.read_end(walk, END_LEN);
+        }
+        let ProofCriteria { segment, salt, .. } = walk.proof_criteria();
+        let file_len = self.file().map_or(0, |file| file.len);
+        match self.stored.get(&segment) {
+            Some(prefix) if prefix.can_fit(file_len, salt, walk.position()) => {
+                let ReadRequest { offset, len, .. } = prefix.last_read::<F>();
+                self.stage = Stage::End(walk);
+                self.request_read(offset, len)
+            }
+            _ => self.read_all(walk),
+        }
+    }
+
+    /// Continues after the events of a stored index if `bytes` begin with the last of them, and if they are known to
+    /// be durable. A torn write can then only follow them. Otherwise, reads the whole segment.
+    pub(super) fn check_prefix(
+        mut self: Box<Self>,
+        mut walk: SegmentWalk,
+        bytes: &[u8],
+        base: u64,
+    ) -> ScanStep<F> {
+        let ProofCriteria { segment, layout, .. } = walk.proof_criteria();
+        let has_successor = self.at + 1 < self.files.len();
+        if let Some(prefix) = self.stored.remove(&segment)
+            && let Some(end) = prefix.check::<F>(layout, bytes)
+            && (end.is_proven || has_successor)
+        {
+            walk.continue_after(prefix, &end);
+            return self.walk(walk, bytes, base, &mut VerifiedFrames::default());
+        }
+        self.read_all(walk)
+    }
+
+    fn read_end(mut self: Box<Self>, walk: SegmentWalk, len: usize) -> ScanStep<F> {
         let start = self.file().map_or(0, |file| file.len.saturating_sub(len as u64));
         let start = start.max(walk.position());
         self.stage = Stage::End(walk);
@@ -41,26 +80,15 @@ impl<F: Framing> Scan<F> {
 
     /// Checks the end of a segment. If the number of its last record directly precedes the next segment,
     /// skips the other records. Otherwise, reads the whole segment.
-    pub(super) fn check_end(
-        mut self: Box<Self>,
-        mut walk: SegmentWalk,
-        bytes: &[u8],
-        base: u64,
-    ) -> ScanStep<F> {
+    pub(super) fn check_end(self: Box<Self>, mut walk: SegmentWalk, bytes: &[u8], base: u64) -> ScanStep<F> {
         let next = self.files.get(self.at + 1).map_or(Seq::ZERO, |file| file.id.0);
-        let ProofCriteria { segment, layout, salt, .. } = walk.proof_criteria();
-        let Some((layout, last)) = last_record::<F>(layout, salt, bytes, base, next) else {
+        let ProofCriteria { layout, salt, .. } = walk.proof_criteria();
+        let Some(layout) = last_record::<F>(layout, salt, bytes, base, next) else {
             // The last record may be longer than these bytes.
             let has_more = bytes.len() == END_LEN && base > walk.position();
             return if has_more { self.read_end(walk, ReadRequest::LEN_MAX) } else { self.read_all(walk) };
         };
-        let fits = |stored: &StoredIndex| {
-            salt.is_some_and(|salt| stored.fits((base + bytes.len() as u64, salt), next, last))
-        };
-        match (self.options.index_events, self.stored.remove(&segment).filter(fits)) {
-            (Some(_), None) => return self.read_all(walk),
-            (seed, stored) => walk.skip_to_end(next, layout, seed.and(stored)),
-        }
+        walk.skip_to_end(next, layout);
         self.end_of_segment(walk, None)
     }
 
@@ -75,7 +103,7 @@ impl<F: Framing> Scan<F> {
 /// may follow the record. `bytes` are the last bytes of the file, which begin at offset `base`. `salt` is the
 /// salt of the segment.
 ///
-/// Returns the layout and the frame of the record. `None` means that the whole segment has to be read: its end is invalid,
+/// Returns the layout of the record. `None` means that the whole segment has to be read: its end is invalid,
 /// or the record is longer than `bytes`.
 fn last_record<F: Framing>(
     layout: Layout,
@@ -83,7 +111,7 @@ fn last_record<F: Framing>(
     bytes: &[u8],
     base: u64,
     next: Seq,
-) -> Option<(Layout, &[u8])> {
+) -> Option<Layout> {
     let mut end = bytes.len();
     // A payload can contain the bytes of a frame. So an unsuitable frame does not end the search.
     for at in (0..end).rev() {
@@ -93,7 +121,7 @@ fn last_record<F: Framing>(
         }
         match F::check(layout, rest) {
             Frame::Record(record, layout) if F::seq(record).next() == next && !F::continues(rest) => {
-                return Some((layout, rest));
+                return Some(layout);
             }
             Frame::Mark(mark) if salt == Some(mark.salt) && mark.offset == base + at as u64 => end = at,
             _ => {}

@@ -8,7 +8,7 @@ use super::report::{LastSegment, Proof, Refusal, SegmentReport};
 use super::verdict::Diagnosis;
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, records_in};
-use crate::index::{EventIndex, SegmentView, StoredIndex};
+use crate::index::{EventIndex, IndexedPrefix, PrefixEnd, SegmentView};
 use crate::{Framing, Layout, Links, Mark, SegmentFile, SegmentId, Seq, Timestamp};
 
 /// The result of verifying one piece of a segment.
@@ -47,6 +47,8 @@ pub(super) struct SegmentWalk {
     records_end: u64,
     /// End of the last record that a mark proves, or 0.
     proven_bytes: u64,
+    /// A time that no event of a stored index exceeds.
+    latest_skipped: Option<Timestamp>,
     pub(super) times: MarkTimes,
 }
 
@@ -101,6 +103,7 @@ impl SegmentWalk {
             newest_mark: mark,
             records_end: records_at,
             proven_bytes: 0,
+            latest_skipped: None,
         }
     }
 
@@ -133,15 +136,25 @@ impl SegmentWalk {
     }
 
     /// Accepts all records before `next` without reading them, up to the end of the file.
-    pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout, stored: Option<StoredIndex>) {
+    pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout) {
         self.view.set_layout(layout);
         self.view.note_unread(next);
-        if let Some(stored) = stored {
-            self.events = None;
-            self.view.take_stored(stored);
-        }
         self.view.note_record(self.expected, self.position);
         (self.expected, self.position, self.records_end) = (next, self.file.len, self.file.len);
+    }
+
+    /// Accepts the events of a stored index without reading them.
+    pub(super) fn continue_after(&mut self, prefix: IndexedPrefix, end: &PrefixEnd) {
+        self.view.set_layout(end.layout);
+        self.view.note_record(self.expected, self.position);
+        if let Some(events) = self.view.take_prefix(prefix) {
+            self.events = Some(events);
+        }
+        self.latest_skipped = end.latest;
+        self.last_mark = None;
+        self.expected = end.next;
+        self.position = end.offset;
+        self.records_end = end.offset;
     }
 
     /// Continues at `offset` with the record `next`, without reading the records before it.
@@ -185,7 +198,7 @@ impl SegmentWalk {
     }
 
     pub(super) fn latest(&self) -> Option<Timestamp> {
-        self.view.latest_before.max(self.times.events)
+        self.view.latest_before.max(self.latest_skipped).max(self.times.events)
     }
 
     pub(super) fn last_segment(&self) -> LastSegment {
@@ -225,7 +238,7 @@ impl SegmentWalk {
         if has_successor {
             self.pack();
         }
-        let mut view = if self.events.is_some() { self.view.with_events(self.events) } else { self.view };
+        let mut view = self.view.with_events(self.events);
         view.extend(self.expected, self.position);
         if has_successor {
             view.mark_durable();

@@ -123,9 +123,16 @@ impl Decision<'_> {
         }
         // The condition searches only the events since the load, so it holds the lock briefly.
         let condition = Condition::unmatched(query.clone(), last_seen);
+        // Their index may have moved into a file while the rule ran.
+        let to_search = host.journal.shared().index_memory.is_some().then_some(&condition);
+        let searched = match host.waits {
+            Waits::AsThread => host.journal.search_sealed(to_search)?,
+            Waits::AsTask => host.journal.search_sealed_async(to_search).await?,
+        };
+        let condition = searched.condition.as_ref().unwrap_or(&condition);
         let offer = |journal: &mut Locked<'_>, caller: &mut Caller| {
             let parts = drafts.iter().map(OwnedDraft::parts);
-            let (result, wait) = match journal.core.append_tagged_if(host.timestamp(), &condition, parts) {
+            let (result, wait) = match journal.core.append_tagged_if(host.timestamp(), condition, parts) {
                 Ok(accepted) => (Ok(accepted.seq), Some(Wait::Acknowledged(accepted.commit))),
                 Err(error @ ConditionError::Pending { commit, .. }) => {
                     (Err(AppendError::of_condition(error)), Some(Wait::Durable(commit)))

@@ -196,10 +196,13 @@ fn search(shared: &Shared<EventFraming>, part: &mut Part) -> Result<PartStep, Re
 fn read(shared: &Arc<Shared<EventFraming>>, mut part: Part) -> Result<Part, ReadError> {
     shared.ensure_index()?;
     let mut file = None;
-    while let PartStep::Read(request) = search(shared, &mut part)? {
-        part.handle_read(shared.performer.read_shared(request, &mut file));
+    loop {
+        match search(shared, &mut part)? {
+            PartStep::Read(request) => part.handle_read(shared.performer.read_shared(request, &mut file)),
+            PartStep::Index(need) => part.handle_index(&shared.serve_index(need)?),
+            PartStep::Plan | PartStep::Done => return Ok(part),
+        }
     }
-    Ok(part)
 }
 
 impl Drop for Feed {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use strandline_core::remote::{Cause, Failure, Found, Place, Request, Source, Stop, look_up};
+use strandline_core::side::IndexNeed;
 use strandline_core::{EventFraming, History, IoFailure, ReadError, ReadRequest, Seq, View};
 
 use crate::journal::EventJournal;
@@ -36,6 +37,10 @@ impl Source for OpenJournal<'_> {
 
     fn read(&mut self, request: ReadRequest) -> Option<Result<Bytes, IoFailure>> {
         self.may_block.then(|| self.shared.performer.read_shared(request, &mut self.file))
+    }
+
+    fn serve_index(&mut self, need: IndexNeed) -> Result<Bytes, Stop> {
+        if self.may_block { Ok(self.shared.serve_index(need)?) } else { Err(Stop::NeedsDisk) }
     }
 }
 

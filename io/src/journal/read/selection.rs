@@ -152,7 +152,7 @@ impl Selection {
         Self { shared, cursor, file: None, is_indexed: true, failed: None }
     }
 
-    /// Returns whether any event is left. This reads no file.
+    /// Returns whether any event may be left. This reads no file.
     pub(crate) fn has_events(&mut self) -> Result<bool, ReadError> {
         while self.cursor.needs_plan(SelectionEnd::Oldest) {
             self.plan(SelectionEnd::Oldest)?;
@@ -195,6 +195,7 @@ impl Selection {
                 SelectionStep::Read(request) => {
                     self.cursor.handle_read(end, self.shared.performer.read_shared(request, &mut self.file));
                 }
+                SelectionStep::Index(need) => self.cursor.handle_index(&self.shared.serve_index(need)?),
                 SelectionStep::End => return Ok(None),
             }
         }

@@ -1,4 +1,4 @@
-//! The segment files that the selections of a journal share. The events of one entity are spread over many
+//! The segments and index files that the selections of a journal share. The events of one entity are spread over many
 //! segments, and opening a file costs more than reading an event.
 
 use std::collections::BTreeMap;
@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use strandline_core::side::SideFile;
 use strandline_core::{IoFailure, IoOperation, ReadRequest, SegmentId};
 
 use crate::disk::failure::failed;
@@ -36,10 +37,17 @@ impl Drop for Share {
     }
 }
 
+/// A file that selections read.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ReadFile {
+    Segment(SegmentId),
+    Index(SegmentId),
+}
+
 /// The files that stay open for selections.
 #[derive(Default)]
 pub(crate) struct ReadFiles {
-    open: BTreeMap<SegmentId, (Arc<DiskFile>, Share)>,
+    open: BTreeMap<ReadFile, (Arc<DiskFile>, Share)>,
     /// The number of removals and replacements that have begun, and that have ended. A file that was opened during
     /// one may have lost its name, and is not kept.
     begun: u64,
@@ -54,21 +62,45 @@ impl Performer {
     /// Returns the requested bytes, or fewer at the end of the file.
     pub(crate) fn read_shared(&self, request: ReadRequest, last: &mut LastFile) -> Result<Bytes, IoFailure> {
         let known = last.take().filter(|(segment, _)| *segment == request.segment);
-        let file = known.map_or_else(|| self.file_to_read(request.segment), |(_, file)| Ok(file))?;
-        let ((_, file), mut bytes) = (last.insert((request.segment, file)), vec![0; request.len]);
+        let file = match known {
+            Some((_, file)) => file,
+            None => self.file_to_read(ReadFile::Segment(request.segment))?,
+        };
+        let (_, file) = last.insert((request.segment, file));
+        self.read_from(file, request)
+    }
+
+    /// Returns bytes of a segment's index file. After a failure it returns none, so that the index is rebuilt.
+    pub(crate) fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
+        let file = self.file_to_read(ReadFile::Index(request.segment));
+        file.and_then(|file| self.read_from(&file, request)).unwrap_or_default()
+    }
+
+    /// Leaves the share of an index file to other files, until it is read again.
+    pub(crate) fn close_index_file(&self, segment: SegmentId) {
+        if let Some(mut files) = self.read_files_if_free() {
+            files.open.remove(&ReadFile::Index(segment));
+        }
+    }
+
+    fn read_from(&self, file: &DiskFile, request: ReadRequest) -> Result<Bytes, IoFailure> {
+        let mut bytes = vec![0; request.len];
         let len =
             read_full(&*self.disk, file, request.offset, &mut bytes).map_err(failed(IoOperation::Read))?;
         bytes.truncate(len);
         Ok(bytes.into())
     }
 
-    fn file_to_read(&self, segment: SegmentId) -> Result<Arc<DiskFile>, IoFailure> {
+    fn file_to_read(&self, wanted: ReadFile) -> Result<Arc<DiskFile>, IoFailure> {
         let files = self.read_files_if_free();
-        if let Some((file, _)) = files.as_ref().and_then(|files| files.open.get(&segment)) {
+        if let Some((file, _)) = files.as_ref().and_then(|files| files.open.get(&wanted)) {
             return Ok(Arc::clone(file));
         }
         let before = files.map(|files| files.ended);
-        let name = self.journal.segment_file(segment);
+        let name = match wanted {
+            ReadFile::Segment(segment) => self.journal.segment_file(segment),
+            ReadFile::Index(segment) => SideFile::Index.name(&self.journal, segment),
+        };
         let open = || self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open));
         let again = |failure: IoFailure| {
             if before.is_some() && failure.is_no_file() && self.close_read_files() > 0 {
@@ -83,7 +115,7 @@ impl Performer {
             && !files.is_closed
             && let Some(share) = Share::take()
         {
-            files.open.insert(segment, (Arc::clone(&file), share));
+            files.open.insert(wanted, (Arc::clone(&file), share));
         }
         Ok(file)
     }
@@ -93,11 +125,13 @@ impl Performer {
         self.read_files.try_lock().ok()
     }
 
-    /// Runs a removal or a replacement of a segment. A file that stayed open would keep its space, or miss new events.
+    /// Runs a removal or a replacement of a segment or its side files. A file that stayed open would keep its space,
+    /// or miss new events.
     pub(super) fn unshared<T>(&self, segment: SegmentId, change: impl FnOnce() -> T) -> T {
         let mut files = self.read_files.locked();
         files.begun += 1;
-        files.open.remove(&segment);
+        files.open.remove(&ReadFile::Segment(segment));
+        files.open.remove(&ReadFile::Index(segment));
         drop(files);
         let result = change();
         self.read_files.locked().ended += 1;

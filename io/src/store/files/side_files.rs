@@ -1,17 +1,21 @@
-//! Writes and removes the [side files](strandline_core::side) of a journal. A side file never outlives its
+//! Reads, writes and removes the [side files](strandline_core::side) of a journal. A side file never outlives its
 //! segment, and none is written once the journal is closed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use strandline_core::names::FileName;
-use strandline_core::side::{SideFile, StoredIndex};
-use strandline_core::{FileKind, IoFailure, IoOperation, JournalName, SegmentId};
+use strandline_core::side::{IndexFile, IndexedPrefix, SideFile, StoredIndex};
+use strandline_core::{
+    EventFraming, FileKind, Framing, IndexBuilder, IoFailure, IoOperation, JournalName, ReadError, Scan,
+    ScanOptions, SegmentFile, SegmentId, Verify,
+};
 
 use crate::disk::failure::failed;
-use crate::disk::transfer::write_all;
+use crate::disk::transfer::{read_full, write_all};
 use crate::disk::whole_file::{create_anew, read_whole};
-use crate::disk::{Disk, Entry};
+use crate::disk::{Access, Disk, Entry};
 use crate::store::files::perform::Performer;
+use crate::store::inspect::segment_reader::SegmentReader;
 use crate::sync::Locked;
 
 /// The short parts of a file are collected up to this length before they are written.
@@ -49,6 +53,63 @@ impl Performer {
         StoredIndex::decode(&file.into()).filter(|index| index.fingerprint().segment() == segment)
     }
 
+    /// Reads only the start of an index file, or all of it if it cannot be used in parts.
+    fn open_index(&self, segment: SegmentFile) -> Option<IndexedPrefix> {
+        let prefix: IndexedPrefix = match self.read_start_of_index(segment.id) {
+            Some(file) => file.into(),
+            None => self.read_index(segment.id, segment.len)?.into(),
+        };
+        (prefix.segment() == segment.id).then_some(prefix)
+    }
+
+    fn read_start_of_index(&self, segment: SegmentId) -> Option<IndexFile> {
+        let file = self.disk.open(&SideFile::Index.name(&self.journal, segment), Access::Read).ok()?;
+        let file_len = self.disk.len(&file).ok()?;
+        let read = |len: usize| {
+            let mut bytes = vec![0; len.min(usize::try_from(file_len).ok()?)];
+            let len = read_full(&*self.disk, &file, 0, &mut bytes).ok()?;
+            bytes.truncate(len);
+            Some(bytes)
+        };
+        let mut start = read(IndexFile::FIRST_READ_LEN)?;
+        let len = IndexFile::opening_len(&start)?;
+        if len > start.len() {
+            start = read(len)?;
+        }
+        IndexFile::open(&start, file_len)
+    }
+
+    /// Passes the index files that a scan can use, before its first read.
+    pub(crate) fn offer_indexes<F: Framing>(
+        &self,
+        scan: &mut Scan<F>,
+        files: &[SegmentFile],
+        options: ScanOptions,
+    ) {
+        if options.index_events.is_none() {
+            return;
+        }
+        for (at, file) in files.iter().enumerate() {
+            let prefix = match options.verify {
+                Verify::Quick => self.open_index(*file),
+                Verify::Tail if at + 1 < files.len() => self.read_index(file.id, file.len).map(Into::into),
+                _ => None,
+            };
+            if let Some(prefix) = prefix {
+                scan.add_stored(prefix);
+            }
+        }
+    }
+
+    /// Reads the events of a segment into a builder.
+    pub(crate) fn run_builder(&self, builder: &mut IndexBuilder) -> Result<(), ReadError> {
+        let mut files = SegmentReader::of(self);
+        while let Some(request) = builder.next_read() {
+            builder.handle_read(files.read(request))?;
+        }
+        Ok(())
+    }
+
     /// Writes a side file, in place of any earlier one. After a failure, the file is removed if possible.
     ///
     /// Returns whether the file exists now.
@@ -63,7 +124,7 @@ impl Performer {
         }
         known.present.insert((segment, kind));
         let name = kind.name(&self.journal, segment);
-        let written = write_parts(&*self.disk, &name, parts);
+        let written = self.unshared(segment, || write_parts(&*self.disk, &name, parts));
         if let Err(failure) = written {
             tracing::warn!(
                 "{name}: {failure}; the journal works without this file, and tries again when it next opens"
@@ -73,22 +134,35 @@ impl Performer {
         written.is_ok()
     }
 
-    /// Notes the side files in a listing of the directory. Removes those of absent segments, and those of the
-    /// last segment, which can change.
+    /// Notes the side files in a listing of the directory. Removes those of absent segments. The last segment can
+    /// change, so it keeps only an index of events that it provably has.
     pub(crate) fn find_side_files(&self, entries: &[Entry]) {
         let segments = entries.iter().filter_map(|entry| match FileKind::of(&entry.name) {
-            FileKind::Segment { journal, segment } if journal == self.journal => Some(segment),
+            FileKind::Segment { journal, segment } if journal == self.journal => Some((segment, entry.len)),
             _ => None,
         });
-        let mut sealed: BTreeSet<_> = segments.collect();
-        sealed.pop_last();
+        let mut sealed: BTreeMap<_, _> = segments.collect();
+        let last = sealed.pop_last().map(|(id, len)| SegmentFile { id, len });
         let found: BTreeSet<_> = entries.iter().filter_map(|entry| parse(entry, &self.journal)).collect();
         for (segment, kind, _) in found {
             self.side_files.locked().present.insert((segment, kind));
-            if !sealed.contains(&segment) {
+            let stays = match last {
+                Some(last) if last.id == segment => {
+                    kind == SideFile::Index && self.proven_index(last).is_some()
+                }
+                _ => sealed.contains_key(&segment),
+            };
+            if !stays {
                 self.remove_side_file(segment, kind);
             }
         }
+    }
+
+    /// Returns the index of the last segment, if that segment provably has its events.
+    pub(crate) fn proven_index(&self, segment: SegmentFile) -> Option<IndexedPrefix> {
+        let prefix = self.open_index(segment)?;
+        let last = SegmentReader::of(self).read(prefix.last_read::<EventFraming>()).ok()?;
+        prefix.is_proven_by::<EventFraming>(&last).then_some(prefix)
     }
 
     pub(crate) fn remove_side_file(&self, segment: SegmentId, kind: SideFile) {
@@ -109,7 +183,7 @@ impl Performer {
         let mut known = self.side_files.locked();
         known.removed = Some(segment);
         for kind in SideFile::ALL.into_iter().filter(|kind| known.present.remove(&(segment, *kind))) {
-            self.remove_leftover(&kind.name(&self.journal, segment));
+            self.unshared(segment, || self.remove_leftover(&kind.name(&self.journal, segment)));
         }
     }
 
@@ -136,7 +210,11 @@ fn write_parts(
     let (file, mut offset, mut waiting) = (create_anew(disk, name)?, 0, Vec::new());
     let mut parts = parts.peekable();
     while let Some(part) = parts.next() {
-        waiting.extend(part);
+        if waiting.is_empty() {
+            waiting = part;
+        } else {
+            waiting.extend(part);
+        }
         if waiting.len() >= WRITE_LEN || parts.peek().is_none() {
             write_all(disk, &file, offset, &waiting).map_err(failed(IoOperation::Write))?;
             offset += waiting.len() as u64;

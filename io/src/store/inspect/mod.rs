@@ -40,6 +40,7 @@ use crate::disk::std_disk::StdDisk;
 use crate::disk::{Disk, Entry};
 use crate::store::files::listing::{ListingError, ListingWarning, files_of};
 use crate::store::files::manifest::{manifest_of, read_manifest};
+use crate::store::files::perform::Performer;
 use crate::store::inspect::as_opened::open_to_read;
 use crate::store::inspect::reread::reread;
 use crate::store::inspect::segment_reader::{SegmentReader, Target};
@@ -290,6 +291,12 @@ impl Scanner {
             survey.add_later(&later);
         }
         let mut step = Scan::<F>::start(listing, self.options);
+        if let ScanStep::Read(_, scan) = &mut step
+            && let Some(survey) = &survey
+        {
+            let performer = Performer::new(Arc::clone(&self.disk), survey.name.clone());
+            performer.offer_indexes(scan, &survey.files, self.options);
+        }
         loop {
             step = match step {
                 ScanStep::Read(request, scan) => scan.resume(self.reader.peek(request)),

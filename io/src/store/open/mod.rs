@@ -81,10 +81,7 @@ impl<F: Framing> Examined<F> {
         let (options, mut buffer) = (ScanOptions::for_recovery(&config), Vec::new());
         let mut step = Scan::<F>::start(listing, options);
         if let ScanStep::Read(_, scan) = &mut step {
-            if options.verify == Verify::Tail && options.index_events.is_some() {
-                let stored = survey.files.iter().filter_map(|file| performer.read_index(file.id, file.len));
-                stored.for_each(|index| scan.add_stored(index));
-            }
+            performer.offer_indexes(scan, &survey.files, options);
             verify_ahead(&performer, scan);
         }
         let (mut view, mut report) = loop {

@@ -49,13 +49,13 @@ fn with_new_index() -> Place {
     let ids = read("ids");
     assert!(read("index").starts_with(b"SLIX\x01"));
     let (server, _) = place.serve("indexed-bus --verify tail");
-    wait_until("the index is built again", || read("index").starts_with(b"SLIX\x02"));
+    wait_until("the index is built again", || read("index").starts_with(b"SLIX\x03"));
     server.terminate();
     assert_eq!(read("ids"), ids);
     place
 }
 
-/// Returns an index of version 2 that this code has built, and one that a release has stored.
+/// Returns an index that this code has built, and one of version 2 that a release has stored.
 fn with_usable_indexes() -> [Place; 2] {
     [with_new_index(), Place::with_data("fcdb7779")]
 }

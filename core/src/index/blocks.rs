@@ -1,0 +1,72 @@
+//! The blocks of an index file. Each has its own checksum, so a search can verify a few bytes without the rest.
+//!
+//! The *content* of a file is its bytes without these checksums.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::{BufMut as _, Bytes};
+
+/// The length of a block in the file. Only the last one can be shorter.
+pub(super) const BLOCK_LEN: usize = 512;
+const CHECKSUM_LEN: usize = 4;
+/// The bytes of content in a block.
+pub(super) const CONTENT_LEN: usize = BLOCK_LEN - CHECKSUM_LEN;
+
+/// Divides the content of one file into blocks, and verifies them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Blocks {
+    /// A checksum of the whole content. It is part of each block's checksum, so no block of another file is valid.
+    pub(super) stamp: u32,
+    /// The length of the content.
+    pub(super) len: usize,
+}
+
+impl Blocks {
+    /// Returns the bytes of the file.
+    pub(super) fn encode(self, content: &[u8]) -> Vec<u8> {
+        let mut file = Vec::with_capacity(self.file_range(&(0..self.len)).end);
+        for (number, block) in content.chunks(CONTENT_LEN).enumerate() {
+            file.put_slice(block);
+            file.put_u32_le(self.checksum(number, block));
+        }
+        file
+    }
+
+    /// Extends a range of the content to whole blocks.
+    pub(super) fn widen(self, range: &Range<usize>) -> Range<usize> {
+        let start = range.start / CONTENT_LEN * CONTENT_LEN;
+        let end = range.end.div_ceil(CONTENT_LEN).saturating_mul(CONTENT_LEN);
+        start..end.min(self.len)
+    }
+
+    /// Returns the bytes of the file whose blocks contain a range of the content.
+    pub(super) fn file_range(self, range: &Range<usize>) -> Range<usize> {
+        let with_checksums = |at: usize| at.saturating_add(at.div_ceil(CONTENT_LEN) * CHECKSUM_LEN);
+        let whole = self.widen(range);
+        with_checksums(whole.start)..with_checksums(whole.end)
+    }
+
+    /// Returns a range of the content. `bytes` must begin with its [`file_range`](Self::file_range). Returns `None`
+    /// if a block is incomplete or invalid.
+    pub(super) fn verify(self, range: &Range<usize>, bytes: &[u8]) -> Option<Bytes> {
+        let bytes = bytes.get(..self.file_range(range).len())?;
+        let first = range.start / CONTENT_LEN;
+        let mut content = Vec::with_capacity(bytes.len());
+        for (number, block) in (first..).zip(bytes.chunks(BLOCK_LEN)) {
+            let (covered, checksum) = block.split_last_chunk()?;
+            if self.checksum(number, covered) != u32::from_le_bytes(*checksum) {
+                return None;
+            }
+            content.put_slice(covered);
+        }
+        let content = Bytes::from(content);
+        let wanted = content.get(range.start % CONTENT_LEN..)?.get(..range.len())?;
+        Some(content.slice_ref(wanted))
+    }
+
+    fn checksum(self, number: usize, block: &[u8]) -> u32 {
+        let place = crc32c::crc32c_append(self.stamp, &(number as u64).to_le_bytes());
+        crc32c::crc32c_append(place, block)
+    }
+}

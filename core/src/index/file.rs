@@ -1,0 +1,214 @@
+//! The format of an index file, and an index that is searched in its file. `core/FORMAT.md` defines the bytes.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::{BufMut as _, Bytes};
+
+use super::EventIndex;
+use super::batches::Batches;
+use super::blocks::{BLOCK_LEN, Blocks};
+use super::sections::{Fields, Parts, Section, Tier, Tiers};
+use crate::{ReadRequest, SegmentId, Seq};
+
+/// The magic and the version of a file with one checksum. It can only be read as a whole.
+const VERSION_2: u64 = u64::from_le_bytes(*b"SLIX\x02\0\0\0");
+/// The magic and the version of a file with blocks.
+const VERSION_3: u64 = u64::from_le_bytes(*b"SLIX\x03\0\0\0");
+/// The length of all numbers with which the content begins.
+const HEAD_LEN: usize = 42 * 8;
+
+/// The start of a segment that an index describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Described {
+    pub(super) first: Seq,
+    /// The length of the segment when the index was made.
+    pub(super) bytes: u64,
+    pub(super) salt: u64,
+}
+
+/// The fields that both versions have.
+#[derive(Clone, Debug)]
+pub(super) struct Body {
+    pub(super) segment: Described,
+    pub(super) events: EventIndex,
+    pub(super) batches: Batches,
+}
+
+impl Body {
+    /// Returns the bytes of the file.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut parts = Parts::default();
+        parts.number(self.events.last_offset().unwrap_or(0));
+        parts.number(self.events.has_lost().into());
+        parts.number(self.segment.first.get());
+        parts.number(self.segment.bytes);
+        parts.number(self.segment.salt);
+        self.events.encode(&mut parts);
+        self.batches.encode(&mut parts);
+
+        let mut stamp = crc32c::crc32c(&parts.numbers);
+        for tier in &parts.tiers {
+            stamp = crc32c::crc32c_append(stamp, tier);
+        }
+        let mut content = Vec::new();
+        content.put_u64_le(VERSION_3);
+        content.put_u64_le(stamp.into());
+        for tier in &parts.tiers {
+            content.put_u64_le(tier.len() as u64);
+        }
+        content.put_slice(&parts.numbers);
+        assert_eq!(content.len(), HEAD_LEN, "each index has the same numbers");
+        for tier in parts.tiers {
+            content.put_slice(&tier);
+        }
+        Blocks { stamp, len: content.len() }.encode(&content)
+    }
+
+    /// Reads a whole file of the current version.
+    pub(super) fn decode(file: &Bytes) -> Option<Self> {
+        let head = Head::decode(file)?;
+        let content = head.blocks.verify(&(0..head.blocks.len), file)?;
+        let tiers = head.tiers.clone().map(|range| Section::Memory(content.slice(range)));
+        head.body(tiers)
+    }
+
+    pub(super) fn decode_version_2(file: &Bytes) -> Option<Self> {
+        let (covered, checksum) = file.split_last_chunk()?;
+        let mut fields = Fields { numbers: file.slice_ref(covered), tiers: None };
+        if fields.number()? != VERSION_2 || crc32c::crc32c(covered) != u32::from_le_bytes(*checksum) {
+            return None;
+        }
+        Self::of(fields)
+    }
+
+    fn of(mut fields: Fields) -> Option<Self> {
+        let first = Seq::new(fields.number()?);
+        let bytes = fields.number()?;
+        let salt = fields.number()?;
+        let events = EventIndex::decode(&mut fields, first)?;
+        let batches = Batches::decode(&mut fields, events.len())?;
+        let segment = Described { first, bytes, salt };
+        fields.numbers.is_empty().then_some(Self { segment, events, batches })
+    }
+}
+
+/// The numbers in the first block.
+#[derive(Clone, Debug)]
+struct Head {
+    blocks: Blocks,
+    /// The range of each tier in the content.
+    tiers: Tiers<Range<usize>>,
+    last_offset: u64,
+    has_lost: bool,
+    /// The numbers of the [`Body`].
+    numbers: Bytes,
+}
+
+impl Head {
+    /// Reads the first block of a file.
+    fn decode(file: &[u8]) -> Option<Self> {
+        let mut fields = Fields { numbers: Bytes::copy_from_slice(file.get(..HEAD_LEN)?), tiers: None };
+        if fields.number()? != VERSION_3 {
+            return None;
+        }
+        let stamp = u32::try_from(fields.number()?).ok()?;
+        let mut tiers = Tiers::default();
+        let mut len = HEAD_LEN;
+        for tier in &mut tiers {
+            let start = len;
+            len = len.checked_add(fields.count()?)?;
+            *tier = start..len;
+        }
+        let blocks = Blocks { stamp, len };
+        blocks.verify(&(0..HEAD_LEN), file)?;
+        let last_offset = fields.number()?;
+        let has_lost = fields.number()? != 0;
+        Some(Self { blocks, tiers, last_offset, has_lost, numbers: fields.numbers })
+    }
+
+    fn body(&self, tiers: Tiers<Section>) -> Option<Body> {
+        Body::of(Fields { numbers: self.numbers.clone(), tiers: Some(tiers) })
+    }
+
+    /// The content that opening a journal needs.
+    fn opening(&self) -> Range<usize> {
+        0..Tier::Batches.of(self.tiers.each_ref()).end
+    }
+}
+
+/// Identifies an index file. A segment gets another one when it has grown, or when the file was bad.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IndexFileId {
+    pub(super) segment: SegmentId,
+    pub(super) blocks: Blocks,
+}
+
+impl IndexFileId {
+    /// Returns the read of the blocks that contain a range of the content.
+    pub(super) fn request(self, content: &Range<usize>) -> ReadRequest {
+        let range = self.blocks.file_range(content);
+        ReadRequest { segment: self.segment, offset: range.start as u64, len: range.len() }
+    }
+}
+
+/// An index of which only some tiers are in memory. It has no lost events.
+#[derive(Clone, Debug)]
+pub struct IndexFile {
+    head: Head,
+    tiers: Tiers<Section>,
+    /// Only a [`Search`](super::search::Search) may look for events in it, because it notices missing bytes.
+    pub(super) body: Body,
+}
+
+impl IndexFile {
+    /// The bytes to pass to [`opening_len`](Self::opening_len).
+    pub const FIRST_READ_LEN: usize = BLOCK_LEN;
+
+    /// Returns how many bytes [`open`](Self::open) needs. `None` if the file cannot be used in parts.
+    #[must_use]
+    pub fn opening_len(start: &[u8]) -> Option<usize> {
+        let head = Head::decode(start)?;
+        Some(head.blocks.file_range(&head.opening()).end)
+    }
+
+    /// Reads the start of a file that has `file_len` bytes. Returns `None` if it is invalid or has another version.
+    /// Also returns `None` if it has lost events, because every reader looks for those under the journal's lock.
+    #[must_use]
+    pub fn open(start: &[u8], file_len: u64) -> Option<Self> {
+        let head = Head::decode(start)?;
+        let stated_len = head.blocks.file_range(&(0..head.blocks.len)).end;
+        if head.has_lost || stated_len as u64 != file_len {
+            return None;
+        }
+        let content = head.blocks.verify(&head.opening(), start)?;
+        let mut tiers = head.tiers.clone().map(Section::File);
+        *Tier::Batches.of(tiers.each_mut()) = Section::Memory(content.slice(HEAD_LEN..));
+        let body = head.body(tiers.clone())?;
+        Some(Self { head, tiers, body })
+    }
+
+    pub(super) const fn id(&self) -> IndexFileId {
+        IndexFileId { segment: SegmentId(self.body.segment.first), blocks: self.head.blocks }
+    }
+
+    pub(super) const fn last_offset(&self) -> u64 {
+        self.head.last_offset
+    }
+
+    /// Returns the range of a tier in the content.
+    pub(super) fn range(&self, tier: Tier) -> Range<usize> {
+        tier.of(self.head.tiers.each_ref()).clone()
+    }
+
+    pub(super) fn has_in_memory(&self, tier: Tier) -> bool {
+        matches!(tier.of(self.tiers.each_ref()), Section::Memory(_))
+    }
+
+    /// Moves a tier into memory, or out of it.
+    pub(super) fn set_tier(&mut self, tier: Tier, section: Section) {
+        *tier.of(self.tiers.each_mut()) = section;
+        let body = self.head.body(self.tiers.clone());
+        self.body.events = body.expect("the numbers and the lengths were valid before").events;
+    }
+}

@@ -1,0 +1,186 @@
+//! Finds the matches of a query in indexes that are in memory or in files.
+//!
+//! A block that is missing or invalid never counts as "no match". The search stops before the first result that
+//! could depend on it, and continues there when the block is read or the index is rebuilt.
+
+use alloc::vec::Vec;
+use core::ops::{ControlFlow, Range};
+
+use super::blocks::CONTENT_LEN;
+use super::file::{IndexFile, IndexFileId};
+use super::sections::{Excerpt, Fetched, Miss};
+use super::{EventIndex, SegmentView, View};
+use crate::query::Wanted;
+use crate::{EventFraming, ReadRequest, SelectionEnd, Seq};
+
+/// The reads of one file double their length after this many. So a wide query needs few of them.
+const READS_OF_ONE_LEN: usize = 16;
+
+/// The work without which a search cannot continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexNeed {
+    /// The caller must read these bytes of the segment's index file. If that fails, it passes no bytes.
+    Read(ReadRequest),
+    /// The caller must replace this file with the help of [`View::rebuilder`], and then passes no bytes.
+    Rebuild(IndexFileId),
+}
+
+/// A matching event.
+pub(crate) struct Hit<'a> {
+    pub(crate) seq: Seq,
+    pub(crate) segment: &'a SegmentView,
+    /// The bytes of the event, including the marks between it and the next event.
+    pub(crate) bytes: Range<u64>,
+}
+
+/// The index of some adjacent events of a segment.
+pub(super) struct Piece<'a> {
+    segment: &'a SegmentView,
+    events: Range<Seq>,
+    pub(super) index: &'a EventIndex,
+    /// `None` if the index is completely in memory.
+    file: Option<&'a IndexFile>,
+}
+
+/// The reason why a search has stopped in a file.
+#[derive(Debug)]
+enum Obstacle {
+    /// This range of the content was not read yet.
+    Unread(Range<usize>),
+    Bad,
+}
+
+/// The state of a search between its reads.
+#[derive(Debug, Default)]
+pub(crate) struct Search {
+    /// The file to which the other fields refer.
+    file: Option<IndexFileId>,
+    excerpts: Vec<Excerpt>,
+    obstacle: Option<Obstacle>,
+}
+
+impl Search {
+    /// Passes the matches at one end of `left` to `take`, and removes the searched numbers from `left`. Stops if
+    /// `take` breaks, or if the search has a [need](Self::need).
+    pub(crate) fn run<'a>(
+        &mut self,
+        view: &'a View<EventFraming>,
+        wanted: Wanted<'_>,
+        left: &mut Range<Seq>,
+        end: SelectionEnd,
+        mut take: impl FnMut(Hit<'a>) -> ControlFlow<()>,
+    ) {
+        assert!(self.obstacle.is_none(), "a need is served before the search continues");
+        let mut pieces = view.pieces(left.start, left.end);
+        while let Some(piece) = end.next_of(&mut pieces) {
+            if self.run_in(&piece, wanted, left, end, &mut take).is_break() {
+                return;
+            }
+            end.pass(left, piece.events);
+        }
+        end.pass(left, left.clone());
+    }
+
+    fn run_in<'a>(
+        &mut self,
+        piece: &Piece<'a>,
+        wanted: Wanted<'_>,
+        left: &mut Range<Seq>,
+        end: SelectionEnd,
+        take: &mut impl FnMut(Hit<'a>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        let file = piece.file.map(IndexFile::id);
+        if self.file != file {
+            self.file = file;
+            self.excerpts.clear();
+        }
+        let fetched = Fetched::new(&self.excerpts);
+        let piece_bytes = piece.file.map_or(piece.segment.bytes, |file| file.body.segment.bytes);
+        let mut matches = piece.index.search(wanted, left.start, left.end, Some(&fetched));
+        let obstacle = loop {
+            let at = end.next_of(&mut matches);
+            let bytes = at.and_then(|at| piece.index.bytes_of(at, piece_bytes, Some(&fetched)));
+            if let Some(miss) = fetched.miss() {
+                break Obstacle::Unread(read_around(miss, self.excerpts.len()));
+            }
+            let Some(at) = at else { return ControlFlow::Continue(()) };
+            let Some(bytes) = bytes else { break Obstacle::Bad };
+            let seq = piece.index.seq(at);
+            end.pass(left, seq..seq.next());
+            take(Hit { seq, segment: piece.segment, bytes })?;
+        };
+        assert!(file.is_some(), "an index in memory is complete and valid");
+        self.obstacle = Some(obstacle);
+        ControlFlow::Break(())
+    }
+
+    /// Returns what the search waits for.
+    pub(crate) fn need(&self) -> Option<IndexNeed> {
+        match self.obstacle.as_ref()? {
+            Obstacle::Unread(range) => Some(IndexNeed::Read(self.file?.request(range))),
+            Obstacle::Bad => Some(IndexNeed::Rebuild(self.file?)),
+        }
+    }
+
+    /// Takes the answer to the [need](Self::need). After a rebuild, the search must continue in a newer view.
+    pub(crate) fn handle(&mut self, answer: &[u8]) {
+        let Some(Obstacle::Unread(range)) = self.obstacle.take() else { return };
+        let Some(file) = self.file else { return };
+        let range = file.blocks.widen(&range);
+        match file.blocks.verify(&range, answer) {
+            Some(bytes) => self.excerpts.push(Excerpt { start: range.start, bytes }),
+            None => self.obstacle = Some(Obstacle::Bad),
+        }
+    }
+}
+
+/// Returns the content to read for a miss, after this many earlier reads of the same file.
+fn read_around(miss: &Miss, reads: usize) -> Range<usize> {
+    let doublings = (reads / READS_OF_ONE_LEN).min(16);
+    let unit = CONTENT_LEN << doublings;
+    let start = miss.wanted.start / unit * unit;
+    let end = miss.wanted.end.div_ceil(unit).saturating_mul(unit);
+    start.max(miss.section.start)..end.min(miss.section.end)
+}
+
+impl SegmentView {
+    /// Returns the index file, if the first events are indexed only there.
+    pub(super) fn file_in_use(&self) -> Option<&IndexFile> {
+        let file = self.file.as_deref()?;
+        if self.unindexed().is_empty() { None } else { Some(file) }
+    }
+
+    /// Whether each event is in an index, in memory or in a file.
+    pub(crate) fn is_indexed(&self) -> bool {
+        self.file.is_some() || self.events().is_some()
+    }
+}
+
+impl View<EventFraming> {
+    /// Whether a search of the retained events from this number on may have to read an index file.
+    pub(crate) fn needs_index_file(&self, from: Seq) -> bool {
+        let from = from.max(self.first);
+        let mut later = self.segments.iter().rev().take_while(|segment| segment.end > from);
+        later.any(|segment| segment.file_in_use().is_some() && segment.unindexed().end > from)
+    }
+
+    /// Iterates over the indexes that have events of `from..to`.
+    pub(super) fn pieces(&self, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = Piece<'_>> {
+        self.overlapping(from, to).flat_map(move |segment| {
+            let border = segment.unindexed().end;
+            let mut in_file = None;
+            if border > from.max(self.first).max(segment.first) {
+                let file = segment.file.as_deref().expect("the view has no index of events");
+                let events = segment.first..border;
+                in_file = Some(Piece { segment, events, index: &file.body.events, file: Some(file) });
+            }
+            let mut in_memory = None;
+            if border < to.min(segment.end) {
+                let events = border..segment.end;
+                in_memory =
+                    segment.events.as_deref().map(|index| Piece { segment, events, index, file: None });
+            }
+            in_file.into_iter().chain(in_memory)
+        })
+    }
+}
