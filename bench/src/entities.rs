@@ -3,6 +3,7 @@
 //! Each entity has ten events, shuffled over the store. One more entity has 10,000 events. In the rows by tag,
 //! each event also names one of 1,000 groups. Tephra has no sources, so it always names an entity by a tag.
 
+pub mod small_tasks;
 mod stores;
 
 use std::cell::{OnceCell, RefCell};
@@ -87,9 +88,7 @@ impl Filled {
             return Ok(filled);
         }
         let directory = tempfile::tempdir_in(".")?;
-        let store = setup.open(directory.path())?;
-        facts.chunks(store.fill_len()).try_for_each(|facts| store.fill(facts))?;
-        drop(store);
+        setup.open(directory.path())?.fill_all(facts)?;
         let store = RefCell::new(Some(setup.open(directory.path())?));
         Ok(cell.get_or_init(|| Self { setup: *setup, store, directory }))
     }

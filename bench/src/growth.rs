@@ -35,7 +35,7 @@ fn seconds(time: Duration) -> String {
 }
 
 /// Returns a number in the status of a process.
-fn status(process: u32, name: &str) -> Result<u64> {
+pub fn status(process: u32, name: &str) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
     let value = status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
     Ok(value.with_context(|| format!("no {name}"))?.parse()?)
@@ -120,7 +120,7 @@ fn history(root: &Path, times: u32) -> Result<Figures> {
     let server = Server::start(&bus, "all")?;
     figures.push(("the first start of `serve`", server.with_memory(&seconds(server.start))?));
     let first = server.publish(&file, 0, 1)?;
-    figures.push(("its first publish, which waits for all ids", server.with_memory(&seconds(first))?));
+    figures.push(("its first publish", server.with_memory(&seconds(first))?));
     drop(server);
     let server = Server::start(&bus, "all")?;
     figures.push(("a later start", server.with_memory(&seconds(server.start))?));

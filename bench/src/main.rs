@@ -3,7 +3,7 @@
 //! Run it in `bench/` with `cargo run --release -- [--chart FILE] [WORD]`. It runs the rows
 //! whose names contain the word, in the current directory. It needs a C compiler, `redis-server`,
 //! Debian's `postgresql` and `nats-server`.
-//! `--growth` measures instead how costs grow with use.
+//! `--growth`, `--small-tasks` and `--index-memory` measure instead how costs grow with use.
 
 mod accounts;
 mod appends;
@@ -20,17 +20,22 @@ mod stores;
 
 use anyhow::{Result, bail, ensure};
 
+use entities::small_tasks;
+
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (chart, word) = match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         &[appends::CRASH_FLAG, store, path] => return appends::load_and_exit(store, path.as_ref()),
         &[floor::FLAG, path, address] => return floor::serve(path, address),
         &["--growth"] => return growth::print(),
+        &["--small-tasks"] => return small_tasks::print(),
+        &["--index-memory"] => return small_tasks::print_memory(),
+        &[small_tasks::DECIDER_FLAG, path, cache] => return small_tasks::decide(path, cache),
         &["--chart", file] => (Some(file), ""),
         &["--chart", file, word] => (Some(file), word),
         &[word] if !word.starts_with('-') => (None, word),
         [] => (None, ""),
-        _ => bail!("the arguments are [--chart FILE] [WORD], or --growth"),
+        _ => bail!("the arguments are [--chart FILE] [WORD], --growth, --small-tasks or --index-memory"),
     };
     let mut rows = [
         appends::rows(),

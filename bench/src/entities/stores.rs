@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use anyhow::Result;
 use rusqlite::{Connection, Params};
-use strandline::{Config, Directory, EventJournal, Filter, OwnedDraft, Query, Verify};
+use strandline::{Config, Directory, EventJournal, EventStore, Filter, OwnedDraft, Query, Verify};
 use tephra::{AppendCondition, EventType, Position, QueryItem, SegmentConfig, SegmentSet, Tag, Tags};
 
 use super::Fact;
@@ -14,9 +14,9 @@ use crate::stores::{record, sqlite};
 
 /// Each call returns the number of events that it has loaded.
 pub trait Store: Sync {
-    /// The number of events for one call of [`fill`](Self::fill).
-    fn fill_len(&self) -> usize {
-        10_000
+    /// Fills an empty store, which must then be opened again.
+    fn fill_all(&self, facts: &[Fact]) -> Result<()> {
+        facts.chunks(10_000).try_for_each(|facts| self.fill(facts))
     }
     fn fill(&self, facts: &[Fact]) -> Result<()>;
     /// Loads the events of an entity, or only those in one group.
@@ -28,7 +28,10 @@ pub trait Store: Sync {
 
 #[derive(Clone, Copy)]
 pub enum Kind {
+    /// With the whole index in memory.
     Strandline,
+    /// Strandline as `EventStore::open` opens it.
+    Quick,
     Tephra,
     Sqlite,
 }
@@ -50,6 +53,10 @@ impl Setup {
                     self.by_tag,
                 ))
             }
+            Kind::Quick => {
+                let journal = EventStore::open(path)?.journal().cloned();
+                Box::new(Ours(journal.expect("a directory has a journal"), self.by_tag))
+            }
             Kind::Tephra => {
                 // The size of segments is the one of its README.
                 let segments = SegmentSet::open(path, SegmentConfig::new(256 << 20))?;
@@ -69,7 +76,7 @@ impl Setup {
     }
 }
 
-fn entity_name(entity: u32) -> String {
+pub fn entity_name(entity: u32) -> String {
     format!("account:{entity}")
 }
 
@@ -221,9 +228,10 @@ impl Sqlite {
 }
 
 impl Store for Sqlite {
-    /// Each transaction rewrites most pages of the index.
-    fn fill_len(&self) -> usize {
-        1_000_000
+    /// The next opening creates the index, because each transaction would rewrite most of its pages.
+    fn fill_all(&self, facts: &[Fact]) -> Result<()> {
+        self.lock().execute_batch("DROP INDEX by_entity")?;
+        facts.chunks(100_000).try_for_each(|facts| self.fill(facts))
     }
 
     fn fill(&self, facts: &[Fact]) -> Result<()> {
