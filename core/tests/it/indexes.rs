@@ -59,7 +59,7 @@ fn a_stored_index_has_the_digest_of_the_format() {
         b ^ b >> 29
     });
     let digest = terms.into_iter().fold(0, u64::wrapping_add);
-    assert_eq!(first_index(&journal)[32..48], [digest, terms[2]].map(u64::to_le_bytes).concat());
+    assert_eq!(first_index(&journal)[88..104], [digest, terms[2]].map(u64::to_le_bytes).concat());
 }
 
 #[test]

@@ -350,7 +350,11 @@ fn side_files_get_only_the_room_that_the_last_segment_cannot_need() {
         panic!()
     };
     let room = 8_000 - disk.files[&first].len() as u64;
-    assert!(!journal.reserve_side_file(last, SideFile::Index, 1), "the last segment can change");
+    assert!(!journal.reserve_side_file(last, SideFile::Identities, 1), "the last segment can change");
+    assert!(!journal.reserve_side_file(last, SideFile::Index, room + 1));
+    assert!(journal.reserve_side_file(last, SideFile::Index, room));
+    assert!(!journal.reserve_side_file(first, SideFile::Index, 1), "the index of the last segment counts");
+    assert!(journal.reserve_side_file(last, SideFile::Index, 0));
     assert!(!journal.reserve_side_file(first, SideFile::Index, room + 1));
     assert!(journal.reserve_side_file(first, SideFile::Index, room - 1));
     assert!(!journal.reserve_side_file(first, SideFile::Identities, 2));
@@ -386,8 +390,11 @@ fn positions_out_of_order_in_an_index_give_no_loss_outside_of_the_range() {
     let entry = [LOST_TYPE.as_bytes(), &[2, 2, 9]].concat();
     let end = file.windows(entry.len()).position(|bytes| bytes == entry).unwrap() + entry.len();
     file.swap(end - 2, end - 1);
-    let (covered, checksum) = file.split_last_chunk_mut().unwrap();
-    *checksum = crc32c::crc32c(covered).to_le_bytes();
+    let stamp = u32::from_le_bytes(file[8..12].try_into().unwrap());
+    for (number, block) in (0_u64..).zip(file.chunks_mut(512)) {
+        let (covered, checksum) = block.split_last_chunk_mut().unwrap();
+        *checksum = crc32c::crc32c_append(stamp, &[&number.to_le_bytes(), &*covered].concat()).to_le_bytes();
+    }
     let view = from_files(&disk, &[file.into()]).0;
     assert!(view.segments().next().unwrap().has_stored_index());
     for (from, to) in (1..12).flat_map(|from| (from..12).map(move |to| (Seq::new(from), Seq::new(to)))) {

@@ -17,6 +17,8 @@ pub(crate) mod replicate;
 #[cfg(test)]
 mod idle_tests;
 #[cfg(test)]
+mod index_tests;
+#[cfg(test)]
 mod open_directory_tests;
 pub(crate) mod shared;
 pub(crate) mod side_files;

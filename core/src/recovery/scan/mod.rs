@@ -320,7 +320,12 @@ impl<F: Framing> Scan<F> {
             Some(file) => {
                 self.stage = Stage::Head;
                 let is_known = self.is_skipped(self.at) || self.checked.contains_key(&file.id);
-                let len = if is_known { END_LEN } else { ReadRequest::LEN_MAX };
+                // The first read is requested before the caller can add the stored indexes.
+                let len = if is_known || self.options.verify == Verify::Quick {
+                    END_LEN
+                } else {
+                    ReadRequest::LEN_MAX
+                };
                 self.request_read(0, len)
             }
         }
