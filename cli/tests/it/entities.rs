@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use strandline::bus::EventBus;
 use strandline::core::cluster::{ClusterAddress, Membership};
 use strandline::tools::write_membership;
-use strandline::{Config, Directory, EventStore, OwnedDraft, Query, States, StoreError};
+use strandline::{Config, Directory, EventJournal, EventStore, OwnedDraft, Query, States, StoreError};
 use strandline_testkit::ReservedPort;
 
 use crate::http::serve;
@@ -77,6 +77,31 @@ fn the_directory_of_a_node_opens_as_a_store_only_after_it_has_left_its_cluster()
     assert!(refused.to_string().contains("belongs to a node"), "{refused}");
     drop(serve(&place, ANY_PORT, &[]));
     store(&place, 1..=1, "t");
+}
+
+#[test]
+fn a_store_from_the_journal_or_the_bus_of_a_node_refuses_calls() {
+    let place = Place::new();
+    let directory = Directory::open(&place.journal).unwrap();
+    write_membership(&**directory.disk(), &Membership::new(ClusterAddress::default())).unwrap();
+    drop(directory);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let states = States::new(1, (), |(), _| Ok(()));
+    let state = || states.of(Query::tagged("a"));
+    let assert_refuses = |store: EventStore| {
+        for error in [
+            store.append(&[OwnedDraft::new("t", "/s", "")]).err(),
+            store.decide_on(state(), |()| Ok(vec![])).err(),
+            runtime.block_on(store.decide_on_async(state(), |()| Ok(vec![]))).err(),
+            store.read_state(state()).err(),
+            store.select(Query::tagged("a")).load().err(),
+        ] {
+            assert!(matches!(error, Some(StoreError::Locked { .. })), "{error:?}");
+        }
+        store.close().unwrap();
+    };
+    assert_refuses(EventJournal::open(&place.journal).unwrap().into());
+    assert_refuses(EventBus::open(&place.journal).unwrap().store());
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::journal::EventJournal;
 use crate::journal::decide::running::Waits;
 use crate::journal::decide::sets::StateSet;
 use crate::journal::error::DecideError;
+use crate::store::files::membership::check_no_node;
 
 pub(super) struct Local {
     pub(super) journal: EventJournal,
@@ -21,6 +22,8 @@ pub(super) struct Local {
     bus: Option<EventBus>,
     /// A closed journal can still be read, but its events may be outdated.
     is_closed: AtomicBool,
+    /// The reason to refuse calls, if the directory is that of a node.
+    node_refusal: Option<String>,
 }
 
 /// The error of a rule or of the store, while a decision passes through the journal.
@@ -34,11 +37,20 @@ impl<E: From<StoreError>> From<DecideError> for Refusal<E> {
 
 impl Local {
     pub(super) fn new(journal: EventJournal, bus: Option<EventBus>) -> Arc<Self> {
-        Arc::new(Self { journal, bus, is_closed: AtomicBool::new(false) })
+        let node_refusal = check_no_node(&**journal.shared().performer.disk()).err();
+        Arc::new(Self { journal, bus, is_closed: AtomicBool::new(false), node_refusal })
+    }
+
+    /// Returns the journal, unless a cluster decides on its events.
+    fn own_journal(&self) -> Result<&EventJournal, StoreError> {
+        match &self.node_refusal {
+            Some(message) => Err(StoreError::Locked { message: message.clone() }),
+            None => Ok(&self.journal),
+        }
     }
 
     pub(super) fn open_journal(&self) -> Result<&EventJournal, StoreError> {
-        if self.is_closed.load(Ordering::Relaxed) { Err(StoreError::Closed) } else { Ok(&self.journal) }
+        if self.is_closed.load(Ordering::Relaxed) { Err(StoreError::Closed) } else { self.own_journal() }
     }
 
     pub(super) fn append(
@@ -92,7 +104,7 @@ impl Local {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        let decided = self.journal.decide_on(states, |values| checked(rule(values)));
+        let decided = self.own_journal()?.decide_on(states, |values| checked(rule(values)));
         decided.map_err(|Refusal(error)| error)
     }
 
@@ -101,7 +113,8 @@ impl Local {
         states: T,
         mut rule: impl FnMut(T::Values<'_>) -> Result<Vec<OwnedDraft>, E>,
     ) -> Result<Range<Seq>, E> {
-        let decided = self.journal.decide_on_async(states, |values| checked(rule(values))).await;
+        let journal = self.own_journal()?;
+        let decided = journal.decide_on_async(states, |values| checked(rule(values))).await;
         decided.map_err(|Refusal(error)| error)
     }
 
