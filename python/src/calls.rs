@@ -18,7 +18,7 @@ const PAGE_BYTES: usize = 1 << 20;
 pub struct Calls {
     journals: Journals,
     notices: Notices,
-    /// The reason to refuse every append, if the directory is that of a node.
+    /// The reason to refuse appends, decisions and states, if the directory is that of a node.
     refusal: Option<String>,
 }
 
@@ -60,6 +60,7 @@ impl Calls {
                 return result;
             }
             Call::Begin(query, ms) => {
+                self.check_no_node()?;
                 let has_turn = ticket.is_none_or(|ticket| {
                     self.notices.take_turn(name, ticket, |caller| {
                         caller.add(&query_of(query));
@@ -86,6 +87,13 @@ impl Calls {
         Ok(Answer::Done(true))
     }
 
+    fn check_no_node(&self) -> Result<(), Failure> {
+        match &self.refusal {
+            Some(refusal) => Err(Kind::Locked.with(refusal)),
+            None => Ok(()),
+        }
+    }
+
     /// Returns `None` if the caller must wait for a turn.
     fn append(
         &self,
@@ -95,9 +103,7 @@ impl Calls {
         ticket: Option<Ticket>,
         announce: impl Fn(Receipt),
     ) -> Result<Option<Answer>, Failure> {
-        if let Some(refusal) = &self.refusal {
-            return Err(Kind::Locked.with(refusal));
-        }
+        self.check_no_node()?;
         let Found::Open(open) = self.journals.get(name, options.process, Some(true))? else {
             unreachable!("an append creates its journal");
         };

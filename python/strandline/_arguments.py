@@ -73,6 +73,18 @@ def texts(name: str, value: object) -> tuple[str, ...]:
     return tuple(found)
 
 
+def is_address(path: str) -> bool:
+    if _native.address_in(path):
+        return True
+    # Such a path is not reported as an address only if it exists.
+    if path.lower().startswith(("http://", "https://", "unix:")):
+        raise ValueError(
+            "path is the address of a server, but also names a local directory, which may contain events; "
+            "to connect to the server, move that directory away; to open the directory, put ./ before the path"
+        )
+    return False
+
+
 def directory(path: str, way_to_server: str) -> str:
     if address := _native.address_in(path):
         raise ValueError(

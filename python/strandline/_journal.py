@@ -16,7 +16,6 @@ from ._errors import Conflict
 from ._gathering import Tasks, Threads
 from ._group import Call
 from ._loading import Slot
-from ._native import address_in
 from ._places import load_fresh, turn_of
 from ._reading import Follower, Selection
 from ._server.store import ServerStore
@@ -60,7 +59,7 @@ def open(
     shared = check.instance("shared", shared, bool)
     seconds = check.seconds("timeout", timeout)
     token = None if token is None else check.text("token", token)
-    if not (isinstance(path, str) and address_in(path)):
+    if not (isinstance(path, str) and check.is_address(path)):
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
         return Journal(DirectoryStore(directory, name, shared, seconds))
     if name != NAME:
@@ -213,6 +212,7 @@ class Journal:
         """Reads all events, so that a rule that stops early cannot miss a loss."""
         check.instance("query", query, Query)
         check.function("rule", rule)
+        self._store.check_current()
         history = Selection(self._store, query, after, None, None, False)
         history._load()
         return history

@@ -142,6 +142,9 @@ class Store(ABC):
     @abstractmethod
     def check_open(self) -> None: ...
 
+    def check_current(self) -> None:
+        """Raises if a rule could miss events that were acknowledged elsewhere."""
+
     def warn_if_absent(self) -> None:
         """Tells a reader that it may have forgotten the name of its journal."""
 

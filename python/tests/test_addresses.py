@@ -45,6 +45,18 @@ def test_a_mistake_is_refused_at_once_and_shows_no_secret(tmp_path, monkeypatch,
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.parametrize("address", ["http://a:7878", "HTTPS://u:secret@a", "http://a,http://b", "unix:socket"])
+def test_an_address_that_is_also_a_directory_is_refused(tmp_path, monkeypatch, address):
+    monkeypatch.chdir(tmp_path)
+    with strandline.open(f"./{address}") as journal:
+        journal.append(EVENT)
+    with pytest.raises(ValueError, match=r"^path.*move that directory away.*put \./ before") as raised:
+        strandline.open(address)
+    assert "secret" not in str(raised.value)
+    with strandline.open(f"./{address}") as journal:
+        assert len(journal.select()) == 1
+
+
 def test_only_a_server_gets_a_minute_by_default(path):
     def timeout_of(place, **options):
         with strandline.open(place, token=TOKEN, **options) as journal:

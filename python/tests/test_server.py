@@ -162,8 +162,23 @@ def test_only_the_directory_of_a_node_refuses_appends_after_its_server(served, f
         assert sold(journal) == [0]
         is_node = len(served.directories) > 1
         with pytest.raises(strandline.Locked, match="belongs to a node") if is_node else contextlib.nullcontext():
-            journal.decide_on(counter(), sell)
+            journal.append(sell(1))
         assert sold(journal) == [0] + [1] * (not is_node)
+
+
+def test_a_directory_that_may_belong_to_a_node_gives_no_state_and_no_refusal(tmp_path):
+    with strandline.open(tmp_path) as journal:
+        journal.append(sell(0))
+    (tmp_path / "cluster-membership").write_bytes(b"unknown")
+    with strandline.open(tmp_path) as journal:
+        for call in 2 * [
+            lambda: journal.decide(strandline.Query(), lambda _: []),
+            lambda: journal.decide_on(counter(), lambda _: []),
+            lambda: journal.read_state(counter()),
+        ]:
+            with pytest.raises(strandline.Locked, match="cluster-membership"):
+                call()
+        assert sold(journal) == [0]
 
 
 def test_positions_move_between_a_directory_and_its_server(alone):

@@ -25,6 +25,7 @@ class DirectoryStore(Store):
         self.key = f"{self.link.key} {name}"
         # The journals of the directory, if this one was not among them when it was opened.
         self.others: list[str] | None = None
+        self._is_current = False
         try:
             try:
                 self.others = self._call(Request.open(name, creates))
@@ -48,6 +49,12 @@ class DirectoryStore(Store):
     def check_open(self) -> None:
         if self.is_closed:
             raise Closed(f"{self.link.path}: the journal is closed; open it again")
+
+    def check_current(self) -> None:
+        if not self._is_current:
+            # The owner refuses this in the directory of a node.
+            self.begin()
+            self._is_current = True
 
     def warn_if_absent(self) -> None:
         others, self.others = self.others, None
