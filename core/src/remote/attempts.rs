@@ -5,9 +5,9 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt::Display;
 
-use super::Request;
 use super::cursor::is_cursor;
-use crate::{Monotonic, ReadError};
+use super::{After, Read, Request};
+use crate::{Monotonic, ReadError, Seq};
 
 /// The time for the first answer, unless the timeout is short. It doubles whenever all nodes have been silent.
 const FIRST_LIMIT_MS: u64 = 5_000;
@@ -123,6 +123,10 @@ pub struct Attempts {
     first_limit_ms: u64,
     wait_ms: u64,
     has_append: bool,
+    /// Whether a read has a position that only some nodes may know.
+    has_history: bool,
+    /// The number of failures before which the request does not time out.
+    failures_min: usize,
     /// The node of the current attempt.
     node: usize,
     /// The start of the current attempt.
@@ -160,6 +164,9 @@ impl Attempts {
             first_limit_ms: FIRST_LIMIT_MS.min(share_ms),
             wait_ms: request.wait_ms,
             has_append: request.append.is_some(),
+            has_history: request.reads.iter().any(has_history),
+            // A process that was suspended during its first attempt has not asked for long.
+            failures_min: nodes.count + 1,
             node: nodes.preferred,
             began: now,
             is_uncertain: vec![false; nodes.count],
@@ -196,6 +203,13 @@ impl Attempts {
             Cause::Invalid | Cause::TooLong if !is_uncertain => Verdict::Fail,
             // The disk of one node must not fail a call while another node is about to return.
             Cause::Storage | Cause::Corrupt if self.refusals_in_a_row < self.nodes() => {
+                self.repeat(now, random)
+            }
+            Cause::StalePosition
+                if self.has_history && self.refusals_in_a_row < self.nodes() && now < self.deadline =>
+            {
+                // If the absent node stays away, this one is asked again, so that the caller gets its refusal.
+                self.failures_min = self.failures.saturating_add(self.nodes());
                 self.repeat(now, random)
             }
             _ if !has_asked_all => self.repeat(now, random),
@@ -239,8 +253,7 @@ impl Attempts {
     }
 
     fn repeat(&mut self, now: Monotonic, random: u64) -> Verdict {
-        // A process that was suspended during its first attempt has not asked for long.
-        if now >= self.deadline && self.failures > self.nodes() {
+        if now >= self.deadline && self.failures >= self.failures_min {
             return if self.is_uncertain.contains(&true) { Verdict::Unconfirmed } else { Verdict::Fail };
         }
         let rounds = (self.failures / self.nodes()).min(6);
@@ -250,4 +263,9 @@ impl Attempts {
         self.began = now.after(pause_ms);
         Verdict::Repeat { pause_ms }
     }
+}
+
+/// Whether a read continues a position of a directory. A node that began empty does not know that history.
+fn has_history(read: &Read) -> bool {
+    matches!(read.after, After::Position(position) if position.seq() > Seq::ZERO && !is_cursor(position))
 }

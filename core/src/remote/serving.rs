@@ -9,10 +9,12 @@ use crate::{Condition, Monotonic, Position, Query, Seq};
 /// The progress of one request on a server.
 #[derive(Debug)]
 pub struct Serving {
+    place: Place,
     began: Monotonic,
     /// Whether the journal has all events that any node had acknowledged when the request arrived.
     is_confirmed: bool,
     may_wait: bool,
+    has_offered: bool,
     stored: Option<Seq>,
 }
 
@@ -51,7 +53,8 @@ impl Serving {
     /// Begins a request.
     #[must_use]
     pub fn new(place: Place, now: Monotonic) -> Self {
-        Self { began: now, is_confirmed: place != Place::Node, may_wait: true, stored: None }
+        let is_confirmed = place != Place::Node;
+        Self { place, began: now, is_confirmed, may_wait: true, has_offered: false, stored: None }
     }
 
     /// Returns the step before the first lookup, if there is one. An append confirms itself, and a follower needs a
@@ -81,8 +84,15 @@ impl Serving {
     pub fn next_step(&mut self, request: &Request, found: Result<Found, Failure>, now: Monotonic) -> Step {
         let mut answer = match (found, self.stored) {
             (Ok(Found::Answer(answer)), _) => answer,
-            (Ok(Found::Unmatched(last)), _) => return Step::Append(condition(request, last)),
+            (Ok(Found::Unmatched(last)), _) => {
+                self.has_offered = true;
+                return Step::Append(condition(request, last));
+            }
             (Err(_), Some(first)) => only_stored(first),
+            // A node repeats a record that the log has not confirmed, so the conflict may be with the append itself.
+            (Err(failure), None) if self.has_offered && self.place == Place::Node => {
+                return Step::Refuse(Failure::uncertain(failure.message));
+            }
             // A node that is behind may lack the event of a position, or an earlier attempt.
             (Err(failure), None) => return self.confirm().unwrap_or(Step::Refuse(failure)),
         };

@@ -2,8 +2,8 @@
 
 use strandline_core::decide::Turns;
 use strandline_core::remote::{
-    After, Answer, Append, Attempts, CallId, Cause, Failure, Identity, KeptTurns, Nodes, Place, Read,
-    Request, Standing, StoreId, Verdict,
+    After, Answer, Append, Attempts, CallId, Cause, Failure, Found, Identity, KeptTurns, Nodes, Place, Read,
+    Request, Serving, Standing, Step, StoreId, Verdict,
 };
 use strandline_core::{Monotonic, OwnedDraft, Position, Query, Seq};
 
@@ -80,6 +80,29 @@ fn a_refusal_stands_when_each_node_was_asked() {
         let refused = Failure::new(cause, "");
         assert_eq!(verdict(&request, 3, &[&refused, &unreached, &refused], 0), expected);
     }
+}
+
+#[test]
+fn a_position_of_a_directory_waits_for_an_absent_node_until_the_timeout() {
+    let after = |position: &str| {
+        Request::reading(vec![Read::new(Query::tagged("a"), After::Position(position.parse().unwrap()))])
+    };
+    let saved = after("5@1111111111111111");
+    let stale = &Failure::new(Cause::StalePosition, "");
+    let away = &Failure::new(Cause::Temporary, "");
+    let repeat = Verdict::Repeat { pause_ms: 0 };
+    let two_rounds = [away, stale, stale, away, stale, stale];
+    assert_eq!(verdict(&saved, 3, &two_rounds, TIMEOUT_MS - 1), repeat);
+    assert_eq!(verdict(&saved, 3, &[away, stale, stale, stale], 0), Verdict::Fail);
+    assert_eq!(verdict(&saved, 1, &[stale], 0), Verdict::Fail);
+
+    // The timeout ends with the refusal, unless those nodes have left too.
+    assert_eq!(verdict(&saved, 3, &two_rounds[..4], TIMEOUT_MS), repeat);
+    assert_eq!(verdict(&saved, 3, &two_rounds[..5], TIMEOUT_MS), Verdict::Fail);
+    assert_eq!(verdict(&saved, 3, &[stale, away, away, away], TIMEOUT_MS), Verdict::Fail);
+
+    // Every node can check a digest.
+    assert_eq!(verdict(&after("5@c0de111111111111"), 3, &two_rounds[..5], 0), Verdict::Fail);
 }
 
 #[test]
@@ -176,4 +199,20 @@ fn a_server_accepts_only_the_clients_of_its_own_store() {
     assert_eq!(accepted(plain, Place::Server), [true, true, false, false]);
     assert_eq!(accepted(former_node, Place::Server), [false; 4]);
     assert_eq!(accepted(former_node, Place::Node), [true, true, false, true]);
+}
+
+#[test]
+fn a_failed_lookup_after_a_conflict_is_uncertain_on_a_node() {
+    let request = decision(1, 1);
+    let trimmed = Failure::new(Cause::MissingEvents, "trimmed");
+    for (place, expected) in [(Place::Node, Failure::uncertain("trimmed")), (Place::Server, trimmed.clone())]
+    {
+        let mut serving = Serving::new(place, START);
+        let offer = serving.next_step(&request, Ok(Found::Unmatched(Seq::ZERO)), START);
+        assert!(matches!(offer, Step::Append(_)));
+        assert_eq!(serving.next_step(&request, Err(trimmed.clone()), START), Step::Refuse(expected));
+    }
+    let mut before_offer = Serving::new(Place::Node, START);
+    assert_eq!(before_offer.next_step(&request, Err(trimmed.clone()), START), Step::Confirm);
+    assert_eq!(before_offer.next_step(&request, Err(trimmed.clone()), START), Step::Refuse(trimmed));
 }

@@ -160,7 +160,10 @@ impl<S: Backend> Call<'_, S> {
                 self.serving.note_stored(numbers.start);
                 Ok(())
             }
-            Err(BatchError::Append(AppendError::Conflict { seq })) => self.confirm(seq).await,
+            // On a node, the other event may be from this very attempt.
+            Err(BatchError::Append(AppendError::Conflict { seq })) => {
+                self.confirm(seq).await.map_err(|failure| Failure::uncertain(failure.message))
+            }
             // The node has trimmed events meanwhile, and its own attempt may be among them.
             Err(BatchError::Append(error @ AppendError::Undecidable(_)))
                 if self.service.place == Place::Node =>
