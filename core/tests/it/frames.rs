@@ -193,7 +193,7 @@ fn a_check_ahead_saves_the_reads_and_notices_a_mark_that_understates_its_own_seg
     let mut step = Scan::<EventFraming>::start(disk.listing(), tail());
     let ScanStep::Read(first, scan) = &mut step else { panic!("the scan reads nothing") };
     let (first, mut ahead) = (first.len, scan.ahead().next().unwrap());
-    for _ in 0..3 {
+    for _ in 0..2 {
         ahead.handle_read(&read(&disk, ahead.next_read().unwrap()));
     }
     scan.add_ahead(ahead);

@@ -300,3 +300,63 @@ fn a_start_point_whose_file_has_changed_ends_in_a_verdict() {
     disk.files.pop_first();
     assert_eq!(scan_from(&disk, later, 0..99), scan_all::<RecordFraming>(&disk).1);
 }
+
+/// Returns a journal of about 6 MB in atomic batches of `count` records with `len` bytes, and its payloads.
+fn long_batches(count: usize, len: usize) -> (Disk, Vec<Vec<u8>>) {
+    let mut disk = Disk::default();
+    let config = Config { segment_bytes: 64 << 20, preallocate_bytes: 0, ..small(3) };
+    let (mut journal, _) = open::<RecordFraming>(&mut disk, config).unwrap();
+    let payloads: Vec<_> = (1..=255).cycle().take(6_000_000 / len).map(|byte| vec![byte; len]).collect();
+    for batch in payloads.chunks(count) {
+        let drafts: Vec<_> = batch.iter().map(Vec::as_slice).collect();
+        journal.append_atomic(at(1), &drafts).unwrap();
+        drain(&mut journal, &mut disk);
+    }
+    (disk, payloads)
+}
+
+/// Scans a sound journal. Returns the number of bytes that were read, and the payloads that the scan returned.
+fn count_reads(disk: &Disk, checks_ahead: usize) -> (usize, Vec<Vec<u8>>) {
+    let mut total = 0;
+    let mut read = |request: ReadRequest| {
+        assert!(request.len <= ReadRequest::LEN_MAX);
+        total += request.len;
+        Bytes::copy_from_slice(disk.slice(request.segment, request.offset, request.len))
+    };
+    let mut step = Scan::<RecordFraming>::start(disk.listing(), ScanOptions::default());
+    if let ScanStep::Read(_, scan) = &mut step {
+        for mut ahead in scan.ahead().take(checks_ahead).collect::<Vec<_>>() {
+            while let Some(request) = ahead.next_read() {
+                ahead.handle_read(&read(request));
+            }
+            scan.add_ahead(ahead);
+        }
+    }
+    let mut payloads = Vec::new();
+    while let ScanStep::Read(request, scan) = step {
+        let (next, batch) = scan.resume_with_records(Ok(read(request)));
+        if let Some(batch) = batch {
+            payloads.extend(batch.records().map(|record| record.payload.to_vec()));
+        }
+        step = next;
+    }
+    assert!(matches!(step, ScanStep::Done(_, report) if report.verdict == Verdict::Sound));
+    (total, payloads)
+}
+
+#[test]
+fn long_batches_and_long_records_are_read_once() {
+    for (count, len) in [(140, 1_000), (300, 1_000), (2_500, 1_000), (1, 140_000), (1, 600_000), (3, 400_000)]
+    {
+        let (disk, written) = long_batches(count, len);
+        let stored: usize = disk.files.values().map(Vec::len).sum();
+        let limit = stored + stored / 64;
+        let (read, returned) = count_reads(&disk, 0);
+        assert!(read <= limit, "{count} of {len}: {read} bytes");
+        assert!(returned == written, "{count} of {len}");
+        // The scan has requested its first read before the checks.
+        let (read, returned) = count_reads(&disk, usize::MAX);
+        assert!(read <= limit + ReadRequest::LEN_MAX, "{count} of {len}: {read} bytes with checks");
+        assert!(returned.is_empty(), "the checks have verified all records");
+    }
+}

@@ -6,6 +6,7 @@
 use alloc::boxed::Box;
 use core::marker::PhantomData;
 
+use super::carry::Carry;
 use super::segment::{Head, MarkTimes, SegmentWalk, Walked, head_len, read_head};
 use super::{Scan, ScanOptions};
 use crate::files::Naming;
@@ -18,8 +19,8 @@ pub struct Ahead<F: Framing> {
     file: SegmentFile,
     options: ScanOptions,
     has_successor: bool,
-    /// The offset and the length of the next read. `None` at the end of the valid frames.
-    needs: Option<(u64, usize)>,
+    /// The bytes that the next read continues. `None` at the end of the valid frames.
+    carry: Option<Carry>,
     walk: Option<Box<SegmentWalk>>,
     framing: PhantomData<fn() -> F>,
 }
@@ -34,16 +35,18 @@ impl<F: Framing> Ahead<F> {
     /// Returns the bytes to pass to [`handle_read`](Self::handle_read). `None` if the check is finished.
     #[must_use]
     pub fn next_read(&self) -> Option<ReadRequest> {
-        let (offset, len) = self.needs?;
+        let offset = self.carry.as_ref()?.end();
         let left = usize::try_from(self.file.len.saturating_sub(offset)).unwrap_or(usize::MAX);
-        Some(ReadRequest { segment: self.file.id, offset, len: len.max(ReadRequest::LEN_MAX).min(left) })
+        Some(ReadRequest { segment: self.file.id, offset, len: left.min(ReadRequest::LEN_MAX) })
     }
 
     /// Takes the result of [`next_read`](Self::next_read). Fewer bytes than requested end the check.
     pub fn handle_read(&mut self, bytes: &[u8]) {
-        let request = self.next_read();
-        self.needs = None;
-        let Some((bytes, offset)) = request.and_then(|it| Some((bytes.get(..it.len)?, it.offset))) else {
+        let Some(request) = self.next_read() else { return };
+        let Some(mut carry) = self.carry.take() else { return };
+        let Some(piece) = bytes.get(..request.len) else { return };
+        let Some(bytes) = carry.add(piece) else {
+            self.carry = Some(carry);
             return;
         };
         if self.walk.is_none()
@@ -54,8 +57,10 @@ impl<F: Framing> Ahead<F> {
             self.walk = Some(Box::new(walk));
         }
         let Some(walk) = &mut self.walk else { return };
-        match walk.walk::<F>(bytes, offset) {
-            Walked::Needs { offset, need } => self.needs = Some((offset, need)),
+        match walk.walk::<F>(&bytes, carry.offset) {
+            Walked::Needs { offset, need } => {
+                self.carry = Some(Carry::new(offset, need, &bytes, carry.offset));
+            }
             _ if self.has_successor => walk.pack(),
             _ => {}
         }
@@ -72,7 +77,7 @@ impl<F: Framing> Scan<F> {
             file: *file,
             options: self.options,
             has_successor: at + 1 < self.files.len(),
-            needs: Some((0, 0)),
+            carry: Some(Carry::default()),
             walk: None,
             framing: PhantomData,
         })

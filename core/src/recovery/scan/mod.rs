@@ -3,6 +3,7 @@
 
 mod ahead;
 mod batch;
+mod carry;
 mod evidence;
 mod invalid;
 mod report;
@@ -12,6 +13,7 @@ mod start;
 mod unmarked;
 pub mod verdict;
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -19,6 +21,7 @@ use core::ops::Range;
 
 pub use ahead::Ahead;
 use bytes::Bytes;
+use carry::Carry;
 use evidence::Search;
 pub(crate) use report::LastSegment;
 pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdict};
@@ -100,8 +103,8 @@ struct VerifiedFrames {
     gathered: Option<Vec<u8>>,
 }
 
-/// A scan in progress. The caller provides the buffers, except for frames larger than
-/// [`ReadRequest::LEN_MAX`]. Apart from the index, the memory of a scan does not grow with the journal. It
+/// A scan in progress. The caller provides the buffers, except for long frames and atomic batches that
+/// span several reads. Apart from the index, the memory of a scan does not grow with the journal. It
 /// holds up to 48 MiB for a long atomic batch, or after an invalid frame of version 1.
 ///
 /// ```
@@ -136,8 +139,6 @@ pub struct Scan<F: Framing> {
     stage: Stage,
     /// The outstanding read.
     request: ReadRequest,
-    /// The first part of a frame that is larger than one read, until the rest is read.
-    carry: Vec<u8>,
     segments: Vec<SegmentReport>,
     last: Option<LastSegment>,
     view: View<F>,
@@ -165,8 +166,8 @@ enum Stage {
     /// The last record of a segment, or of its stored index. The records before it are not verified.
     End(SegmentWalk),
     Frames(SegmentWalk),
-    /// More bytes of a frame that is larger than one read. The number is the length of the frame.
-    Carry(SegmentWalk, usize),
+    /// More bytes of a frame or batch that the last read has not completed.
+    Carry(SegmentWalk, Carry),
     /// The bytes from an invalid frame to the end of the file, which decide the verdict.
     Search(SegmentWalk, Search),
 }
@@ -184,7 +185,6 @@ impl<F: Framing> Scan<F> {
             at: 0,
             stage: Stage::Head,
             request: ReadRequest { segment: Listing::BARE, offset: 0, len: 0 },
-            carry: Vec::new(),
             segments: Vec::new(),
             last: None,
             view: View::empty(start),
@@ -269,7 +269,7 @@ impl<F: Framing> Scan<F> {
             }
             Stage::End(walk) => self.check_end(walk, bytes, request.offset),
             Stage::Frames(walk) => self.walk(walk, bytes, request.offset, verified),
-            Stage::Carry(walk, need) => self.gather(walk, need, bytes, verified),
+            Stage::Carry(walk, carry) => self.gather(walk, carry, bytes, verified),
             Stage::Search(walk, search) => self.search(walk, search, Some(bytes)),
         }
     }
@@ -389,15 +389,7 @@ impl<F: Framing> Scan<F> {
             [start, walk.position()].map(|at| usize::try_from(at - base).unwrap_or(usize::MAX));
         *verified = VerifiedFrames { frames: start..end, first, end: walk.expected(), gathered: None };
         match walked {
-            Walked::Needs { offset, need } if need <= ReadRequest::LEN_MAX => {
-                self.stage = Stage::Frames(walk);
-                self.request_read(offset, ReadRequest::LEN_MAX)
-            }
-            Walked::Needs { offset, need } => {
-                self.carry.clear();
-                self.stage = Stage::Carry(walk, need);
-                self.request_read(offset, ReadRequest::LEN_MAX)
-            }
+            Walked::Needs { offset, need } => self.read_more(walk, Carry::new(offset, need, bytes, base)),
             Walked::End => self.end_of_segment(walk, None),
             Walked::Bad(bad) => self.begin_search(walk, bad),
             Walked::Refused(refusal) => {
@@ -407,26 +399,24 @@ impl<F: Framing> Scan<F> {
         }
     }
 
-    /// Collects a frame or batch that is larger than one read. Its length was checked before against the file
-    /// and the limit for payloads.
+    fn read_more(mut self: Box<Self>, walk: SegmentWalk, carry: Carry) -> ScanStep<F> {
+        let offset = carry.end();
+        self.stage = Stage::Carry(walk, carry);
+        self.request_read(offset, ReadRequest::LEN_MAX)
+    }
+
     fn gather(
-        mut self: Box<Self>,
+        self: Box<Self>,
         walk: SegmentWalk,
-        need: usize,
-        bytes: &[u8],
+        mut carry: Carry,
+        piece: &[u8],
         verified: &mut VerifiedFrames,
     ) -> ScanStep<F> {
-        self.carry.extend_from_slice(bytes);
-        let missing = need.saturating_sub(self.carry.len());
-        if missing > 0 {
-            let next = self.request.offset + bytes.len() as u64;
-            self.stage = Stage::Carry(walk, need);
-            return self.request_read(next, missing.min(ReadRequest::LEN_MAX));
+        let Some(bytes) = carry.add(piece) else { return self.read_more(walk, carry) };
+        let step = self.walk(walk, &bytes, carry.offset, verified);
+        if let Cow::Owned(gathered) = bytes {
+            verified.gathered = Some(gathered);
         }
-        let start = (self.request.offset + bytes.len() as u64) - self.carry.len() as u64;
-        let carry = core::mem::take(&mut self.carry);
-        let step = self.walk(walk, &carry, start, verified);
-        verified.gathered = Some(carry);
         step
     }
 
