@@ -106,9 +106,10 @@ pub struct Config {
     pub segment_bytes: u64,
     /// A new segment is filled with zeros up to this length in bytes, because overwriting zeros syncs faster
     /// than growing a file. Before records use up the zeros, the journal adds more, in steps of at most 4
-    /// MiB. It also adds them to a reopened segment. The zeros grow with use: at once, the journal adds at most
-    /// twice its size, or 256 KiB if that is more. While commits average 128 KiB or more, only a new segment gets
-    /// zeros, and at most 256 KiB. Set the length to 0 if you rarely sync. Default 64 MiB, a whole segment.
+    /// MiB. The zeros grow with use: at once, the journal adds at most twice its size, or 256 KiB if that is
+    /// more. While commits average 128 KiB or more, only a new segment gets zeros, and at most 256 KiB. The same
+    /// holds for the first eight commits of a reopened journal, if this length is above 256 KiB. Set the length
+    /// to 0 if you rarely sync. Default 64 MiB, a whole segment.
     pub preallocate_bytes: u64,
     /// The maximum length in bytes of a payload, and of all records of an atomic batch with their headers.
     /// Default and upper limit 16 MiB.

@@ -189,6 +189,7 @@ impl<F: Framing> Journal<F> {
             return self.emit(Effect::Create { segment, head: data, file_len: len });
         }
         self.usual_commit = self.usual_commit - self.usual_commit / 8 + len / 8;
+        self.commits_until_zeros = self.commits_until_zeros.saturating_sub(1);
         if self.profits_from_zeros() {
             self.start_preallocation(offset + len);
         }
@@ -227,11 +228,11 @@ impl<F: Framing> Journal<F> {
         }
     }
 
-    /// Whether the recent commits are small enough that preallocated zeros make them faster.
+    /// Whether the commits are numerous enough, and the recent ones small enough, that preallocated zeros pay off.
     #[doc(hidden)]
     #[must_use]
     pub const fn profits_from_zeros(&self) -> bool {
-        self.usual_commit < LARGE_COMMIT
+        self.commits_until_zeros == 0 && self.usual_commit < LARGE_COMMIT
     }
 
     /// Whether a write of this many bytes at the end would overlap the running preallocation.

@@ -62,6 +62,8 @@ pub struct Journal<F: Framing> {
     written_commit: CommitId,
     /// A moving average of the size of about eight commits, in bytes.
     usual_commit: u64,
+    /// The number of commits that must still start before zeros pay off.
+    commits_until_zeros: u8,
     /// The newest commit that a requested sync must cover. The sync starts once this commit is written.
     sync_after: Option<CommitId>,
     /// Whether the last segment contains only trimmed records, but cannot be removed yet: there was no space
@@ -101,6 +103,7 @@ impl<F: Framing> Journal<F> {
         let layout = if keeps { active.layout } else { wanted };
         Self {
             layout,
+            commits_until_zeros: segments::commits_until_zeros(&config, &active),
             active,
             queue: Queue::default(),
             phase: Phase::Idle,

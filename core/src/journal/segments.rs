@@ -56,9 +56,20 @@ impl Preallocation {
     }
 }
 
+/// The zeros of a new journal.
+const ZEROS_MIN: u64 = 256 * 1024;
+
+/// Returns which commit after the opening is the first to add zeros. A program that commits only a few times would
+/// write them, and remove them again at its close.
+///
+/// Returns 0 for a new segment, which has zeros already. A journal that asks for few zeros does not wait either,
+/// because the subscriptions of a bus use them on a full disk.
+pub(super) const fn commits_until_zeros(config: &Config, active: &Active) -> u8 {
+    if active.extent > active.end || config.preallocate_bytes <= ZEROS_MIN { 0 } else { 9 }
+}
+
 /// Limits a number of zeros by the size of the journal, so that a small journal takes little space.
 pub(crate) fn in_proportion(zeros: u64, journal_bytes: u64) -> u64 {
-    const ZEROS_MIN: u64 = 256 * 1024;
     zeros.min(journal_bytes.saturating_mul(2).max(ZEROS_MIN))
 }
 

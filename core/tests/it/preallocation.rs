@@ -64,10 +64,11 @@ fn preallocation_starts_when_less_than_half_a_step_is_left() {
 }
 
 #[test]
-fn a_reopened_segment_is_preallocated_in_steps_that_grow_to_4_mib() {
-    // The file has a header, a mark, a record and the closing mark. The new record follows that mark
-    // directly. A long record has a mark of its own.
-    let end_after = |len| HEAD + OVERHEAD + len + if len > 1 { 2 * MARK } else { MARK } + 17;
+fn a_reopened_segment_is_preallocated_after_eight_commits_in_steps_that_grow_to_4_mib() {
+    // The file has a header, a mark, a record and the closing mark. The first new record follows that mark
+    // directly, and each later one follows a new mark. A long record has a mark of its own.
+    let end_after =
+        |len| HEAD + OVERHEAD + len + if len > 1 { 2 * MARK } else { MARK } + 17 + 8 * (MARK + 17);
     for (len, step) in [(1, 256 << 10), (500_000, 2 * end_after(500_000)), (3 << 20, 4 << 20)] {
         let mut disk = Disk::default();
         let large = Config { segment_bytes: 64 << 20, preallocate_bytes: 64 << 20, ..small(2) };
@@ -75,6 +76,13 @@ fn a_reopened_segment_is_preallocated_in_steps_that_grow_to_4_mib() {
         journal.append(at(1), &payload(len)).unwrap();
         close(journal, &mut disk);
         let (mut journal, _) = open::<RecordFraming>(&mut disk, large).unwrap();
+        disk.log.clear();
+        for _ in 0..8 {
+            journal.append(at(1), b"y").unwrap();
+            drain(&mut journal, &mut disk);
+            assert!(!journal.profits_from_zeros());
+        }
+        assert!(!disk.log.iter().any(|effect| matches!(effect, Effect::Preallocate { .. })));
         journal.append(at(1), b"y").unwrap();
         assert_eq!(zeros(&take(&mut journal).0), Some((end_after(len), end_after(len) + step)));
     }

@@ -77,6 +77,9 @@ fn preallocation_does_not_take_the_space_of_a_record() {
         .unwrap();
     let directory = Directory::open_through(root.path(), |disk| SmallDisk::new(disk, true)).unwrap();
     let (journal, _) = RecordJournal::open_with(&directory, "a", Config::default()).unwrap();
+    for _ in 0..8 {
+        journal.append(b"too early for zeros").unwrap();
+    }
     // Zeros fill the disk while the record is written. The journal must remove them to make room for the
     // record.
     journal.append(&[1; 500_000]).unwrap();

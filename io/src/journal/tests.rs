@@ -624,6 +624,24 @@ fn small_commits_after_large_ones_get_a_whole_spare_file() {
 }
 
 #[test]
+fn a_reopened_journal_gets_a_spare_file_only_after_eight_commits() {
+    let directory = Directory::in_memory();
+    let config = Config { segment_bytes: 2 << 20, idle_mark_ms: 1, ..Config::default() };
+    let open = || RecordJournal::open_with(&directory, "a", config.clone()).unwrap().0;
+    open().append(&vec![7; 1_200_000]).unwrap();
+    let journal = open();
+    let shared = journal.shared();
+    for _ in 0..8 {
+        journal.append(b"small").unwrap();
+    }
+    shared.wake_housekeeping(&mut shared.lock());
+    wait_until("the thread sleeps", || journal.is_asleep());
+    assert_eq!(shared.performer.spare_bytes(), 0);
+    journal.append(b"small").unwrap();
+    wait_until("there is a spare", || shared.performer.spare_bytes() > 0);
+}
+
+#[test]
 fn records_of_one_append_all_share_a_sync() {
     let disk = TestDisk::new();
     let journal = open(&disk);

@@ -4,7 +4,9 @@ use strandline_core::bus::BusConfig;
 use strandline_core::directory::{
     Accepts, Budget, BusLimits, BusRefusal, LimitsFrom, Manifest, SizeRules, check_bus, keeps_all,
 };
-use strandline_core::{Config, EventDraft, EventFraming, Journal, RecoveryPolicy, Retention, Seq};
+use strandline_core::{
+    Config, EventDraft, EventFraming, Journal, RecordFraming, RecoveryPolicy, Retention, Seq,
+};
 
 use super::notation::{Words, surveys};
 use crate::disk::{Disk, at, drain, open, scan_all, small};
@@ -169,4 +171,16 @@ fn emptied_subscriptions_are_refused_if_there_are_events() {
     let check = |events: &_| check_bus(events, &emptied, (&budget, BusLimits::default()), true);
     assert_eq!(check(events(1).view()), Err(BusRefusal::Emptied));
     assert_eq!(check(&scan_all(&Disk::default()).0), Ok(()));
+}
+
+#[test]
+fn reopened_subscriptions_get_their_zeros_with_the_first_commit() {
+    let config = budget(u64::MAX).unwrap().records_config(&small(2));
+    let mut disk = Disk::default();
+    for _ in 0..2 {
+        let (mut journal, _) = open::<RecordFraming>(&mut disk, config.clone()).unwrap();
+        journal.append(at(1), b"acknowledged").unwrap();
+        drain(&mut journal, &mut disk);
+        assert_eq!(disk.last_file().len() as u64, config.segment_bytes);
+    }
 }
