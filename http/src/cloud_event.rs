@@ -200,14 +200,22 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    /// Reads the identity of a stored event. Returns `None` if the text is not a CloudEvent. To save time,
+    /// Reads the identity of a stored event. Returns `None` if the payload is not a CloudEvent. To save time,
     /// stops after the required attributes. The data usually follows them, and is then not parsed.
-    pub(crate) fn read(text: &'a str) -> Option<Self> {
-        let mut found = [const { None }; REQUIRED.len()];
-        let mut json = serde_json::Deserializer::from_str(text);
-        // Ignore the result, because the parser reports an error if the visitor stops before the end of the
-        // object.
-        let _ = json.deserialize_map(RequiredVisitor(&mut found));
+    pub(crate) fn read(payload: &'a [u8]) -> Option<Self> {
+        let members = payload.trim_ascii_start().strip_prefix(b"{")?;
+        let text = str::from_utf8(payload).ok()?;
+        // A name can have escapes.
+        if !members.starts_with(br#""specversion""#)
+            && !text.contains("specversion")
+            && !text.contains("\\u00")
+        {
+            return None;
+        }
+        Self::from_required(plain_required(text).unwrap_or_else(|| parse_required(text)))
+    }
+
+    fn from_required(found: Required<'a>) -> Option<Self> {
         let [version, id, source, event_type] = found.map(|text| text.filter(|text| !text.is_empty()));
         (version? == SPEC_VERSION && event_type.is_some()).then_some(Self { source: source?, id: id? })
     }
@@ -216,8 +224,46 @@ impl<'a> Identity<'a> {
 /// The attributes that every CloudEvent has.
 const REQUIRED: [&str; 4] = ["specversion", "id", "source", "type"];
 
+/// The values of [`REQUIRED`]. `None` if one is missing or not a string.
+type Required<'a> = [Option<Cow<'a, str>>; REQUIRED.len()];
+
+fn parse_required(text: &str) -> Required<'_> {
+    let mut found = Required::default();
+    // Ignore the result, because the parser reports an error if the visitor stops before the end of the object.
+    let _ = serde_json::Deserializer::from_str(text).deserialize_map(RequiredVisitor(&mut found));
+    found
+}
+
+/// Returns the same as [`parse_required`] in less time, but only for the usual event: up to its last required
+/// attribute, it has only strings without escapes.
+fn plain_required(text: &str) -> Option<Required<'_>> {
+    let mut found = Required::default();
+    let mut rest = text;
+    let mut separator = '{';
+    while found.iter().any(Option::is_none) {
+        let name = take_plain_string(&mut rest, separator)?;
+        let value = take_plain_string(&mut rest, ':')?;
+        if let Some(at) = REQUIRED.iter().position(|required| *required == name) {
+            *found.get_mut(at)? = Some(Cow::Borrowed(value));
+        }
+        separator = ',';
+    }
+    Some(found)
+}
+
+/// Removes a separator, an optional space and a JSON string without escapes from the start of `rest`.
+#[inline]
+fn take_plain_string<'a>(rest: &mut &'a str, separator: char) -> Option<&'a str> {
+    let spaced = rest.strip_prefix(separator)?;
+    let opened = spaced.strip_prefix(' ').unwrap_or(spaced).strip_prefix('"')?;
+    let len = opened.bytes().position(|byte| matches!(byte, b'"' | b'\\' | ..b' '))?;
+    let (string, after) = opened.split_at_checked(len)?;
+    *rest = after.strip_prefix('"')?;
+    Some(string)
+}
+
 /// Reads the members of an object until it has found all required attributes.
-struct RequiredVisitor<'s, 'a>(&'s mut [Option<Cow<'a, str>>; REQUIRED.len()]);
+struct RequiredVisitor<'s, 'a>(&'s mut Required<'a>);
 
 impl<'de> Visitor<'de> for RequiredVisitor<'_, 'de> {
     type Value = ();
@@ -340,7 +386,7 @@ mod tests {
     #[test]
     fn the_identity_of_a_stored_event_is_read_without_its_data() {
         fn identity(text: &str) -> Option<(String, String)> {
-            Identity::read(text).map(|event| (event.source.to_string(), event.id.to_string()))
+            Identity::read(text.as_bytes()).map(|event| (event.source.to_string(), event.id.to_string()))
         }
         let expected = Some(("/ä".to_string(), "7".to_string()));
         let text =
@@ -350,6 +396,29 @@ mod tests {
         assert_eq!(identity(r#"{"data":{"id":"8"},"specversion":"1.0","type":"t","source":"s"}"#), None);
         for other in ["", "7", "[]", "{}", r#"{"specversion":"0.3","type":"t","source":"s","id":"7"}"#] {
             assert_eq!(identity(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_shortcuts_find_the_same_identity_as_the_parser() {
+        let usual = r#"{"specversion":"1.0","id":"7","source":"/än","type":"t","data":{"id":"8"}}"#;
+        let spaced =
+            r#"{"id": "6", "time": "", "id": "7", "source": "s", "specversion": "1.0", "type": "t"}"#;
+        let escaped = r#" {"data":[1],"\u0073pecversion":"1.0","id":"\"","source":"s","type":"t"}"#;
+        assert!(plain_required(usual).is_some() && plain_required(spaced).is_some());
+        let parts = |event: Identity<'_>| [event.source.to_string(), event.id.to_string()];
+        for event in [usual, spaced, escaped] {
+            assert!(Identity::read(event.as_bytes()).is_some(), "{event}");
+            for (at, old) in event.char_indices() {
+                let (before, after) = event.split_at(at);
+                let later = after.strip_prefix(old).unwrap();
+                let replaced = ('\0'..='\u{80}').map(|new| format!("{before}{new}{later}"));
+                let inserted = ('\0'..='\u{80}').map(|new| format!("{before}{new}{after}"));
+                for text in replaced.chain(inserted).chain([before.to_string(), format!("{before}{later}")]) {
+                    let parsed = Identity::from_required(parse_required(&text));
+                    assert_eq!(Identity::read(text.as_bytes()).map(parts), parsed.map(parts), "{text}");
+                }
+            }
         }
     }
 

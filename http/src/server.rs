@@ -156,7 +156,8 @@ impl<S: Backend> ServerState<S> {
 
 impl Server {
     /// Creates a server for a bus. To recognise events that are published again, it reads all retained
-    /// events. With a size limit above 50 MiB, it instead keeps their ids in files, and reads these later.
+    /// events. With a size limit above 50 MiB, it keeps their ids in files, and reads only the events that are
+    /// in no such file.
     ///
     /// # Errors
     /// Returns a [`ReadError`] if the events cannot be read.

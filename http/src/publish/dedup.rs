@@ -109,17 +109,18 @@ fn adjacent(numbers: &[Option<u64>]) -> Option<Range<Seq>> {
 /// same digest are the same event. Returns `None` if the payload is not a CloudEvent.
 #[must_use]
 pub fn event_identity(payload: &[u8]) -> Option<[u8; 16]> {
-    let stored = cloud_event::Identity::read(std::str::from_utf8(payload).ok()?)?;
+    let stored = cloud_event::Identity::read(payload)?;
     Some(identity(&stored.source, &stored.id))
 }
 
 impl Published {
-    /// Reads the retained events of a bus, unless it keeps their identities in files.
+    /// Reads the identities of the retained events, so that no request has to wait for them.
     pub(crate) async fn read_back<S: Backend>(backend: &S) -> Result<Arc<Self>, ReadError> {
         let Some(older) = backend.older_ids() else {
             let known = backend.read_back(Known::default(), Known::add).await?;
             return Ok(Arc::new(Self { known: Mutex::new(known) }));
         };
+        older.load().await;
         let published =
             Arc::new(Self { known: Mutex::new(Known { older: Some(older), ..Known::default() }) });
         tokio::spawn(Self::keep_renewing(Arc::downgrade(&published)));

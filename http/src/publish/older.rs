@@ -7,7 +7,7 @@ use std::sync::Arc;
 use strandline::tools::{Identities, SharedJournal};
 use strandline_core::side::Identity;
 use strandline_core::{ReadError, Seq};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::dedup::identity_of;
 use super::parse::Incoming;
@@ -45,6 +45,13 @@ impl OlderIds {
     /// The events whose identities may be missing, because some could not be read.
     pub(super) fn doubtful(&self) -> Vec<Range<Seq>> {
         self.identities.doubtful()
+    }
+
+    /// Reads all that the first lookup needs. If the future is dropped, the work ends after the current segments.
+    pub(super) async fn load(&self) {
+        let Self { identities, journal, .. } = self.clone();
+        let (caller, _waiting) = oneshot::channel::<()>();
+        blocking(move || identities.load(&*journal, || !caller.is_closed())).await;
     }
 
     /// Returns identities that reach up to the last segment, once their files are written.

@@ -194,3 +194,28 @@ async fn each_limit_above_the_default_brings_side_files() {
         assert_eq!([files(&root, "ids").len(), files(&root, "index").len()], [expected; 2]);
     }
 }
+
+#[tokio::test]
+async fn a_start_reads_all_ids_so_that_no_request_reads_a_segment() {
+    let root = TempDir::new().unwrap();
+    drop(filled(&root).await);
+    assert!(files(&root, "ids").is_empty());
+    let bus = open(&root, Verify::All);
+    let published = read_back(&bus).await;
+    assert_eq!(files(&root, "ids").len(), 3);
+    for segment in files(&root, "seg") {
+        fs::write(segment, b"").unwrap();
+    }
+    assert_all_known(&published, &bus).await;
+}
+
+#[tokio::test]
+async fn a_cancelled_start_reads_no_more_ids() {
+    let root = TempDir::new().unwrap();
+    let (_, bus) = filled(&root).await;
+    let (identities, journal) = bus.identities(event_identity).unwrap();
+    identities.load(&*journal, || false);
+    assert!(files(&root, "ids").is_empty());
+    identities.load(&*journal, || true);
+    assert!(!identities.has_unread());
+}

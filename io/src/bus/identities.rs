@@ -17,12 +17,14 @@ use crate::disk::transfer::read_full;
 use crate::disk::{Access, Disk, DiskFile};
 use crate::journal::side_files::{RunningJournal, ask, store};
 use crate::store::inspect::segment_reader::SegmentReader;
+use crate::store::open::parallel::for_each_segment;
 use crate::sync::{Locked, Mutex};
 
 /// Events that could not be read are tried again after this many renewals.
 const RETRY_RENEWALS: u32 = 60;
 
-/// The identities of all retained events before [`end`](Self::end). They are read when they are first needed.
+/// The identities of all retained events before [`end`](Self::end). Unless they are
+/// [loaded](Self::load), they are read when they are first needed.
 #[derive(Clone)]
 pub struct Identities {
     identify: Identify,
@@ -133,6 +135,18 @@ impl Identities {
         Self { segments: segments.unwrap_or_else(|| self.segments.clone()), renewals, ..*self }
     }
 
+    /// Reads the filters of all segments on several threads, so that no lookup waits for them. Builds the files
+    /// that are missing. Asks `is_wanted` before each segment whether to continue.
+    ///
+    /// A shortage ends the work too. The next lookup then reads the other segments, or reports the shortage.
+    pub fn load(&self, journal: &(dyn RunningJournal + Sync), is_wanted: impl Fn() -> bool + Sync) {
+        let task = format!("{}: reading ids", journal.performer().journal());
+        let newest_first = self.segments.iter().rev().collect();
+        for_each_segment(&task, newest_first, |segment| {
+            is_wanted() && self.find_in(journal, segment, &[], Seq::ZERO).is_ok()
+        });
+    }
+
     /// Does one step of the work that spares later lookups time or memory: reads the identities of a segment that
     /// has no file, or stores them. Returns `false` if no step is possible.
     ///
@@ -187,21 +201,32 @@ impl Identities {
             if wanted.is_empty() {
                 continue;
             }
-            let mut table = segment.table.locked();
-            let read = if table.is_none() { segment.find_in_file(journal, &wanted, from) } else { None };
-            let numbers = match (read, &*table) {
-                (Some(numbers), _) => numbers,
-                (None, Some(table)) => wanted.iter().map(|identity| table.find(identity, from)).collect(),
-                (None, None) => {
-                    let built = table.insert(self.build(journal, segment)?);
-                    let numbers = wanted.iter().map(|identity| built.find(identity, from)).collect();
-                    self.move_to_file(journal, segment, &mut table);
-                    numbers
-                }
-            };
+            let numbers = self.find_in(journal, segment, &wanted, from)?;
             places.into_iter().zip(numbers).for_each(|(place, seq)| *place = seq);
         }
         Ok(found)
+    }
+
+    /// Looks up identities in one segment. Its filter is in memory afterwards.
+    fn find_in(
+        &self,
+        journal: &dyn RunningJournal,
+        segment: &Segment,
+        wanted: &[&Identity],
+        from: Seq,
+    ) -> Result<Vec<Option<Seq>>, ReadError> {
+        let search =
+            |table: &IdentityTable| wanted.iter().map(|identity| table.find(identity, from)).collect();
+        let mut table = segment.table.locked();
+        if let Some(table) = &*table {
+            return Ok(search(table));
+        }
+        if let Some(numbers) = segment.find_in_file(journal, wanted, from) {
+            return Ok(numbers);
+        }
+        let numbers = search(table.insert(self.build(journal, segment)?));
+        self.move_to_file(journal, segment, &mut table);
+        Ok(numbers)
     }
 
     /// Reads the identities from the events.

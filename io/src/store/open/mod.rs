@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 mod adopt;
 pub(crate) mod error;
+pub(crate) mod parallel;
 pub(crate) mod recovery;
 mod verify_ahead;
 
