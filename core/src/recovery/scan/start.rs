@@ -79,7 +79,7 @@ impl StartPoint {
         };
         let mut files: Vec<_> = files.clone();
         files.sort_by_key(|file| file.id);
-        let mut search = MarkSearch::<F, _> { read, row: None, framing: PhantomData };
+        let mut search = MarkSearch::<F, _> { read, row: None, piece: None, framing: PhantomData };
         // The newest mark states where the journal starts. The records before that place were trimmed. After a
         // crash, the last file can be empty, so try the file before it too.
         let newest = files.iter().rev().take(2).find_map(|file| search.last_mark(*file, |_| Some(true)));
@@ -131,11 +131,20 @@ struct MarkRow {
     next: Option<Seq>,
 }
 
+/// Bytes of a segment.
+struct Piece {
+    segment: SegmentId,
+    offset: u64,
+    bytes: Bytes,
+}
+
 /// Searches segments for marks.
 struct MarkSearch<F, R> {
     read: R,
     /// The marks that were followed last. Without this, each mark of a row would read all later ones again.
     row: Option<MarkRow>,
+    /// The piece that was read last. It often has the next mark or record too.
+    piece: Option<Piece>,
     framing: PhantomData<F>,
 }
 
@@ -176,7 +185,7 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
     ) -> Option<(FoundMark, bool)> {
         let mut at = range.start;
         while at < range.end {
-            let bytes = self.read(file, at, PIECE)?;
+            let bytes = self.read_on(file, at, F::MARK_LEN)?;
             let found = possible_marks::<F>(&bytes).find_map(|(position, window)| {
                 let offset = at + position as u64;
                 let mark = F::parse_mark(window).filter(|_| offset < range.end)?;
@@ -203,7 +212,8 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
 
     /// Returns the first record after the marks at `start`.
     fn next_record(&mut self, file: SegmentFile, layout: Layout, start: u64) -> Option<Seq> {
-        let (mut offset, mut len) = (start, PIECE);
+        let mut offset = start;
+        let mut len = F::MARK_LEN;
         let next = loop {
             if let Some(row) =
                 self.row.as_mut().filter(|row| row.segment == file.id && row.offsets.contains(&offset))
@@ -211,7 +221,7 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
                 row.offsets.start = row.offsets.start.min(start);
                 return row.next;
             }
-            let Some(bytes) = self.read(file, offset, len) else { break None };
+            let Some(bytes) = self.read_on(file, offset, len) else { break None };
             match front::<F>(layout, &bytes) {
                 Front::Whole { frame: Frame::Record(record, _), .. } => break Some(F::seq(record)),
                 Front::Whole { len, frame: Frame::Mark(_) } => offset += len as u64,
@@ -230,6 +240,22 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
             Ok(Head::Valid(head)) => Some(head),
             _ => None,
         }
+    }
+
+    /// Returns at least `need` bytes if the file has them, from the last piece if possible.
+    fn read_on(&mut self, file: SegmentFile, offset: u64, need: usize) -> Option<Bytes> {
+        if let Some(piece) = &self.piece
+            && piece.segment == file.id
+            && let Some(skip) = offset.checked_sub(piece.offset).and_then(|skip| usize::try_from(skip).ok())
+            && skip.saturating_add(need) <= piece.bytes.len()
+        {
+            return Some(piece.bytes.slice(skip..));
+        }
+        // The caller can then reuse its buffer.
+        self.piece = None;
+        let bytes = self.read(file, offset, need.max(PIECE))?;
+        self.piece = Some(Piece { segment: file.id, offset, bytes: bytes.clone() });
+        Some(bytes)
     }
 
     fn read(&mut self, file: SegmentFile, offset: u64, len: usize) -> Option<Bytes> {
