@@ -12,6 +12,7 @@ use strandline_core::{EventFraming, FramingKind, IoCause, Seq, Timestamp, Verdic
 
 use crate::input::filter_flags::ZoneFlag;
 use crate::input::source::Source;
+use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::output::progress::CopyProgress;
 use crate::output::records::rfc3339;
@@ -19,10 +20,14 @@ use crate::output::terminal::print_json;
 
 /// Back up all journals of a directory, also while a program writes to them.
 ///
-/// The copy is an ordinary directory with the same journals, bus or session. Every record is verified. If you
-/// repeat the command, it copies only the segment files that have changed, and removes those that the
+/// The copy is an ordinary directory with the same journals, bus or session. Every copied record is verified.
+/// If you repeat the command, it copies only the segment files that have changed, and removes those that the
 /// original has provably trimmed. If the original has lost files, the backup keeps them, and the exit code is
 /// 1.
+///
+/// By default, an update also verifies all other records in both directories. With `--verify quick` or `tail`,
+/// it compares only the ends of the older segments that the backup already has. It then neither notices nor
+/// repairs corruption inside them, so also run the command without this flag regularly.
 ///
 /// Prints one line for each journal: {"journal","last","segments","bytes","copied_bytes","removed"}.
 #[derive(Args)]
@@ -33,6 +38,9 @@ pub(crate) struct Flags {
     /// Directory of the backup; created if it is missing
     #[arg(long, value_name = "PATH")]
     to: PathBuf,
+    /// Events to verify besides those that are copied
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    verify: Verified,
 }
 
 /// Copy a backup to a new directory, completely or only up to an earlier event.
@@ -72,19 +80,20 @@ struct Line<'a> {
 }
 
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    copy(CopyKind::Backup, &flags.directory, &flags.to)
+    let mut request = CopyRequest::new(CopyKind::Backup);
+    request.verify = flags.verify.into();
+    copy(&request, &flags.directory, &flags.to)
 }
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
     let kind = flags.until.as_deref().map_or(Ok(CopyKind::Restore(None)), |until| cut(flags, until))?;
-    copy(kind, &flags.backup, &flags.to)
+    copy(&CopyRequest::new(kind), &flags.backup, &flags.to)
 }
 
-fn copy(kind: CopyKind, from: &Path, to: &Path) -> Result<Outcome, Failure> {
+fn copy(request: &CopyRequest, from: &Path, to: &Path) -> Result<Outcome, Failure> {
     // The original is verified and copied, and the copy is read back.
     let progress = CopyProgress::new(from, 3);
-    let copied =
-        CopyRequest::new(kind).run_between(from, to, &|disk| progress.watch(disk)).map_err(failure)?;
+    let copied = request.run_between(from, to, &|disk| progress.watch(disk)).map_err(failure)?;
     drop(progress);
     let outcome = Outcome::lacking(Some(from), copied.faults);
     copied.notes.iter().for_each(|note| warn(format_args!("{}: {note}", to.display())));

@@ -3,6 +3,7 @@
 //! Each one writes its files under temporary names, and then performs a [`Switch`].
 
 mod earlier;
+mod ends;
 mod moment;
 mod plan;
 mod salvage;
@@ -14,6 +15,7 @@ mod whole_batches;
 
 pub use crate::recovery::first_of_version_1;
 pub use earlier::{Conflict, Earlier, EarlierFile, Fate, KeptFile, Update, head_salt};
+pub use ends::{FileEnds, sealed_in_both};
 pub use moment::{Clocks, Cut, Moment};
 pub(crate) use plan::closing_mark;
 pub use plan::{CopyPlan, NotRetained, blocking_fault, end_of, source_faults};

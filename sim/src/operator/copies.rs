@@ -10,9 +10,9 @@ use strandline::tools::{
     known_journals, lost_start,
 };
 use strandline::{Access, Disk, DiskFile, DiskLayer, JournalSalvage};
-use strandline_core::Seq;
 use strandline_core::directory::{EVENT_JOURNAL, INPUT};
 use strandline_core::names;
+use strandline_core::{Seq, Verify};
 
 use super::files::{self, Records, shared, text};
 use super::work::{Run, SEGMENT_BYTES};
@@ -105,9 +105,26 @@ impl World<'_> {
         Ok(disk.state())
     }
 
+    /// Runs a quick update on clones of both directories. It makes no random choice.
+    fn check_quick_update(&self, records: &Records) -> Checked {
+        let mut request = CopyRequest::new(CopyKind::Backup);
+        request.waits_for_writer = false;
+        request.verify = Verify::Quick;
+        let from = SimDisk::from_state(self.live.clone());
+        let to = SimDisk::from_state(self.backup.clone());
+        match request.run(&shared(&from), &Destination::on(shared(&to), "live")) {
+            Ok(_) => self.check_backup(&to.state(), Some(records)),
+            Err(why) if self.backup_fits && !records.is_empty() => {
+                Err(format!("D2: a quick backup is refused: {why}"))
+            }
+            Err(_) => self.check_backup(&to.state(), None),
+        }
+    }
+
     pub(super) fn back_up(&mut self, during: Option<u32>) -> Checked {
         let (before, live) =
             (self.records(&self.live).unwrap_or_default(), SimDisk::from_state(self.live.clone()));
+        self.check_quick_update(&before)?;
         let busy = Arc::new(Busy { program: Mutex::new((during, self.new_run(&live))), disk: live.clone() });
         let (disk, is_full) = self.recording(self.backup.clone());
         let to = Arc::new(self.unreliable(&disk));

@@ -15,7 +15,7 @@ pub mod verdict;
 
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -154,6 +154,8 @@ pub struct Scan<F: Framing> {
     /// Where to continue after the header and first mark of the first file. `None` to read all records.
     start: Option<StartPoint>,
     stored: BTreeMap<SegmentId, IndexedPrefix>,
+    /// The segments of which the caller needs only the ends.
+    unneeded: BTreeSet<SegmentId>,
     /// The valid frames that were found [ahead](Ahead).
     checked: BTreeMap<SegmentId, Box<SegmentWalk>>,
 }
@@ -198,6 +200,7 @@ impl<F: Framing> Scan<F> {
             undone: Seq::ZERO,
             start: None,
             stored: BTreeMap::new(),
+            unneeded: BTreeSet::new(),
             checked: BTreeMap::new(),
         });
         scan.begin_file()
@@ -264,9 +267,7 @@ impl<F: Framing> Scan<F> {
         };
         match core::mem::replace(&mut self.stage, Stage::Head) {
             Stage::Head => self.read_head(bytes, verified),
-            Stage::End(walk) if self.options.index_events.is_some() => {
-                self.check_prefix(walk, bytes, request.offset)
-            }
+            Stage::End(walk) if self.needs_index() => self.check_prefix(walk, bytes, request.offset),
             Stage::End(walk) => self.check_end(walk, bytes, request.offset),
             Stage::Frames(walk) => self.walk(walk, bytes, request.offset, verified),
             Stage::Carry(walk, carry) => self.gather(walk, carry, bytes, verified),

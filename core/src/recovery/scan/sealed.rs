@@ -7,7 +7,7 @@ use super::segment::SegmentWalk;
 use super::{Scan, ScanStep, Stage, VerifiedFrames};
 use crate::framing::Frame;
 use crate::index::IndexedPrefix;
-use crate::{Bounds, Framing, Layout, ReadRequest, Seq, Verify};
+use crate::{Bounds, Framing, Layout, ReadRequest, SegmentId, Seq, Verify};
 
 /// If a scan verifies only the beginning and the end of a file, it first reads this many bytes of each.
 pub(super) const END_LEN: usize = 4 * 1024;
@@ -19,6 +19,7 @@ impl<F: Framing> Scan<F> {
         let Some(file) = self.files.get(at) else { return false };
         let has_successor = at + 1 < self.files.len();
         match (self.options.verify, self.options.index_events) {
+            _ if self.unneeded.contains(&file.id) => has_successor,
             (Verify::All, _) => false,
             (_, None) => has_successor && file.len > ReadRequest::LEN_MAX as u64,
             (Verify::Tail, Some(_)) => has_successor && self.stored.contains_key(&file.id),
@@ -34,9 +35,32 @@ impl<F: Framing> Scan<F> {
         self.stored.insert(stored.segment(), stored);
     }
 
+    /// Verifies only the ends of this segment if it has a successor, and builds no index for it. Call this before
+    /// the first read.
+    #[doc(hidden)]
+    pub fn skip(&mut self, segment: SegmentId) {
+        self.unneeded.insert(segment);
+        if self.is_skipped(self.at) {
+            self.request.len = self.request.len.min(END_LEN);
+        }
+    }
+
+    /// The outstanding read, which [`skip`](Self::skip) may have shortened.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn request(&self) -> ReadRequest {
+        self.request
+    }
+
+    /// Whether the current file needs an index.
+    pub(super) fn needs_index(&self) -> bool {
+        self.options.index_events.is_some()
+            && self.file().is_some_and(|file| !self.unneeded.contains(&file.id))
+    }
+
     /// Reads the last of the records that may be [skipped](Self::is_skipped).
     pub(super) fn skip_records(mut self: Box<Self>, walk: SegmentWalk) -> ScanStep<F> {
-        if self.options.index_events.is_none() {
+        if !self.needs_index() {
             return self.read_end(walk, END_LEN);
         }
         let ProofCriteria { segment, salt, .. } = walk.proof_criteria();
@@ -85,8 +109,9 @@ impl<F: Framing> Scan<F> {
         let ProofCriteria { layout, salt, .. } = walk.proof_criteria();
         let Some(layout) = last_record::<F>(layout, salt, bytes, base, next) else {
             // The last record may be longer than these bytes.
-            let has_more = bytes.len() == END_LEN && base > walk.position();
-            return if has_more { self.read_end(walk, ReadRequest::LEN_MAX) } else { self.read_all(walk) };
+            let has_more = bytes.len() < ReadRequest::LEN_MAX && base > walk.position();
+            let len = (8 * bytes.len()).clamp(END_LEN, ReadRequest::LEN_MAX);
+            return if has_more { self.read_end(walk, len) } else { self.read_all(walk) };
         };
         walk.skip_to_end(next, layout);
         self.end_of_segment(walk, None)

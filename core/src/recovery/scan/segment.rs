@@ -137,6 +137,7 @@ impl SegmentWalk {
 
     /// Accepts all records before `next` without reading them, up to the end of the file.
     pub(super) fn skip_to_end(&mut self, next: Seq, layout: Layout) {
+        self.events = None;
         self.view.set_layout(layout);
         self.view.note_unread(next);
         self.view.note_record(self.expected, self.position);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use strandline_core::copy::{Clocks, CopyPlan, NotRetained, Switch, blocking_fault, end_of, source_faults};
 use strandline_core::directory::{Fault, SUBSCRIPTIONS, Survey, judge_parts, tie};
 use strandline_core::{
-    Framing, JournalName, Refusal, ScanOptions, Seq, Timestamp, Verdict, names, newer_version,
+    Framing, JournalName, Refusal, ScanOptions, Seq, Timestamp, Verdict, Verify, names, newer_version,
 };
 
 use crate::disk::Disk;
@@ -20,6 +20,7 @@ use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
 use crate::store::copy::held::Held;
 use crate::store::copy::moment::{self, Ends};
+use crate::store::copy::quick::already_copied;
 use crate::store::copy::read_back::{Written, verify};
 use crate::store::copy::stage::Stage;
 use crate::store::files::listing::listed_once;
@@ -27,7 +28,7 @@ use crate::store::inspect::InspectError;
 use crate::store::inspect::as_opened::as_opened;
 use crate::store::inspect::reread::{ATTEMPTS_MAX, reread};
 use crate::store::inspect::survey::{Scanned, is_backup, known_journals, survey, survey_all};
-use crate::store::inspect::{Inspection, PAUSE, TRIES, open_directory};
+use crate::store::inspect::{Inspection, PAUSE, Skipped, TRIES, open_directory};
 
 const NO_MOMENT: &str = "the journals have no common moment, because they were trimmed or rolled back meanwhile, or keep getting events whose times are not from this machine's clock";
 
@@ -111,6 +112,9 @@ pub struct CopyRequest {
     kind: CopyKind,
     /// Whether to pause and read again if a writer may have been in the middle of a commit.
     pub waits_for_writer: bool,
+    /// With any value but [`Verify::All`], an update compares only the ends of the sealed segments that the backup
+    /// already has. It still verifies all that it copies.
+    pub verify: Verify,
     /// Reads the clocks of the writer's machine.
     pub clocks: fn() -> Clocks,
     /// The journals to copy, if this process has them open. All their listed bytes are then durable.
@@ -141,7 +145,13 @@ impl CopyRequest {
     /// Creates a request for all journals of a directory.
     #[must_use]
     pub const fn new(kind: CopyKind) -> Self {
-        Self { kind, waits_for_writer: true, clocks: moment::clocks, open_journals: None }
+        Self {
+            kind,
+            waits_for_writer: true,
+            verify: Verify::All,
+            clocks: moment::clocks,
+            open_journals: None,
+        }
     }
 
     /// Copies between two real directories, with a layer over each.
@@ -220,8 +230,10 @@ impl CopyRequest {
         }
         let until = if let CopyKind::Restore(until) = self.kind { until } else { None };
         let scanned = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
-        let opaque = self.is_live().then(|| moment::opaque_ends(&from, &names));
-        let (surveyed, ends) = self.scan(&from, &(Arc::clone(&scanned) as Arc<dyn Disk>), &mut names)?;
+        let opaque = self.is_live().then(|| moment::opaque_ends(&from, &names, self));
+        let skipped = if self.is_quick() { already_copied(&from, &to.disk, &names) } else { Skipped::new() };
+        let (surveyed, ends) =
+            self.scan(&from, &(Arc::clone(&scanned) as Arc<dyn Disk>), &mut names, &skipped)?;
         let may_cut = until.is_some() || ends.as_ref().is_some_and(|ends| !ends.is_empty());
         let (surveys, mut scans): (Vec<_>, Vec<_>) = surveyed.into_iter().unzip();
         let mut stage = Stage {
@@ -229,8 +241,10 @@ impl CopyRequest {
             earlier: listed_once(&to.disk),
             from: listed_once(&from),
             scanned: &scanned,
+            is_quick: self.is_quick(),
+            skipped,
             switch: Switch::default(),
-            notes: opaque.map(|ends| moment::opaque_notes(&from, &names, &ends)).unwrap_or_default(),
+            notes: opaque.map(|ends| moment::opaque_notes(&from, &names, &ends, self)).unwrap_or_default(),
         };
         let (all, mut plans): (Vec<_>, _) = (surveys.iter().collect(), Vec::new());
         for (survey, scan) in surveys.iter().zip(&scans) {
@@ -263,7 +277,7 @@ impl CopyRequest {
             stage.write(names::SOURCE, source)?;
         }
         to.complete(&mut stage.switch, &names)?;
-        verify(to, &stage.switch, written)?;
+        verify(to, &stage.switch, written, &stage.skipped)?;
         Ok((stage.switch, CopyOutcome { journals, faults, notes: stage.notes }))
     }
 
@@ -289,6 +303,10 @@ impl CopyRequest {
         self.kind == CopyKind::Backup && self.open_journals.is_none()
     }
 
+    pub(super) fn is_quick(&self) -> bool {
+        self.kind == CopyKind::Backup && self.verify != Verify::All
+    }
+
     const fn tries(&self) -> usize {
         if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 }
     }
@@ -300,11 +318,13 @@ impl CopyRequest {
         from: &Arc<dyn Disk>,
         scanned: &Arc<dyn Disk>,
         names: &mut Vec<JournalName>,
+        skipped: &Skipped,
     ) -> Result<(Surveyed, Option<Ends>), BackupError> {
         let scan = |names: &[JournalName], may_cut: bool| {
             // The seed only protects the speed of the index, and changes no result.
             let index_events = may_cut.then(crate::clock::random_seed);
-            survey_all(scanned, names, ScanOptions { index_events, ..ScanOptions::default() }, self.tries())
+            let options = ScanOptions { index_events, ..ScanOptions::default() };
+            survey_all(scanned, names, options, self.tries(), skipped)
         };
         let is_live = self.is_live();
         let once = listed_once(from);

@@ -61,6 +61,7 @@ pub(super) fn compare_records<F: Copied>(
         if let Salvaged::Record(record) = found {
             let known = ours.of(F::seq(record)).map_err(|error| match error {
                 ReadError::Failed { failure, .. } => BackupError::Copy { segment: file.id, failure },
+                ReadError::Corrupt { segment, offset, .. } => BackupError::Corrupt { segment, offset },
                 _ => BackupError::Corrupt { segment: file.id, offset: 0 },
             })?;
             let is_equal = known.map(|known| known == F::fingerprint(record, F::tags(frame)));

@@ -7,6 +7,7 @@ pub(crate) mod destination;
 pub(crate) mod error;
 mod held;
 mod moment;
+mod quick;
 mod read_back;
 #[cfg(test)]
 mod reading_tests;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use strandline_core::copy::{Clocks, Cut, Moment};
 use strandline_core::directory::{SUBSCRIPTIONS, partners};
 use strandline_core::{
-    EventFraming, Framing as _, FramingKind, JournalName, ReadUpTo, RecordFraming, ScanOptions, Seq,
-    Timestamp, Verify,
+    EventFraming, Framing, FramingKind, JournalName, ReadUpTo, RecordFraming, Report, Scan, ScanOptions,
+    ScanStep, Seq, StartPoint, Timestamp, Verify,
 };
 
 use crate::disk::Disk;
@@ -17,10 +17,10 @@ use crate::store::copy::backup::CopyRequest;
 use crate::store::copy::error::BackupError;
 use crate::store::files::listing::listed_once;
 use crate::store::inspect::follower::Follower;
-use crate::store::inspect::segment_reader::Target;
+use crate::store::inspect::segment_reader::{SegmentReader, Target};
 use crate::store::inspect::step::ReadStep;
 use crate::store::inspect::survey::{kind_of, known_journals};
-use crate::store::inspect::{Inspection, inspect_within};
+use crate::store::inspect::{Inspection, inspect_within, list};
 
 /// The search gives up after about this many readings of a journal.
 const READINGS_MAX: usize = 1_000;
@@ -56,28 +56,52 @@ pub(super) fn has_events(disk: &Arc<dyn Disk>, name: &JournalName) -> bool {
     kind_of(disk, name) != Ok(FramingKind::Record)
 }
 
+/// Scans enough of a journal to find its end. A quick update starts at the last commit.
+fn scan_end<F: Framing>(disk: &Arc<dyn Disk>, name: &JournalName, request: &CopyRequest) -> Option<Report> {
+    let target = Target::Journal(name.clone());
+    let options = ScanOptions { verify: Verify::Tail, ..ScanOptions::default() };
+    if !request.is_quick() {
+        return Some(inspect_within::<F>(Arc::clone(disk), target, options, 1).ok()?.report);
+    }
+    let (listing, _) = list(&**disk, &target).ok()?;
+    let mut files = SegmentReader::new(Arc::clone(disk), target);
+    let start = StartPoint::find::<F>(&listing, Seq::LAST, None, |read| files.read(read));
+    let mut step = Scan::<F>::start_at(listing, options, start);
+    loop {
+        match step {
+            ScanStep::Read(read, scan) => step = scan.resume(files.peek(read)),
+            ScanStep::Done(_, report) => return Some(*report),
+        }
+    }
+}
+
 /// The ends of some journals. An end is `None` if it could not be read.
 pub(super) type OpaqueEnds = BTreeMap<JournalName, Option<Seq>>;
 
 /// Returns the ends of the journals that neither times nor an order of reading keep consistent with all others.
-pub(super) fn opaque_ends(disk: &Arc<dyn Disk>, names: &[JournalName]) -> OpaqueEnds {
-    let (once, options) = (listed_once(disk), ScanOptions { verify: Verify::Tail, ..ScanOptions::default() });
+pub(super) fn opaque_ends(disk: &Arc<dyn Disk>, names: &[JournalName], request: &CopyRequest) -> OpaqueEnds {
+    let once = listed_once(disk);
     // Subscriptions are read first, and may be behind any journal.
     let is_ordered = |name: &JournalName| {
         name.as_str() == SUBSCRIPTIONS
             || names.iter().all(|other| other == name || partners(name).any(|it| it == *other))
     };
     let end = |name: &JournalName| {
-        let found =
-            inspect_within::<RecordFraming>(Arc::clone(&once), Target::Journal(name.clone()), options, 1);
-        (name.clone(), found.ok().map(|found| found.report.end))
+        let report = scan_end::<RecordFraming>(&once, name, request);
+        (name.clone(), report.map(|report| report.end))
     };
     names.iter().filter(|name| !is_ordered(name) && !has_events(&once, name)).map(end).collect()
 }
 
 /// Warns about the journals that may have changed since [`opaque_ends`] returned `before`.
-pub(super) fn opaque_notes(disk: &Arc<dyn Disk>, names: &[JournalName], before: &OpaqueEnds) -> Vec<String> {
-    let changed = opaque_ends(disk, names).into_iter().filter(|(name, end)| before.get(name) != Some(end));
+pub(super) fn opaque_notes(
+    disk: &Arc<dyn Disk>,
+    names: &[JournalName],
+    before: &OpaqueEnds,
+    request: &CopyRequest,
+) -> Vec<String> {
+    let changed =
+        opaque_ends(disk, names, request).into_iter().filter(|(name, end)| before.get(name) != Some(end));
     Vec::from_iter(changed.map(|(name, _)| format!(
         "the journal {name} was written during the backup, and its records have no times, so its copy can be ahead of the other journals or behind them; if they refer to each other, pause the writer and repeat the backup"
     )))
@@ -93,17 +117,14 @@ pub(super) fn find(disk: &Arc<dyn Disk>, request: &CopyRequest) -> Option<Found>
             },
         )
     };
-    let (options, mut followers) =
-        (ScanOptions { verify: Verify::Tail, ..ScanOptions::default() }, BTreeMap::new());
+    let mut followers = BTreeMap::new();
     let (now, mut began) = (request.clocks, (request.clocks)());
     let once = listed_once(disk);
     for name in known_journals(&*once).ok()?.iter().filter(|name| has_events(&once, name)) {
-        let found =
-            inspect_within::<EventFraming>(Arc::clone(&once), Target::Journal(name.clone()), options, 1)
-                .ok()?;
+        let report = scan_end::<EventFraming>(&once, name, request)?;
         // The follower notices a rollback of the events that it has read itself.
-        let follower = followers.entry(name.clone()).or_insert(follow(name, found.report.proven_end)?);
-        while follower.next_seq() < found.report.end {
+        let follower = followers.entry(name.clone()).or_insert(follow(name, report.proven_end)?);
+        while follower.next_seq() < report.end {
             let ReadStep::Records(_) = follower.next_batch(Some(Duration::ZERO)).ok()? else { break };
         }
     }

@@ -14,6 +14,7 @@ use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
 use crate::store::files::listing::listed_once;
 use crate::store::files::switch::Switched;
+use crate::store::inspect::Skipped;
 use crate::store::inspect::survey::{glance, survey_all};
 
 /// The written copy of one journal.
@@ -42,7 +43,12 @@ impl DiskLayer for Without {
 
 /// Reads the destination as it will be after the switch, and checks that it opens as a whole. It skips the
 /// files that the comparison with the original has proven.
-pub(super) fn verify(to: &Destination, switch: &Switch, written: Vec<Written>) -> Result<(), BackupError> {
+pub(super) fn verify(
+    to: &Destination,
+    switch: &Switch,
+    written: Vec<Written>,
+    skipped: &Skipped,
+) -> Result<(), BackupError> {
     let mut copy =
         Without { disk: Switched::new(listed_once(&to.disk), switch.clone()), files: BTreeSet::new() };
     let names: Vec<_> = written.iter().map(|journal| journal.source.name.clone()).collect();
@@ -52,8 +58,8 @@ pub(super) fn verify(to: &Destination, switch: &Switch, written: Vec<Written>) -
         copy.files.extend(files.iter().map(|file| name.segment_file(file.id)));
         proven.push(files);
     }
-    let mut all =
-        survey_all(&listed_once(&(Arc::new(copy) as Arc<dyn Disk>)), &names, ScanOptions::default(), 1)?;
+    let copy: Arc<dyn Disk> = Arc::new(copy);
+    let mut all = survey_all(&listed_once(&copy), &names, ScanOptions::default(), 1, skipped)?;
     for ((Written { source, plan, .. }, proven), (survey, _)) in written.into_iter().zip(proven).zip(&mut all)
     {
         plan.add_proven(survey, &proven, source);

@@ -18,10 +18,11 @@ use crate::store::copy::backup::BackupReport;
 use crate::store::copy::compare::{compare_records, is_equal, recognise};
 use crate::store::copy::destination::Destination;
 use crate::store::copy::error::BackupError;
+use crate::store::copy::quick::counts_as_equal;
 use crate::store::files::listing::{ListingError, entries, files_of_backup};
 use crate::store::files::manifest::read_manifest;
 use crate::store::inspect::segment_reader::Target;
-use crate::store::inspect::{Inspection, inspect_at_rest};
+use crate::store::inspect::{Inspection, Skipped, inspect_at_rest};
 
 /// One attempt of a backup or a restore, before its switch.
 pub(super) struct Stage<'a> {
@@ -32,6 +33,10 @@ pub(super) struct Stage<'a> {
     pub(super) from: Arc<dyn Disk>,
     /// The disk through which the original was scanned.
     pub(super) scanned: &'a Alongside,
+    /// Whether sealed segments are compared only by their ends.
+    pub(super) is_quick: bool,
+    /// The segments that count as equal by their ends, and that this attempt has not written.
+    pub(super) skipped: Skipped,
     pub(super) switch: Switch,
     /// Changes of the earlier backup that the user should know.
     pub(super) notes: Vec<String>,
@@ -96,6 +101,7 @@ impl Stage<'_> {
             let position = earlier.files.binary_search_by_key(&segment, |file| file.id);
             if !position.is_ok_and(|position| earlier.files[position].is_current) {
                 current = current.min(index);
+                self.skipped.remove(&name.segment_file(segment));
                 let copied = copy_file((&*source.disk, &name.segment_file(segment), len), mark, &staging);
                 report.copied_bytes += copied.map_err(|failure| BackupError::Copy { segment, failure })?;
             }
@@ -151,7 +157,9 @@ impl Stage<'_> {
         let mut files = Vec::new();
         for (index, file) in listed.iter().copied().enumerate() {
             let (file_name, next) = (name.segment_file(file.id), listed.get(index + 1).map(|next| next.id.0));
-            let known = recognise::<F>(plan, (to, &file_name), file, self.scanned.equal_bytes(&file_name));
+            let is_skipped = self.skipped.contains(&file_name);
+            let equal = if is_skipped { file.len } else { self.scanned.equal_bytes(&file_name) };
+            let known = recognise::<F>(plan, (to, &file_name), file, equal);
             files.push(known.map_or_else(|| compare_records(source, (to, &file_name), file, next), Ok)?);
         }
         let manifest = read_manifest(to, name).map_err(self.to.failed())?.and_then(Result::ok);
@@ -171,8 +179,11 @@ impl Stage<'_> {
             let (segment, not_copied) =
                 (name.segment_file(id), |failure| BackupError::Copy { segment: id, failure });
             let kept = FileName::Kept(name.clone(), id).to_string();
-            if !leaving.contains_key(&id) && is_equal((&**from, &kept, len), to).map_err(not_copied)? {
-                continue;
+            if !leaving.contains_key(&id) {
+                let is_skipped = self.is_quick && counts_as_equal(&**from, to, name, &kept);
+                if is_skipped || is_equal((&**from, &kept, len), to).map_err(not_copied)? {
+                    continue;
+                }
             }
             let mut source =
                 inspect_at_rest::<F>(Arc::clone(from), Target::File(kept.clone()), ScanOptions::default())?;

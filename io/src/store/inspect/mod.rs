@@ -22,6 +22,7 @@ pub(crate) mod verifying_reader;
 #[cfg(test)]
 mod verifying_reader_tests;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use strandline_core::directory::{ManifestError, Survey};
 use strandline_core::names::FileName;
 use strandline_core::{
     Framing, FramingKind, IoCause, IoFailure, IoOperation, JournalName, Listing, ReadRequest, Report, Scan,
-    ScanOptions, ScanStep, SegmentFile, Verdict, View,
+    ScanOptions, ScanStep, SegmentFile, Verdict, Verify, View,
 };
 
 use crate::disk::address::{NEXT_STEP, address_in};
@@ -50,6 +51,9 @@ use crate::store::inspect::segment_reader::{SegmentReader, Target};
 pub(crate) const TRIES: usize = 3;
 /// The pause between two scans, in which an active writer can finish a commit.
 pub(crate) const PAUSE: Duration = Duration::from_millis(20);
+
+/// The file names of sealed segments of which a scan verifies only the ends.
+pub(crate) type Skipped = BTreeSet<String>;
 
 /// The result of an inspection.
 pub struct Inspection<F: Framing> {
@@ -186,7 +190,19 @@ pub(crate) fn inspect_within<F: Framing>(
     options: ScanOptions,
     tries: usize,
 ) -> Result<Inspection<F>, InspectError> {
+    inspect_except(disk, target, options, tries, &Skipped::new())
+}
+
+/// Works like [`inspect_within`], but skips some segments.
+fn inspect_except<F: Framing>(
+    disk: Arc<dyn Disk>,
+    target: Target,
+    options: ScanOptions,
+    tries: usize,
+    skipped: &Skipped,
+) -> Result<Inspection<F>, InspectError> {
     let mut scanner = Scanner::new(disk, target, options, tries);
+    scanner.skipped.clone_from(skipped);
     let first = scanner.scan()?;
     scanner.settle(first)
 }
@@ -257,13 +273,14 @@ struct Scanner {
     /// The maximum number of scans. 1 if no writer is active.
     tries: usize,
     reader: SegmentReader,
+    skipped: Skipped,
 }
 
 impl Scanner {
     fn new(disk: Arc<dyn Disk>, target: Target, options: ScanOptions, tries: usize) -> Self {
         let reader = SegmentReader::new(Arc::clone(&disk), target.clone());
         let options = ScanOptions { has_writer: tries > 1, ..options };
-        Self { disk, target, options, tries, reader }
+        Self { disk, target, options, tries, reader, skipped: Skipped::new() }
     }
 
     fn settle<F: Framing>(mut self, first: ScanResult<F>) -> Result<Inspection<F>, InspectError> {
@@ -291,11 +308,19 @@ impl Scanner {
             survey.add_later(&later);
         }
         let mut step = Scan::<F>::start(listing, self.options);
-        if let ScanStep::Read(_, scan) = &mut step
+        let mut verify = self.options.verify;
+        if let ScanStep::Read(request, scan) = &mut step
             && let Some(survey) = &survey
         {
             let performer = Performer::new(Arc::clone(&self.disk), survey.name.clone());
             performer.offer_indexes(scan, &survey.files, self.options);
+            for file in &survey.files {
+                if self.skipped.contains(&survey.name.segment_file(file.id)) {
+                    scan.skip(file.id);
+                    verify = Verify::Tail;
+                }
+            }
+            *request = scan.request();
         }
         loop {
             step = match step {
@@ -303,7 +328,7 @@ impl Scanner {
                 ScanStep::Done(mut view, mut report) => {
                     if let Some(survey) = &mut survey {
                         survey.is_backup = survey.manifest.is_none() && survey::is_backup(&*self.disk);
-                        survey.add_scan(&mut view, &mut report, self.options.verify);
+                        survey.add_scan(&mut view, &mut report, verify);
                     }
                     return Ok(ScanResult { view: *view, report: *report, warnings, survey });
                 }

@@ -17,7 +17,7 @@ use crate::store::files::manifest::{manifest_of, read_manifest};
 use crate::store::inspect::reread::reread;
 use crate::store::inspect::segment_reader::Target;
 use crate::store::inspect::step::ReadStep;
-use crate::store::inspect::{InspectError, Inspection, detect_once, inspect_within};
+use crate::store::inspect::{InspectError, Inspection, Skipped, detect_once, inspect_except};
 
 /// The inspection of a journal with any framing.
 pub(crate) enum Scanned {
@@ -90,6 +90,16 @@ pub(crate) fn survey(
     options: ScanOptions,
     tries: usize,
 ) -> Result<(Survey, Option<Scanned>), InspectError> {
+    survey_except(disk, name, options, tries, &Skipped::new())
+}
+
+fn survey_except(
+    disk: &Arc<dyn Disk>,
+    name: &JournalName,
+    options: ScanOptions,
+    tries: usize,
+    skipped: &Skipped,
+) -> Result<(Survey, Option<Scanned>), InspectError> {
     let once = listed_once(disk);
     let mut listed = glance(&*once, name)?;
     if listed.files.is_empty() {
@@ -99,11 +109,11 @@ pub(crate) fn survey(
     }
     let target = Target::Journal(name.clone());
     if kind_now(&once, name)? == FramingKind::Event {
-        let mut inspection = inspect_within(Arc::clone(disk), target, options, tries)?;
+        let mut inspection = inspect_except(Arc::clone(disk), target, options, tries, skipped)?;
         return Ok((inspection.survey.take().unwrap_or(listed), Some(Scanned::Events(inspection))));
     }
     let options = ScanOptions { index_events: None, ..options };
-    let mut inspection = inspect_within(Arc::clone(disk), target, options, tries)?;
+    let mut inspection = inspect_except(Arc::clone(disk), target, options, tries, skipped)?;
     let mut survey = inspection.survey.take().unwrap_or(listed);
     let unreadable = |failure| InspectError::Io { path: name.as_str().into(), failure };
     survey.references = references(name, &inspection).map_err(unreadable)?;
@@ -141,9 +151,12 @@ pub(crate) fn survey_all(
     names: &[JournalName],
     options: ScanOptions,
     tries: usize,
+    skipped: &Skipped,
 ) -> Result<Vec<(Survey, Option<Scanned>)>, InspectError> {
-    let mut all =
-        names.iter().map(|name| survey(disk, name, options, tries)).collect::<Result<Vec<_>, _>>()?;
+    let mut all = names
+        .iter()
+        .map(|name| survey_except(disk, name, options, tries, skipped))
+        .collect::<Result<Vec<_>, _>>()?;
     let referring = all.iter().filter(|(survey, _)| {
         survey.references.is_some() || survey.is_session() || survey.has_subscriptions()
     });
@@ -181,7 +194,7 @@ pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
         let mut names = known_journals(&**disk)?;
         // The caller reports a journal whose files are unclear.
         names.retain(|name| !matches!(files_of(&**disk, name), Err(ListingError::Doubtful { .. })));
-        let all = survey_all(disk, &names, options, 1)?;
+        let all = survey_all(disk, &names, options, 1, &Skipped::new())?;
         let surveys = Vec::from_iter(all.iter().map(|(survey, _)| survey));
         Ok::<_, InspectError>([judge(&surveys), judge_parts(&surveys, is_backup(&**disk))].concat())
     };
