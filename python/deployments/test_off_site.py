@@ -18,8 +18,8 @@ SCRIPTS = dict(re.findall(r"```sh\n# (.*?)\n(.*?)```", PAGE, re.DOTALL))
 NAMES = ["orders", "invoices", "mails"]
 
 
-def run(script):
-    return subprocess.call(["sh", "-ec", SCRIPTS.get(script, script)])
+def run(script, *arguments):
+    return subprocess.call(["sh", "-ec", SCRIPTS.get(script, script), "sh", *arguments])
 
 
 def sell(data, is_over=lambda: True, size=0):
@@ -34,7 +34,7 @@ def counts(data):
 
 def kill_an_upload(locks):
     slow = 'restic() { command restic --limit-upload 1 "$@"; }\n'
-    with subprocess.Popen(["sh", "-c", slow + SCRIPTS["Upload"]], start_new_session=True) as upload:
+    with subprocess.Popen(["sh", "-c", slow + SCRIPTS["Upload"], "sh", "quick"], start_new_session=True) as upload:
         while not any(locks.glob("?" * 64)):
             assert upload.poll() is None
             time.sleep(0.01)
@@ -50,14 +50,16 @@ def test_a_lost_machine_recovers_a_consistent_state(tmp_path, monkeypatch):
         monkeypatch.setenv(name, str(value))
     sell(data)
     assert run("Set up") == 0 != run("Check")
-    assert run('cd "$COPY" && restic backup --host shop --time "2020-01-01 00:00:00" .') == 0 != run("Check")
+    assert run('cd "$COPY" && restic backup --host shop --tag quick,all --time "2020-01-01 00:00:00" .') == 0
+    assert run("Check") != 0
     sell(data, size=1 << 20)
     with ThreadPoolExecutor() as pool:
         selling = pool.submit(sell, data, is_over.is_set)
         try:
             kill_an_upload(locks)
             uploaded = min(counts(data))
-            assert [run("Upload"), run("Check")] == [0, 0]
+            assert run("Upload", "quick") == 0 != run("Check")
+            assert [run("Upload", "all"), run("Check")] == [0, 0]
         finally:
             is_over.set()
         selling.result()
@@ -67,10 +69,12 @@ def test_a_lost_machine_recovers_a_consistent_state(tmp_path, monkeypatch):
     for lost in data, machine:
         shutil.rmtree(lost)
         sell(data)
-        assert run("Upload") != 0
+        assert run("Upload", "quick") != 0
+        assert run("Upload", "all") != 0
     shutil.rmtree(machine)
     assert run("Recover") == 0
     orders, invoices, mails = counts(data)
     assert mails + 1 >= orders >= invoices >= mails >= uploaded > 1
     sell(data)
-    assert run("Upload") == 0
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(run, ["Upload"] * 2, ["quick", "all"])) == [0, 0]
