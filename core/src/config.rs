@@ -56,8 +56,8 @@ pub enum Verify {
     /// number of this last record must directly precede the first number of the next segment. With this
     /// setting, a journal of 20 GiB opens in milliseconds.
     ///
-    /// If the last record of a segment is longer than 256 KiB, the whole segment is still read. So is a
-    /// segment whose [index](Config::index_events) is needed, unless a side file has that index.
+    /// Unless the opening uses its side file, a segment is still read completely if its last record is longer than
+    /// 256 KiB, or if its [index](Config::index_events) is needed.
     Tail,
     /// Only the events that no side file has indexed yet, and the last indexed event of each segment. After a clean
     /// close, that is at most 1 MiB, and a few kilobytes for each segment. Corruption among the other events fails

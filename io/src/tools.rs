@@ -32,6 +32,7 @@ pub use crate::store::files::manifest::manifest_of;
 pub use crate::store::files::membership::{check_no_node, read_membership, write_membership};
 pub use crate::store::files::side_files::side_files;
 pub use crate::store::inspect::as_opened::as_opened;
+pub use crate::store::inspect::indexed::IndexedInspection;
 pub use crate::store::inspect::list;
 pub use crate::store::inspect::positions::{Positions, read_positions, read_subscriptions};
 pub use crate::store::inspect::reread::reread;

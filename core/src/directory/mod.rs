@@ -9,6 +9,7 @@ mod manifest;
 mod missing;
 mod opening;
 mod parts;
+mod reading;
 mod survey;
 
 pub use budget::{Budget, SizeRules};
@@ -19,6 +20,7 @@ pub use manifest::{Manifest, ManifestError, ManifestFile};
 pub use missing::{Missing, describe_records};
 pub use opening::{Accepts, Intent, Opening};
 pub use parts::{Part, judge_parts, tie};
+pub use reading::EarlierScan;
 pub(crate) use survey::confirmed_trim;
 pub use survey::{Extent, References, Survey, adopted_segment, partners, reading_order};
 

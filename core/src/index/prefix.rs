@@ -10,7 +10,7 @@ use super::events::digest_of;
 use super::file::{Described, IndexFile};
 use super::{EventIndex, SegmentView, StoredIndex};
 use crate::framing::{Frame, Front, front};
-use crate::{Framing, Layout, ReadRequest, SegmentId, Seq, Timestamp};
+use crate::{Framing, Layout, PAYLOAD_BYTES_MAX, ReadRequest, SegmentId, Seq, Timestamp};
 
 /// The index of all events that a segment had at some time.
 #[derive(Clone, Debug)]
@@ -25,6 +25,8 @@ pub struct IndexedPrefix {
     events: Option<Arc<EventIndex>>,
     batches: Batches,
     is_version_2: bool,
+    /// Whether the index is from a reader's own scan. Its events need no proof, because no recovery relies on them.
+    is_scanned: bool,
 }
 
 /// The place in a segment where the events of an [`IndexedPrefix`] end.
@@ -32,7 +34,7 @@ pub(crate) struct PrefixEnd {
     pub(crate) next: Seq,
     pub(crate) offset: u64,
     pub(crate) layout: Layout,
-    /// Whether a mark directly after the events proves that they are durable.
+    /// Whether a mark directly after the events proves that they are durable, or they need no proof.
     pub(crate) is_proven: bool,
     /// A time that none of the events exceeds, if such a mark states one.
     pub(crate) latest: Option<Timestamp>,
@@ -50,6 +52,7 @@ impl From<StoredIndex> for IndexedPrefix {
             events: Some(Arc::new(body.events)),
             batches: body.batches,
             is_version_2,
+            is_scanned: false,
         }
     }
 }
@@ -64,12 +67,35 @@ impl From<IndexFile> for IndexedPrefix {
             events: None,
             batches: file.body.batches.clone(),
             is_version_2: false,
+            is_scanned: false,
             file: Some(Arc::new(file)),
         }
     }
 }
 
 impl IndexedPrefix {
+    /// Returns the index that a scan has made. `None` if the segment has no events or no marks.
+    pub(crate) fn of_scanned(segment: &SegmentView) -> Option<Self> {
+        let (last_offset, last_digest) = match segment.events.as_deref().filter(|events| events.len() > 0) {
+            Some(events) => (events.last_offset()?, events.last_digest()),
+            None => {
+                let file = segment.file.as_deref()?;
+                (file.last_offset(), file.body.events.last_digest())
+            }
+        };
+        Some(Self {
+            segment: Described { first: segment.first, bytes: segment.bytes, salt: segment.salt? },
+            end: segment.end,
+            last_offset,
+            last_digest,
+            file: segment.file.clone(),
+            events: segment.events.clone(),
+            batches: segment.batches.clone(),
+            is_version_2: false,
+            is_scanned: true,
+        })
+    }
+
     /// The segment.
     #[must_use]
     pub const fn segment(&self) -> SegmentId {
@@ -88,7 +114,9 @@ impl IndexedPrefix {
         // The mark that proves the event may have been written later.
         let end = self.segment.bytes.saturating_add(F::MARK_LEN as u64);
         let len = usize::try_from(end.saturating_sub(self.last_offset)).unwrap_or(usize::MAX);
-        ReadRequest { segment: self.segment(), offset: self.last_offset, len: len.min(ReadRequest::LEN_MAX) }
+        // A file can state any length.
+        let len = len.min(PAYLOAD_BYTES_MAX + ReadRequest::LEN_MAX);
+        ReadRequest { segment: self.segment(), offset: self.last_offset, len }
     }
 
     /// Whether the result of [`last_read`](Self::last_read) shows that the segment has these events, and that no
@@ -120,7 +148,7 @@ impl IndexedPrefix {
             return None;
         }
         let offset = self.last_offset.checked_add(len as u64)?;
-        let mut end = PrefixEnd { next: self.end, offset, layout, is_proven: false, latest: None };
+        let mut end = PrefixEnd { next: self.end, offset, layout, is_proven: self.is_scanned, latest: None };
         // A long commit ends with a mark that does not prove it yet.
         let mut mark_offset = offset;
         for frame in bytes.get(len..)?.chunks_exact(F::MARK_LEN) {

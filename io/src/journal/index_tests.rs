@@ -300,3 +300,11 @@ fn the_latest_time_survives_an_opening_that_skips_its_event() {
     assert!(journal.view().segments().all(|segment| segment.has_stored_index()));
     assert_eq!(report.latest, Some(future));
 }
+
+#[test]
+fn an_index_that_ends_with_a_long_event_is_used() {
+    let bank = Bank::new();
+    bank.open().append(&[OwnedDraft::new("scanned", "/bank", vec![7; 1_100_000])]).unwrap();
+    let view = bank.open().journal().unwrap().view();
+    assert!(view.segments().all(|segment| segment.has_stored_index()));
+}

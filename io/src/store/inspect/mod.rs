@@ -6,6 +6,7 @@ pub(crate) mod examine;
 pub(crate) mod follower;
 #[cfg(test)]
 mod follower_tests;
+pub(crate) mod indexed;
 pub(crate) mod offline;
 pub(crate) mod positions;
 #[cfg(test)]
@@ -257,6 +258,30 @@ fn detect_once(disk: &Arc<dyn Disk>, target: &Target) -> Result<Option<FramingKi
     unreadable.map_or(Ok(None), |failure| Err(InspectError::Io { path: target.path(), failure }))
 }
 
+/// The files and the manifest with which a scan begins.
+struct Listed {
+    listing: Listing,
+    warnings: Vec<ListingWarning>,
+    survey: Option<Survey>,
+}
+
+impl Listed {
+    fn now(disk: &dyn Disk, target: &Target) -> Result<Self, InspectError> {
+        let journal = if let Target::Journal(name) = target { Some(name) } else { None };
+        // The records of a journal can be read without its manifest.
+        let manifest =
+            journal.and_then(|name| read_manifest(disk, name).unwrap_or(Some(Err(ManifestError::Corrupt))));
+        let (listing, warnings) = list(disk, target)?;
+        let mut survey = journal.map(|name| Survey::new(name.clone(), listing.clone(), manifest));
+        if let Some(survey) = &mut survey
+            && let Some(later) = manifest_of(disk, &survey.name)
+        {
+            survey.add_later(&later);
+        }
+        Ok(Self { listing, warnings, survey })
+    }
+}
+
 /// The result of one scan of the whole journal.
 struct ScanResult<F: Framing> {
     view: View<F>,
@@ -296,17 +321,7 @@ impl Scanner {
     }
 
     fn scan<F: Framing>(&mut self) -> Result<ScanResult<F>, InspectError> {
-        let journal = if let Target::Journal(name) = &self.target { Some(name) } else { None };
-        // The records of a journal can be read without its manifest.
-        let manifest = journal
-            .and_then(|name| read_manifest(&*self.disk, name).unwrap_or(Some(Err(ManifestError::Corrupt))));
-        let (listing, warnings) = list(&*self.disk, &self.target)?;
-        let mut survey = journal.map(|name| Survey::new(name.clone(), listing.clone(), manifest));
-        if let Some(survey) = &mut survey
-            && let Some(later) = manifest_of(&*self.disk, &survey.name)
-        {
-            survey.add_later(&later);
-        }
+        let Listed { listing, warnings, mut survey } = Listed::now(&*self.disk, &self.target)?;
         let mut step = Scan::<F>::start(listing, self.options);
         let mut verify = self.options.verify;
         if let ScanStep::Read(request, scan) = &mut step
@@ -322,18 +337,12 @@ impl Scanner {
             }
             *request = scan.request();
         }
-        loop {
-            step = match step {
-                ScanStep::Read(request, scan) => scan.resume(self.reader.peek(request)),
-                ScanStep::Done(mut view, mut report) => {
-                    if let Some(survey) = &mut survey {
-                        survey.is_backup = survey.manifest.is_none() && survey::is_backup(&*self.disk);
-                        survey.add_scan(&mut view, &mut report, verify);
-                    }
-                    return Ok(ScanResult { view: *view, report: *report, warnings, survey });
-                }
-            };
+        let (mut view, mut report) = self.reader.run_scan(step);
+        if let Some(survey) = &mut survey {
+            survey.is_backup = survey.manifest.is_none() && survey::is_backup(&*self.disk);
+            survey.add_scan(&mut view, &mut report, verify);
         }
+        Ok(ScanResult { view, report, warnings, survey })
     }
 }
 

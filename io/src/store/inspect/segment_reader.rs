@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use strandline_core::{IoFailure, IoOperation, JournalName, ReadRequest};
+use strandline_core::{Framing, IoFailure, IoOperation, JournalName, ReadRequest, Report, ScanStep, View};
 
 use crate::disk::failure::failed;
 use crate::disk::transfer::read_full;
@@ -82,6 +82,16 @@ impl SegmentReader {
         let read = read_full(&*self.disk, &open.file, offset, &mut buffer[..len]);
         *last = buffer.freeze();
         Ok(&last[..read.map_err(failed(IoOperation::Read))?])
+    }
+
+    /// Performs all reads of a scan.
+    pub(super) fn run_scan<F: Framing>(&mut self, mut step: ScanStep<F>) -> (View<F>, Report) {
+        loop {
+            step = match step {
+                ScanStep::Read(request, scan) => scan.resume(self.peek(request)),
+                ScanStep::Done(view, report) => return (*view, *report),
+            };
+        }
     }
 
     /// Closes all files. The next read opens them again by name, in case they were replaced.
