@@ -1,16 +1,21 @@
 //! `cat`: prints records in order.
 
 use std::io::{self, Write};
+use std::ops::Range;
 
 use clap::Args;
-use strandline::ReadStep;
+use strandline::tools::IndexedInspection;
+use strandline::{Inspection, ReadStep};
 use strandline_core::directory::Missing;
-use strandline_core::{EventFraming, FramingKind, Query, RecordFraming, Seq};
+use strandline_core::{
+    EventFraming, Framing, FramingKind, OPEN_END, Query, RecordFraming, SelectionCursor, SelectionEnd, Seq,
+};
 
-use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags};
+use crate::input::filter_flags::{RangeFlags, Selection, SelectionFlags, Times, selects_all};
 use crate::input::source::Source;
+use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Format, Printable, Selector, Tagged, print};
+use crate::output::records::{Format, Printable, Selector, Tagged, is_match, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 
@@ -25,12 +30,18 @@ use crate::output::verdict::report_verdict;
 /// Every record is verified before it is printed. A corrupt journal is printed up to the corruption. The
 /// command changes nothing, and works while another process writes to the journal. It then also prints
 /// records that are not durable yet, which a power loss can remove. --durable leaves them out.
+///
+/// With --verify quick or tail, a filter finds its events in the index files, and corruption in other events
+/// can go unnoticed. A journal with a known problem or loss is still read in full.
 #[derive(Args)]
 pub(crate) struct Flags {
     #[command(flatten)]
     selection: SelectionFlags,
     #[command(flatten)]
     range: RangeFlags,
+    /// Which events to verify besides the printed ones
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    verify: Verified,
 }
 
 /// Prints the selected records.
@@ -43,21 +54,20 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             "{} holds opaque records, which have no time; remove --since and --until",
             source.name()
         ))),
-        FramingKind::Record => print_each::<RecordFraming>(&source, &query, range, format, &mut out),
-        FramingKind::Event => print_each::<EventFraming>(&source, &query, range, format, &mut out),
+        FramingKind::Record => Printer::new::<RecordFraming>(&source, &query, range)?
+            .print_each::<RecordFraming>(format, &mut out),
+        FramingKind::Event => {
+            let mut printer = Printer::new::<EventFraming>(&source, &query, range)?;
+            let uses_index = flags.verify != Verified::All && !selects_all(&query) && printer.left > 0;
+            if uses_index
+                && let Some(indexed) = source.indexed_if_sound(flags.verify.into())
+                && let Some(outcome) = printer.print_indexed(indexed, format, &mut out)?
+            {
+                return Ok(outcome);
+            }
+            printer.print_each::<EventFraming>(format, &mut out)
+        }
     }
-}
-
-fn print_each<F: Printable>(
-    source: &Source,
-    query: &Query,
-    range: &RangeFlags,
-    format: Format,
-    out: &mut impl Write,
-) -> Result<Outcome, Failure> {
-    print_range::<F, _>(source, query, range, out, |selected, out| {
-        selected.records.iter().take(selected.wanted).try_for_each(|record| print::<F>(*record, format, out))
-    })
 }
 
 /// The selected records of one atomic batch, or a single record.
@@ -76,71 +86,198 @@ pub(crate) fn print_range<F: Printable, W: Write>(
     query: &Query,
     flags: &RangeFlags,
     out: &mut W,
-    mut print: impl FnMut(Selected<'_, Tagged<'_, F>>, &mut W) -> io::Result<()>,
+    print: impl FnMut(Selected<'_, Tagged<'_, F>>, &mut W) -> io::Result<()>,
 ) -> Result<Outcome, Failure> {
-    let times = flags.time.check()?;
-    let from = flags.after.map(|after| Seq::new(after).next());
-    // The proof comes first, because a rollback can replace a record until then.
-    let unproven = flags.durable.then(|| source.await_proof::<F>()).transpose()?;
-    let durable_end = unproven.as_ref().map(|unproven| unproven.start);
-    // The marks would skip lost events, whose true time is unknown.
-    let may_skip = source.manifest().is_none_or(|manifest| !manifest.is_salvaged);
-    let mut reader = source.read::<F>(from, times.since.filter(|_| may_skip))?;
-    let (mut left, mut has_read, mut outcome) = (flags.limit.unwrap_or(u64::MAX), false, Outcome::Sound);
-    let mut selector = Selector::new(query, times, source.manifest());
-    let mut covered = Seq::ZERO;
-    while left > 0 {
-        let next = reader.next_seq();
-        match reader.next_batch() {
-            ReadStep::Records(batch) => {
-                let (mut all, mut records, mut is_whole) = (batch.records(), Vec::new(), true);
-                let is_wanted = |record| durable_end.is_none_or(|end| F::seq(record) < end);
-                while let Some((frame, record)) =
-                    all.next_frame().filter(|(_, it)| left > 0 && is_wanted(*it))
-                {
-                    covered = F::seq(record).next();
-                    let (links, record) = (F::links(frame), (record, F::tags(frame)));
-                    let is_selected = selector.selects::<F>(record);
-                    is_whole &= is_selected && links.previous != records.is_empty();
-                    records.extend(is_selected.then_some(record));
-                    if !links.next {
-                        let wanted = usize::try_from(left).unwrap_or(usize::MAX);
-                        print(Selected { records: &records, wanted, is_whole }, out)?;
-                        (left, is_whole) = (left.saturating_sub(records.len() as u64), true);
-                        records.clear();
-                    }
-                }
-                has_read = true;
+    Printer::new::<F>(source, query, flags)?.print_rest::<F, W>(out, print)
+}
+
+/// The records that a command has yet to print.
+struct Printer<'a> {
+    source: &'a Source,
+    query: &'a Query,
+    times: Times,
+    /// The value of `--after`.
+    after: Option<u64>,
+    /// The next record. `None` for the oldest one.
+    from: Option<Seq>,
+    /// The records that `--durable` leaves out. No later ones are printed either.
+    unproven: Range<Seq>,
+    /// The number of records that `--limit` still allows.
+    left: u64,
+    has_read: bool,
+    outcome: Outcome,
+}
+
+impl<'a> Printer<'a> {
+    fn new<F: Framing>(source: &'a Source, query: &'a Query, flags: &RangeFlags) -> Result<Self, Failure> {
+        Ok(Self {
+            source,
+            query,
+            times: flags.time.check()?,
+            after: flags.after,
+            from: flags.after.map(|after| Seq::new(after).next()),
+            // The proof comes first, because a rollback can replace a record until then.
+            unproven: if flags.durable { source.await_proof::<F>()? } else { OPEN_END..OPEN_END },
+            left: flags.limit.unwrap_or(u64::MAX),
+            has_read: false,
+            outcome: Outcome::Sound,
+        })
+    }
+
+    /// Prints the events that the index finds. Returns `None` if one of them cannot be read. The caller then reads the
+    /// rest in order, so that every problem is reported as it is without the index.
+    fn print_indexed(
+        &mut self,
+        mut indexed: IndexedInspection,
+        format: Format,
+        out: &mut impl Write,
+    ) -> Result<Option<Outcome>, Failure> {
+        indexed.inspection.view = indexed.inspection.view.as_recovered();
+        let view = indexed.inspection.view.clone();
+        let mut cursor = SelectionCursor::new(self.query.clone(), &view);
+        cursor.skip_trimmed();
+        cursor.before(self.unproven.start);
+        if let Some(from) = self.from {
+            cursor.after(from.min(view.written_end()).previous());
+            if from < view.first() {
+                let missing = Missing::NotRetained(self.source.name().into(), from..view.first());
+                self.outcome = Outcome::lacking(None, [missing]);
+                self.from = Some(view.first());
             }
-            ReadStep::Trimmed { first } => {
-                out.flush()?;
-                let missing = if has_read { Missing::Removed } else { Missing::NotRetained };
-                let records = from.filter(|_| !has_read).unwrap_or(next)..first;
-                outcome = Outcome::lacking(None, [missing(source.name().into(), records)]);
-            }
-            _ => break,
         }
+        let mut frames = indexed.select(cursor, SelectionEnd::Oldest).peekable();
+        while self.left > 0
+            && let Some(first) = frames.next()
+        {
+            let Ok(first) = first else { return Ok(None) };
+            let end = view.batch_end(seq_of(&first).next());
+            let is_in_batch = |frame: &[u8]| seq_of(frame) < end;
+            let mut batch = vec![first];
+            while let Some(frame) = frames.next_if(|frame| frame.as_deref().map_or(true, is_in_batch)) {
+                let Ok(frame) = frame else { return Ok(None) };
+                batch.push(frame);
+            }
+            for frame in batch {
+                self.print_frame(&frame, format, out)?;
+            }
+            self.from = Some(end);
+            self.has_read = true;
+        }
+        drop(frames);
+        out.flush()?;
+        if self.left == 0 {
+            return Ok(Some(self.outcome));
+        }
+        let outcome = self.outcome.and(self.report_unproven());
+        let inspection = self.source.check(Ok(indexed.inspection))?;
+        Ok(Some(outcome.and(self.report_end(&inspection))))
     }
-    out.flush()?;
-    let outcome = outcome.and(selector.finish());
-    if left == 0 {
-        return Ok(outcome.and(source.lost_files(&(from.unwrap_or_default()..covered))));
+
+    fn print_frame(&mut self, frame: &[u8], format: Format, out: &mut impl Write) -> io::Result<()> {
+        let event = EventFraming::decode(frame).expect("a selection returns only verified frames");
+        let tagged = (event, EventFraming::tags(frame));
+        // A rollback may have replaced the event that was indexed.
+        if self.left > 0
+            && is_match::<EventFraming>(tagged, self.query)
+            && self.times.select(Some(event.timestamp))
+        {
+            self.left -= 1;
+            print::<EventFraming>(tagged, format, out)?;
+        }
+        Ok(())
     }
-    let unproven = unproven.unwrap_or_default();
-    let outcome = outcome.and(source.left_out(unproven.start.max(from.unwrap_or_default())..unproven.end));
-    let inspection = source.finish(reader)?;
-    let end = inspection.report.end;
-    let verdict = report_verdict(source, &inspection);
-    if let Some(after) = flags.after.filter(|after| Seq::new(*after) >= end) {
-        // The user has probably seen the record that `--after` names, but the journal does not have it. So
-        // records were lost, or the journal was replaced.
-        let reason = if end <= F::FIRST_SEQ {
-            "the journal is empty".to_string()
-        } else {
-            format!("the last record is {}", end.previous())
-        };
-        warn(format_args!("{}: record {after} does not exist: {reason}", source.name()));
-        return Ok(Outcome::Problem);
+
+    fn print_each<F: Printable>(self, format: Format, out: &mut impl Write) -> Result<Outcome, Failure> {
+        self.print_rest::<F, _>(out, |selected, out| {
+            selected
+                .records
+                .iter()
+                .take(selected.wanted)
+                .try_for_each(|record| print::<F>(*record, format, out))
+        })
     }
-    Ok(outcome.and(verdict))
+
+    /// Reads and verifies all remaining records, and prints the selected ones.
+    fn print_rest<F: Printable, W: Write>(
+        self,
+        out: &mut W,
+        mut print: impl FnMut(Selected<'_, Tagged<'_, F>>, &mut W) -> io::Result<()>,
+    ) -> Result<Outcome, Failure> {
+        let Self { source, query, times, from, mut left, mut has_read, mut outcome, .. } = self;
+        let end = self.unproven.start;
+        // The marks would skip lost events, whose true time is unknown.
+        let may_skip = source.manifest().is_none_or(|manifest| !manifest.is_salvaged);
+        let mut reader = source.read::<F>(from, if may_skip { times.since } else { None })?;
+        let mut selector = Selector::new(query, times, source.manifest());
+        let mut covered = Seq::ZERO;
+        while left > 0 {
+            let next = reader.next_seq();
+            match reader.next_batch() {
+                ReadStep::Records(batch) => {
+                    let mut all = batch.records();
+                    let mut records = Vec::new();
+                    let mut is_whole = true;
+                    let is_wanted = |record| F::seq(record) < end;
+                    while let Some((frame, record)) =
+                        all.next_frame().filter(|(_, it)| left > 0 && is_wanted(*it))
+                    {
+                        covered = F::seq(record).next();
+                        let links = F::links(frame);
+                        let record = (record, F::tags(frame));
+                        let is_selected = selector.selects::<F>(record);
+                        is_whole &= is_selected && links.previous != records.is_empty();
+                        records.extend(is_selected.then_some(record));
+                        if !links.next {
+                            let wanted = usize::try_from(left).unwrap_or(usize::MAX);
+                            print(Selected { records: &records, wanted, is_whole }, out)?;
+                            left = left.saturating_sub(records.len() as u64);
+                            is_whole = true;
+                            records.clear();
+                        }
+                    }
+                    has_read = true;
+                }
+                ReadStep::Trimmed { first } => {
+                    out.flush()?;
+                    let missing = if has_read { Missing::Removed } else { Missing::NotRetained };
+                    let start = if has_read { next } else { from.unwrap_or(next) };
+                    outcome = Outcome::lacking(None, [missing(source.name().into(), start..first)]);
+                }
+                _ => break,
+            }
+        }
+        out.flush()?;
+        let outcome = outcome.and(selector.finish());
+        if left == 0 {
+            return Ok(outcome.and(source.lost_files(&(from.unwrap_or_default()..covered))));
+        }
+        let outcome = outcome.and(self.report_unproven());
+        Ok(outcome.and(self.report_end(&source.finish(reader)?)))
+    }
+
+    fn report_unproven(&self) -> Outcome {
+        self.source.left_out(self.unproven.start.max(self.from.unwrap_or_default())..self.unproven.end)
+    }
+
+    fn report_end<F: Framing>(&self, inspection: &Inspection<F>) -> Outcome {
+        let source = self.source;
+        let end = inspection.report.end;
+        let verdict = report_verdict(source, inspection);
+        if let Some(after) = self.after.filter(|after| Seq::new(*after) >= end) {
+            // The user has probably seen the record that `--after` names, but the journal does not have it. So
+            // records were lost, or the journal was replaced.
+            let reason = if end <= F::FIRST_SEQ {
+                "the journal is empty".to_string()
+            } else {
+                format!("the last record is {}", end.previous())
+            };
+            warn(format_args!("{}: record {after} does not exist: {reason}", source.name()));
+            return Outcome::Problem;
+        }
+        verdict
+    }
+}
+
+fn seq_of(frame: &[u8]) -> Seq {
+    EventFraming::stated_seq(frame).expect("a selection returns only verified frames")
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use strandline::bus::{EVENT_JOURNAL, SUBSCRIPTIONS};
-use strandline::tools::{faults_of, known_journals, list, manifest_of};
+use strandline::tools::{IndexedInspection, faults_after, faults_of, known_journals, list, manifest_of};
 use strandline::{
     Disk, FollowError, Follower, InspectError, Inspection, JournalFiles, ListingError, StdDisk, Target,
     VerifyingReader, detect, detect_file, files_of, inspect_on, io_failure, journals, open_to_read,
@@ -16,7 +16,7 @@ use strandline_core::directory::{Fault, Manifest, Missing};
 use strandline_core::side::SideFile;
 use strandline_core::{
     Framing, FramingKind, IoCause, IoOperation, JournalName, Listing, OPEN_END, ReadError, ReadUpTo,
-    RecoveryPolicy, ScanOptions, SegmentId, Seq, Timestamp, Verdict,
+    RecoveryPolicy, ScanOptions, SegmentId, Seq, Timestamp, Verdict, Verify,
 };
 
 use crate::outcome::{Failure, Outcome, is_denied, warn};
@@ -280,6 +280,20 @@ impl Source {
         })
     }
 
+    /// Scans the events with the help of their index files. Returns `None` unless they are a journal without any
+    /// invalid bytes, faults or lost events.
+    pub(crate) fn indexed_if_sound(&self, verify: Verify) -> Option<IndexedInspection> {
+        let Target::Journal(name) = &self.target else { return None };
+        let indexed =
+            IndexedInspection::new(self.disk.clone(), name.clone(), verify, strandline::random_seed())
+                .ok()?;
+        let inspection = &indexed.inspection;
+        let is_sound = inspection.is_sound()
+            && inspection.view.all_lost().is_empty()
+            && faults_after(inspection).is_empty();
+        is_sound.then_some(indexed)
+    }
+
     fn inspect_with<F: Framing>(&self, options: ScanOptions) -> Result<Inspection<F>, Failure> {
         self.disk.begin(self.files()?.listing.bytes());
         let inspected = inspect_on::<F>(self.disk.clone(), self.target.clone(), options);
@@ -362,7 +376,7 @@ impl Source {
 
     /// Prints the warnings of an inspection. Fails if the inspection could not start, or if this process has
     /// no permission to read a file.
-    fn check<F: Framing>(
+    pub(crate) fn check<F: Framing>(
         &self,
         inspected: Result<Inspection<F>, InspectError>,
     ) -> Result<Inspection<F>, Failure> {

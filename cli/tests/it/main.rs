@@ -28,6 +28,7 @@ mod places; // Paths: how commands find a journal, and errors of paths and outpu
 mod processes; // A writer and its readers in separate processes.
 mod program; // Helpers that run the binary.
 mod publishing; // The batches of `pub`: each line is stored once, and the advice is true.
+mod quick; // The flag `--verify` of `cat`, `record` and `import`.
 mod quick_backups; // The flag `backup --verify quick`.
 mod readers; // Every reader after a trim, a restore, a salvage and a lost segment.
 mod replay; // The command `replay`: missed events, or a gap.

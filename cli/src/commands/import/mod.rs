@@ -20,6 +20,7 @@ use crate::input::values::explain::Bad;
 use crate::input::values::place::Place;
 use crate::input::values::reader::Options;
 use crate::input::values::{Input, InputFlags, Step};
+use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::signals;
 use batches::{OpenBatch, Refused};
@@ -88,6 +89,9 @@ pub(crate) struct Flags {
     /// Print the time, type and source of the first ten events, and store nothing
     #[arg(long)]
     dry_run: bool,
+    /// Which stored events to verify before the first append
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    verify: Verified,
     #[command(flatten)]
     lock: LockFlags,
 }
@@ -119,7 +123,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
         times: Times::new(flags.fill_times),
         batch: OpenBatch::default(),
         rejected: flags.salvage.map(Rejected::open).transpose()?,
-        writer: Writer::new(flags.directory, journal, flags.renumber, flags.lock),
+        writer: Writer::new(flags.directory, journal, flags.renumber, flags.lock, flags.verify.into()),
         has_skipped: false,
         has_given_remedy: false,
     };

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 use strandline::{EventJournal, RecordIter};
 use strandline_core::directory::Accepts;
-use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq};
+use strandline_core::{Config, EventDraft, EventFraming, JournalName, OwnedDraft, Seq, Verify};
 
 use super::line::Imported;
 use crate::input::lock_flags::LockFlags;
@@ -36,6 +36,7 @@ struct Summary {
 pub(super) struct Writer {
     directory: PathBuf,
     lock: LockFlags,
+    verify: Verify,
     name: JournalName,
     /// Whether exported events get new numbers.
     renumber: bool,
@@ -55,9 +56,16 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(directory: PathBuf, name: JournalName, renumber: bool, lock: LockFlags) -> Self {
+    pub(super) fn new(
+        directory: PathBuf,
+        name: JournalName,
+        renumber: bool,
+        lock: LockFlags,
+        verify: Verify,
+    ) -> Self {
         Self {
             directory,
+            verify,
             lock,
             name,
             renumber,
@@ -138,7 +146,7 @@ impl Writer {
             Ok(directory) => directory,
             Err(_) => signals::undeferred(|| self.lock.open(&self.directory))?,
         };
-        let config = Config { first_seq, preallocate_bytes: 0, ..Config::default() };
+        let config = Config { first_seq, preallocate_bytes: 0, verify: self.verify, ..Config::default() };
         let (journal, _) =
             EventJournal::open_as_stored(&directory, self.name.as_str(), config, Accepts::Nothing)
                 .map_err(|error| Failure::from(error).context(self.directory.display().to_string()))?;

@@ -26,6 +26,7 @@ use crate::input::membership::leave_cluster;
 use crate::input::units::{parse_duration, parse_size};
 use crate::input::values::reader::Options;
 use crate::input::values::{Input, InputFlags};
+use crate::input::verified::Verified;
 use crate::outcome::{Failure, Outcome, warn};
 use crate::signals;
 
@@ -76,6 +77,9 @@ pub(crate) struct Flags {
     /// Continue after a line that cannot be recorded; the exit code is still 1
     #[arg(long)]
     skip_bad: bool,
+    /// Which stored events to verify before the first append
+    #[arg(long, value_name = "EVENTS", value_enum, default_value_t = Verified::All)]
+    verify: Verified,
     #[command(flatten)]
     lock: LockFlags,
 }
@@ -108,6 +112,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
     let defaults = Defaults { domain, event_type, source }.check().map_err(Failure::cannot_run)?;
     let config = Config {
         sync: flags.sync,
+        verify: flags.verify.into(),
         segment_bytes: flags.segment_size,
         // Most runs are short, and preallocating a whole segment would cost them more time than it saves.
         preallocate_bytes: PREALLOCATE_BYTES,

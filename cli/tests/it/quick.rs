@@ -1,0 +1,115 @@
+//! The flag `--verify` changes how much a command reads, but not its result.
+
+use std::fs;
+
+use strandline::{Config, Directory, EventJournal, OwnedDraft, Timestamp, Verify};
+
+use crate::program::Place;
+
+const SELECTIONS: [&str; 13] = [
+    "--after 590",
+    "--tag none",
+    "--tag t1",
+    "--tag t1 --tag all --output payload",
+    "--type t --limit 4",
+    "--source /s --domain 1 --after 301 --limit 7",
+    "--tag t1 --after 0",
+    "--tag t1 --after 0 --limit 0",
+    "--tag t1 --after 600",
+    "--tag t1 --after 601",
+    "--tag t1 --after 18446744073709551615",
+    "--tag t1 --durable",
+    "--tag t1 --since 1970-01-01T00:02:00Z --until 1970-01-01T00:07:00Z",
+];
+
+/// Appends 600 events in batches of 20, which fill several segments.
+fn fill(place: &Place) -> EventJournal {
+    let config = Config { segment_bytes: 300_000, verify: Verify::Quick, ..Config::default() };
+    let directory = Directory::open(&place.journal).unwrap();
+    let (journal, _) = EventJournal::open_with(&directory, "event-journal", config).unwrap();
+    let draft = |n: i64| {
+        let draft = OwnedDraft::new("t", "/s", format!("payload-{n:<2000}"));
+        draft.tagged([format!("t{}", n % 10), "all".into()]).at(Timestamp::from_millis(1_000 * n))
+    };
+    for batch in Vec::from_iter((1..=600).map(draft)).chunks(20) {
+        journal.append_tagged(None, batch).unwrap();
+    }
+    journal
+}
+
+fn filled() -> Place {
+    let place = Place::new();
+    fill(&place).close().unwrap();
+    place.feed("record", &["--verify", "quick"], b"").succeeds();
+    place
+}
+
+fn corrupt(place: &Place, event: u64) {
+    let text = format!("payload-{event} ");
+    for (name, mut bytes) in place.segments() {
+        if let Some(at) = bytes.windows(text.len()).position(|window| window == text.as_bytes()) {
+            bytes[at..at + 9].fill(b'#');
+            fs::write(place.path(&name), bytes).unwrap();
+        }
+    }
+}
+
+fn assert_same(place: &Place, selections: &[&str]) {
+    for selection in selections {
+        let cat =
+            |verify| place.run("cat", &Vec::from_iter(selection.split(' ').chain(["--verify", verify])));
+        let all = cat("all");
+        for other in ["tail", "quick"].map(cat) {
+            assert_eq!((other.code, &other.err), (all.code, &all.err), "{selection}");
+            assert!(other.out == all.out, "{selection}");
+        }
+    }
+}
+
+#[test]
+fn cat_prints_the_same_beside_a_writer_and_after_a_trim() {
+    let place = Place::new();
+    let journal = fill(&place);
+    while place.run("cat", &["--durable", "--after", "599"]).code != 0 {}
+    assert_same(&place, &SELECTIONS);
+    journal.close().unwrap();
+    drop(journal);
+    place.run("compact", &["--through", "200"]).succeeds();
+    let before = place.files();
+    assert_same(&place, &SELECTIONS);
+    assert!(place.files() == before);
+}
+
+#[test]
+fn cat_reports_the_same_lost_segments() {
+    for lost in [0, 2, 4] {
+        let place = filled();
+        fs::remove_file(place.path(place.segments().keys().nth(lost).unwrap())).unwrap();
+        assert_same(&place, &SELECTIONS[1..7]);
+    }
+}
+
+#[test]
+fn cat_reports_the_same_corrupt_match_and_the_same_salvage() {
+    let place = filled();
+    corrupt(&place, 191);
+    assert_eq!(place.run("cat", &["--tag", "t1"]).lines().len(), 18, "the batch begins with event 181");
+    assert_same(&place, &["--tag t1", "--tag t1 --limit 18", "--tag t1 --limit 19"]);
+    let salvaged = Place::new();
+    place.run("salvage", &["--to", salvaged.journal.to_str().unwrap()]);
+    assert_same(&salvaged, &SELECTIONS);
+}
+
+#[test]
+fn only_the_default_reads_the_events_that_a_command_does_not_need() {
+    let place = filled();
+    corrupt(&place, 45);
+    assert_eq!(place.run("cat", &["--tag", "t1"]).code, 1);
+    for command in ["record", "import"] {
+        assert_eq!(place.feed(command, &[], b"1\n").code, 1);
+        for verify in ["tail", "quick"] {
+            place.feed(command, &["--verify", verify], b"1\n").succeeds();
+            assert_eq!(place.run("cat", &["--tag", "t1", "--verify", verify]).succeeds().lines().len(), 60);
+        }
+    }
+}
