@@ -5,7 +5,7 @@ use std::fmt::Display;
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
 use strandline::core::{RecoveryError, Refusal};
-use strandline::{AppendError, DirectoryError, OpenError, ReadError, Unmet};
+use strandline::{AppendError, DirectoryError, InspectError, OpenError, ReadError, Unmet};
 
 /// The name of an exception.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -27,6 +27,14 @@ pub enum Kind {
 pub struct Failure(Kind, String);
 
 impl Kind {
+    pub fn of_refusal(refusal: &Refusal) -> Self {
+        match refusal {
+            Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Self::StorageError,
+            Refusal::MissingRecords { .. } => Self::MissingEvents,
+            _ => Self::Corrupt,
+        }
+    }
+
     pub fn with(self, message: impl Display) -> Failure {
         Failure(self, message.to_string())
     }
@@ -49,16 +57,20 @@ impl From<DirectoryError> for Failure {
     }
 }
 
+impl From<InspectError> for Failure {
+    fn from(error: InspectError) -> Self {
+        Kind::StorageError.with(error)
+    }
+}
+
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
         match error {
             OpenError::Name(_) => return Kind::ValueError.with(format!("name: {error}")),
             OpenError::Incomplete(_) => Kind::MissingEvents,
-            OpenError::Recovery { source: RecoveryError::Refused { ref refusal, .. }, .. } => match refusal {
-                Refusal::Unreadable { .. } | Refusal::UnsupportedVersion { .. } => Kind::StorageError,
-                Refusal::MissingRecords { .. } => Kind::MissingEvents,
-                _ => Kind::Corrupt,
-            },
+            OpenError::Recovery { source: RecoveryError::Refused { ref refusal, .. }, .. } => {
+                Kind::of_refusal(refusal)
+            }
             _ => Kind::StorageError,
         }
         .with(error)

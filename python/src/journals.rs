@@ -13,8 +13,17 @@ use crate::failure::{Failure, Kind};
 /// Killed processes never close a journal, so only this many are remembered.
 const PROCESSES_MAX: usize = 64;
 
-/// A directory and its open journals. `None` after closing.
-pub struct Journals(Mutex<Option<(Directory, BTreeMap<String, Entry>)>>);
+pub struct Journals {
+    /// The directory and its open journals. `None` after closing.
+    all: Mutex<Option<(Directory, BTreeMap<String, Entry>)>>,
+    settings: Settings,
+}
+
+/// The settings of an owner, which apply to all its journals.
+pub struct Settings {
+    pub verify: Verify,
+    pub index_cache_bytes: Option<usize>,
+}
 
 /// One opening of a journal.
 pub struct Open {
@@ -35,6 +44,24 @@ pub enum Found {
     Absent(Vec<String>),
 }
 
+/// Returns the value of the argument `verify`, which Python has checked.
+pub fn verify_of(text: &str) -> Verify {
+    match text {
+        "quick" => Verify::Quick,
+        "tail" => Verify::Tail,
+        _ => Verify::All,
+    }
+}
+
+pub fn check_first(name: &str, first: Seq) -> Result<(), Failure> {
+    if first == Seq::ZERO {
+        return Err(Kind::ValueError.with(format!(
+            "name: the journal {name} begins with event 0, which `after=0` would skip; use it from Rust"
+        )));
+    }
+    Ok(())
+}
+
 pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -49,19 +76,19 @@ pub fn descriptors_max() -> usize {
 }
 
 impl Journals {
-    pub fn new(directory: Directory) -> Self {
-        Self(Mutex::new(Some((directory, BTreeMap::new()))))
+    pub fn new(directory: Directory, settings: Settings) -> Self {
+        Self { all: Mutex::new(Some((directory, BTreeMap::new()))), settings }
     }
 
     /// Finishes the accepted appends, and refuses all later calls. The result has the directory's lock.
     pub fn close(&self) -> Option<Directory> {
-        let (directory, _journals) = locked(&self.0).take()?;
+        let (directory, _journals) = locked(&self.all).take()?;
         Some(directory)
     }
 
     /// Closes a journal, unless another process still uses it.
     pub fn release(&self, name: &str, process: u64) {
-        if let Some((_, journals)) = &mut *locked(&self.0) {
+        if let Some((_, journals)) = &mut *locked(&self.all) {
             _ = journals.get_mut(name).map(|entry| entry.processes.remove(&process));
             // This includes journals that were in a call when they were released.
             journals.retain(|_, entry| !entry.processes.is_empty() || !entry.is_idle());
@@ -70,7 +97,7 @@ impl Journals {
 
     /// Opens a journal at its first use. Also opens it again after it has stopped, because no guest could.
     pub fn get(&self, name: &str, process: u64, creates: Option<bool>) -> Result<Found, Failure> {
-        let mut all = locked(&self.0);
+        let mut all = locked(&self.all);
         let (directory, journals) = all.as_mut().ok_or_else(|| Kind::OwnerLeft.with(""))?;
         if let Some(entry) = journals.get_mut(name).filter(|entry| entry.open.journal.poisoned().is_none()) {
             entry.processes.insert(if entry.processes.len() < PROCESSES_MAX { process } else { 0 });
@@ -90,12 +117,11 @@ impl Journals {
         {
             journals.remove(&oldest.clone());
         }
-        let config = Config { index_events: true, verify: Verify::Tail, ..Config::default() };
+        let config = Config { index_events: true, verify: self.settings.verify, ..Config::default() };
         let (journal, _) = EventJournal::open_as_stored(directory, name, config, Accepts::Nothing)?;
-        if journal.first() == Seq::ZERO {
-            return Err(Kind::ValueError.with(format!(
-                "name: the journal {name} begins with event 0, which `after=0` would skip; use it from Rust"
-            )));
+        check_first(name, journal.first())?;
+        if let Some(bytes) = self.settings.index_cache_bytes {
+            journal.set_index_cache_bytes(bytes);
         }
         let open = Arc::new(Open { journal, id: strandline::random_seed() });
         journals.insert(

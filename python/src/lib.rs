@@ -8,6 +8,8 @@ mod failure;
 mod journals;
 mod matcher;
 mod notices;
+mod pages;
+mod reader;
 mod receipts;
 mod request;
 mod response;
@@ -34,8 +36,11 @@ mod _native {
     #[pymodule_export]
     use crate::exchange::Exchange;
     use crate::failure::Failure;
+    use crate::journals::{Settings, verify_of};
     #[pymodule_export]
     use crate::matcher::{Interests, Matcher};
+    #[pymodule_export]
+    use crate::reader::Reader;
     #[pymodule_export]
     use crate::receipts::{clock_offset, is_stored};
     use crate::request::Answer;
@@ -73,9 +78,15 @@ mod _native {
     #[pymethods]
     impl Owner {
         #[new]
-        fn new(py: Python<'_>, path: PathBuf) -> Result<Self, Failure> {
+        fn new(
+            py: Python<'_>,
+            path: PathBuf,
+            verify: &str,
+            index_cache_bytes: Option<usize>,
+        ) -> Result<Self, Failure> {
+            let settings = Settings { verify: verify_of(verify), index_cache_bytes };
             Ok(Self {
-                calls: Arc::new(Calls::new(py.detach(|| Directory::open(path))?)),
+                calls: Arc::new(Calls::new(py.detach(|| Directory::open(path))?, settings)),
                 #[cfg(unix)]
                 server: Default::default(),
             })

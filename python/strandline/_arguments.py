@@ -104,6 +104,13 @@ def number(name: str, value: object) -> int:
     return value
 
 
+def verify(value: object) -> str:
+    checked = text("verify", value)
+    if checked not in ("all", "tail", "quick"):
+        raise ValueError(f"verify must be 'all', 'tail' or 'quick', not {checked[:50]!r}")
+    return checked
+
+
 def seconds(name: str, value: object) -> float:
     if not isinstance(value, (int, float)):
         raise wrong(name, "a number of seconds", value)

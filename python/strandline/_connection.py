@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from . import _native
-from ._errors import Closed, Interrupted, Locked, OlderOwner, OwnerLeft, unconfirmed
+from ._errors import ONLY_TO_READ, Closed, Interrupted, Locked, OlderOwner, OwnerLeft, unconfirmed
 
 # The longest wait without a look at the cancellation, in milliseconds.
 SLICE = 100
@@ -110,7 +110,8 @@ class Connection:
                 return
             check_cancellation()
         raise Locked(
-            f"{self._path}: its owner, {self._owner()}, does not answer; resume or end it, or raise the timeout"
+            f"{self._path}: its owner, {self._owner()}, does not answer; resume or end it, or raise the timeout; "
+            + ONLY_TO_READ
         )
 
     def _owner(self) -> str:

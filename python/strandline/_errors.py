@@ -1,5 +1,7 @@
 """The exceptions. `src/failure.rs` raises them by their names."""
 
+ONLY_TO_READ = "if you only read, pass read_only=True"
+
 
 class Error(Exception):
     """The base of Strandline's exceptions. An append that raises one has stored nothing, except for `Unconfirmed`."""
@@ -14,11 +16,11 @@ class Unconfirmed(Error):
 
 
 class Unavailable(Error):
-    """No server has answered in time, and the call has had no effect."""
+    """No server has answered in time, or the files lack a proof that a read needs. The call has had no effect."""
 
 
 class Refused(Error):
-    """The server does not accept such calls from this program. For example, its token is wrong."""
+    """The handle is read-only, or the server does not accept such calls, for example because the token is wrong."""
 
 
 class Locked(Error):

@@ -8,9 +8,11 @@ import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, NoReturn, TypeVar, final
+from typing import Any, Literal, NoReturn, TypeVar, final
 
 from . import _arguments as check
+from ._directory.link import Settings
+from ._directory.read_only import ReadOnlyStore
 from ._directory.store import DirectoryStore
 from ._errors import Conflict
 from ._gathering import Tasks, Threads
@@ -42,6 +44,9 @@ def open(
     shared: bool = True,
     timeout: float = TIMEOUT,
     token: str | None = None,
+    read_only: bool = False,
+    verify: Literal["all", "tail", "quick"] | None = None,
+    index_cache_bytes: int | None = None,
 ) -> Journal:
     """Opens the journal in a directory, on a server, or on a cluster. Threads, tasks and forks can share the result.
 
@@ -52,6 +57,13 @@ def open(
     **A server** has an address such as `http://host:7878`, `https://host` or `unix:PATH`. For a cluster, separate the
     addresses of its nodes by commas. Opening sends nothing. Each call sends the `token`, and gives up if no server
     answers for `timeout` seconds, which is 60 by default.
+
+    With `read_only`, appends and decisions raise `Refused`. A directory is then read without a lock, beside any writer,
+    and no file is created.
+
+    `verify` chooses the events that opening a directory verifies: "all", those of the newest segment with "tail", or as
+    few as possible with "quick". The default is "tail", or "quick" with `read_only`. With "quick", the owner keeps up
+    to `index_cache_bytes` of each index in memory. The first handle of the owner sets both for all other writers.
     """
     if not isinstance(path, (str, os.PathLike)):
         raise check.wrong("path", "a Path, or a str with a path or with addresses and commas", path)
@@ -59,14 +71,23 @@ def open(
     shared = check.instance("shared", shared, bool)
     seconds = check.seconds("timeout", timeout)
     token = None if token is None else check.text("token", token)
+    read_only = check.instance("read_only", read_only, bool)
+    if verify is None:
+        verify = "quick" if read_only else "tail"
+    cache_bytes = None if index_cache_bytes is None else check.number("index_cache_bytes", index_cache_bytes)
+    settings = Settings(check.verify(verify), cache_bytes)
     if not (isinstance(path, str) and check.is_address(path)):
         directory = check.directory(os.fsdecode(path), "to connect to a server, pass its address as a str")
-        return Journal(DirectoryStore(directory, name, shared, seconds))
+        if read_only:
+            return Journal(ReadOnlyStore(directory, name, verify, seconds))
+        return Journal(DirectoryStore(directory, name, shared, seconds, settings))
     if name != NAME:
         raise ValueError("name needs a directory, because a server has only one journal; tell events apart by tags")
     if not shared:
         raise ValueError("shared=False needs a directory, because a server accepts every client; leave it out")
-    return Journal(ServerStore(path, token, SERVER_TIMEOUT if timeout is TIMEOUT else seconds))
+    store = ServerStore(path, token, SERVER_TIMEOUT if timeout is TIMEOUT else seconds)
+    store.is_read_only = read_only
+    return Journal(store)
 
 
 @final
@@ -83,6 +104,7 @@ class Journal:
 
         Raises `Conflict` if the condition does not hold. After `Unconfirmed` or Ctrl-C, the events may be stored.
         """
+        self._store.check_writable()
         drafts = drafts_of(listed("events", events))
         if condition is None:
             return self._store.append(drafts, None)
@@ -133,6 +155,7 @@ class Journal:
         The rule can return `[]`, or refuse with an exception. It can run more than once, so it should have no other
         effects. Calls on the same entity share syncs. Raises `Conflict` if plain appends keep changing a state.
         """
+        self._store.check_writable()
         return Threads.decide_on(Call(self._store, states, rule))
 
     def read_state(self, state: State[S]) -> tuple[S, str]:
@@ -186,6 +209,7 @@ class Journal:
 
     async def decide_on_async(self, states: State[Any] | Sequence[State[Any]], rule: Callable[..., Events]) -> range:
         """Works like `decide_on` without blocking the loop. The rule runs in the loop, and cannot be `async`."""
+        self._store.check_writable()
         return await Tasks.decide_on(Call(self._store, states, rule))
 
     async def read_state_async(self, state: State[S]) -> tuple[S, str]:
@@ -212,6 +236,7 @@ class Journal:
         """Reads all events, so that a rule that stops early cannot miss a loss."""
         check.instance("query", query, Query)
         check.function("rule", rule)
+        self._store.check_writable()
         self._store.check_current()
         history = Selection(self._store, query, after, None, None, False)
         history._load()

@@ -7,7 +7,7 @@ from typing import Any
 
 from ._directory import loading as directory_loading
 from ._directory.group import DirectoryGroup
-from ._directory.store import DirectoryStore, DirectoryTurn
+from ._directory.store import DirectoryStore, DirectoryTurn, LocalStore
 from ._group import Call, Group
 from ._loading import Caught, Slot
 from ._server import loading as server_loading
@@ -34,7 +34,7 @@ def turn_of(store: Store) -> Turn[Any]:
 
 def load_fresh(store: Store, slot: Slot) -> str:
     """Loads a state with all events that are acknowledged by now, and returns its position."""
-    if type(store) is DirectoryStore:
+    if isinstance(store, LocalStore):
         return directory_loading.load(store, [slot], store.now()).position
     assert type(store) is ServerStore
     server_loading.load(store, [slot], is_fresh=True, may_guess=False)

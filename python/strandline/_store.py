@@ -11,6 +11,7 @@ from concurrent.futures import Executor
 from typing import NamedTuple, TypeVar
 
 from ._connection import cancellation
+from ._errors import Refused
 from ._notices import Notices, Ticket, Tickets
 
 # Sources, types, tags, domain.
@@ -127,6 +128,7 @@ class Store(ABC):
         # Even a healthy owner or server needs a moment, and so does a takeover.
         self.timeout = max(timeout, 1)
         self.is_closed = False
+        self.is_read_only = False
         # The tickets of its followers.
         self.tickets = Tickets()
 
@@ -141,6 +143,10 @@ class Store(ABC):
 
     @abstractmethod
     def check_open(self) -> None: ...
+
+    def check_writable(self) -> None:
+        if self.is_read_only:
+            raise Refused(f"the journal {self} is read-only; to append or decide, open it without read_only=True")
 
     def check_current(self) -> None:
         """Raises if a rule could miss events that were acknowledged elsewhere."""

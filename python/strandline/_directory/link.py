@@ -16,11 +16,11 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import _native
 from .._connection import Connection, check_cancellation
-from .._errors import Closed, Error, Locked, OlderOwner, OwnerLeft, StorageError
+from .._errors import ONLY_TO_READ, Closed, Error, Locked, OlderOwner, OwnerLeft, StorageError
 from .._notices import OwnerNotices
 
 # Processes with different numbers cannot share a directory. `src/request.rs` shows how to avoid a new one.
@@ -40,6 +40,21 @@ def _identity(path: str) -> tuple[int, int]:
     return found.st_dev, found.st_ino
 
 
+def _advice(path: str, error: OSError) -> str:
+    """Returns the next step if the socket cannot be created."""
+    if not os.access(path, os.W_OK):
+        return "make the directory writable"
+    is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+    return ("free some space" if is_full else "use another directory") + ", or pass shared=False"
+
+
+class Settings(NamedTuple):
+    """The arguments of `open` that apply while this process owns the directory."""
+
+    verify: str
+    index_cache_bytes: int | None
+
+
 class _NoOwner(OwnerLeft):
     """No process listens for this directory."""
 
@@ -48,19 +63,22 @@ class Link:
     """The one way of this process to a directory, for all its handles and threads."""
 
     @staticmethod
-    def join(path: str, shared: bool, user: object, journal: str) -> Link:
+    def join(path: str, shared: bool, settings: Settings, user: object, journal: str) -> Link:
         try:
             _native.create(path)
             key = (*_identity(path), shared and os.name == "posix")
             with _lock:
-                link = _links[key] = _links.get(key) or Link(key)
+                link = _links[key] = _links.get(key) or Link(key, settings)
+                if not link._users:
+                    link._settings = settings
                 link._users[user] = journal
                 link._locate(os.path.realpath(path))
         except OSError as error:
             raise StorageError(f"{path} cannot be opened: {error}; name a directory that you can write") from error
         return link
 
-    def __init__(self, key: tuple[int, int, bool]) -> None:
+    def __init__(self, key: tuple[int, int, bool], settings: Settings) -> None:
+        self._settings = settings
         self.key, self.is_shared = key, key[2]
         # The open handles, and the names of their journals.
         self._users: weakref.WeakKeyDictionary[object, str] = weakref.WeakKeyDictionary()
@@ -104,11 +122,11 @@ class Link:
             time.sleep(PAUSE)
 
     def _locked(self, usual: str) -> Locked:
-        if not (address := _native.served_at(self.path)):
-            return Locked(usual)
-        return Locked(
-            f"{self.path} is open in `strandline serve`; call strandline.open({address!r}) instead, or stop that server"
-        )
+        message = usual
+        if address := _native.served_at(self.path):
+            advice = f"call strandline.open({address!r}) instead, or stop that server"
+            message = f"{self.path} is open in `strandline serve`; {advice}"
+        return Locked(f"{message}; {ONLY_TO_READ}")
 
     def ask(self, request: _native.Request, timeout: float) -> Any:
         """Asks the current owner once."""
@@ -156,7 +174,7 @@ class Link:
             if not os.path.isdir(self.path) or _identity(self.path) != self.key[:2]:
                 raise StorageError(f"{self.path} was moved or deleted; close the journal, and open it where it is now")
             try:
-                owner = _native.Owner(self.path)
+                owner = _native.Owner(self.path, *self._settings)
             except Locked as error:
                 if self.is_shared:
                     return False
@@ -166,10 +184,8 @@ class Link:
                     owner.serve(self._address, self._greeting)
                 self._owner = owner
             except OSError as error:
-                is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-                advice = "free some space" if is_full else "use another directory"
                 raise StorageError(
-                    f"{self.path}: {SOCKET} cannot be created: {error}; {advice}, or pass shared=False"
+                    f"{self.path}: {SOCKET} cannot be created: {error}; {_advice(self.path, error)}"
                 ) from error
             finally:
                 if not self._owner:
@@ -190,6 +206,12 @@ class Link:
             with contextlib.suppress(IndexError):
                 while True:
                     idle.pop().close()
+
+    def close_journals(self) -> None:
+        """Lets an owner store its indexes, but keeps the lock. A later call opens its journal again."""
+        if self._owner and self._process == os.getpid():
+            for journal in set(self._users.values()):
+                self.tell(_native.Request.close(journal))
 
     def leave(self, user: object, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         try:
@@ -218,7 +240,6 @@ class Link:
     __del__ = _close_if_unused
 
 
-@atexit.register
 def _release_shared() -> None:
     """Answers the guests, and lets one of them take over."""
     with _lock:
@@ -228,11 +249,19 @@ def _release_shared() -> None:
             link.notices.pause()
 
 
+@atexit.register
+def _end() -> None:
+    _release_shared()
+    with _lock:
+        for link in list(_links.values()):
+            link.close_journals()
+
+
 @functools.cache
 def _watch_exit(process: int) -> None:
     """The children of `multiprocessing` end without `atexit`, and each has its own list of finalizers."""
     if util := sys.modules.get("multiprocessing.util"):
-        util.Finalize(None, _release_shared, exitpriority=-100)
+        util.Finalize(None, _end, exitpriority=-100)
 
 
 if os.name == "posix":

@@ -9,10 +9,10 @@ from .._errors import Corrupt, MissingEvents, StalePosition
 from .._loading import Catchup, Caught, Loader, Slot
 from .._native import Matcher
 from .._store import NOTHING, Moment, Page, Scope, position_of
-from .store import DirectoryStore
+from .store import LocalStore
 
 
-def load(store: DirectoryStore, slots: Sequence[Slot], moment: Moment, caught: Caught = ()) -> Moment:
+def load(store: LocalStore, slots: Sequence[Slot], moment: Moment, caught: Caught = ()) -> Moment:
     """Brings each state to the moment or a later one, which it returns. Or gives the slot its error."""
     loader = _DirectoryLoader(store, slots, moment, caught)
     loader.load()
@@ -20,7 +20,7 @@ def load(store: DirectoryStore, slots: Sequence[Slot], moment: Moment, caught: C
 
 
 class _DirectoryLoader(Loader):
-    def __init__(self, store: DirectoryStore, slots: Sequence[Slot], moment: Moment, caught: Caught) -> None:
+    def __init__(self, store: LocalStore, slots: Sequence[Slot], moment: Moment, caught: Caught) -> None:
         super().__init__(slots, caught)
         self.moment = moment
         self._store = store

@@ -3,25 +3,77 @@
 from __future__ import annotations
 
 import logging
+import os
 import time
+from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Any
 
-from .._errors import Closed, Error, Interrupted, OlderOwner, unconfirmed
+from .._errors import ONLY_TO_READ, Closed, Error, Interrupted, OlderOwner, StorageError, unconfirmed
 from .._native import Request, clock_offset, is_stored
 from .._notices import Notices
 from .._store import PAGE, Draft, Item, Moment, Page, Scope, Store, position_of
 from .._turns import Turn
-from .link import Link
+from .link import Link, Settings
 
 
-class DirectoryStore(Store):
+class LocalStore(Store):
+    """The reads of a journal in a directory."""
+
+    @abstractmethod
+    def now(self) -> Moment:
+        """Returns the end of the journal."""
+
+    @abstractmethod
+    def page(
+        self,
+        scope: Scope,
+        limit: int = PAGE,
+        before: int | None = None,
+        backwards: bool = False,
+        links: bool = False,
+        ticket: int | None = None,
+    ) -> Page: ...
+
+    def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
+        page = self.batches(scope, ticket=ticket)
+        return page, scope_after(scope, page)
+
+    def batches(self, scope: Scope, before: int | None = None, ticket: int | None = None) -> Page:
+        """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
+        page = self.page(scope, PAGE, before, links=True, ticket=ticket)
+        if not page.linked or page.linked[-1] != page.rows[-1][0]:
+            return page
+        whole = Page([], True, page.end, page.position, [], [])
+        assert whole.linked is not None and whole.ends is not None
+        while True:
+            linked = page.links()
+            # Rows after the last complete batch are left to the next page.
+            count = len(page.rows)
+            while count and page.rows[count - 1][0] in linked:
+                count -= 1
+            whole.rows.extend(page.rows[: count or None])
+            whole.ends.extend(page.batch_ends()[: count or None])
+            whole.linked.extend(linked)
+            if count or not page.rows:
+                return whole._replace(has_more=page.has_more or count < len(page.rows))
+            rest = Scope(scope.query, page.rows[-1][0], whole.position)
+            page = self.page(rest, PAGE, whole.end + 1, links=True)
+
+    def last(self) -> int:
+        """Returns the number of the last event."""
+        return self.page(Scope(()), 0).end
+
+
+class DirectoryStore(LocalStore):
     """A handle of one journal in a directory."""
 
-    def __init__(self, path: str, name: str, shared: bool, timeout: float, creates: bool | None = None) -> None:
+    def __init__(
+        self, path: str, name: str, shared: bool, timeout: float, settings: Settings, creates: bool | None = None
+    ) -> None:
         super().__init__(timeout)
         self.name = name
-        self.link = Link.join(path, shared, self, name)
+        self.link = Link.join(path, shared, settings, self, name)
         self.key = f"{self.link.key} {name}"
         # The journals of the directory, if this one was not among them when it was opened.
         self.others: list[str] | None = None
@@ -31,8 +83,10 @@ class DirectoryStore(Store):
                 self.others = self._call(Request.open(name, creates))
             except OlderOwner:
                 self.last()
-        except BaseException:
+        except BaseException as error:
             self.close()
+            if isinstance(error, StorageError) and not os.access(path, os.W_OK):
+                raise StorageError(f"{error}; {ONLY_TO_READ}") from None
             raise
 
     def __str__(self) -> str:
@@ -60,9 +114,7 @@ class DirectoryStore(Store):
         others, self.others = self.others, None
         if others and not self.link.has_listed_journals and not self.last():
             self.link.has_listed_journals = True
-            names = ", ".join(others[:20]) + ", and more" * (len(others) > 20)
-            message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
-            logging.getLogger("strandline").warning(message, self.link.path, self.name, names)
+            warn_of_others(self.link.path, self.name, others)
 
     def _call(self, request: Request) -> Any:
         self.check_open()
@@ -117,34 +169,11 @@ class DirectoryStore(Store):
     ) -> Page:
         return Page(*self._call(Request.read(self.name, scope, before, min(limit, PAGE), backwards, links, ticket)))
 
-    def news(self, scope: Scope, ticket: int | None) -> tuple[Page, Scope]:
-        page = self.batches(scope, ticket=ticket)
-        return page, scope_after(scope, page)
 
-    def batches(self, scope: Scope, before: int | None = None, ticket: int | None = None) -> Page:
-        """Returns a page that does not end inside an atomic batch, unless the owner is of 0.3.0."""
-        page = self.page(scope, PAGE, before, links=True, ticket=ticket)
-        if not page.linked or page.linked[-1] != page.rows[-1][0]:
-            return page
-        whole = Page([], True, page.end, page.position, [], [])
-        assert whole.linked is not None and whole.ends is not None
-        while True:
-            linked = page.links()
-            # Rows after the last complete batch are left to the next page.
-            count = len(page.rows)
-            while count and page.rows[count - 1][0] in linked:
-                count -= 1
-            whole.rows.extend(page.rows[: count or None])
-            whole.ends.extend(page.batch_ends()[: count or None])
-            whole.linked.extend(linked)
-            if count or not page.rows:
-                return whole._replace(has_more=page.has_more or count < len(page.rows))
-            rest = Scope(scope.query, page.rows[-1][0], whole.position)
-            page = self.page(rest, PAGE, whole.end + 1, links=True)
-
-    def last(self) -> int:
-        """Returns the number of the last event."""
-        return self.page(Scope(()), 0).end
+def warn_of_others(path: str, name: str, others: list[str]) -> None:
+    names = ", ".join(others[:20]) + ", and more" * (len(others) > 20)
+    message = "%s has no journal %s yet, but it has %s; to read one of those, pass it to `open` as name="
+    logging.getLogger("strandline").warning(message, path, name, names)
 
 
 def scope_after(scope: Scope, page: Page) -> Scope:

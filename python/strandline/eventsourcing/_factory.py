@@ -14,6 +14,7 @@ from eventsourcing.dcb.persistence import DCBInfrastructureFactory
 from eventsourcing.utils import Environment, EnvType, resolve_topic, strtobool
 
 from .. import _arguments as check
+from .._directory.link import Settings
 from .._directory.store import DirectoryStore
 from .._journal import TIMEOUT, Journal
 from ._classic import AggregateRecorder, ApplicationRecorder, ProcessRecorder, TrackingRecorder
@@ -33,7 +34,7 @@ def journal_name(application: str, purpose: str) -> str:
 
 
 class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFactory[TrackingRecorder]):
-    """Passes `STRANDLINE_PATH`, `STRANDLINE_SHARED` and `STRANDLINE_TIMEOUT` to `strandline.open`."""
+    """Passes `STRANDLINE_PATH` and the other settings with that prefix to `strandline.open`."""
 
     def __init__(self, env: Environment | EnvType | None) -> None:
         super().__init__(env)
@@ -41,6 +42,10 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
         self._path = self._setting("STRANDLINE_PATH", lambda path: check.directory(str(path), NO_SERVER), "")
         self._shared = self._setting("STRANDLINE_SHARED", strtobool, True)
         self._timeout = self._setting("STRANDLINE_TIMEOUT", lambda text: check.seconds("it", float(text)), TIMEOUT)
+        self._settings = Settings(
+            self._setting("STRANDLINE_VERIFY", check.verify, "tail"),
+            self._setting("STRANDLINE_INDEX_CACHE_BYTES", lambda text: check.number("it", int(text)), None),
+        )
         self._creates = bool(self._setting("CREATE_TABLE", strtobool, True))
         if not self._path:
             keys = " or ".join(self.env.create_keys("STRANDLINE_PATH"))
@@ -90,6 +95,6 @@ class Factory(es.InfrastructureFactory[TrackingRecorder], DCBInfrastructureFacto
                 f"{os.path.abspath(self._path)} has no journal {name}, and CREATE_TABLE forbids creating it; "
                 "check STRANDLINE_PATH, or start once with CREATE_TABLE=yes"
             )
-        journal = Journal(DirectoryStore(self._path, name, self._shared, self._timeout, creates=True))
+        journal = Journal(DirectoryStore(self._path, name, self._shared, self._timeout, self._settings, creates=True))
         self._journals.append(journal)
         return journal

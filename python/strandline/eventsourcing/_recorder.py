@@ -70,6 +70,7 @@ class Recorder:
 
     def __init__(self, journal: Journal) -> None:
         store = check.instance("journal", journal, Journal)._store
+        store.check_writable()
         if not isinstance(store, DirectoryStore):
             raise ValueError(f"journal must be in a directory: {NO_SERVER}")  # noqa: TRY004
         self._store = store

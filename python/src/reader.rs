@@ -1,0 +1,173 @@
+//! Reads a journal without the lock of its directory, and creates no file.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use pyo3::prelude::*;
+use strandline::core::directory::Fault;
+use strandline::core::{History, SelectionCursor, SelectionEnd, Verdict};
+use strandline::tools::{IndexedInspection, faults_after, faults_of, others_if_absent};
+use strandline::{
+    Disk, InspectError, JournalName, OpenError, OwnedEvent, Position, Query, ReadError, Seq, Verify,
+    open_to_read, random_seed,
+};
+
+use crate::failure::{Failure, Kind};
+use crate::journals::{check_first, locked, verify_of};
+use crate::pages::{Readable, read, read_absent};
+use crate::request::{Answer, Call, Request};
+
+#[pyclass(frozen)]
+pub struct Reader {
+    path: PathBuf,
+    name: JournalName,
+    verify: Verify,
+    /// `None` if the journal does not exist, and after a failure.
+    scanned: Mutex<Option<Scanned>>,
+}
+
+struct Scanned {
+    indexed: IndexedInspection,
+    history: History,
+    /// A random number that changes after anything but appends, so that no cached state survives a trim or a restore.
+    opening: u64,
+}
+
+/// The fields of `_Ends` in `strandline/_directory/read_only.py`.
+#[derive(Default, IntoPyObject)]
+struct Ends {
+    opening: u64,
+    proven: u64,
+    written: u64,
+    position: String,
+}
+
+#[pymethods]
+impl Reader {
+    #[new]
+    fn new(path: PathBuf, name: &str, verify: &str) -> Result<Self, Failure> {
+        let name = JournalName::parse(name).map_err(OpenError::from)?;
+        Ok(Self { path, name, verify: verify_of(verify), scanned: Mutex::new(None) })
+    }
+
+    /// Catches up with the files.
+    fn refresh(&self, py: Python<'_>) -> Result<Ends, Failure> {
+        py.detach(|| {
+            let mut scanned = locked(&self.scanned);
+            *scanned = self.scan(scanned.take())?;
+            let Some(scanned) = &*scanned else {
+                return Ok(Ends { position: Position::START.to_string(), ..Ends::default() });
+            };
+            let last = scanned.last();
+            Ok(Ends {
+                opening: scanned.opening,
+                proven: last.get(),
+                written: scanned.indexed.inspection.view.written_end().previous().get(),
+                position: scanned.history.position(last, last).to_string(),
+            })
+        })
+    }
+
+    /// Performs a read on the events that the last refresh has found.
+    fn read(&self, py: Python<'_>, request: &Request) -> Result<Answer, Failure> {
+        let Call::Read(call) = &request.call else {
+            unreachable!("a read-only handle makes no other request")
+        };
+        py.detach(|| {
+            let mut scanned = locked(&self.scanned);
+            let attempt =
+                |scanned: &mut Scanned| read(scanned, call, request.options.links, request.revision);
+            if let Some(Ok(answer)) = scanned.as_mut().map(attempt) {
+                return Ok(answer);
+            }
+            // A trim or a restore may have removed a file since then.
+            *scanned = self.scan(scanned.take())?;
+            scanned.as_mut().map_or_else(|| read_absent(call), attempt)
+        })
+    }
+
+    /// Returns the other journals of the directory, if it never had this one.
+    fn others(&self, py: Python<'_>) -> Option<Vec<String>> {
+        let others = py.detach(|| others_if_absent(&open_to_read(&self.path).ok()?, self.name.as_str()))?;
+        Some(others.iter().map(ToString::to_string).collect())
+    }
+}
+
+impl Reader {
+    fn scan(&self, earlier: Option<Scanned>) -> Result<Option<Scanned>, Failure> {
+        // A restore can put another directory at the path.
+        let disk = open_to_read(&self.path)?;
+        let opening = earlier.as_ref().map(|it| it.opening);
+        let first = earlier.as_ref().map(|it| it.indexed.inspection.view.first());
+        let manifest = earlier.as_ref().and_then(|it| it.indexed.manifest().cloned());
+        let indexed = match earlier {
+            Some(earlier) => earlier.indexed.refresh(Arc::clone(&disk)),
+            None => IndexedInspection::new(Arc::clone(&disk), self.name.clone(), self.verify, random_seed()),
+        };
+        let mut indexed = match indexed {
+            Err(InspectError::NoJournal(_)) => return self.check_absent(&disk).map(|()| None),
+            indexed => indexed?,
+        };
+        if let Verdict::Refused(refusal) = &indexed.inspection.report.verdict {
+            return Err(Kind::of_refusal(refusal).with(format!("{}: {refusal}", self.path.display())));
+        }
+        let has_only_grown = indexed.is_continued && first == Some(indexed.inspection.view.first());
+        if !has_only_grown || indexed.manifest() != manifest.as_ref() {
+            self.check_faults(faults_after(&indexed.inspection))?;
+        }
+        check_first(self.name.as_str(), indexed.inspection.view.first())?;
+
+        let opening = if has_only_grown { opening.unwrap_or_else(random_seed) } else { random_seed() };
+        let manifest = indexed.manifest().cloned().unwrap_or_default();
+        indexed.inspection.view.add_manifest(&manifest);
+        let mut history = manifest.history;
+        if history.current().is_none() {
+            // An old journal has no history, so its positions are valid only for this handle.
+            history.branch(opening, Seq::ZERO);
+        }
+        Ok(Some(Scanned { indexed, history, opening }))
+    }
+
+    /// Fails if a journal without segments has lost them.
+    fn check_absent(&self, disk: &Arc<dyn Disk>) -> Result<(), Failure> {
+        if others_if_absent(disk, self.name.as_str()).is_some() {
+            return Ok(());
+        }
+        self.check_faults(faults_of(disk)?)
+    }
+
+    fn check_faults(&self, faults: Vec<Fault>) -> Result<(), Failure> {
+        match faults.into_iter().find(|fault| fault.stops_reader_of(&self.name)) {
+            Some(fault) => Err(OpenError::from(fault).into()),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Readable for Scanned {
+    fn last(&self) -> Seq {
+        self.indexed.inspection.view.durable_end().previous()
+    }
+
+    fn check_position(&self, position: Position) -> Result<Seq, ReadError> {
+        self.history.resume(position, self.last())
+    }
+
+    fn end_of_batch(&self, end: Seq) -> Seq {
+        self.indexed.inspection.view.batch_end(end)
+    }
+
+    fn between(
+        &mut self,
+        query: Query,
+        after: Seq,
+        before: Seq,
+        from: SelectionEnd,
+    ) -> (Position, impl Iterator<Item = Result<OwnedEvent, ReadError>>) {
+        let mut cursor = SelectionCursor::new(query, &self.indexed.inspection.view);
+        cursor.after(after);
+        cursor.before(before);
+        let position = cursor.position(&self.history);
+        (position, self.indexed.select(cursor, from).map(|frame| frame.map(OwnedEvent::of_verified)))
+    }
+}

@@ -1,0 +1,131 @@
+"""Reads the files of a journal directly, beside any writer."""
+
+from __future__ import annotations
+
+import logging
+import os
+import time
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from .._connection import check_cancellation
+from .._errors import Closed, Unavailable
+from .._native import Reader, Request
+from .._notices import Notices
+from .._store import PAGE, Draft, Moment, Page, Scope
+from .store import LocalStore, warn_of_others
+
+# The pauses in which a call waits for the proof of written events, in seconds. An idle writer adds it after 50 ms.
+PROOF_PAUSES = (0.001, 0.003, *[0.01] * 10, *[0.1] * 9)
+# The pause between the reads of a waiting follower, in seconds.
+FOLLOWER_PAUSE = 0.05
+
+
+class _Ends(NamedTuple):
+    # Differs after a trim or a restore.
+    opening: int
+    # The last event that the files prove durable, and its position.
+    proven: int
+    position: str
+    # The last event in the files.
+    written: int
+
+
+class _Polling(Notices):
+    def _fetch(self) -> None:
+        while self._is_needed():
+            time.sleep(FOLLOWER_PAUSE)
+            self.tickets.notify_all()
+
+
+class ReadOnlyStore(LocalStore):
+    """A handle that takes no lock, and creates no file."""
+
+    def __init__(self, path: str, name: str, verify: str, timeout: float) -> None:
+        super().__init__(timeout)
+        self.is_read_only = True
+        self.key = object()
+        self._path = os.path.join(os.getcwd(), path) if not os.path.isabs(path) else path
+        self._name = name
+        self._verify = verify
+        self._polling = _Polling()
+        # The reader of each process, because another thread may have locked the parent's during the fork.
+        self._readers: dict[int, Reader] = {}
+        # The proven position at which a wait for more proofs has failed.
+        self._stalled_at: str | None = None
+        self._refresh()
+        self._others = self._reader().others()
+
+    def __str__(self) -> str:
+        return f"{self._name!r} in {self._path!r}"
+
+    @property
+    def notices(self) -> Notices:
+        if self._polling.process != os.getpid():
+            self._polling = _Polling()
+        return self._polling
+
+    def close(self) -> None:
+        super().close()
+        self._readers.clear()
+
+    def check_open(self) -> None:
+        if self.is_closed:
+            raise Closed(f"{self._path}: the journal is closed; open it again")
+
+    def warn_if_absent(self) -> None:
+        others = self._others
+        self._others = None
+        if others and not self.last():
+            warn_of_others(self._path, self._name, others)
+
+    def append(self, events: Sequence[Draft], condition: Scope | None) -> range:
+        raise AssertionError("the journal refuses this call")
+
+    def now(self) -> Moment:
+        ends = self._await_proof(None)
+        # With a new epoch, no cached state survives another opening.
+        return Moment(object(), ends.opening, ends.proven, ends.position)
+
+    def page(
+        self,
+        scope: Scope,
+        limit: int = PAGE,
+        before: int | None = None,
+        backwards: bool = False,
+        links: bool = False,
+        ticket: int | None = None,
+    ) -> Page:
+        ends = self._await_proof(None if before is None else max(before - 1, scope.after))
+        if ends.proven < scope.after <= ends.written:
+            raise Unavailable(
+                f"{self._path}: the files do not prove yet that event {scope.after} is durable; "
+                "try again when a writer has opened or synced the journal"
+            )
+        request = Request.read(self._name, scope, before, min(limit, PAGE), backwards, links, None)
+        return Page(*self._reader().read(request))
+
+    def _reader(self) -> Reader:
+        self.check_open()
+        process = os.getpid()
+        reader = self._readers.get(process)
+        return reader or self._readers.setdefault(process, Reader(self._path, self._name, self._verify))
+
+    def _refresh(self) -> _Ends:
+        return _Ends(**self._reader().refresh())
+
+    def _await_proof(self, last: int | None) -> _Ends:
+        """Waits for the proof of the events up to `last` that are written now, because they may be acknowledged."""
+        ends = self._refresh()
+        needed = ends.written if last is None else min(last, ends.written)
+        pauses = iter(PROOF_PAUSES)
+        while ends.proven < min(needed, ends.written) and ends.position != self._stalled_at:
+            if pause := next(pauses, None):
+                check_cancellation()
+                time.sleep(pause)
+                ends = self._refresh()
+            else:
+                self._stalled_at = ends.position
+                message = "%s: the events after %d are left out until a writer proves that they are durable"
+                logging.getLogger("strandline").warning(message, self._path, ends.proven)
+        return ends
