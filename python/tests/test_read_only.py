@@ -119,7 +119,7 @@ def test_a_backup_is_read_unchanged_and_after_its_update(path, tmp_path, command
             assert files(backup) == before
 
 
-def test_an_unproven_event_is_left_out_and_can_be_replaced(reader, path, tmp_path, patience, caplog):
+def test_an_unproven_event_is_reported_and_can_be_replaced(reader, path, tmp_path, patience):
     patience(1)
     append(path, EVENT)
     other = shutil.copytree(path, tmp_path / "other")
@@ -129,10 +129,11 @@ def test_an_unproven_event_is_left_out_and_can_be_replaced(reader, path, tmp_pat
     written = (other / segment.name).read_bytes()
     # Each frame begins with the same magic bytes, and the last frame is the mark.
     segment.write_bytes(written[: written.rindex(written[:4])])
-    assert len(reader.select()) == 1
-    assert "the events after 1 are left out" in caplog.text
-    with pytest.raises(strandline.Unavailable):
-        reader.select(after=2)
+    for read in (reader.select, lambda: reader.select(after=2), lambda: reader.read_state(COUNT)):
+        with pytest.raises(strandline.Unavailable, match="before=2"):
+            read()
+    assert len(reader.select(before=2)) == 1
+    assert next(reader.follow()).seq == 1
     segment.write_bytes(proven)
     append(path, Event("t", "/s", "replaced", tags="a"))
     assert [event.data for event in reader.select(tags="a")] == [b"1", b"replaced"]

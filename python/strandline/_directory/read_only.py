@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import time
 from collections.abc import Sequence
@@ -83,7 +82,7 @@ class ReadOnlyStore(LocalStore):
         raise AssertionError("the journal refuses this call")
 
     def now(self) -> Moment:
-        ends = self._await_proof(None)
+        ends = self._await_proof(None, None)
         # With a new epoch, no cached state survives another opening.
         return Moment(object(), ends.opening, ends.proven, ends.position)
 
@@ -96,12 +95,10 @@ class ReadOnlyStore(LocalStore):
         links: bool = False,
         ticket: int | None = None,
     ) -> Page:
-        ends = self._await_proof(None if before is None else max(before - 1, scope.after))
-        if ends.proven < scope.after <= ends.written:
-            raise Unavailable(
-                f"{self._path}: the files do not prove yet that event {scope.after} is durable; "
-                "try again when a writer has opened or synced the journal"
-            )
+        wanted = None if before is None else max(before - 1, scope.after)
+        # A waiting follower gets the other events later, and a page without rows can lack none.
+        may_end_early = ticket is not None or limit == 0
+        self._await_proof(wanted, scope.after if may_end_early else wanted)
         request = Request.read(self._name, scope, before, min(limit, PAGE), backwards, links, None)
         return Page(*self._reader().read(request))
 
@@ -114,10 +111,14 @@ class ReadOnlyStore(LocalStore):
     def _refresh(self) -> _Ends:
         return _Ends(**self._reader().refresh())
 
-    def _await_proof(self, last: int | None) -> _Ends:
-        """Waits for the proof of the events up to `last` that are written now, because they may be acknowledged."""
+    def _await_proof(self, wanted: int | None, required: int | None) -> _Ends:
+        """Waits for the proof of the events up to `wanted` that are written now, because they may be acknowledged.
+
+        Fails if one up to `required` remains unproven. `None` stands for the last written event.
+        """
         ends = self._refresh()
-        needed = ends.written if last is None else min(last, ends.written)
+        needed = ends.written if wanted is None else min(wanted, ends.written)
+        required = needed if required is None else min(required, needed)
         pauses = iter(PROOF_PAUSES)
         while ends.proven < min(needed, ends.written) and ends.position != self._stalled_at:
             if pause := next(pauses, None):
@@ -126,6 +127,10 @@ class ReadOnlyStore(LocalStore):
                 ends = self._refresh()
             else:
                 self._stalled_at = ends.position
-                message = "%s: the events after %d are left out until a writer proves that they are durable"
-                logging.getLogger("strandline").warning(message, self._path, ends.proven)
+        if ends.proven < min(required, ends.written):
+            raise Unavailable(
+                f"{self._path}: the events after {ends.proven} may be acknowledged, but the files do not prove that "
+                "they are durable; try again when a writer has opened or synced the journal, "
+                f"or select with before={ends.proven + 1}"
+            )
         return ends
