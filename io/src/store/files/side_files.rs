@@ -160,7 +160,7 @@ impl Performer {
 
     /// Returns the index of the last segment, if that segment provably has its events.
     pub(crate) fn proven_index(&self, segment: SegmentFile) -> Option<IndexedPrefix> {
-        let prefix = self.open_index(segment)?;
+        let prefix = self.open_index(segment).filter(|prefix| prefix.bytes() <= segment.len)?;
         let last = SegmentReader::of(self).read(prefix.last_read::<EventFraming>()).ok()?;
         prefix.is_proven_by::<EventFraming>(&last).then_some(prefix)
     }
