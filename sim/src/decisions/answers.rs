@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use strandline_core::{Config, EventFraming, OwnedDraft, Seq};
+use strandline_core::{Config, EventFraming, OwnedDraft, Seq, Verify};
 
 use super::machine::JOURNAL;
 use crate::disk::SimDisk;
@@ -44,7 +44,7 @@ pub(super) fn apply(state: &mut u64, payload: &[u8]) {
 }
 
 pub(super) fn check_answers(disk: &SimDisk, config: &Config, answers: &[Answer]) -> Result<(), String> {
-    let config = Config { index_events: false, preallocate_bytes: 0, ..config.clone() };
+    let config = Config { index_events: false, verify: Verify::All, preallocate_bytes: 0, ..config.clone() };
     let journal =
         Driven::<EventFraming>::open(disk, JOURNAL, config).map_err(|error| format!("F3: {error}"))?;
     // The states before the first event, and after each one.

@@ -8,15 +8,18 @@ use std::task::Poll;
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline::tools::{Host, Locked, Wait};
+use strandline::tools::{
+    Host, Locked, Unshared, Wait, adopt_side_files, load_tier, serve_index, store_index,
+};
 use strandline::{AppendError, Disk as _};
 use strandline_core::decide::Turns;
 use strandline_core::{
     Completion, Config, Effect, EffectId, EventFraming, History, Monotonic, Output, ReadError,
-    SelectionCursor, SelectionEnd, SelectionStep, Seq, Timestamp,
+    SelectionCursor, SelectionEnd, SelectionStep, Seq, Timestamp, Verify,
 };
 
 use super::answers::draft;
+use super::index_files::{Corrupter, open};
 use super::pick;
 use crate::disk::{Call, Fault, SimDisk, Survivors};
 use crate::journal::driven::Driven;
@@ -30,6 +33,7 @@ pub(super) struct Machine {
     life: u64,
     /// Some runs have no turns, because no result may depend on them.
     takes_turns: bool,
+    has_index_files: bool,
     history: History,
     random: RefCell<ChaCha8Rng>,
     last_id: Cell<u64>,
@@ -49,8 +53,12 @@ pub(super) struct State {
 
 impl Machine {
     pub(super) fn open(disk: &SimDisk, config: &Config, life: u64, seed: u64) -> Self {
-        let driven =
-            Driven::open(disk, JOURNAL, config.clone()).unwrap_or_else(|error| panic!("F3: {error}"));
+        let mut opened = open(disk, config);
+        let has_index_files = config.verify == Verify::Quick;
+        if has_index_files {
+            disk.unrecorded(|| adopt_side_files(&mut opened, 0));
+        }
+        let driven = Driven::new(opened);
         let (mut random, mut history) = (ChaCha8Rng::seed_from_u64(seed), History::default());
         history.branch(1, Seq::ZERO);
         let state = State {
@@ -65,6 +73,7 @@ impl Machine {
             disk: disk.clone(),
             life,
             takes_turns: random.random_ratio(3, 4),
+            has_index_files,
             history,
             random: RefCell::new(random),
             last_id: Cell::new(life * 10_000),
@@ -127,6 +136,24 @@ impl Machine {
         }
         while let Some(output) = state.driven.journal.poll_output() {
             state.handle(output);
+        }
+        if self.has_index_files && state.driven.journal.poison().is_none() {
+            // The check after a crash reads no index file. The module `index_files` crashes their writes.
+            self.disk.unrecorded(|| self.tend_index(&mut state.driven));
+        }
+    }
+
+    /// Stores, loads or corrupts an index file.
+    fn tend_index(&self, driven: &mut Driven<EventFraming>) {
+        let journal = Unshared::new(&driven.performer, &mut driven.journal);
+        match self.below(20) {
+            0 => Corrupter::new(true).corrupt(&self.disk, &mut self.random.borrow_mut()),
+            1..4 => {
+                if let Err(need) = load_tier(&journal, self.below(400)) {
+                    serve_index(&journal, need).expect("reads work");
+                }
+            }
+            _ => _ = store_index(&journal, 0),
         }
     }
 }
@@ -215,7 +242,10 @@ impl Host for Machine {
                 SelectionStep::Read(request) => {
                     cursor.handle_read(end, Ok(driven.read(request).expect("reads work")));
                 }
-                SelectionStep::Index(_) => unreachable!("the index is in memory"),
+                SelectionStep::Index(need) => {
+                    let journal = Unshared::new(&driven.performer, &mut driven.journal);
+                    cursor.handle_index(&serve_index(&journal, need)?);
+                }
                 SelectionStep::End => return Ok((frames, true)),
             }
         }

@@ -10,15 +10,19 @@
 //! | F3 | an acknowledged decision is stored under its numbers, and a failed one is not stored |
 //! | F4 | every call ends without an unexpected error, and leaves no turn behind |
 //! | F5 | a receipt shows whether its append is stored, and leaves that open only if the clock was set back |
+//! | F6 | each selection, feed and condition equals a full scan, whatever has happened to the index files |
+//! | F7 | a journal that opens with index files has the start, the end and the batches that a full scan finds |
+//! | F8 | every search ends, a close stores an index, and no sound index file is rebuilt |
 
 mod answers;
 mod callers;
+mod index_files;
 mod machine;
 mod receipts;
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use strandline_core::{Config, SyncPolicy, Timestamp};
+use strandline_core::{Config, SyncPolicy, Timestamp, Verify};
 
 use crate::disk::SimDisk;
 use crate::journal::explorer::guarded;
@@ -40,7 +44,7 @@ pub(crate) fn explore_decisions(
     trace: &mut Trace,
 ) -> Result<Statistics, BrokenPromise> {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
-    let config = Config {
+    let mut config = Config {
         sync: pick(
             &mut random,
             &[SyncPolicy::Always, SyncPolicy::Always, SyncPolicy::Never, SyncPolicy::Interval { ms: 90 }],
@@ -54,12 +58,21 @@ pub(crate) fn explore_decisions(
         index_events: true,
         ..Config::new(seed | 1, Timestamp::from_millis(1))
     };
+    if seed % 3 == 1 {
+        // The callers append few events, and only a sealed segment gets an index file here.
+        config.segment_bytes = 400;
+        config.verify = Verify::Quick;
+    }
     trace.line(&format!("seed {seed}: {config:?}"));
     let scenario = Scenario { seed: random.random(), steps: if is_smoke { 150 } else { 200 }, config };
     // The simulation of the journal crashes recoveries.
     let explored = guarded(|| {
         receipts::check_receipts(seed, &scenario.config);
-        Ok(explore_application(&scenario, 64, Options { deeper_every: 0, ..options }))
+        let decided = explore_application(&scenario, 64, Options { deeper_every: 0, ..options });
+        Ok(decided.and_then(|mut statistics| {
+            statistics.add(&index_files::explore(seed, options, trace)?);
+            Ok(statistics)
+        }))
     });
     let statistics = explored.map_err(|Broken { detail, .. }| BrokenPromise {
         promised: 0,

@@ -195,6 +195,17 @@ impl SimDisk {
         self.inner().recorder = Some(Recorder { detail, ..Recorder::default() });
     }
 
+    pub(crate) fn stop_recording(&self) {
+        self.inner().recorder = None;
+    }
+
+    /// Runs some work without snapshots of its steps.
+    pub(crate) fn unrecorded(&self, work: impl FnOnce()) {
+        let recorder = self.inner().recorder.take();
+        work();
+        self.inner().recorder = recorder.map(|recorder| Recorder { is_current: false, ..recorder });
+    }
+
     /// Returns the snapshots since the last call, oldest first.
     ///
     /// Call this method whenever something outside the disk changes what must be true after a crash, such as

@@ -1,0 +1,206 @@
+//! An open journal, and all that can happen to it during a search.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::{Rng as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use strandline::tools::{
+    Opened, Unshared, adopt_side_files, load_tier, open_journal, serve_index, store_index, store_last_index,
+};
+use strandline_core::directory::Intent;
+use strandline_core::side::IndexNeed;
+use strandline_core::{
+    Config, EventDraft, EventFraming, Filter, IoFailure, JournalName, OwnedDraft, Query, ReadRequest, Seq,
+    Timestamp, View,
+};
+
+use super::corruption::Corrupter;
+use super::scan::FullScan;
+use crate::decisions::machine::JOURNAL;
+use crate::decisions::pick;
+use crate::disk::SimDisk;
+
+pub(super) struct Writer {
+    disk: SimDisk,
+    config: Config,
+    pub(super) opened: Opened<EventFraming>,
+    pub(super) random: ChaCha8Rng,
+    pub(super) corrupter: Corrupter,
+    /// `None` after an append.
+    scan: Option<FullScan>,
+    /// Whether anything happens during a search.
+    pub(super) is_disturbed: bool,
+    pub(super) reads: u64,
+    pub(super) rebuilds: u64,
+}
+
+pub(in crate::decisions) fn open(disk: &SimDisk, config: &Config) -> Opened<EventFraming> {
+    let name = JournalName::parse(JOURNAL).expect("the name is valid");
+    open_journal(&(Arc::new(disk.clone()) as _), &name, config.clone(), Intent::of_session())
+        .unwrap_or_else(|error| panic!("F3: {error}"))
+}
+
+impl Writer {
+    pub(super) fn open(disk: &SimDisk, config: &Config, seed: u64, corrupter: Corrupter) -> Self {
+        let scan = FullScan::of(disk, config);
+        let opened = open(disk, config);
+        let view = opened.core.view();
+        assert!(view.first() == scan.view().first(), "F7: the journal has another start");
+        assert!(view.durable_end() == scan.view().durable_end(), "F7: the journal has another end");
+        for seq in (view.first().get()..view.durable_end().get()).map(Seq::new) {
+            assert!(
+                view.batch_start(seq) == scan.view().batch_start(seq),
+                "F7: event {seq} has another batch"
+            );
+        }
+        Self {
+            disk: disk.clone(),
+            config: config.clone(),
+            opened,
+            random: ChaCha8Rng::seed_from_u64(seed),
+            corrupter,
+            scan: Some(scan),
+            is_disturbed: true,
+            reads: 0,
+            rebuilds: 0,
+        }
+    }
+
+    pub(super) const fn view(&self) -> &View<EventFraming> {
+        self.opened.core.view()
+    }
+
+    pub(super) fn scan(&mut self) -> &FullScan {
+        self.scan.get_or_insert_with(|| FullScan::of(&self.disk, &self.config))
+    }
+
+    const fn unshared(&mut self) -> Unshared<'_> {
+        Unshared::new(&self.opened.performer, &mut self.opened.core)
+    }
+
+    pub(super) fn adopt_side_files(&mut self) {
+        adopt_side_files(&mut self.opened, 0);
+    }
+
+    pub(super) fn store_index(&mut self) {
+        store_index(&self.unshared(), 0);
+    }
+
+    pub(super) fn store_last_index(&mut self) {
+        store_last_index(&self.unshared(), 0);
+    }
+
+    pub(super) fn close(&mut self) {
+        self.opened.close().expect("the disk works");
+    }
+
+    pub(super) fn append_some(&mut self) {
+        let batches = pick(&mut self.random, &[0, 1, 3, 12]);
+        let contents = self.random.random();
+        self.append(batches, contents);
+    }
+
+    /// Appends atomic batches. The seed `contents` changes no length.
+    pub(super) fn append(&mut self, batches: usize, contents: u64) {
+        let mut contents = ChaCha8Rng::seed_from_u64(contents);
+        let has_tags = self.random.random_ratio(5, 6);
+        for _ in 0..batches {
+            let time = Timestamp::from_millis(contents.random_range(0..1 << 40));
+            let accepted = if self.random.random_ratio(1, 300) {
+                self.opened.core.append(time, EventDraft::lost())
+            } else {
+                let len = pick(&mut self.random, &[1, 1, 1, 2, 5]);
+                let drafts: Vec<_> = (0..len).map(|_| draft(&mut contents, has_tags)).collect();
+                self.opened.core.append_tagged(time, drafts.iter().map(OwnedDraft::parts))
+            };
+            accepted.expect("the journal has room");
+        }
+        self.opened.drain().expect("the disk works");
+        self.scan = None;
+    }
+
+    /// Does the work of another thread, or corrupts a file.
+    pub(super) fn disturb(&mut self) {
+        if !self.is_disturbed {
+            return;
+        }
+        match self.random.random_range(0..20) {
+            0 => {
+                let first = self.random.random_range(0..=self.view().durable_end().get() / 2);
+                self.opened.core.trim_to(Seq::new(first));
+                self.opened.drain().expect("the disk works");
+            }
+            1..5 => {
+                self.append_some();
+                self.store_index();
+            }
+            5..9 => self.corrupter.corrupt(&self.disk, &mut self.random),
+            _ => self.load_tiers(),
+        }
+    }
+
+    fn load_tiers(&mut self) {
+        let some = self.random.random_range(0..3_000);
+        let bytes_max = pick(&mut self.random, &[0, some, some, usize::MAX]);
+        for _ in 0..self.random.random_range(1..8) {
+            let loaded = load_tier(&self.unshared(), bytes_max);
+            if let Err(need) = loaded {
+                self.serve(need);
+            }
+        }
+    }
+
+    /// Does what the search of an index file needs.
+    pub(super) fn serve(&mut self, need: IndexNeed) -> Bytes {
+        match need {
+            IndexNeed::Read(_) => self.reads += 1,
+            IndexNeed::Rebuild(file) if self.opened.core.rebuilder(file).is_some() => {
+                assert!(self.corrupter.is_active, "F8: a sound index file is rebuilt");
+                self.rebuilds += 1;
+            }
+            IndexNeed::Rebuild(_) => {}
+        }
+        serve_index(&self.unshared(), need).unwrap_or_else(|error| panic!("F6: {error}"))
+    }
+
+    pub(super) fn read(&self, request: ReadRequest) -> Result<Bytes, IoFailure> {
+        let mut bytes = vec![0; request.len];
+        let len = self.opened.performer.read(request, &mut bytes)?;
+        bytes.truncate(len);
+        Ok(bytes.into())
+    }
+}
+
+fn draft(random: &mut ChaCha8Rng, has_tags: bool) -> OwnedDraft {
+    let draft = OwnedDraft::new(event_type(random), source(random), "");
+    if has_tags { draft.tag("all").tag(common_tag(random)).tag(&rare_tag(random)) } else { draft }
+}
+
+pub(super) fn query(random: &mut ChaCha8Rng) -> Query {
+    match random.random_range(0..9) {
+        0 => Query::of(Filter::all()),
+        1 => Query::tagged(pick(random, &["all", "absent"])),
+        2 => Query::of(Filter::all().source(&source(random))),
+        3 => Query::of(Filter::all().event_type(event_type(random))).tag(common_tag(random)),
+        4 => Query::tagged(common_tag(random)),
+        5 | 6 => Query::tagged(&rare_tag(random)),
+        _ => query(random).or(query(random)),
+    }
+}
+
+fn event_type(random: &mut ChaCha8Rng) -> &'static str {
+    pick(random, &["t", "u"])
+}
+
+fn source(random: &mut ChaCha8Rng) -> String {
+    format!("/{}", random.random_range(0..10))
+}
+
+fn common_tag(random: &mut ChaCha8Rng) -> &'static str {
+    pick(random, &["a", "a", "b", "c"])
+}
+
+fn rare_tag(random: &mut ChaCha8Rng) -> String {
+    format!("customer:{:02}", random.random_range(0..50))
+}
