@@ -120,15 +120,11 @@ pub fn print_memory() -> Result<()> {
     println!(
         "| Cache in MiB | Loads/s | Decisions/s, 1 thread | 16 threads | Peak memory |\n|---|--:|--:|--:|--:|"
     );
-    for _ in 0..3 {
-        for cache in ["default", "1024", "tail"] {
-            fill_cache(root.path())?;
-            let mut decider = Command::new(std::env::current_exe()?);
-            ensure!(
-                decider.arg(DECIDER_FLAG).arg(root.path()).arg(cache).status()?.success(),
-                "the decider fails"
-            );
-        }
+    for cache in ["default", "1024", "tail"] {
+        fill_cache(root.path())?;
+        let mut decider = Command::new(std::env::current_exe()?);
+        decider.arg(DECIDER_FLAG).arg(root.path()).arg(cache);
+        ensure!(decider.status()?.success(), "the decider fails");
     }
     Ok(())
 }
