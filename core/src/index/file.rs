@@ -145,6 +145,12 @@ pub struct IndexFileId {
 }
 
 impl IndexFileId {
+    /// The segment.
+    #[must_use]
+    pub const fn segment(self) -> SegmentId {
+        self.segment
+    }
+
     /// Returns the read of the blocks that contain a range of the content.
     pub(super) fn request(self, content: &Range<usize>) -> ReadRequest {
         let range = self.blocks.file_range(content);

@@ -160,6 +160,8 @@ pub fn serve_index<F: Framing>(journal: &dyn RunningJournal<F>, need: IndexNeed)
 fn rebuild<F: Framing>(journal: &dyn RunningJournal<F>, bad: IndexFileId) -> Result<(), ReadError> {
     let builder = ask(journal, |core| Some(core.rebuilder(bad))).ok_or(ReadError::NotIndexed)?;
     let Some(mut builder) = builder else { return Ok(()) };
+    let name = SideFile::Index.name(journal.performer().journal(), bad.segment());
+    tracing::warn!("{name}: this cache is missing or invalid, so it is built again from its segment");
     journal.performer().run_builder(&mut builder)?;
     hand_over(journal, builder, Core::add_index);
     Ok(())
