@@ -4,10 +4,12 @@ use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
 
 use strandline::bus::{BusSettings, EventBus};
-use strandline::{Directory, Filter, Verify};
+use strandline::{Config, Directory, EventStore, Filter, OwnedDraft, Query, Verify};
 use strandline_testkit::wait_until;
 
+use crate::clients::with_clients;
 use crate::place::{Place, json_lines};
+use crate::stored::{WRITER_OF_BLOCKS, WRITER_OF_TAGS};
 
 const SEGMENT: &str = "indexed-bus/event-journal-00000000000000000001.seg";
 /// The number of events that `write/indexed.rs` appends.
@@ -44,10 +46,14 @@ fn open_unverified(place: &Place) -> Result<EventBus, strandline::bus::BusOpenEr
 
 /// Returns the data of 648618e7 after a server has replaced its index of version 1.
 fn with_new_index() -> Place {
-    let place = Place::with_data("648618e7");
+    with_replaced_index("648618e7", b"SLIX\x01")
+}
+
+fn with_replaced_index(release: &str, old_magic: &[u8]) -> Place {
+    let place = Place::with_data(release);
     let read = |suffix| fs::read(place.path(&format!("{SEGMENT}.{suffix}"))).unwrap_or_default();
     let ids = read("ids");
-    assert!(read("index").starts_with(b"SLIX\x01"));
+    assert!(read("index").starts_with(old_magic));
     let (server, _) = place.serve("indexed-bus --verify tail");
     wait_until("the index is built again", || read("index").starts_with(b"SLIX\x03"));
     server.terminate();
@@ -71,7 +77,7 @@ fn an_index_of_version_1_is_not_trusted() {
 fn a_server_recognises_every_event_and_writes_no_side_file_again() {
     let long_ago = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
     for verify in ["all", "tail"] {
-        for place in with_usable_indexes() {
+        for place in [with_new_index(), with_replaced_index("fcdb7779", b"SLIX\x02")] {
             let files = || ["index", "ids"].map(|suffix| side_file(&place, suffix));
             files().iter().for_each(|file| file.set_modified(long_ago).unwrap());
             let events =
@@ -126,4 +132,44 @@ fn only_the_stored_ids_identify_an_event_that_cannot_be_read() {
         side_file(&place, "ids").set_len(0).unwrap();
         assert_eq!(publish(&place, "tail", &event), [EVENTS + 1]);
     }
+}
+
+#[test]
+fn a_store_uses_the_stored_indexes_of_both_versions() {
+    for writer in [WRITER_OF_TAGS, WRITER_OF_BLOCKS] {
+        let place = Place::with_data(writer);
+        let segment = place.path("version-4/event-journal-00000000000000000001.seg");
+        let mut bytes = fs::read(&segment).unwrap();
+        let at = bytes.windows(9).position(|window| window == b"event 100").unwrap();
+        bytes[at] ^= 1;
+        fs::write(&segment, bytes).unwrap();
+
+        let store = EventStore::open(place.path("version-4")).unwrap();
+        let course = store.select(Query::tagged("course:1")).load().unwrap();
+        let expected = (1..=210).filter(|number| number % 7 == 1 && number % 3 != 0);
+        assert!(course.iter().map(|event| event.seq().get()).eq(expected), "{writer}");
+        drop(store);
+        fs::remove_file(segment.with_extension("seg.index")).unwrap();
+        assert!(EventStore::open(place.path("version-4")).is_err());
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of the releases: .ci/release"]
+fn the_last_release_continues_a_store_that_has_newer_index_files() {
+    let place = with_clients("994045b2");
+    let config = Config { verify: Verify::Quick, segment_bytes: 2_000_000, ..Config::default() };
+    let store = EventStore::open_with(&Directory::open(place.path("shop")).unwrap(), config).unwrap();
+    for _ in 0..35 {
+        store.append(&[OwnedDraft::new("t", "/shop", "1".repeat(100_000)).tag("a")]).unwrap();
+    }
+    drop(store);
+    assert!(place.path("shop/event-journal-00000000000000000020.seg.index").exists());
+
+    place.run("old verify shop");
+    let event = r#"{"specversion":"1.0","id":"1","source":"/shop","type":"t","strandlinetags":"a"}"#;
+    place.feed("old record shop", event);
+    assert_eq!(place.run("old cat shop --tag a").lines().count(), 36);
+    let store = EventStore::open(place.path("shop")).unwrap();
+    assert_eq!(store.select(Query::tagged("a")).load().unwrap().len(), 36);
 }

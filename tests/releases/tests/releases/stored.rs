@@ -16,6 +16,8 @@ const WRITERS: [&str; 5] = ["249e39d", "25d379c", "6e8fa46", "648618e7", "fcdb77
 pub(crate) const WRITER_OF_BATCHES: &str = "9a7a4a9";
 /// The commit that wrote only the directory with tags.
 pub(crate) const WRITER_OF_TAGS: &str = "2e68b999";
+/// The commit that wrote only the directory with tags, with an index of version 3.
+pub(crate) const WRITER_OF_BLOCKS: &str = "cd2277cc";
 /// The commit that wrote only manifests of versions 3 and 4.
 pub(crate) const WRITER_OF_TIES: &str = "6e3c7d69";
 /// The release that wrote only a bus, a session, their backups, an accepted loss, and the directories of Python.
@@ -64,7 +66,7 @@ fn directories(release: &str) -> Vec<String> {
 
 #[test]
 fn no_byte_that_a_release_wrote_has_changed() {
-    let others = [WRITER_OF_BATCHES, WRITER_OF_TAGS, WRITER_OF_TIES, WRITER_OF_DISORDER];
+    let others = [WRITER_OF_BATCHES, WRITER_OF_TAGS, WRITER_OF_TIES, WRITER_OF_DISORDER, WRITER_OF_BLOCKS];
     for release in WRITERS.into_iter().chain(others) {
         let data = source("data").join(release);
         let sums = fs::read_to_string(data.join("SHA256SUMS")).unwrap();
@@ -79,7 +81,8 @@ fn no_byte_that_a_release_wrote_has_changed() {
 
 #[test]
 fn every_directory_has_the_contents_that_its_release_read() {
-    let others = [(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1), (WRITER_OF_DISORDER, 8)];
+    let others =
+        [(WRITER_OF_BATCHES, 2), (WRITER_OF_TAGS, 1), (WRITER_OF_DISORDER, 8), (WRITER_OF_BLOCKS, 1)];
     for (release, count) in WRITERS.into_iter().zip([7, 11, 12, 17, 20]).chain(others) {
         let (place, directories) = (Place::with_data(release), directories(release));
         assert_eq!(directories.len(), count);
