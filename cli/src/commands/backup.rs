@@ -50,7 +50,8 @@ pub(crate) struct Flags {
 /// it as a gap (`past_end`).
 ///
 /// If `--until` is a time, each journal ends before its first event with this time or a later one. If the
-/// end would divide an atomic batch, the copy ends before that batch.
+/// end would divide an atomic batch, the copy ends before that batch. If the backup has no event that late,
+/// a warning states where it ends.
 ///
 /// Prints the same lines as `backup`.
 #[derive(Args)]
@@ -87,7 +88,9 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
     let kind = flags.until.as_deref().map_or(Ok(CopyKind::Restore(None)), |until| cut(flags, until))?;
-    copy(&CopyRequest::new(kind), &flags.backup, &flags.to)
+    let mut request = CopyRequest::new(kind);
+    request.format_time = |time| rfc3339(time).unwrap_or_else(|| time.to_string());
+    copy(&request, &flags.backup, &flags.to)
 }
 
 fn copy(request: &CopyRequest, from: &Path, to: &Path) -> Result<Outcome, Failure> {
@@ -105,9 +108,7 @@ fn cut(flags: &RestoreFlags, until: &str) -> Result<CopyKind, Failure> {
     let events = Vec::from_iter(sources.iter().filter(|source| source.kind() == FramingKind::Event));
     let main = events.iter().find(|events| sources.len() == 1 || events.name() == EVENT_JOURNAL);
     match (main, until.parse::<u64>().is_ok()) {
-        (Some(main), is_number) if is_number || events.len() == 1 => {
-            Ok(CopyKind::Restore(Some(end(flags, main, until)?)))
-        }
+        (Some(main), is_number) if is_number || events.len() == 1 => cut_one(flags, main, until),
         (_, false) if !events.is_empty() => Ok(CopyKind::RestoreBefore(time(flags, until)?)),
         _ => Err(Failure::cannot_run(anyhow::anyhow!(
             "--until needs the directory of an event bus, or of a single journal of events; several journals of events need a time instead of a number"
@@ -121,14 +122,14 @@ fn time(flags: &RestoreFlags, until: &str) -> Result<Timestamp, Failure> {
     })
 }
 
-/// Returns the number after the last event to restore.
-fn end(flags: &RestoreFlags, events: &Source, until: &str) -> Result<Seq, Failure> {
+/// Returns the restore that ends one journal of events at `until`.
+fn cut_one(flags: &RestoreFlags, events: &Source, until: &str) -> Result<CopyKind, Failure> {
     if let Ok(last) = until.parse::<u64>() {
         let report = events.inspect_end::<EventFraming>()?.report;
         let end = report.end;
         // The event may follow a refused segment, which the copy then reports.
         if Seq::new(last) < end || matches!(report.verdict, Verdict::Refused(_)) {
-            return Ok(Seq::new(last).next());
+            return Ok(CopyKind::Restore(Some(Seq::new(last).next())));
         }
         return Err(Failure::cannot_run(anyhow::anyhow!(
             "--until {until}: the last event is {}; write a time as 2026-12-31T12:00:00Z or 2026-01-01",
@@ -143,8 +144,12 @@ fn end(flags: &RestoreFlags, events: &Source, until: &str) -> Result<Seq, Failur
             "--until {until}: no event is older than {}, because event {end}, the oldest one, is newer; choose a later time",
             rfc3339(time).unwrap_or_else(|| until.to_string())
         ))),
-        Some(end) => Ok(end),
-        None => Ok(events.finish(reader)?.report.end),
+        Some(end) => Ok(CopyKind::Restore(Some(end))),
+        None => {
+            events.finish(reader)?;
+            // The copy reports where the backup ends, and whether it has lost later events.
+            Ok(CopyKind::RestoreBefore(time))
+        }
     }
 }
 

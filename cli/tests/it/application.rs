@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
+use strandline::tools::{CopyKind, CopyRequest};
 use strandline::{Config, Directory, EventJournal, OwnedDraft, Timestamp};
 
 use crate::program::{Place, Running, feed, program};
@@ -70,6 +71,33 @@ fn a_time_cuts_every_journal_unless_that_needs_trimmed_events() {
     assert_eq!(restore(&live, &["--until", "2999-01-01"]).0, 0);
     open(&live, "b").unwrap().trim_to(2.into()).unwrap();
     assert_eq!([until(&backup, 1).0, until(&live, 2).0, restore(&backup, &["--until", "1"]).0], [2; 3]);
+}
+
+#[test]
+fn a_restore_names_each_journal_whose_backup_may_not_reach_the_time() {
+    let (live, backup) = application();
+    let until =
+        |time| backup.run("restore", &["--to", Place::new().journal.to_str().unwrap(), "--until", time]);
+    until("1970-01-01T00:00:05Z").succeeds();
+    let late = until("1970-01-01T00:00:06Z").err;
+    assert_eq!(late.lines().count(), 3, "{late}");
+    assert!(late.contains("journal a ends with event 2 at 1970-01-01T00:00:03.000Z"), "{late}");
+    // An update of one journal proves nothing about the others.
+    open(&live, "b").unwrap().backup(&backup.journal).unwrap();
+    let mixed = until("1970-01-01T00:00:05Z").err;
+    assert!(mixed.lines().count() == 2 && !mixed.contains("journal b"), "{mixed}");
+}
+
+#[test]
+fn the_library_warns_of_a_restore_to_a_number_after_the_backup() {
+    let place = Place::new();
+    place.record("1\n2\n");
+    let notes = |end: u64| {
+        let request = CopyRequest::new(CopyKind::Restore(Some(end.into())));
+        request.run_between(&place.journal, &Place::new().journal, &|disk| disk).unwrap().notes
+    };
+    assert!(notes(3).is_empty());
+    assert!(notes(4)[0].contains("ends with event 2"));
 }
 
 #[test]

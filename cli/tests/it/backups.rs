@@ -3,6 +3,8 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
+use strandline::Directory;
+use strandline::bus::{BusSettings, EventBus, SubscribeRequest};
 
 use crate::program::{Place, Running, feed, program};
 
@@ -113,6 +115,43 @@ fn a_restore_can_end_at_a_time_and_never_replaces_a_journal() {
     );
     early.fails(2, &["no event before 1"]);
     assert_eq!(new.verdict()["last"], 31);
+}
+
+#[test]
+fn a_restore_to_a_time_after_the_backup_states_the_real_end() {
+    let place = Place::new();
+    place.feed("import", &["--time-field", "at"], b"{\"at\":\"2001-03-02T09:00:00Z\"}\n").succeeds();
+    let assert_warns = || {
+        for until in ["2001-03-02T09:00:00.001Z", "1h"] {
+            let new = Place::new();
+            let ran = place.run("restore", &["--to", new.journal.to_str().unwrap(), "--until", until]);
+            ran.fails(0, &["ends with event 1 at 2001-03-02T09:00:00.000Z", "a newer backup"]);
+            assert_eq!(new.run("cat", &[]).succeeds().lines().len(), 1);
+        }
+    };
+    assert_warns();
+    let directory = Directory::open(&place.journal).unwrap();
+    let (bus, _) = EventBus::open_with(&directory, BusSettings::default()).unwrap();
+    drop(bus.subscribe(SubscribeRequest::durable("a")).unwrap());
+    assert_warns();
+}
+
+#[test]
+fn a_restore_to_a_late_time_reports_a_lost_or_corrupt_end() {
+    let live = Place::new();
+    live.append(4 << 10, (0..100).map(|n| format!("{n:0200}")));
+    let copy = Place::new();
+    backup(&live, &copy);
+    let paths = copy.files().into_keys().map(|name| copy.path(&name));
+    let newest = paths.filter(|path| path.extension().is_some_and(|it| it == "seg")).max().unwrap();
+    let new = copy.sibling("new");
+    let restore = || copy.run("restore", &["--to", new.to_str().unwrap(), "--until", "2999-01-01"]);
+    let mut bytes = std::fs::read(&newest).unwrap();
+    bytes[200] ^= 1;
+    std::fs::write(&newest, bytes).unwrap();
+    restore().fails(1, &["corrupt"]);
+    std::fs::remove_file(newest).unwrap();
+    assert_eq!(restore().code, 1);
 }
 
 #[test]

@@ -17,6 +17,7 @@ use crate::disk::Disk;
 use crate::disk::whole_file::read_whole;
 use crate::store::copy::alongside::Alongside;
 use crate::store::copy::destination::Destination;
+use crate::store::copy::early_end;
 use crate::store::copy::error::BackupError;
 use crate::store::copy::held::Held;
 use crate::store::copy::moment::{self, Ends};
@@ -81,6 +82,9 @@ pub fn backup_directory(
 /// A bus that opens this copy reports a gap to each subscriber that has received later events. Of several
 /// journals, `until` applies only to `event-journal`; the others are copied whole.
 ///
+/// If the backup ends before `until`, this copies all of it and logs a warning. [`BackupReport::end`] is the
+/// real end.
+///
 /// # Errors
 /// Returns a [`BackupError`] if the new directory already has one of the journals, a journal is corrupt, or a
 /// file cannot be read or copied.
@@ -109,7 +113,7 @@ pub enum CopyKind {
 /// A backup or a restore.
 #[derive(Clone, Debug)]
 pub struct CopyRequest {
-    kind: CopyKind,
+    pub(super) kind: CopyKind,
     /// Whether to pause and read again if a writer may have been in the middle of a commit.
     pub waits_for_writer: bool,
     /// With any value but [`Verify::All`], an update compares only the ends of the sealed segments that the backup
@@ -117,6 +121,8 @@ pub struct CopyRequest {
     pub verify: Verify,
     /// Reads the clocks of the writer's machine.
     pub clocks: fn() -> Clocks,
+    /// Formats a time for the notes of the outcome.
+    pub format_time: fn(Timestamp) -> String,
     /// The journals to copy, if this process has them open. All their listed bytes are then durable.
     pub(crate) open_journals: Option<Vec<JournalName>>,
 }
@@ -129,7 +135,7 @@ pub struct CopyOutcome {
     pub journals: Vec<JournalBackup>,
     /// The losses of the original.
     pub faults: Vec<Fault>,
-    /// Changes of the earlier backup that the user should know.
+    /// Warnings for the user, such as changes of the earlier backup, or a restore that ends early.
     pub notes: Vec<String>,
 }
 
@@ -150,6 +156,7 @@ impl CopyRequest {
             waits_for_writer: true,
             verify: Verify::All,
             clocks: moment::clocks,
+            format_time: |time| time.to_string(),
             open_journals: None,
         }
     }
@@ -256,7 +263,9 @@ impl CopyRequest {
         if let Some(fault) = blocking_fault(&faults, &all) {
             return Err(fault.clone().into());
         }
-        ends.ok_or_else(|| BackupError::Unsound { path: to.path.clone(), why: NO_MOMENT.into() })?;
+        let ends =
+            ends.ok_or_else(|| BackupError::Unsound { path: to.path.clone(), why: NO_MOMENT.into() })?;
+        stage.notes.extend(early_end::notes(self, &all, &scans, &ends));
         self.tie((&surveys, &mut plans), earlier, &stage)?;
 
         let (mut written, mut journals) = (Vec::new(), Vec::new());

@@ -4,6 +4,7 @@ mod alongside;
 pub(crate) mod backup;
 mod compare;
 pub(crate) mod destination;
+mod early_end;
 pub(crate) mod error;
 mod held;
 mod moment;
