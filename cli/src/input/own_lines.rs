@@ -1,13 +1,34 @@
 //! Recognises the lines that our own commands print, so that no command drops their type, source and tags unnoticed.
 
+use std::collections::BTreeMap;
 use std::sync::{LazyLock, Once};
 
 use memchr::memmem::Finder;
+use serde_json::value::RawValue;
 use strandline_http::cloud_event::{CloudEvent, Members};
 
 use crate::outcome::warn;
 
-static SEQUENCE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\"sequence\""));
+/// Every line that [`OwnLine::of`] recognises contains one of these strings.
+static SIGNS: LazyLock<[Finder<'static>; 3]> =
+    LazyLock::new(|| ["\"domain\"", "tags\"", "\"specversion\""].map(Finder::new));
+
+/// The members that `export` and `cat` can print.
+const MEMBERS: [&str; 13] = [
+    "sequence",
+    "time",
+    "time_ms",
+    "domain",
+    "type",
+    "source",
+    "tags",
+    "batch",
+    "batch_start",
+    "data",
+    "text",
+    "data_base64",
+    "attributes",
+];
 
 /// The command that has printed a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -16,13 +37,15 @@ pub(crate) enum OwnLine {
     Export,
     /// One of these three for a CloudEvent.
     Cat,
+    /// Probably `export` or `cat`, but some members are missing.
+    Edited,
     Sub,
 }
 
 impl OwnLine {
     /// Rules out most other lines without parsing them.
     pub(crate) fn is_possible(line: &[u8]) -> bool {
-        line.trim_ascii_start().starts_with(b"{") && SEQUENCE.find(line).is_some()
+        line.trim_ascii_start().starts_with(b"{") && SIGNS.iter().any(|sign| sign.find(line).is_some())
     }
 
     /// Examines a line that is not a CloudEvent itself.
@@ -30,12 +53,16 @@ impl OwnLine {
         let members = Members::parse(Self::is_possible(line).then(|| str::from_utf8(line).ok())??).ok()?;
         let is_number = |name| members.get(name).is_some_and(|it| it.get().parse::<f64>().is_ok());
         let has = |name| members.get(name).is_some();
-        if !is_number("sequence") {
-            None
-        } else if is_number("domain") && ["time", "type", "source"].into_iter().all(has) {
+        let has_labels = is_number("domain") && has("type") && has("source");
+        let has_tags = members.get("tags").is_some_and(is_tag_list);
+        if has_labels && is_number("sequence") && has("time") {
             Some(if has("attributes") { Self::Cat } else { Self::Export })
+        } else if has_labels || has_tags && has_only_own_members(line) {
+            Some(Self::Edited)
         } else {
-            CloudEvent::read(members.get("event")?.get()).map(|_| Self::Sub)
+            let event = members.get("event")?.get();
+            let is_tagged = || Members::parse(event).is_ok_and(|event| event.get("strandlinetags").is_some());
+            (CloudEvent::read(event).is_some() || is_tagged()).then_some(Self::Sub)
         }
     }
 
@@ -43,7 +70,11 @@ impl OwnLine {
     pub(crate) fn warn_of_payload(line: &[u8]) {
         static WARNED: Once = Once::new();
         let (commands, way) = match (!WARNED.is_completed()).then(|| Self::of(line)).flatten() {
-            Some(Self::Sub) => ("`sub`", "pass them through `jq -c .event`"),
+            Some(Self::Sub) => ("`sub`", "pass the unchanged lines through `jq -c .event`"),
+            Some(Self::Edited) => (
+                "`export` or `cat` with members removed",
+                "import the unchanged lines of `export` with --renumber, or use `strandline import` with `--tags-field tags` and the other flags for fields",
+            ),
             Some(_) => (
                 "`export` or `cat`",
                 "pipe `strandline export` into `strandline import` without flags for fields, while no server has the directory open",
@@ -52,4 +83,14 @@ impl OwnLine {
         };
         WARNED.call_once(|| warn(format_args!("lines of {commands} are stored as payloads, so their events can lose their type, source and tags; to keep them, {way}")));
     }
+}
+
+fn is_tag_list(value: &RawValue) -> bool {
+    let tags: Vec<&RawValue> = serde_json::from_str(value.get()).unwrap_or_default();
+    !tags.is_empty() && tags.iter().all(|tag| tag.get().starts_with('"') && tag.get() != "\"\"")
+}
+
+fn has_only_own_members(line: &[u8]) -> bool {
+    let members = serde_json::from_slice::<BTreeMap<&str, &RawValue>>(line);
+    members.is_ok_and(|members| members.keys().all(|name| MEMBERS.contains(name)))
 }

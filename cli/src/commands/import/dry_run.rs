@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::line::Fields;
+use super::tags::TagForms;
 use super::times::Times;
 use crate::input::values::explain::excerpt;
 use crate::input::values::{Input, Step};
@@ -28,6 +29,7 @@ struct Shown<'a> {
 
 pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure> {
     let mut times = Times::new(fields.fills_times);
+    let mut tag_forms = TagForms::default();
     let (mut shown, mut outcome, mut form, mut has_timeless) = (0, Outcome::Sound, None, false);
     while shown < VALUES {
         let read = match input.next().map_err(|halt| halt.failure(|why| format!("{}: {why}", halt.place)))? {
@@ -44,6 +46,7 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
             Ok(None) => {}
             Ok(Some(mut imported)) => {
                 times.settle(&mut imported);
+                tag_forms.note(&imported);
                 let (event, tags) = imported.event.parts();
                 has_timeless |= event.timestamp.is_none() && !fields.fills_times;
                 print_json(&Shown {
@@ -59,6 +62,15 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
                 warn(message);
                 outcome = Outcome::Problem;
             }
+        }
+    }
+    if let Some(name) = &fields.tags_member
+        && tag_forms.is_always_absent()
+    {
+        warn(format_args!("--tags-field: none of these lines has the member {name:?}; check its name"));
+        // A line after those that are shown may still have the member.
+        if shown < VALUES {
+            outcome = Outcome::Problem;
         }
     }
     let timeless =

@@ -6,6 +6,7 @@ use strandline_core::OwnedDraft;
 use strandline_http::cloud_event::Members;
 use strandline_http::time::{Doubt, TimeParser};
 
+use super::tags::{LineTags, TagForm};
 use super::times;
 use crate::input::event_lines::{Defaults, EventLine, parse_value};
 use crate::input::exported::ExportedEvent;
@@ -26,6 +27,7 @@ pub(crate) struct Imported {
     pub(crate) event: OwnedDraft,
     /// The assumption about its time.
     pub(crate) doubt: Option<Doubt>,
+    pub(crate) tag_form: TagForm,
 }
 
 /// The default fields of events, and the names of the JSON members that contain other ones.
@@ -55,12 +57,19 @@ impl Fields {
                 if may_be_exported && !parsed.is_cloud_event() {
                     refuse_broken_export(line)?;
                 }
-                let (event, doubt) = self.with_members(&parsed, line)?;
-                let event = event.tagged(
-                    parsed.tagged()?.iter().filter(|_| self.tags_member.is_none()).flat_map(OwnedDraft::tags),
-                );
-                parsed.warn_if_own();
-                Imported { place, sequence: None, batch: (1, 1), batch_start: 0, event, doubt }
+                let needs_members = self.names_members() || parsed.is_cloud_event();
+                let members = if needs_members { members_of(line) } else { None };
+                let (event, doubt) = self.with_members(&parsed, members.as_ref())?;
+                let LineTags { tags, form: tag_form } = self.tags(members.as_ref())?;
+                let event = match parsed.tagged()? {
+                    Some(cloud_event) if tag_form == TagForm::Absent => event.tagged(cloud_event.tags()),
+                    _ => event.tagged(tags),
+                };
+                // The warning about an edited line would only advise --tags-field.
+                if self.tags_member.is_none() || OwnLine::of(line) != Some(OwnLine::Edited) {
+                    parsed.warn_if_own();
+                }
+                Imported { place, sequence: None, batch: (1, 1), batch_start: 0, event, doubt, tag_form }
             }
         };
         imported.event.check().map_err(Bad::new)?;
@@ -71,15 +80,25 @@ impl Fields {
         [&self.type_member, &self.time_member, &self.source_member, &self.tags_member] != [&None; 4]
     }
 
+    fn tags(&self, members: Option<&Members<'_>>) -> Result<LineTags, Bad> {
+        let Some(name) = &self.tags_member else { return Ok(LineTags::ABSENT) };
+        let members =
+            members.ok_or_else(|| Bad::new("not a JSON object, so it has no member for --tags-field"))?;
+        match find(members, name) {
+            Some(value) => LineTags::read(name, value),
+            None => Ok(LineTags::ABSENT),
+        }
+    }
+
     /// Takes the named fields of an event from its line.
-    fn with_members(&self, parsed: &EventLine<'_>, line: &[u8]) -> Result<(OwnedDraft, Option<Doubt>), Bad> {
+    fn with_members(
+        &self,
+        parsed: &EventLine<'_>,
+        members: Option<&Members<'_>>,
+    ) -> Result<(OwnedDraft, Option<Doubt>), Bad> {
         let (mut draft, mut doubt) = (parsed.draft(), None);
         let time_member = self.time_member.as_deref().or(parsed.is_cloud_event().then_some("time"));
-        if !self.names_members() && time_member.is_none() {
-            return Ok((draft.into(), doubt));
-        }
-        let members = members_of(line);
-        let member = |name: &str| find(members.as_ref()?, name).filter(|value| value.get() != "null");
+        let member = |name: &str| find(members?, name).filter(|value| value.get() != "null");
         let missing = |name: &str, flag: &str| match members {
             Some(_) => format!("it has no member {name:?}, which {flag} names"),
             None => "not a JSON object, so it has no members".into(),
@@ -100,18 +119,6 @@ impl Fields {
         let source = text(self.source_member.as_deref(), "source", self.has_default_source)?;
         draft.event_type = event_type.as_deref().unwrap_or(draft.event_type);
         draft.source = source.as_deref().unwrap_or(draft.source);
-        let tags =
-            self.tags_member.as_deref().map(|name| match members.as_ref().and_then(|it| find(it, name)) {
-                Some(value) => tags_of(value).ok_or_else(|| {
-                    format!(
-                        "the member {name:?}, which --tags-field names, is neither a text nor a list of texts"
-                    )
-                }),
-                None => {
-                    Err(format!("{}; an event without tags needs [] or null", missing(name, "--tags-field")))
-                }
-            });
-        let tags = tags.transpose().map_err(Bad::new)?.unwrap_or_default();
         match time_member.map(|name| (name, member(name))) {
             Some((name, Some(value))) => {
                 let reading = times::read(&self.times, name, value)?;
@@ -123,7 +130,7 @@ impl Fields {
             }
             _ => {}
         }
-        Ok((OwnedDraft::from(draft).tagged(tags), doubt))
+        Ok((draft.into(), doubt))
     }
 }
 
@@ -133,7 +140,15 @@ fn of_export(place: Place, exported: &ExportedEvent<'_>) -> Option<Imported> {
     let event = exported.draft()?;
     let batch = Some(exported.batch.unwrap_or((1, 1))).filter(|(part, len)| (1..=*len).contains(part))?;
     let batch_start = exported.batch_start.unwrap_or(exported.sequence.wrapping_sub(batch.0 as u64 - 1));
-    Some(Imported { place, sequence: Some(exported.sequence), batch, batch_start, event, doubt: None })
+    Some(Imported {
+        place,
+        sequence: Some(exported.sequence),
+        batch,
+        batch_start,
+        event,
+        doubt: None,
+        tag_form: TagForm::Certain,
+    })
 }
 
 /// Refuses a line with the members that every exported event has, because it would become a payload unnoticed.
@@ -147,14 +162,6 @@ fn refuse_broken_export(line: &[u8]) -> Result<(), Bad> {
         }
         _ => Ok(()),
     }
-}
-
-/// A text is one tag, because a tag can contain any separator. But SQLite dumps a list as a text of JSON.
-fn tags_of(value: &RawValue) -> Option<Vec<String>> {
-    let of_text = |text: String| serde_json::from_str(&text).unwrap_or_else(|_| vec![text]);
-    let one =
-        || serde_json::from_str::<Option<String>>(value.get()).map(|it| it.map_or_else(Vec::new, of_text));
-    serde_json::from_str(value.get()).or_else(|_| one()).ok()
 }
 
 fn members_of(line: &[u8]) -> Option<Members<'_>> {

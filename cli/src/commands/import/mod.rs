@@ -3,7 +3,9 @@
 mod batches;
 mod dry_run;
 pub(crate) mod line;
+mod list_text;
 mod rejected;
+mod tags;
 mod times;
 mod writer;
 
@@ -26,6 +28,7 @@ use crate::signals;
 use batches::{OpenBatch, Refused};
 use line::{Fields, Imported};
 use rejected::Rejected;
+use tags::TagForms;
 use times::{TimeSettings, Times};
 use writer::Writer;
 
@@ -60,7 +63,7 @@ pub(crate) struct Flags {
     /// Member that contains the source of each event; only with --source may a line lack it
     #[arg(long, value_name = "MEMBER")]
     source_field: Option<String>,
-    /// Member that contains the tags of each event: a list of texts, one text, or null
+    /// Member that contains the tags of each event: a list, a list in a string, or one tag; a line may lack it
     #[arg(long, value_name = "MEMBER")]
     tags_field: Option<String>,
     /// Member that contains the time: a date, or a number of seconds, ms, µs or ns since 1970
@@ -121,6 +124,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let mut import = Import {
         fields,
         times: Times::new(flags.fill_times),
+        tag_forms: TagForms::default(),
         batch: OpenBatch::default(),
         rejected: flags.salvage.map(Rejected::open).transpose()?,
         writer: Writer::new(flags.directory, journal, flags.renumber, flags.lock, flags.verify.into()),
@@ -150,12 +154,21 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     if import.writer.repeated > 0 {
         warn(format_args!("the journal already had {} of the events", import.writer.repeated));
     }
+    if let Some(name) = &import.fields.tags_member
+        && import.tag_forms.is_always_absent()
+    {
+        warn(format_args!(
+            "--tags-field: no line has the member {name:?}, so the events were stored without its tags; if the name is wrong, import them again into a new journal"
+        ));
+        return Outcome::Problem.once_printed(printed);
+    }
     if import.has_skipped { Outcome::Problem } else { Outcome::Sound }.once_printed(printed)
 }
 
 struct Import {
     fields: Fields,
     times: Times,
+    tag_forms: TagForms,
     batch: OpenBatch,
     writer: Writer,
     /// With `--salvage`, the file for everything that cannot be imported.
@@ -212,6 +225,7 @@ impl Import {
             self.refuse(&refused)?;
         }
         self.times.settle(&mut event);
+        self.tag_forms.note(&event);
         match self.batch.push(event, text) {
             Ok(events) => self.writer.add(events),
             Err(refused) => self.refuse(&refused),

@@ -1,0 +1,108 @@
+//! Reads the member of `--tags-field`, and reports the assumptions about it.
+
+use serde_json::value::RawValue;
+
+use super::line::Imported;
+use super::list_text::{self, is_integer};
+use crate::input::values::explain::{Bad, excerpt};
+use crate::outcome::warn;
+
+/// The way in which a line states its tags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TagForm {
+    /// The line does not have the member.
+    Absent,
+    Certain,
+    /// A string such as `{a}` was read as a list, but it could be a name with brackets.
+    AssumedList,
+    /// A string such as `a,b` or `NULL` became one tag, but it could mean several or none.
+    AssumedTag,
+}
+
+pub(super) struct LineTags {
+    pub(super) tags: Vec<String>,
+    pub(super) form: TagForm,
+}
+
+impl LineTags {
+    pub(super) const ABSENT: Self = Self { tags: Vec::new(), form: TagForm::Absent };
+
+    /// Reads the value of the member `name`. Nulls and empty strings are not tags.
+    pub(super) fn read(name: &str, value: &RawValue) -> Result<Self, Bad> {
+        let json = value.get();
+        let read = match serde_json::from_str::<String>(json) {
+            Ok(text) => {
+                Self::of_text(&text).ok_or("begins like a list, but is cut off or has an invalid item")
+            }
+            Err(_) => json_list(json)
+                .or_else(|| Some(vec![json_item(value)?]))
+                .map(|tags| Self { tags, form: TagForm::Certain })
+                .ok_or("is neither a text nor a list of texts"),
+        };
+        let mut read = read.map_err(|cause| {
+            let value = excerpt(json.as_bytes(), 0);
+            Bad::new(format!("the member {name:?}, which --tags-field names, {cause}: {value}"))
+        })?;
+        read.tags.retain(|tag| !tag.is_empty());
+        Ok(read)
+    }
+
+    fn of_text(text: &str) -> Option<Self> {
+        let trimmed = text.trim();
+        if let Some(tags) = json_list(trimmed).or_else(|| list_text::parse(trimmed)) {
+            let is_certain = tags.iter().all(String::is_empty) || text.contains(['"', '\'', ',']);
+            let form = if is_certain { TagForm::Certain } else { TagForm::AssumedList };
+            return Some(Self { tags, form });
+        }
+        if ["[\"", "['", "('", "{'"].iter().any(|start| trimmed.starts_with(start)) {
+            return None;
+        }
+        // A tag can contain any separator, so the string is not split.
+        let may_be_list = text.contains([',', ';', '|', '"']) || trimmed.ends_with([']', ')', '}']);
+        let may_be_null = ["null", "NULL", "None", "nan", "NaN", "\\N"].contains(&trimmed);
+        let form = if may_be_list || may_be_null { TagForm::AssumedTag } else { TagForm::Certain };
+        Some(Self { tags: vec![text.into()], form })
+    }
+}
+
+fn json_list(json: &str) -> Option<Vec<String>> {
+    let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+    items.into_iter().map(json_item).collect()
+}
+
+fn json_item(value: &RawValue) -> Option<String> {
+    match value.get() {
+        "null" => Some(String::new()),
+        number if is_integer(number) => Some(number.into()),
+        other => serde_json::from_str(other).ok(),
+    }
+}
+
+/// The forms that the input has had so far.
+#[derive(Default)]
+pub(super) struct TagForms(Vec<TagForm>);
+
+impl TagForms {
+    /// Reports each kind of assumption once.
+    pub(super) fn note(&mut self, imported: &Imported) {
+        if self.0.contains(&imported.tag_form) {
+            return;
+        }
+        self.0.push(imported.tag_form);
+        let assumption = match imported.tag_form {
+            TagForm::Absent | TagForm::Certain => return,
+            TagForm::AssumedList => "is in brackets, so it is read as the list",
+            TagForm::AssumedTag => "may be a list or a null in an unknown notation, but becomes the one tag",
+        };
+        warn(format_args!(
+            "{}: the string of --tags-field {assumption} {:?}; later lines are read in the same way; if that is wrong, write the tags as a JSON list",
+            imported.place,
+            imported.event.tags()
+        ));
+    }
+
+    /// Whether there were events, and all of them lacked the member. Its name is then probably misspelled.
+    pub(super) fn is_always_absent(&self) -> bool {
+        self.0 == [TagForm::Absent]
+    }
+}
