@@ -56,6 +56,15 @@ pub struct LossDescription {
     pub events: u64,
 }
 
+/// The response. Programs can build a [`CompactDocument`], so that struct cannot get another field.
+#[derive(Serialize)]
+pub(crate) struct CompactResponse {
+    #[serde(flatten)]
+    document: CompactDocument,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+}
+
 impl CompactRequest {
     pub(crate) fn parse(body: &[u8]) -> Result<Self, Problem> {
         let bad = |why: &str| {
@@ -79,6 +88,10 @@ impl CompactRequest {
 }
 
 impl CompactDocument {
+    /// The cost of dropping events from a journal with tags.
+    #[doc(hidden)]
+    pub const TAGS_WARNING: &str = "the journal has tags: queries and decisions that cover the dropped events will fail, even for a new entity; to archive safely, first make a backup, save every state and decide with `start_from`, as in docs/decisions.md#archive-old-events";
+
     fn new(dry_run: bool, plan: &RetentionPlan, last: Seq, subscriptions: &[SubscriptionStatus]) -> Self {
         let losses = plan.losses.iter().filter_map(|loss| {
             let status = subscriptions.iter().find(|status| status.id == loss.subscription)?;
@@ -93,13 +106,16 @@ pub(crate) async fn compact<S: Backend>(
     State(shared): SharedState<S>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<CompactDocument>, Problem> {
+) -> Result<Json<CompactResponse>, Problem> {
     let body = shared.bodies.read(&headers, body).await?;
     let CompactRequest { max_size, max_age_ms, dry_run } = CompactRequest::parse(&body.bytes)?;
     let limits = TrimLimits { bytes_max: max_size, age_ms_max: max_age_ms };
     let subscriptions = shared.backend.subscriptions();
+    let has_tags = shared.backend.store_reads().is_some_and(|store| store.has_tags());
     let plan = shared.backend.trim(limits, dry_run).await?;
-    Ok(Json(CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions)))
+    let document = CompactDocument::new(dry_run, &plan, shared.backend.last(), &subscriptions);
+    let warning = (has_tags && document.dropped > 0).then_some(CompactDocument::TAGS_WARNING);
+    Ok(Json(CompactResponse { document, warning }))
 }
 
 #[cfg(test)]

@@ -27,6 +27,9 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// records a gap for that subscription. The gap ends at the newest event, so it also covers events that the
 /// journal still has. `cat DIR` prints those events.
 ///
+/// Queries and decisions that cover dropped events fail, even for a new entity. If a program decides on this
+/// journal, follow docs/decisions.md#archive-old-events first.
+///
 /// --max-size drops the oldest segment files until all files fit into SIZE, with space left for a new
 /// segment. The newest segment with events always stays, even if it is larger than SIZE.
 ///
@@ -139,6 +142,9 @@ struct Document {
     /// The size of the newest segment if it alone exceeds `--max-size`.
     #[serde(skip_serializing_if = "Option::is_none")]
     newest_segment: Option<u64>,
+    /// The cost for queries and decisions, if the journal has tags.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -236,6 +242,11 @@ fn drop_events(directory: &Directory, has_subscriptions: bool, first: Seq) -> Re
     dropped.map_err(Failure::problem)
 }
 
+fn warning(events: &View<EventFraming>, dropped: u64) -> Option<&'static str> {
+    let has_tags = events.segments().any(|segment| segment.layout().has_tags());
+    (has_tags && dropped > 0).then_some(CompactDocument::TAGS_WARNING)
+}
+
 impl Document {
     /// Decides which events to drop, and describes the effect. A server decides in the same way.
     fn new(flags: &Flags, before: OfflineBus) -> Result<Self, Failure> {
@@ -260,6 +271,7 @@ impl Document {
             bytes,
             losses: losses.collect(),
             newest_segment: flags.excess(&before.events, first),
+            warning: warning(&before.events, dropped),
         })
     }
 
@@ -282,6 +294,7 @@ impl Document {
             bytes: Change { before: before.bytes, after: None },
             losses,
             newest_segment: flags.excess(&before.events, Seq::new(first)),
+            warning: warning(&before.events, dropped),
         }
     }
 
@@ -305,8 +318,11 @@ impl Document {
                 shell_word(directory)
             );
             rows.push(["gaps".to_string(), covers]);
-        } else {
+        } else if self.warning.is_none() {
             rows.push(["losses".to_string(), "none".to_string()]);
+        }
+        if let Some(warning) = self.warning {
+            rows.push(["warning".to_string(), warning.to_string()]);
         }
         if let Some(bytes) = self.newest_segment {
             let stays = format!(

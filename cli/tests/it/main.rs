@@ -3,6 +3,7 @@
 
 mod addresses; // The address of a server in the place of a directory.
 mod application; // Several plain journals: backups, restores and moves.
+mod archiving; // Trims of a journal that a program decides on.
 mod backups;
 mod batches; // The commands `backup` and `restore`.
 mod companions; // Commands that start another program.

@@ -24,6 +24,11 @@ pub trait StoreReads: Send + Sync {
     /// Whether the bus drops old events only because that is the default.
     fn has_default_size(&self) -> bool;
 
+    /// Whether the journal has stored tags. A program then probably decides on its events.
+    fn has_tags(&self) -> bool {
+        false
+    }
+
     /// Returns what tells this store from others. The default is that of a new store.
     fn identity(&self) -> Identity {
         Identity::default()
@@ -38,6 +43,10 @@ impl StoreReads for EventBus {
         stored: Option<Seq>,
     ) -> BoxFuture<'a, Result<Found, Failure>> {
         Box::pin(self.events().look_up_async(place, request, stored))
+    }
+
+    fn has_tags(&self) -> bool {
+        self.events().view().segments().any(|segment| segment.layout().has_tags())
     }
 
     fn wait(&self, Wake { after, query, on_progress }: Wake) -> BoxFuture<'_, ()> {
