@@ -61,7 +61,11 @@ fn a_missing_member_is_reported_only_if_no_line_has_it() {
     place.feed("import", &["--tags-field", "t"], lines).succeeds();
     assert_eq!(stored(&place), [Value::Null, json!(["a"]), Value::Null]);
     assert!(place.feed("import", &["--tags-field", "x", "--dry-run"], lines).err.contains("--tags-field"));
-    place.feed("import", &["--tags-field", "x"], lines).fails(1, &["no line has the member \"x\""]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, lines).unwrap();
+    let misspelled = [file.path().to_str().unwrap(), "--tags-field", "x"];
+    place.run("import", &misspelled).fails(1, &["no line has the member \"x\"", "nothing was imported"]);
+    assert_eq!(stored(&place).len(), 3);
 }
 
 #[test]

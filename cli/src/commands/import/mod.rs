@@ -35,6 +35,9 @@ use writer::Writer;
 /// The maximum length of a line in bytes. Escapes and Base64 can make a payload twice as long.
 const LINE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (64 << 10);
 
+/// Up to this many bytes of events wait for the first line that has the member of `--tags-field`.
+const UNTAGGED_BYTES_MAX: usize = 64 << 20;
+
 /// Import events: append JSON Lines from files or standard input, with their numbers and times.
 ///
 /// Lines that `export` wrote become the same events again, with the same numbers, times and tags. If the
@@ -154,9 +157,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     if import.writer.repeated > 0 {
         warn(format_args!("the journal already had {} of the events", import.writer.repeated));
     }
-    if let Some(name) = &import.fields.tags_member
-        && import.tag_forms.is_always_absent()
-    {
+    if let Some(name) = import.unseen_tags_member() {
         warn(format_args!(
             "--tags-field: no line has the member {name:?}, so the events were stored without its tags; if the name is wrong, import them again into a new journal"
         ));
@@ -191,11 +192,28 @@ impl Import {
                 Step::Unreadable { place, text, is_cut } => self.set_aside(place, text, is_cut)?,
                 Step::Pause => self.writer.append()?,
                 Step::End => {
+                    self.refuse_unseen_tags_member()?;
                     return self.batch.end_before(None).map_or(Ok(()), |refused| self.refuse(&refused));
                 }
             }
-            self.writer.append_if_due()?;
+            if self.unseen_tags_member().is_none() || self.writer.waiting_bytes >= UNTAGGED_BYTES_MAX {
+                self.writer.append_if_due()?;
+            }
         }
+    }
+
+    /// Returns the name of `--tags-field` if all lines so far have lacked that member.
+    fn unseen_tags_member(&self) -> Option<&str> {
+        if self.tag_forms.is_always_absent() { self.fields.tags_member.as_deref() } else { None }
+    }
+
+    /// Stores nothing if the name is probably misspelled, because tags cannot be added later.
+    fn refuse_unseen_tags_member(&mut self) -> Result<(), Failure> {
+        let Some(name) = self.unseen_tags_member() else { return Ok(()) };
+        let refusal = anyhow!(
+            "--tags-field: no line has the member {name:?}, so nothing was imported; correct the name, or leave out the flag"
+        );
+        if self.writer.discard_unless_begun() { Err(Failure::problem(refusal)) } else { Ok(()) }
     }
 
     /// Reports invalid input. Fails without `--salvage`.

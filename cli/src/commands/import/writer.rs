@@ -46,7 +46,7 @@ pub(super) struct Writer {
     /// Events that are not appended yet, the lengths of their atomic batches, and their size.
     waiting: Vec<Imported>,
     batches: Vec<usize>,
-    waiting_bytes: usize,
+    pub(super) waiting_bytes: usize,
     waiting_since: Option<Instant>,
     /// Reads the events that the journal already has, to compare them with the input.
     existing: Option<RecordIter<EventFraming>>,
@@ -128,6 +128,16 @@ impl Writer {
             ))),
             _ => Ok(true),
         }
+    }
+
+    /// Discards the added events if none is stored yet. Returns whether it has.
+    pub(super) fn discard_unless_begun(&mut self) -> bool {
+        if self.summary.count > 0 {
+            return false;
+        }
+        self.waiting.clear();
+        self.batches.clear();
+        true
     }
 
     /// Makes all events durable and closes the journal.
