@@ -65,6 +65,8 @@ pub enum Verify {
     ///
     /// The journal keeps its index in side files, and searches them without loading them. A bus, a session and a
     /// journal of opaque records treat this value like [`Tail`](Self::Tail).
+    ///
+    /// The searches of a [`View`](crate::View) cannot read files. Use selections instead, or `Tail` with `index_events`.
     Quick,
 }
 

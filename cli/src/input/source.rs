@@ -284,6 +284,10 @@ impl Source {
     /// invalid bytes, faults or lost events.
     pub(crate) fn indexed_if_sound(&self, verify: Verify) -> Option<IndexedInspection> {
         let Target::Journal(name) = &self.target else { return None };
+        // Building the whole index would cost more than reading the events in order.
+        if strandline::tools::side_files(&*self.disk, name).is_empty() {
+            return None;
+        }
         let indexed =
             IndexedInspection::new(self.disk.clone(), name.clone(), verify, strandline::random_seed())
                 .ok()?;

@@ -10,7 +10,7 @@ pub(crate) enum Verified {
     All,
     /// The newest segment, and only both ends of each older one if the command needs no more
     Tail,
-    /// As few as possible, so that the size of the journal hardly matters
+    /// As few as the index files or the earlier backup allow
     Quick,
 }
 

@@ -178,7 +178,7 @@ impl<F: Framing> View<F> {
         }
         segment.events = Some(Arc::new(index));
         if segment.file.take().is_some() {
-            segment.side.was_bad = true;
+            segment.side.rebuilds = segment.side.rebuilds.saturating_add(1);
             segment.side.indexed_bytes = Some(0);
         }
         debug_assert!(segment.unindexed().is_empty(), "a build completes the index");

@@ -364,7 +364,7 @@ impl View<EventFraming> {
     /// Returns the first event in `from..to` that matches the filter.
     ///
     /// # Panics
-    /// Panics if the view has no index of events.
+    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
     #[must_use]
     pub fn first_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
         self.matches(filter.into(), from, to).next().map(|found| found.place())
@@ -373,7 +373,7 @@ impl View<EventFraming> {
     /// Returns the last event in `from..to` that matches the filter.
     ///
     /// # Panics
-    /// Panics if the view has no index of events.
+    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
     #[must_use]
     pub fn last_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
         self.matches(filter.into(), from, to).next_back().map(|found| found.place())
@@ -383,7 +383,7 @@ impl View<EventFraming> {
     /// [`EventDraft::lost`](crate::EventDraft::lost). A range never continues into the next segment.
     ///
     /// # Panics
-    /// Panics if the view has no index of events.
+    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
     #[must_use]
     pub fn first_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
         let (from, to) = (from.max(self.first()), to.min(self.written_end()));
@@ -413,7 +413,7 @@ impl View<EventFraming> {
     /// older. If the oldest events are missing, no event counts as older unless a mark proves that they were.
     ///
     /// # Panics
-    /// Panics if the view has no index of events.
+    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
     #[must_use]
     pub fn first_since(&self, oldest: Timestamp, now: Timestamp) -> Seq {
         let latest_missing = self.segments().next().and_then(|segment| segment.latest_before);
@@ -441,7 +441,7 @@ impl View<EventFraming> {
     /// set the time of an event.
     ///
     /// # Panics
-    /// Panics if the view has no index of events.
+    /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
     #[must_use]
     pub fn first_between(&self, from: Seq, to: Seq, times: &Range<Timestamp>) -> Option<Range<Seq>> {
         let (from, to) = (from.max(self.first()), to.min(self.written_end()));

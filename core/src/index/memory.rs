@@ -10,6 +10,9 @@ use super::file::{IndexFile, IndexFileId};
 use super::sections::{Section, Tier};
 use crate::{Framing, ReadRequest};
 
+/// An index stays in memory after this many rebuilds. Otherwise, a search on a failing disk would never end.
+const REBUILDS_MAX: u8 = 2;
+
 /// Reads one tier of an index file into memory. It needs no access to the journal.
 #[derive(Debug)]
 pub struct TierLoad {
@@ -67,6 +70,12 @@ impl<F: Framing> View<F> {
         next
     }
 
+    /// Returns a clone that a program can keep without keeping the indexes of later segments in memory.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self { sealed: None, ..self.clone() }
+    }
+
     /// Takes a loaded tier, unless its file is no longer in use.
     pub fn add_tier(&mut self, load: TierLoad) {
         let file = self.segment_mut(load.file.segment).and_then(|segment| segment.file.as_mut());
@@ -81,8 +90,7 @@ impl<F: Framing> View<F> {
     /// Lets a file that was just written replace the index of a sealed segment in memory.
     pub(crate) fn use_index_file(&mut self, file: IndexFile) {
         let Some(segment) = self.sealed_mut(file.id().segment) else { return };
-        // If the disk cannot return the new file either, a search would rebuild the index for ever.
-        if !segment.side.was_bad && file.body.describes_all_of(segment) {
+        if segment.side.rebuilds < REBUILDS_MAX && file.body.describes_all_of(segment) {
             segment.file = Some(Arc::new(file));
         }
         self.release_indexes();

@@ -41,8 +41,8 @@ pub(super) struct SideBytes {
     identities: Option<u64>,
     /// The bytes of the segment that its index file describes. 0 if the file has to be replaced in any case.
     pub(super) indexed_bytes: Option<u64>,
-    /// Whether a search has found that the index file is missing or invalid.
-    pub(super) was_bad: bool,
+    /// How often the index was rebuilt because its file was missing or invalid.
+    pub(super) rebuilds: u8,
 }
 
 /// Identifies the events of a segment by their numbers, their offsets and their checksums.

@@ -258,6 +258,7 @@ fn a_searched_condition_stays_decidable_while_newer_indexes_move_into_files() {
     let free = Condition::unmatched(Query::tagged("free"), Seq::ZERO);
     assert!(free.check(&journal.view()).is_err(), "an unsearched file must not count as no match");
     let searched = journal.search_sealed(Some(&free)).unwrap();
+    let _kept_by_the_program = journal.view();
     fill(&store, EVENTS + 1..6_001);
     journal.shared().tend_indexes();
     assert_eq!(searched.condition.as_ref().unwrap().check(&journal.view()), Ok(()));
@@ -307,4 +308,16 @@ fn an_index_that_ends_with_a_long_event_is_used() {
     bank.open().append(&[OwnedDraft::new("scanned", "/bank", vec![7; 1_100_000])]).unwrap();
     let view = bank.open().journal().unwrap().view();
     assert!(view.segments().all(|segment| segment.has_stored_index()));
+}
+
+#[test]
+fn an_index_stays_in_memory_only_if_its_new_file_is_bad_too() {
+    let bank = Bank::new();
+    let store = bank.open();
+    for sealed_in_files in [2, 0] {
+        bank.corrupt_indexes();
+        assert_eq!(load(&store, account()), events_of_account(EVENTS));
+        let view = store.journal().unwrap().view();
+        assert_eq!(view.segments().filter_map(|segment| segment.index_file()).count(), sealed_in_files);
+    }
 }

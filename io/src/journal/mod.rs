@@ -359,7 +359,7 @@ impl<F: Framing> Journal<F> {
     /// Returns a view of the current segments, and of the ends of the written and the durable records.
     #[must_use]
     pub fn view(&self) -> View<F> {
-        self.shared().try_lock().map_or_else(|_| empty_view(), |state| state.view().clone())
+        self.shared().try_lock().map_or_else(|_| empty_view(), |state| state.view().detached())
     }
 
     /// Returns the durable watermark: every record before it is durable.
