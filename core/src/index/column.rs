@@ -14,6 +14,8 @@ use super::sections::FromFile;
 
 /// The most slots in `Growing::recent`.
 const RECENT_MAX: usize = 4096;
+/// The number of columns for which a prefetch allocates room at once.
+const PREFETCHED_COLUMNS: usize = 64;
 
 /// The texts of one field. An event can have any number of them.
 #[derive(Clone, Debug)]
@@ -68,16 +70,28 @@ impl Column {
         }
     }
 
-    /// Reads the first byte of the entries that [`find`](Self::find) would search in each column.
+    /// Touches the bucket and the entries that [`find`](Self::find) would search in each column. Each step has its
+    /// own short loop, because the processor overlaps only loads that are a few instructions apart.
     pub(super) fn prefetch<'a>(columns: impl Iterator<Item = &'a Self>, text: &[u8]) {
-        let (mut hashed, mut all) = (None, 0);
+        let mut hashed: Vec<(&PackedColumn, u64)> = Vec::with_capacity(PREFETCHED_COLUMNS);
         for column in columns {
             let Self::Packed(column) = column else { continue };
-            let known = hashed.filter(|(seed, _)| *seed == column.seed);
-            let (_, hash) = *hashed.insert(known.unwrap_or_else(|| (column.seed, hash(column.seed, text))));
-            all ^= column.candidates(hash, None).and_then(<[u8]>::first).unwrap_or(&0);
+            let hash = match hashed.last() {
+                Some((previous, hash)) if previous.seed == column.seed => *hash,
+                _ => hash(column.seed, text),
+            };
+            hashed.push((column, hash));
         }
-        core::hint::black_box(all);
+        let mut touched = 0;
+        for (column, hash) in &hashed {
+            touched ^= column.first_byte_of_bucket(*hash);
+        }
+        let entries: Vec<&[u8]> =
+            hashed.iter().filter_map(|(column, hash)| column.candidates(*hash, None)).collect();
+        for entries in entries {
+            touched ^= entries.first().unwrap_or(&0) ^ entries.last().unwrap_or(&0);
+        }
+        core::hint::black_box(touched);
     }
 
     /// Packs the column of a segment with this number of events.

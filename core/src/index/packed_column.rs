@@ -68,11 +68,22 @@ impl PackedColumn {
         }
     }
 
+    /// Returns the offset of the bucket for a hash.
+    fn bucket_at(&self, hash: u64) -> usize {
+        bucket(hash, self.buckets.len() / BUCKET_LEN) * BUCKET_LEN
+    }
+
+    /// Returns 0 if the buckets are not in memory.
+    #[inline]
+    pub(super) fn first_byte_of_bucket(&self, hash: u64) -> u8 {
+        self.buckets.get(self.bucket_at(hash), 1, None).and_then(<[u8]>::first).copied().unwrap_or(0)
+    }
+
     /// Returns the entries among which a text with this hash is. `None` if the column certainly lacks it.
     pub(super) fn candidates<'a>(&'a self, hash: u64, fetched: FromFile<'a>) -> Option<&'a [u8]> {
         let field = |at: usize| self.buckets.get(at, 8, fetched)?.try_get_u64_le().ok();
         let first_entry = |bucket: usize| usize::try_from(field(bucket + 8)?).ok();
-        let bucket = bucket(hash, self.buckets.len() / BUCKET_LEN) * BUCKET_LEN;
+        let bucket = self.bucket_at(hash);
         if field(bucket)? & bits(hash) != bits(hash) {
             return None;
         }

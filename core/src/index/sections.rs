@@ -128,6 +128,7 @@ impl<'a> Fetched<'a> {
         self.first_miss.get()
     }
 
+    #[cold]
     fn get(&self, wanted: Range<usize>, section: &Range<usize>) -> Option<&'a [u8]> {
         let found = self.excerpts.iter().rev().find_map(|excerpt| {
             let start = wanted.start.checked_sub(excerpt.start)?;
