@@ -26,4 +26,8 @@ pub(super) fn probe(place: &Place, facts: &mut Facts) {
         note_answer(request, &head, &body, facts);
     }
     note_run(place, "strandline sub URL --tag a --after 0 --limit 2", &address, facts);
+    note_run(place, "strandline compact store --max-age 0s --dry-run --json", &address, facts);
+    let request = ("POST /v1/compact", JSON, r#"{"max_age_ms":0,"dry_run":true}"#);
+    let (head, body) = Answer::request(&address, request).finish();
+    note_answer(request, &head, &body, facts);
 }
