@@ -62,7 +62,7 @@ fn select(
     for _ in 0..STEPS_MAX {
         match cursor.poll(end) {
             SelectionStep::Event(frame) => {
-                found.push(EventFraming::decode(&frame).expect("it is verified").seq)
+                found.push(EventFraming::decode(&frame).expect("it is verified").seq);
             }
             SelectionStep::Plan => cursor.plan(end, journal.core.view_to_search())?,
             SelectionStep::Read(request) => {
