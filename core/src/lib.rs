@@ -126,7 +126,7 @@ pub mod side {
         Identify, Identity, IdentityBuilder, IdentityFilter, IdentityHead, IdentityTable,
     };
     pub use crate::index::{
-        Fingerprint, IndexFile, IndexFileId, IndexNeed, IndexedPrefix, SideFile, StoredIndex, TierLoad,
+        Fingerprint, IndexFile, IndexFileId, IndexNeed, IndexedPrefix, SideFile, StoredIndex, TierLoad, large,
     };
 }
 

@@ -7,6 +7,8 @@ use core::ops::Range;
 
 use bytes::{BufMut as _, Bytes};
 
+use super::large;
+
 /// The length of a block in the file. Only the last one can be shorter.
 pub(super) const BLOCK_LEN: usize = 512;
 const CHECKSUM_LEN: usize = 4;
@@ -23,12 +25,23 @@ pub(super) struct Blocks {
 }
 
 impl Blocks {
-    /// Returns the bytes of the file.
-    pub(super) fn encode(self, content: &[u8]) -> Vec<u8> {
-        let mut file = Vec::with_capacity(self.file_range(&(0..self.len)).end);
-        for (number, block) in content.chunks(CONTENT_LEN).enumerate() {
-            file.put_slice(block);
-            file.put_u32_le(self.checksum(number, block));
+    /// Returns the bytes of the file whose content consists of these parts.
+    pub(super) fn encode(self, parts: &[Bytes]) -> Vec<u8> {
+        let mut file = large::with_capacity(self.file_range(&(0..self.len)).end);
+        let mut block = Vec::with_capacity(CONTENT_LEN);
+        let mut left = self.len;
+        for mut part in parts.iter().map(|part| &part[..]) {
+            while !part.is_empty() {
+                let (taken, rest) = part.split_at(part.len().min(CONTENT_LEN - block.len()));
+                block.put_slice(taken);
+                left -= taken.len();
+                part = rest;
+                if block.len() == CONTENT_LEN || left == 0 {
+                    let checksum = self.checksum(file.len() / BLOCK_LEN, &block);
+                    file.append(&mut block);
+                    file.put_u32_le(checksum);
+                }
+            }
         }
         file
     }
@@ -52,7 +65,7 @@ impl Blocks {
     pub(super) fn verify(self, range: &Range<usize>, bytes: &[u8]) -> Option<Bytes> {
         let bytes = bytes.get(..self.file_range(range).len())?;
         let first = range.start / CONTENT_LEN;
-        let mut content = Vec::with_capacity(bytes.len());
+        let mut content = large::with_capacity(bytes.len());
         for (number, block) in (first..).zip(bytes.chunks(BLOCK_LEN)) {
             let (covered, checksum) = block.split_last_chunk()?;
             if self.checksum(number, covered) != u32::from_le_bytes(*checksum) {

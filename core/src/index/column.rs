@@ -8,12 +8,15 @@ use core::ops::Range;
 use hashbrown::HashTable;
 use siphasher::sip::SipHasher13;
 
+use super::large;
 use super::packed_column::PackedColumn;
 use super::positions::{Joined, List, Stored};
 use super::sections::FromFile;
 
 /// The most slots in `Growing::recent`.
 const RECENT_MAX: usize = 4096;
+/// The number of tables in `Growing::by_hash`.
+const TABLES: usize = 16;
 /// The number of columns for which a prefetch allocates room at once.
 const PREFETCHED_COLUMNS: usize = 64;
 
@@ -98,7 +101,8 @@ impl Column {
     pub(super) fn packed(&self, events: usize) -> Arc<PackedColumn> {
         match self {
             Self::Growing(column) => {
-                let hashes: Vec<_> = column.entries.iter().map(|entry| entry.hash).collect();
+                let mut hashes = large::with_capacity(column.entries.len());
+                hashes.extend(column.entries.iter().map(|entry| entry.hash));
                 let get = |id| {
                     let (text, earlier) = column.get(id)?;
                     Some((text, Joined { earlier, later: List::EMPTY, shift: events }))
@@ -115,13 +119,16 @@ impl Column {
 /// Packs two adjacent columns as one. The events of `later` get these positions. Unpacking `earlier` instead would
 /// take several times its memory.
 fn join(earlier: &PackedColumn, later: &Column, positions: Range<usize>) -> Arc<PackedColumn> {
-    let mut texts: Vec<&[u8]> = earlier.iter().map(|(text, _)| text).collect();
+    let mut texts = large::with_capacity(earlier.iter().count());
+    texts.extend(earlier.iter().map(|(text, _)| text));
     later.for_each_text(|(text, _)| {
         if earlier.find(text, None).is_none() {
+            large::reserve(&mut texts, 1);
             texts.push(text);
         }
     });
-    let hashes: Vec<u64> = texts.iter().map(|text| hash(earlier.seed, text)).collect();
+    let mut hashes = large::with_capacity(texts.len());
+    hashes.extend(texts.iter().map(|text| hash(earlier.seed, text)));
     let get = |id: usize| {
         let text = *texts.get(id)?;
         let earlier = earlier.find(text, None).unwrap_or(List::EMPTY);
@@ -138,8 +145,8 @@ pub(super) struct Growing {
     /// All texts without separators.
     bytes: Vec<u8>,
     entries: Vec<Entry>,
-    /// The indexes of `entries`, by the hash of the text.
-    by_hash: HashTable<u32>,
+    /// The indexes of `entries`, by the hash of the text. There are several tables, so that none becomes [`large`].
+    by_hash: Vec<HashTable<u32>>,
     /// The [`ending`] and the index of recently added texts. Most events repeat one of a few texts, and comparing
     /// a text is faster than hashing it. The ending selects the slot, which other texts can share.
     recent: Vec<(u64, u32)>,
@@ -187,7 +194,7 @@ impl Positions {
 
 impl Growing {
     const fn new(seed: u64) -> Self {
-        Self { seed, bytes: Vec::new(), entries: Vec::new(), by_hash: HashTable::new(), recent: Vec::new() }
+        Self { seed, bytes: Vec::new(), entries: Vec::new(), by_hash: Vec::new(), recent: Vec::new() }
     }
 
     fn push(&mut self, text: &[u8], at: usize) {
@@ -229,15 +236,19 @@ impl Growing {
             return id;
         }
         let (id, text) = (number(self.entries.len()), self.bytes.len()..self.bytes.len() + new.len());
+        large::reserve(&mut self.bytes, new.len());
+        large::reserve(&mut self.entries, 1);
         self.bytes.extend_from_slice(new);
         self.entries.push(Entry { text, hash, positions: Positions::Run(at..at) });
         let entries = &self.entries;
-        self.by_hash.insert_unique(hash, id, |id| entries.get(*id as usize).map_or(0, |entry| entry.hash));
+        self.by_hash.resize_with(TABLES, HashTable::new);
+        let table = self.by_hash.get_mut(table_of(hash)).expect("all tables exist");
+        table.insert_unique(hash, id, |id| entries.get(*id as usize).map_or(0, |entry| entry.hash));
         id
     }
 
     fn find(&self, hash: u64, wanted: &[u8]) -> Option<u32> {
-        self.by_hash.find(hash, |id| self.has_text(*id, wanted)).copied()
+        self.by_hash.get(table_of(hash))?.find(hash, |id| self.has_text(*id, wanted)).copied()
     }
 
     fn has_text(&self, id: u32, text: &[u8]) -> bool {
@@ -262,6 +273,12 @@ impl Growing {
         };
         Some((self.bytes.get(entry.text.clone())?, list))
     }
+}
+
+/// Selects a table by bits in the middle of the hash, because each table uses the lowest and the highest ones.
+fn table_of(hash: u64) -> usize {
+    let [_, _, middle, ..] = hash.to_be_bytes();
+    usize::from(middle) % TABLES
 }
 
 pub(super) fn number(count: usize) -> u32 {

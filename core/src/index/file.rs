@@ -48,21 +48,22 @@ impl Body {
         self.batches.encode(&mut parts);
 
         let mut stamp = crc32c::crc32c(&parts.numbers);
+        for section in parts.tiers.iter().flatten() {
+            stamp = crc32c::crc32c_append(stamp, section);
+        }
+        let len_of = |sections: &[Bytes]| sections.iter().map(Bytes::len).sum::<usize>();
+        let mut head = Vec::new();
+        head.put_u64_le(VERSION_3);
+        head.put_u64_le(stamp.into());
         for tier in &parts.tiers {
-            stamp = crc32c::crc32c_append(stamp, tier);
+            head.put_u64_le(len_of(tier) as u64);
         }
-        let mut content = Vec::new();
-        content.put_u64_le(VERSION_3);
-        content.put_u64_le(stamp.into());
-        for tier in &parts.tiers {
-            content.put_u64_le(tier.len() as u64);
-        }
-        content.put_slice(&parts.numbers);
-        assert_eq!(content.len(), HEAD_LEN, "each index has the same numbers");
-        for tier in parts.tiers {
-            content.put_slice(&tier);
-        }
-        Blocks { stamp, len: content.len() }.encode(&content)
+        head.put_slice(&parts.numbers);
+        assert_eq!(head.len(), HEAD_LEN, "each index has the same numbers");
+
+        let mut content = Vec::from([Bytes::from(head)]);
+        content.extend(parts.tiers.into_iter().flatten());
+        Blocks { stamp, len: len_of(&content) }.encode(&content)
     }
 
     /// Reads a whole file of the current version.

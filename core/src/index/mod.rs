@@ -7,6 +7,7 @@ mod column;
 mod events;
 mod file;
 pub(crate) mod identities;
+pub mod large;
 mod memory;
 pub(crate) mod missing;
 mod numbers;

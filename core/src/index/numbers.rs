@@ -8,6 +8,7 @@ use core::ops::Range;
 
 use bytes::{Buf as _, BufMut as _};
 
+use super::large;
 use super::sections::{Fields, FromFile, Parts, Section, Tier};
 
 /// The numbers of one block.
@@ -57,7 +58,10 @@ impl Numbers {
 
     pub(super) fn push(&mut self, number: u64) {
         match self {
-            Self::Growing(numbers) => numbers.push(number),
+            Self::Growing(numbers) => {
+                large::reserve(numbers, 1);
+                numbers.push(number);
+            }
             Self::Packed(_) => *self = Self::Growing(self.iter().chain([number]).collect()),
         }
     }

@@ -3,12 +3,12 @@
 //! A load asks every segment for its texts, and waits mostly for the memory. So one look at a bucket rules out
 //! nearly every absent text, and a rare text has its positions next to it.
 
-use alloc::vec;
 use alloc::vec::Vec;
 
 use bytes::{Buf as _, BufMut as _};
 
 use super::column::{hash, number};
+use super::large;
 use super::numbers::Packed;
 use super::positions::{Joined, List, Stored};
 use super::sections::{Fields, FromFile, Parts, Section, Tier};
@@ -18,6 +18,8 @@ const BUCKET_TEXTS: usize = 7;
 const BUCKET_LEN: usize = 16;
 /// The most positions that an entry has itself.
 const INLINE_MAX: u8 = 8;
+/// The most bytes that an entry has besides its text.
+const ENTRY_OVERHEAD_MAX: usize = 4 + 4 * INLINE_MAX as usize;
 /// Replaces a length or a count that follows in more bytes.
 const LONG: u8 = u8::MAX;
 
@@ -42,13 +44,17 @@ impl PackedColumn {
         get: impl Fn(usize) -> Option<(&'a [u8], Joined<'a>)>,
     ) -> Self {
         let (ends, sorted) = sort_into_buckets(hashes);
-        let (mut buckets, mut entries, mut positions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut buckets = large::with_capacity(ends.len() * BUCKET_LEN);
+        let mut entries = Vec::new();
+        let mut positions = Vec::new();
         let mut start = 0;
         for end in ends {
             let ids = sorted.get(core::mem::replace(&mut start, end)..end).unwrap_or_default();
-            buckets.put_u64_le(ids.iter().fold(0, |all, (_, hash)| all | bits(*hash)));
+            let own_hashes = ids.iter().filter_map(|id| hashes.get(*id as usize));
+            buckets.put_u64_le(own_hashes.fold(0, |all, hash| all | bits(*hash)));
             buckets.put_u64_le(entries.len() as u64);
-            for (text, list) in ids.iter().filter_map(|(id, _)| get(*id)) {
+            for (text, list) in ids.iter().filter_map(|id| get(*id as usize)) {
+                large::reserve(&mut entries, text.len() + ENTRY_OVERHEAD_MAX);
                 put_text(text, &mut entries);
                 put_list(&list, events, &mut entries, &mut positions);
             }
@@ -94,7 +100,7 @@ impl PackedColumn {
 
     /// Iterates over the texts and their events.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], List<'_>)> {
-        let mut entries = self.entries.whole();
+        let mut entries: &[u8] = self.entries.whole();
         core::iter::from_fn(move || self.take_entry(&mut entries, None))
     }
 
@@ -156,6 +162,7 @@ fn put_list(list: &Joined<'_>, events: usize, entries: &mut Vec<u8>, positions: 
             entries.put_u8(LONG);
             entries.put_u64_le(positions.len() as u64);
             entries.put_u32_le(number(list.len()));
+            large::reserve(positions, list.len());
             positions.extend(list.iter().map(number));
         }
     }
@@ -175,19 +182,23 @@ const fn bits(hash: u64) -> u64 {
     1 << (hash & 63) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63) | 1 << (hash >> 18 & 63)
 }
 
-/// Returns the end of each bucket, and the hashes with their indexes in the order of their buckets.
-fn sort_into_buckets(hashes: &[u64]) -> (Vec<usize>, Vec<(usize, u64)>) {
+/// Returns the end of each bucket, and the indexes of the hashes in the order of their buckets.
+fn sort_into_buckets(hashes: &[u64]) -> (Vec<usize>, Vec<u32>) {
     let buckets = hashes.len().div_ceil(BUCKET_TEXTS);
-    let (mut next, mut sorted) = (vec![0; buckets], vec![(0, 0); hashes.len()]);
+    let mut next = large::zeros(buckets);
+    let mut sorted = large::zeros(hashes.len());
     for hash in hashes {
         next.get_mut(bucket(*hash, buckets)).into_iter().for_each(|count| *count += 1);
     }
     next.iter_mut().fold(0, |start: usize, count| start + core::mem::replace(count, start));
     for (id, hash) in hashes.iter().enumerate() {
         let Some(at) = next.get_mut(bucket(*hash, buckets)) else { continue };
-        sorted.get_mut(*at).into_iter().for_each(|place| *place = (id, *hash));
+        if let Some(place) = sorted.get_mut(*at) {
+            *place = number(id);
+        }
         *at += 1;
     }
-    debug_assert!(sorted.is_sorted_by_key(|(_, hash)| bucket(*hash, buckets)), "each text is in its bucket");
+    let bucket_of = |id: &u32| hashes.get(*id as usize).map(|hash| bucket(*hash, buckets));
+    debug_assert!(sorted.is_sorted_by_key(bucket_of), "each text is in its bucket");
     (next, sorted)
 }

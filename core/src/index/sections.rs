@@ -65,7 +65,7 @@ impl Section {
     }
 
     /// Returns all bytes of a section that is in memory.
-    pub(super) fn whole(&self) -> &[u8] {
+    pub(super) fn whole(&self) -> &Bytes {
         match self {
             Self::Memory(bytes) => bytes,
             Self::File(_) => unreachable!("an index is read completely before it is joined or stored"),
@@ -145,7 +145,7 @@ impl<'a> Fetched<'a> {
 #[derive(Default)]
 pub(super) struct Parts {
     pub(super) numbers: Vec<u8>,
-    pub(super) tiers: Tiers<Vec<u8>>,
+    pub(super) tiers: Tiers<Vec<Bytes>>,
 }
 
 impl Parts {
@@ -160,7 +160,7 @@ impl Parts {
     }
 
     pub(super) fn section_of_known_len(&mut self, tier: Tier, section: &Section) {
-        tier.of(self.tiers.each_mut()).put_slice(section.whole());
+        tier.of(self.tiers.each_mut()).push(section.whole().clone());
     }
 }
 

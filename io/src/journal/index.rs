@@ -18,7 +18,7 @@ use crate::poisoned::Poisoned;
 use crate::sync::Locked as _;
 
 /// The default of [`EventJournal::set_index_cache_bytes`].
-const INDEX_CACHE_BYTES: usize = 32 << 20;
+const INDEX_CACHE_BYTES: usize = 24 << 20;
 
 /// The budget of a journal that searches its index in files.
 pub(crate) struct IndexMemory {
@@ -44,7 +44,7 @@ pub(super) struct Searched {
 }
 
 impl EventJournal {
-    /// Sets how many bytes of its index files the journal may keep in memory. The default is 32 MiB. A larger cache
+    /// Sets how many bytes of its index files the journal may keep in memory. The default is 24 MiB. A larger cache
     /// makes the loads of a large store faster. Without [`Verify::Quick`], the whole index is in memory anyway.
     pub fn set_index_cache_bytes(&self, bytes: usize) {
         let shared = self.shared();

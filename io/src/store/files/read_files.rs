@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use strandline_core::side::SideFile;
+use strandline_core::side::{SideFile, large};
 use strandline_core::{IoFailure, IoOperation, ReadRequest, SegmentId};
 
 use crate::disk::failure::failed;
@@ -67,13 +67,14 @@ impl Performer {
             None => self.file_to_read(ReadFile::Segment(request.segment))?,
         };
         let (_, file) = last.insert((request.segment, file));
-        self.read_from(file, request)
+        self.read_from(file, request.offset, vec![0; request.len])
     }
 
     /// Returns bytes of a segment's index file. After a failure it returns none, so that the index is rebuilt.
     pub(crate) fn read_index_blocks(&self, request: ReadRequest) -> Bytes {
         let file = self.file_to_read(ReadFile::Index(request.segment));
-        file.and_then(|file| self.read_from(&file, request)).unwrap_or_default()
+        let buffer = large::zeros(request.len);
+        file.and_then(|file| self.read_from(&file, request.offset, buffer)).unwrap_or_default()
     }
 
     /// Leaves the share of an index file to other files, until it is read again.
@@ -83,10 +84,8 @@ impl Performer {
         }
     }
 
-    fn read_from(&self, file: &DiskFile, request: ReadRequest) -> Result<Bytes, IoFailure> {
-        let mut bytes = vec![0; request.len];
-        let len =
-            read_full(&*self.disk, file, request.offset, &mut bytes).map_err(failed(IoOperation::Read))?;
+    fn read_from(&self, file: &DiskFile, offset: u64, mut bytes: Vec<u8>) -> Result<Bytes, IoFailure> {
+        let len = read_full(&*self.disk, file, offset, &mut bytes).map_err(failed(IoOperation::Read))?;
         bytes.truncate(len);
         Ok(bytes.into())
     }
