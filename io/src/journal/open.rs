@@ -53,7 +53,8 @@ impl EventJournal {
     pub(crate) fn open_in(directory: &Directory, verify: Verify) -> Result<Self, OpenError> {
         let config = Config { verify, ..Config::default() };
         let intent = Intent::new(Accepts::Nothing, true);
-        Ok(Self::open_for(directory, EVENT_JOURNAL, config, intent, Indexes::IfTagged)?.0)
+        let (journal, _report) = Self::open_for(directory, EVENT_JOURNAL, config, intent, Indexes::IfTagged)?;
+        Ok(journal)
     }
 }
 
