@@ -141,5 +141,5 @@ fn import_takes_the_source_and_the_tags_of_another_store() {
     import(r#"{"m":{"stream":7},"tags":[{}]}"#).fails(1, &["a list of texts"]);
     let stored: Value =
         place.run("cat", &["--source", "7"]).json().iter().map(|it| it["tags"].clone()).collect();
-    assert_eq!(stored, json!([["a", "b c"], ["one tag"], null, null, null]));
+    assert_eq!(stored, json!([["a", "b c"], ["one tag"], null, null]));
 }

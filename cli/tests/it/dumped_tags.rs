@@ -61,10 +61,8 @@ fn a_missing_member_is_reported_only_if_no_line_has_it() {
     place.feed("import", &["--tags-field", "t"], lines).succeeds();
     assert_eq!(stored(&place), [Value::Null, json!(["a"]), Value::Null]);
     assert!(place.feed("import", &["--tags-field", "x", "--dry-run"], lines).err.contains("--tags-field"));
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, lines).unwrap();
-    let misspelled = [file.path().to_str().unwrap(), "--tags-field", "x"];
-    place.run("import", &misspelled).fails(1, &["no line has the member \"x\"", "nothing was imported"]);
+    let misspelled = place.feed("import", &["--tags-field", "x"], lines);
+    misspelled.fails(1, &["no line has the member \"x\"", "nothing was imported"]);
     assert_eq!(stored(&place).len(), 3);
 }
 

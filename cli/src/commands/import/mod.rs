@@ -190,16 +190,21 @@ impl Import {
                 },
                 Step::Bad(place, bad) => self.skip(place, &bad)?,
                 Step::Unreadable { place, text, is_cut } => self.set_aside(place, text, is_cut)?,
+                Step::Pause if self.waits_for_tags() => {}
                 Step::Pause => self.writer.append()?,
                 Step::End => {
                     self.refuse_unseen_tags_member()?;
                     return self.batch.end_before(None).map_or(Ok(()), |refused| self.refuse(&refused));
                 }
             }
-            if self.unseen_tags_member().is_none() || self.writer.waiting_bytes >= UNTAGGED_BYTES_MAX {
+            if !self.waits_for_tags() {
                 self.writer.append_if_due()?;
             }
         }
+    }
+
+    fn waits_for_tags(&self) -> bool {
+        self.unseen_tags_member().is_some() && self.writer.waiting_bytes < UNTAGGED_BYTES_MAX
     }
 
     /// Returns the name of `--tags-field` if all lines so far have lacked that member.
