@@ -168,6 +168,14 @@ impl Readable for Scanned {
         cursor.after(after);
         cursor.before(before);
         let position = cursor.position(&self.history);
-        (position, self.indexed.select(cursor, from).map(|frame| frame.map(OwnedEvent::of_verified)))
+        let trimmed = self.indexed.inspection.view.trimmed();
+        let events = self.indexed.select(cursor, from).map(move |frame| match frame {
+            // The oldest files are missing, and no trim explains that.
+            Err(ReadError::Trimmed { first }) if trimmed < first => {
+                Err(ReadError::Lost { from: trimmed, to: first.previous() })
+            }
+            frame => frame.map(OwnedEvent::of_verified),
+        });
+        (position, events)
     }
 }

@@ -101,6 +101,21 @@ def test_a_task_waits_for_a_journal_that_does_not_exist_yet(reader, path):
     asyncio.run(main())
 
 
+def test_a_directory_without_a_journal_gets_a_warning(tmp_path, caplog):
+    strandline.open(tmp_path, read_only=True).close()
+    assert "has no journal yet" in caplog.text
+
+
+def test_a_missing_oldest_segment_is_a_loss_and_not_a_trim(path):
+    # The first tag begins a new segment.
+    append(path, Event("t", "/s"), EVENT)
+    segments(path)[0].unlink()
+    with strandline.open(path, read_only=True) as reader:
+        with pytest.raises(strandline.MissingEvents, match="events 1 to 1 are lost"):
+            reader.select()
+        assert len(reader.select(after=1)) == 1
+
+
 def test_a_missing_directory_is_not_created(path):
     with pytest.raises(strandline.StorageError):
         strandline.open(path, read_only=True)

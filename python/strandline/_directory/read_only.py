@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import time
 from collections.abc import Sequence
@@ -54,6 +55,9 @@ class ReadOnlyStore(LocalStore):
         self._stalled_at: str | None = None
         self._refresh()
         self._others = self._reader().others()
+        if not self._others and not any(file.endswith(".seg") for file in os.listdir(self._path)):
+            message = "%s has no journal yet, so reads return nothing; check the path, and that its volume is mounted"
+            logging.getLogger("strandline").warning(message, self._path)
 
     def __str__(self) -> str:
         return f"{self._name!r} in {self._path!r}"
