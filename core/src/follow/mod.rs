@@ -104,6 +104,8 @@ pub struct Follow<F: Framing> {
     /// Whether the history is from a saved position, and no manifest has confirmed it yet.
     is_unconfirmed: bool,
     returned: Option<Returned>,
+    /// Whether any record was returned, even if a trim has since removed the file that `returned` needs.
+    has_returned: bool,
     /// The highest trim for which the position was searched.
     checked_trim: Seq,
     /// Everything that is known about the files. `None` if it is stale.
@@ -162,6 +164,7 @@ impl<F: Framing> Follow<F> {
             history: manifest.and_then(|manifest| manifest.history.current()),
             is_unconfirmed: false,
             returned: None,
+            has_returned: false,
             checked_trim: Seq::ZERO,
             position: None,
             doubt: None,
@@ -369,7 +372,7 @@ impl<F: Framing> Follow<F> {
             self.idle_with = listed.manifest.clone().filter(|_| successor.is_none() && end >= self.next);
         }
         let short = Some(end).filter(|end| *end < self.next);
-        if position.audit.is_some() || (short.is_some() && self.returned.is_some()) {
+        if position.audit.is_some() || (short.is_some() && self.has_returned) {
             return Err(Setback::Obstacle(Obstacle::Replaced(short)));
         }
         Ok(Some(short.map_or(FollowStep::CaughtUp, FollowStep::PastEnd)))
@@ -410,6 +413,7 @@ impl<F: Framing> Follow<F> {
         let mut returned = unproven.unwrap_or(Returned::new(records.first(), before));
         returned.add(records.clone(), proven);
         (self.next, self.returned) = (records.end(), Some(returned));
+        self.has_returned = true;
         Ok(Some(FollowStep::Records(records)))
     }
 
