@@ -97,7 +97,7 @@ pub enum BusOpenError {
     },
     /// Opening the bus would drop events, because they exceed the size limit.
     #[error(
-        "journal `event-journal`: it has {bytes} bytes, but the limit of the bus leaves room for {bytes_max}, so events {first} to {last} would be dropped; raise the limit (`--max-size none`, `BusSettings::keep_all`), or drop them first with `strandline compact DIR --through {last}`"
+        "journal `event-journal`: it has {bytes} bytes, but the limit of the bus leaves room for {bytes_max}, so events {first} to {last} would be dropped; raise the limit (`--max-size none`, `BusSettings::keep_all`), or, if no query or decision needs them, drop them first with `strandline compact DIR --through {last}`"
     )]
     WouldDrop {
         /// The size of all events, in bytes.
