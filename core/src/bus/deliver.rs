@@ -89,9 +89,11 @@ impl EventBus {
         let recorded = self.recorded;
         let Some(subscription) = self.connected(connection) else { return Delivery::Ended };
         subscription.assert_invariants();
-        let (is_durable, is_recorded) = (subscription.is_durable(), subscription.is_recorded(recorded));
+        let is_durable = subscription.is_durable();
+        let is_recorded = subscription.is_recorded(recorded);
         let filter = Arc::clone(&subscription.filter);
         let Some(current) = &mut subscription.connection else { return Delivery::Ended };
+
         let limit = match current.phase {
             Phase::Live => events.durable_end(),
             Phase::Replaying { end, .. } => end,
@@ -103,11 +105,13 @@ impl EventBus {
                 return gap.map_or(Delivery::CaughtUp, Delivery::Gap);
             }
         };
+
         let step = current.cursor.next((&*filter).into(), limit, events);
         if !is_durable {
             let next = current.cursor.next_seq();
             subscription.move_to(next, Passed::Received);
         }
+
         match step {
             EventStep::Events(batch, last) => {
                 subscription.delivered = subscription.delivered.max(last);
@@ -167,7 +171,8 @@ impl super::Subscription {
     /// Reports events that cannot be read. Delivery continues after them.
     fn report_corrupt(&mut self, lost: Range<Seq>, count: Option<u64>) -> Delivery {
         debug_assert!(!lost.is_empty(), "a corrupt gap has events");
-        let (from, to) = (lost.start, lost.end.previous());
+        let from = lost.start;
+        let to = lost.end.previous();
         let gap = SubscriptionGap { from, to, count, reason: GapReason::Corrupt, resume_after: to };
         self.delivered = self.delivered.max(to);
         self.given.note_gap(&gap);

@@ -62,8 +62,12 @@ impl EventCursor {
 
     /// Skips the events before `seq`, also those that cannot be read.
     pub(super) fn skip_before(&mut self, seq: Seq) {
-        let corrupt = self.corrupt.take().map(|corrupt| corrupt.start.max(seq)..corrupt.end);
-        self.corrupt = corrupt.filter(|corrupt| !corrupt.is_empty());
+        if let Some(corrupt) = &mut self.corrupt {
+            corrupt.start = corrupt.start.max(seq);
+            if corrupt.is_empty() {
+                self.corrupt = None;
+            }
+        }
         self.cursor.skip_before(seq);
     }
 
@@ -74,6 +78,7 @@ impl EventCursor {
             if !dropped.is_empty() {
                 return EventStep::Dropped(dropped);
             }
+
             let from = self.cursor.next_seq();
             let lost = events.first_lost(from, limit);
             let limit = lost.as_ref().map_or(limit, |lost| lost.start);
@@ -86,6 +91,7 @@ impl EventCursor {
                 self.cursor.skip_before(lost.end);
                 return EventStep::Lost(lost);
             };
+
             if wanted.seq > from {
                 self.cursor.skip_to(wanted.seq, wanted.segment, wanted.offset);
             }
@@ -136,6 +142,7 @@ impl EventCursor {
         if events.first() > expected {
             return Ok(None);
         }
+
         let segment_end = events.segment_of(expected).map_or(expected.next(), SegmentView::end);
         let end = match error {
             ReadError::Corrupt { .. } => expected.next(),
@@ -152,6 +159,7 @@ impl EventCursor {
             },
             _ => return Err(error),
         };
+
         let is_first = self.corrupt.is_none();
         let start = self.corrupt.take().map_or(expected, |corrupt| corrupt.start);
         self.corrupt = Some(start..end);

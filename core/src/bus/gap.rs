@@ -156,7 +156,7 @@ impl ReplayWindow {
     /// Returns the first event that a subscriber needs if `last` is the last one that it processed. Returns `None`
     /// if the subscriber is ahead of the journal.
     pub(crate) fn start_after(&self, last: Seq) -> Option<Seq> {
-        (last < self.end || last == Seq::ZERO).then(|| last.next())
+        if last < self.end || last == Seq::ZERO { Some(last.next()) } else { None }
     }
 
     /// Decides how a subscriber gets the events starting at `from`. `unacknowledged` is the first event that
@@ -214,14 +214,20 @@ impl View<EventFraming> {
     pub(crate) fn first_possible_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<EventPlace> {
         let known = self.first_match(filter, from, to);
         let lost = self.first_lost(from, known.map_or(to, |place| place.seq));
-        lost.and_then(|lost| self.first_match(&Filter::all(), lost.start, lost.end)).or(known)
+        let Some(lost) = lost else { return known };
+        self.first_match(&Filter::all(), lost.start, lost.end).or(known)
     }
 
     /// Returns the last event in `from..to` that the filter may match.
     pub(crate) fn last_possible_match(&self, filter: &Filter, from: Seq, to: Seq) -> Option<Seq> {
-        let dropped = Some(self.first().min(to)).filter(|end| from < *end);
-        let unknown = self.last_lost(from, to).map(|lost| lost.end).or(dropped).map(Seq::previous);
-        self.last_match(filter, from, to).map(|place| place.seq).max(unknown)
+        let dropped_end = self.first().min(to);
+        let last_unknown = match self.last_lost(from, to) {
+            Some(lost) => Some(lost.end.previous()),
+            None if from < dropped_end => Some(dropped_end.previous()),
+            None => None,
+        };
+        let last_known = self.last_match(filter, from, to).map(|place| place.seq);
+        last_known.max(last_unknown)
     }
 
     /// Returns the written events to replay to a subscriber that processed all events up to `last`. 0 selects

@@ -1,4 +1,4 @@
-//! Decides whether an acknowledgement counts that names no connection.
+//! Decides whether to accept an acknowledgement that names no connection.
 //!
 //! Its sender may be an older connection, which knows nothing of what the newest one has missed. So it counts
 //! only for events that the newest connection was given. After a takeover, two subscribers may be running, so
@@ -35,8 +35,8 @@ impl AckRequest {
 }
 
 impl EventBus {
-    /// Reports that the newest connection of a subscription may be on another node. No acknowledgement
-    /// without a connection counts until the next one here, which is a takeover.
+    /// Reports that the newest connection of a subscription may be on another node. Until a subscriber connects
+    /// here again, the bus refuses acknowledgements that name no connection. The next connection is a takeover.
     #[doc(hidden)]
     pub fn handle_connected_elsewhere(&mut self, name: &str) {
         if let Some(subscription) = self.find(name).and_then(|id| self.subscriptions.get_mut(&id)) {
@@ -64,8 +64,8 @@ pub(super) struct Given {
 impl Given {
     /// Starts a connection whose subscriber has the events up to `last`. `None` if it starts with a gap.
     pub(super) fn note_connection(&mut self, was_open: bool, last: Option<Seq>) {
-        let (took_over, events) =
-            (was_open || self.is_elsewhere, self.events.as_ref().map(|_| VecDeque::new()));
+        let took_over = was_open || self.is_elsewhere;
+        let events = if self.events.is_some() { Some(VecDeque::new()) } else { None };
         *self = Self { is_elsewhere: false, took_over, last, events, gaps: None };
     }
 
@@ -89,22 +89,26 @@ impl Given {
     pub(super) fn note_gap(&mut self, gap: &SubscriptionGap) {
         // A gap in an empty journal starts after its `resume_after`.
         let from = gap.from.min(gap.resume_after);
-        self.gaps = Some((self.gaps.map_or(from, |(earlier, _)| earlier.min(from)), gap.resume_after));
+        let earliest = self.gaps.map_or(from, |(earlier, _)| earlier.min(from));
+        self.gaps = Some((earliest, gap.resume_after));
     }
 
     pub(super) fn note_acknowledged(&mut self, sequence: Seq) {
-        self.gaps = self.gaps.filter(|(_, end)| sequence < *end);
+        if self.gaps.is_some_and(|(_, end)| sequence >= end) {
+            self.gaps = None;
+        }
     }
 }
 
 impl Subscription {
     /// Checks an acknowledgement without a connection. The rules for all acknowledgements apply too.
     pub(super) fn check_given(&self, sequence: Seq) -> Result<(), AcknowledgeError> {
-        let (subscription, &Given { is_elsewhere, took_over, last, ref events, gaps }) =
-            (self.id, &self.given);
+        let subscription = self.id;
+        let Given { is_elsewhere, took_over, last, ref events, gaps } = self.given;
         if is_elsewhere {
             return Err(AcknowledgeError::NotGiven { subscription, sequence });
         }
+
         let covers_gap = self.gap.is_some_and(|gap| sequence.next() >= gap.end);
         if sequence <= self.acknowledged && !covers_gap {
             // A repetition skips nothing.
@@ -113,6 +117,7 @@ impl Subscription {
         if took_over && gaps.is_some_and(|(from, _)| sequence >= from) {
             return Err(AcknowledgeError::GapAfterTakeover { subscription, sequence });
         }
+
         let is_listed = events.as_ref().is_some_and(|events| events.contains(&sequence));
         if Some(sequence) <= last || is_listed || gaps.is_some_and(|(_, end)| sequence == end) {
             return Ok(());

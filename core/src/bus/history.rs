@@ -22,23 +22,27 @@ impl EventBus {
     }
 
     /// Stops reporting and checking histories. The nodes of a cluster have the same events in different
-    /// directories. A node gets lost events back from the log, so those who had not reached them need no gap.
+    /// directories. A node gets lost events back from the log, so subscribers that had not reached them
+    /// need no gap.
     #[doc(hidden)]
     pub fn ignore_history(&mut self) {
-        if !core::mem::take(&mut self.history).has_new_loss {
+        let history = core::mem::take(&mut self.history);
+        if !history.has_new_loss {
             return;
         }
+
         for subscription in self.subscriptions.values_mut().filter(|found| found.connection.is_none()) {
             let from = subscription.resume_from.get();
-            if subscription.gap.take_if(|gap| gap.reason == GapReason::PastEnd && gap.from == from).is_some()
-            {
+            let is_for_loss = |gap: RecordedGap| gap.reason == GapReason::PastEnd && gap.from == from;
+            if subscription.gap.is_some_and(is_for_loss) {
+                subscription.gap = None;
                 subscription.touch(Unrecorded::Everything);
                 self.urgent = true;
             }
         }
     }
 
-    /// Returns whether the position in a request belongs to another history, or has lost its successors.
+    /// Returns whether the position in a request belongs to another history, or events after it were lost.
     pub(super) fn is_foreign(
         &self,
         request: &SubscribeRequest,
@@ -47,12 +51,20 @@ impl EventBus {
         events: &View<EventFraming>,
     ) -> bool {
         let Some(position) = request.last_sequence.max(request.received) else { return false };
-        // A stored subscription gets this gap when the bus opens. Any other subscriber must not get it again and again.
-        let is_told =
-            followed.map_or(position.next() >= events.durable_end(), |id| self.history() == Some(id));
+        let stored = known.and_then(|id| self.subscriptions.get(&id));
+
+        // A stored subscription gets the gap for lost events when the bus opens. Any other subscriber gets it here,
+        // unless its history or position shows that it is past the loss.
+        let is_told = match followed {
+            Some(id) => self.history() == Some(id),
+            None => position.next() >= events.durable_end(),
+        };
         let has_loss = events.check_files(position.next()..OPEN_END, Trims::Reported).is_err();
-        match (followed, known.and_then(|id| self.subscriptions.get(&id))) {
-            (_, None) if has_loss && !is_told && !request.starts_over() => true,
+        if stored.is_none() && has_loss && !is_told && !request.starts_over() {
+            return true;
+        }
+
+        match (followed, stored) {
             (Some(followed), _) => !self.shares_history(followed, position),
             (None, Some(subscription)) => subscription.was_never_given(position, &self.history),
             (None, None) => false,
@@ -66,26 +78,29 @@ impl Subscription {
     /// events.
     fn was_never_given(&self, position: Seq, history: &History) -> bool {
         let left_at = self.history.and_then(|id| history.shared_end(id));
+        if left_at.is_some_and(|at| position > Seq::ZERO && position >= at) {
+            return true;
+        }
         let is_unknown = position > self.delivered && position >= self.known_end;
-        left_at.is_some_and(|at| position > Seq::ZERO && position >= at)
-            || is_unknown && history.branch_points().any(|at| self.acknowledged < at && at <= position)
+        is_unknown && history.branch_points().any(|at| self.acknowledged < at && at <= position)
     }
 
     /// Returns the first number that was reused since the subscriber last connected, unless a gap reports it.
     pub(super) fn unreported_branch(&self, history: &History) -> Option<Seq> {
-        let left_at = self.history.map_or_else(|| history.branch_points().min(), |id| history.shared_end(id));
-        left_at.filter(|_| self.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd))
+        if self.has_past_end_gap() {
+            return None;
+        }
+        match self.history {
+            Some(id) => history.shared_end(id),
+            None => history.branch_points().min(),
+        }
     }
 
     /// Notes that a subscriber connects in the history `current`.
-    pub(super) fn enter_history(&mut self, current: Option<HistoryId>, is_foreign: bool) {
+    pub(super) fn enter_history(&mut self, current: Option<HistoryId>) {
         if self.history != current {
             self.history = current;
             self.touch(Unrecorded::Everything);
-        }
-        if is_foreign {
-            // The report of an earlier gap must not settle the new one.
-            self.reported_gap = None;
         }
     }
 
@@ -102,10 +117,15 @@ impl Subscription {
         reused_from: Option<Seq>,
         events: &View<EventFraming>,
     ) {
-        let (first, end) = (events.first(), events.durable_end());
+        let first = events.first();
+        let end = events.durable_end();
         let reach = self.after_gap();
         let is_current = self.history.is_some() && self.history == history.current();
-        if let Some(reused) = reused_from.filter(|reused| reach > *reused && !is_current) {
+
+        if let Some(reused) = reused_from
+            && reach > reused
+            && !is_current
+        {
             let from = self.gap.map_or(first, |gap| gap.from.min(first));
             self.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
             self.resume_from.rewind(reused.max(first));
@@ -122,9 +142,11 @@ impl Subscription {
             });
             self.touch(Unrecorded::Everything);
         }
+
         // Deliveries are not recorded. So the subscriber may have any event of the history that it followed.
-        if self.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd) {
-            self.known_end = self.history.and_then(|id| history.shared_end(id)).unwrap_or(Seq::ZERO).min(end);
+        if !self.has_past_end_gap() {
+            let shared_end = self.history.and_then(|id| history.shared_end(id));
+            self.known_end = shared_end.unwrap_or(Seq::ZERO).min(end);
         }
     }
 }

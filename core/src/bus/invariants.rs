@@ -8,7 +8,7 @@ use super::subscription::Phase;
 use super::{EventBus, Subscription, Unrecorded};
 
 impl EventBus {
-    /// Visits all subscriptions, so only steps that do so anyway call it.
+    /// Checks all subscriptions. To keep debug builds fast, call it only from steps that visit them all anyway.
     pub(super) fn assert_invariants(&self) {
         if !cfg!(debug_assertions) {
             return;
@@ -35,6 +35,7 @@ impl Subscription {
         }
         assert!(self.is_durable() || self.unrecorded == Unrecorded::Nothing, "a record needs a name");
         assert_eq!(self.state.is_connected(), self.connection.is_some(), "the state shows the connection");
+
         let Some(connection) = &self.connection else { return };
         let phase = connection.phase;
         assert_eq!(connection.number, self.latest_connection, "only the newest connection is open");

@@ -206,11 +206,12 @@ impl EventBus {
         urgency: Urgency,
     ) -> Result<Acknowledged, AcknowledgeError> {
         self.check_acknowledgement(ack)?;
-        let (id, sequence) = (ack.connection.subscription, ack.sequence);
+        let id = ack.connection.subscription;
         let subscription =
             self.subscriptions.get_mut(&id).ok_or(AcknowledgeError::Unknown { subscription: id })?;
+
         let before = subscription.resume_from.get();
-        let acknowledged = subscription.acknowledge(sequence, wall);
+        let acknowledged = subscription.acknowledge(ack.sequence, wall);
         subscription.assert_invariants();
         let after = subscription.resume_from.get();
         self.note_resume_position(before, after);
@@ -230,12 +231,13 @@ impl EventBus {
         } else if subscription.latest_connection != number {
             return Err(AcknowledgeError::TakenOver { subscription: id, connection: number, sequence });
         }
+
         if !subscription.may_acknowledge(sequence) {
             let delivered = subscription.delivered;
-            return Err(match subscription.has_unreported_gap() {
-                true => AcknowledgeError::GapNotDelivered { subscription: id, sequence, delivered },
-                false => AcknowledgeError::NeverDelivered { subscription: id, sequence, delivered },
-            });
+            if subscription.has_unreported_gap() {
+                return Err(AcknowledgeError::GapNotDelivered { subscription: id, sequence, delivered });
+            }
+            return Err(AcknowledgeError::NeverDelivered { subscription: id, sequence, delivered });
         }
         Ok(subscription.name.as_deref())
     }
@@ -328,10 +330,12 @@ impl EventBus {
     #[must_use]
     pub fn next_deadline(&self, now: Monotonic, events: &View<EventFraming>) -> Option<Monotonic> {
         let observe = self.observe_at(now, events);
-        let age = self.config.retention.age_ms_max.filter(|_| self.trim.is_none());
-        let expiry = age.and_then(|age| self.ages.next_expiry(now, age));
         // In a small journal, events are retained at any age.
-        let expiry = expiry.filter(|_| self.compacts_from.is_some());
+        let can_expire = self.trim.is_none() && self.compacts_from.is_some();
+        let expiry = match self.config.retention.age_ms_max {
+            Some(age) if can_expire => self.ages.next_expiry(now, age),
+            _ => None,
+        };
         let freed = self.frees_segment.then_some(now);
         [observe, expiry, self.record_by, freed].into_iter().flatten().min()
     }
@@ -341,8 +345,8 @@ impl EventBus {
     /// the event.
     #[must_use]
     pub fn awaits_events(&self, events: &View<EventFraming>) -> bool {
-        let ages = self.config.retention.age_ms_max.is_some();
-        ages && self.observe_at(Monotonic::default(), events).is_none()
+        let has_age_limit = self.config.retention.age_ms_max.is_some();
+        has_age_limit && self.observe_at(Monotonic::default(), events).is_none()
     }
 
     /// Returns the next request, or `None` if the bus has none.
@@ -353,7 +357,8 @@ impl EventBus {
                 self.note_requested(&record);
                 return Some(BusRequest::Record { id: self.requested, payload: record.encode() });
             }
-            (self.urgent, self.record_by) = (false, None);
+            self.urgent = false;
+            self.record_by = None;
             self.note_all_requested();
         }
         self.next_trim()
@@ -381,16 +386,20 @@ impl EventBus {
         for subscription in self.subscriptions.values_mut().filter(|known| known.record > recorded) {
             subscription.touch(Unrecorded::Everything);
         }
+
         self.records.retain(|record| matches!(record, Record::Removed(_)));
-        self.shared.record_again().for_each(|record| self.records.push_front(record));
+        for record in self.shared.record_again() {
+            self.records.push_front(record);
+        }
         self.records.extend([Record::NextId(self.next_id), Record::EventsEnd(self.events_end)]);
         self.records.extend(self.removed.drain(..).map(|(_, id)| Record::Removed(id)));
+
         self.refused = self.requested;
         self.snapshot = SnapshotProgress::default();
         if let Some(trim) = &mut self.trim {
-            // An operator may need this trim to make room. If the bus crashes before it has recorded the gaps, it finds
-            // them again when it opens, but without their counts.
-            trim.after = (trim.reason == TrimReason::Requested).then_some(recorded);
+            // A requested trim does not wait for the refused records, because an operator may need it to make room.
+            // If the bus crashes before it has recorded the gaps, the next opening finds them without their counts.
+            trim.after = if trim.reason == TrimReason::Requested { Some(recorded) } else { None };
         }
         self.urgent = false;
         self.record_by = Some(now.after(RETRY_MS));
@@ -459,8 +468,8 @@ impl EventBus {
 
     /// Returns when the ages of events must be updated next. An empty journal needs no update.
     fn observe_at(&self, now: Monotonic, events: &View<EventFraming>) -> Option<Monotonic> {
-        let (first, end) = (events.first(), events.durable_end());
-        if first < end { self.ages.observe_at(now, end) } else { None }
+        let end = events.durable_end();
+        if events.first() < end { self.ages.observe_at(now, end) } else { None }
     }
 
     fn record_soon(&mut self, now: Monotonic, urgency: Urgency) {
@@ -477,31 +486,35 @@ impl EventBus {
         if let Some(record) = self.records.pop_front() {
             return Some(record);
         }
-        self.subscriptions
-            .values()
-            .find_map(Subscription::to_record)
-            .or_else(|| self.shared.next_record(self.events_end))
+        if let Some(record) = self.subscriptions.values().find_map(Subscription::to_record) {
+            return Some(record);
+        }
+        self.shared.next_record(self.events_end)
     }
 
     fn note_requested(&mut self, record: &Record) {
         let id = match record {
             Record::Subscription(recorded) => recorded.id,
             Record::Position { id, .. } => *id,
-            Record::Removed(id) => return self.removed.push((self.requested, *id)),
+            Record::Removed(id) => {
+                self.removed.push((self.requested, *id));
+                return;
+            }
             Record::NextId(_) | Record::EventsEnd(_) | Record::Applied { .. } | Record::Outside { .. } => {
                 return;
             }
         };
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
-            (subscription.unrecorded, subscription.record) = (Unrecorded::Nothing, self.requested);
+            subscription.unrecorded = Unrecorded::Nothing;
+            subscription.record = self.requested;
         }
     }
 
     /// Returns the subscription of a connection, unless another connection took over.
     fn connected(&mut self, connection: ConnectionId) -> Option<&mut Subscription> {
         let subscription = self.subscriptions.get_mut(&connection.subscription)?;
-        let current = subscription.connection.as_ref();
-        current.is_some_and(|current| current.number == connection.number).then_some(subscription)
+        let current = subscription.connection.as_ref()?;
+        if current.number == connection.number { Some(subscription) } else { None }
     }
 }
 

@@ -49,10 +49,13 @@ impl Subscription {
             let from = from.unwrap_or(to).min(to);
             let needed = events.possible_matches(&self.filter, from, to);
             let needs_gap = needed.any() || waits_for_gap;
+
             if from < to && needs_gap {
-                self.cover_with_gap(from, to, needed, (events, wall));
+                self.cover_with_gap(from, to, needed, events, wall);
             }
-            if let Some(connection) = self.connection.as_mut().filter(|it| it.cursor.next_seq() < to) {
+            if let Some(connection) = &mut self.connection
+                && connection.cursor.next_seq() < to
+            {
                 // A new cursor ignores the answer to an outstanding read, whose file may be gone.
                 connection.cursor = EventCursor::new(to);
             }
@@ -72,12 +75,16 @@ impl Subscription {
     /// Returns the first event that may match and is not in the count of the gap. A report covers acknowledged
     /// events too, such as those that the subscriber has requested again.
     pub(super) fn uncounted_from(&self) -> Seq {
-        self.gap.map(|gap| gap.end).filter(|end| *end <= self.acknowledged).unwrap_or(self.after_gap())
+        match self.gap {
+            Some(gap) if gap.end <= self.acknowledged => gap.end,
+            _ => self.after_gap(),
+        }
     }
 
     /// Returns whether a subscriber that has processed all events up to `last` needs none of this gap.
     pub(super) fn has_passed(&self, gap: RecordedGap, last: Seq) -> bool {
-        last.next() >= if self.unmatched.end == gap.end { self.unmatched.start } else { gap.end }
+        let needed_end = if self.unmatched.end == gap.end { self.unmatched.start } else { gap.end };
+        last.next() >= needed_end
     }
 
     /// Returns whether the subscriber gets events before it has confirmed its gap.
@@ -93,12 +100,14 @@ impl Subscription {
         from: Seq,
         to: Seq,
         needed: Matches,
-        (events, wall): (&View<EventFraming>, Timestamp),
+        events: &View<EventFraming>,
+        wall: Timestamp,
     ) {
         let empty = RecordedGap { from, end: from, count: Some(0), reason: GapReason::Expired };
         let added = events.possible_matches(&self.filter, from.min(self.uncounted_from()), to);
         self.gap = Some(self.gap.unwrap_or(empty).grown(to, added.exact()));
         self.touch(Unrecorded::Everything);
+
         let start = match events.last_possible_match(&self.filter, from, to) {
             Some(last) => last.next(),
             None if self.unmatched.end == from => self.unmatched.start,
@@ -106,13 +115,15 @@ impl Subscription {
         };
         debug_assert!(start <= to, "the unmatched events end with the gap");
         self.unmatched = start..to;
+
         let is_receiving = self.is_receiving();
         if let Some(connection) = &mut self.connection {
             // Use the cursor and not `delivered`, because an older connection may have received more events.
             let next = from.max(connection.cursor.next_seq());
             let unseen = events.possible_matches(&self.filter, next, to);
             // The next report of an unconfirmed gap repeats all of it.
-            let (from, more) = if is_receiving { (next, unseen) } else { (from, added) };
+            let from = if is_receiving { next } else { from };
+            let more = if is_receiving { unseen } else { added };
             if more.any() {
                 let before =
                     connection.undelivered.unwrap_or(Undelivered { from, lost: Some(0), reported: None });
@@ -124,6 +135,7 @@ impl Subscription {
             }
             connection.phase = Phase::GapDue;
         }
+
         if needed.any() {
             self.change(Trigger::RetentionPasses, wall);
         }

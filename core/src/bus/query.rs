@@ -9,8 +9,7 @@ use super::gap::{GapReason, SubscriptionGap};
 use crate::cursor::ReadError;
 use crate::framing::Batch;
 use crate::{
-    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, SegmentView, Seq, Tags, Timestamp,
-    Trims, View,
+    Event, EventFraming, Filter, IoFailure, OPEN_END, Query, ReadRequest, Seq, Tags, Timestamp, Trims, View,
 };
 
 /// Selects past events by their numbers, a filter and their timestamps.
@@ -88,13 +87,17 @@ impl QueryCursor {
     /// Creates a cursor. It returns no event that becomes durable later.
     #[must_use]
     pub fn new(query: EventQuery, events: &View<EventFraming>) -> Self {
-        let (first, end) = (events.first(), events.durable_end());
-        let from = query
-            .after
-            .map_or(events.trimmed().max(events.origin()), |after| after.next().max(events.origin()));
-        let past_end = (from > end).then(|| gap(GapReason::PastEnd, first..end, None));
-        let end = query.before.map_or(end, |before| before.min(end));
-        Self { by: query.filter.clone().into(), query, cursor: EventCursor::for_query(from), end, past_end }
+        let durable_end = events.durable_end();
+        let requested = query.after.map_or(events.trimmed(), Seq::next);
+        let from = requested.max(events.origin());
+        let end = query.before.map_or(durable_end, |before| before.min(durable_end));
+        let past_end = if from > durable_end {
+            Some(gap(GapReason::PastEnd, events.first()..durable_end, None))
+        } else {
+            None
+        };
+        let by = query.filter.clone().into();
+        Self { query, by, cursor: EventCursor::for_query(from), end, past_end }
     }
 
     /// Selects the events with a query in place of the filter. Polls can then return empty batches.
@@ -127,23 +130,8 @@ impl QueryCursor {
         }
         loop {
             let from = self.cursor.next_seq();
-            let limit = match self.query.times.as_ref().filter(|_| from >= events.first()) {
-                None => self.end,
-                Some(times) => {
-                    let range = events.first_between(from, self.end, times).unwrap_or(self.end..self.end);
-                    // A lost event has the time of the one before it, but may be as late as the next one.
-                    let mut start = range.start;
-                    while let Some(lost) = events.last_lost(from, start).filter(|lost| lost.end == start) {
-                        start = lost.start;
-                    }
-                    self.cursor.skip_before(start);
-                    range.end
-                }
-            };
-            // An intersection of frequent tags takes long. So the caller can release its lock after each segment.
-            let pause =
-                events.segment_of(self.cursor.next_to_read()).filter(|_| self.by.as_filter().is_none());
-            let pause = pause.map(SegmentView::end).filter(|end| *end < limit);
+            let limit = self.skip_to_times(from, events);
+            let pause = self.pause_before(limit, events);
             match self.cursor.next((&self.by).into(), pause.unwrap_or(limit), events) {
                 EventStep::Events(batch, _) => return QueryStep::Events(batch),
                 EventStep::Read(request) => return QueryStep::Read(request),
@@ -166,6 +154,37 @@ impl QueryCursor {
                 EventStep::End => self.cursor.skip_before(limit),
             }
         }
+    }
+
+    /// Skips to the next range of events that may have the query's timestamps. Returns the end of that range.
+    fn skip_to_times(&mut self, from: Seq, events: &View<EventFraming>) -> Seq {
+        let Some(times) = &self.query.times else { return self.end };
+        if from < events.first() {
+            // The dropped events are reported first.
+            return self.end;
+        }
+
+        let range = events.first_between(from, self.end, times).unwrap_or(self.end..self.end);
+        // The placeholder of a lost event has the time of the event before it. Its real time may be as late as that
+        // of the next event, so the lost events just before the range belong to it.
+        let mut start = range.start;
+        while let Some(lost) = events.last_lost(from, start)
+            && lost.end == start
+        {
+            start = lost.start;
+        }
+        self.cursor.skip_before(start);
+        range.end
+    }
+
+    /// Returns the event at which the search pauses, if that is before `limit`. An intersection of frequent tags
+    /// takes long, so the caller gets a chance to release its lock after each segment.
+    fn pause_before(&self, limit: Seq, events: &View<EventFraming>) -> Option<Seq> {
+        if self.by.as_filter().is_some() {
+            return None;
+        }
+        let segment_end = events.segment_of(self.cursor.next_to_read())?.end();
+        if segment_end < limit { Some(segment_end) } else { None }
     }
 
     /// Takes the result of the last [`QueryStep::Read`]. Returns `Ok(Some(_))` if the read found corrupt

@@ -79,15 +79,16 @@ pub(crate) enum Record {
     Removed(SubscriptionId),
     /// The exclusive end of the durable events.
     EventsEnd(Seq),
-    /// The same, from a bus that has the changes of its cluster up to `place`. Earlier `Outside` records
-    /// count only if `has_outside`.
+    /// The exclusive end of the durable events of a node, which has applied its cluster's changes up to `place`.
+    /// Earlier `Outside` records count only if `has_outside` is true.
     Applied {
         end: Seq,
         place: LogPlace,
         joined_in: Option<HistoryId>,
         has_outside: bool,
     },
-    /// A subscription changes without the cluster, which may know it or not.
+    /// A subscription changes while the bus runs without its cluster. `is_known` tells whether the cluster may
+    /// have a subscription of this name.
     Outside {
         name: Box<str>,
         is_known: bool,
@@ -119,7 +120,9 @@ impl Record {
             }
             Self::Applied { end, place, joined_in, has_outside } => {
                 SCHEMA_2.put_header(EVENTS_END_2, &mut out);
-                [*end, place.position, place.first].iter().for_each(|number| out.put_u64_le(number.get()));
+                out.put_u64_le(end.get());
+                out.put_u64_le(place.position.get());
+                out.put_u64_le(place.first.get());
                 out.put_u32_le(place.checksum);
                 out.put_u8((*has_outside).into());
                 out.put_u64_le(joined_in.map_or(NULL, |history| history.0));
@@ -135,31 +138,38 @@ impl Record {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SbeError> {
         let known = [NEXT_ID, SUBSCRIPTION, POSITION, REMOVED, EVENTS_END, OUTSIDE];
-        let (known, mut block, mut rest) = SCHEMA.open(bytes, &known)?;
-        match known {
+        let (template, mut block, mut rest) = SCHEMA.open(bytes, &known)?;
+        match template {
             NEXT_ID => Ok(Self::NextId(block.u64("nextId")?)),
             SUBSCRIPTION => Recorded::decode(&mut block, &mut rest).map(Self::Subscription),
             POSITION => {
-                let (id, acknowledged, resume_from) =
-                    (id(&mut block)?, seq(&mut block, "acknowledged")?, seq(&mut block, "resume_from")?);
+                let id = id(&mut block)?;
+                let acknowledged = seq(&mut block, "acknowledged")?;
+                let resume_from = seq(&mut block, "resume_from")?;
                 Ok(Self::Position { id, acknowledged, resume_from })
             }
             EVENTS_END => {
                 let end = seq(&mut block, "end")?;
-                let mut applied = || {
-                    let (position, first) = (seq(&mut block, "position")?, seq(&mut block, "first")?);
-                    let place = LogPlace { position, first, checksum: block.u32("checksum")? };
-                    let has_outside = block.u8("hasOutside")? != 0;
-                    let joined_in = Some(block.u64("joinedIn")?).filter(|id| *id != NULL).map(HistoryId);
-                    Ok::<_, SbeError>(Self::Applied { end, place, joined_in, has_outside })
-                };
-                Ok(applied().unwrap_or(Self::EventsEnd(end)))
+                // Only the record of a node has more fields.
+                Ok(Self::decode_applied(end, &mut block).unwrap_or(Self::EventsEnd(end)))
             }
             OUTSIDE => {
-                Ok(Self::Outside { is_known: block.u8("isKnown")? != 0, name: rest.text("name")?.into() })
+                let is_known = block.u8("isKnown")? != 0;
+                let name = rest.text("name")?.into();
+                Ok(Self::Outside { name, is_known })
             }
             _ => Ok(Self::Removed(id(&mut block)?)),
         }
+    }
+
+    fn decode_applied(end: Seq, block: &mut Fields<'_>) -> Result<Self, SbeError> {
+        let position = seq(block, "position")?;
+        let first = seq(block, "first")?;
+        let checksum = block.u32("checksum")?;
+        let has_outside = block.u8("hasOutside")? != 0;
+        let joined_in = non_null(block.u64("joinedIn")?).map(HistoryId);
+        let place = LogPlace { position, checksum, first };
+        Ok(Self::Applied { end, place, joined_in, has_outside })
     }
 }
 
@@ -185,15 +195,19 @@ impl Recorded {
     }
 
     fn decode(block: &mut Fields<'_>, rest: &mut Fields<'_>) -> Result<Self, SbeError> {
-        let (id, acknowledged, resume_from) =
-            (id(block)?, seq(block, "acknowledged")?, seq(block, "resume_from")?);
+        let id = id(block)?;
+        let acknowledged = seq(block, "acknowledged")?;
+        let resume_from = seq(block, "resume_from")?;
         let since = Timestamp::from_millis(block.i64("since")?);
         let presence = Presence::of(block.u8("presence")?)?;
+
         let reason = reason_of(block.u8("gapReason")?)?;
-        let (from, end) = (seq(block, "gapFrom")?, seq(block, "gapEnd")?);
-        let count = Some(block.u64("gapCount")?).filter(|count| *count != NULL);
+        let from = seq(block, "gapFrom")?;
+        let end = seq(block, "gapEnd")?;
+        let count = non_null(block.u64("gapCount")?);
         let gap = reason.map(|reason| RecordedGap { from, end, count, reason });
-        let history = block.u64("history").ok().filter(|id| *id != NULL).map(HistoryId);
+
+        let history = block.u64("history").ok().and_then(non_null).map(HistoryId);
         let (name, filter) = get_filter(rest)?;
         Ok(Self { id, name, filter, acknowledged, resume_from, presence, since, gap, history })
     }
@@ -265,6 +279,10 @@ pub(crate) fn put_group<'a>(texts: impl ExactSizeIterator<Item = &'a str>, out: 
     for text in texts.take(usize::from(LEN_MAX)) {
         put_data(text.as_bytes(), out);
     }
+}
+
+const fn non_null(value: u64) -> Option<u64> {
+    if value == NULL { None } else { Some(value) }
 }
 
 fn seq(block: &mut Fields<'_>, field: &'static str) -> Result<Seq, SbeError> {

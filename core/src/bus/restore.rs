@@ -29,7 +29,7 @@ pub struct Restore {
     complete_at: BTreeMap<SubscriptionId, Seq>,
     /// The number of the newest placeholder for a lost record.
     lost_at: Seq,
-    /// The newest number at which the records were copied, or have lost their end.
+    /// The newest branch point of the journal `subscriptions`. It branches when it is copied or loses its end.
     branched_at: Seq,
     has_lost_names: bool,
     shared: Box<Shared>,
@@ -61,6 +61,7 @@ impl Restore {
             self.lost_at = seq;
             return Ok(());
         }
+
         let too_high = Err(RestoreError { seq, cause: SbeError::TooHigh("id of a subscription") });
         match Record::decode(payload).map_err(|cause| RestoreError { seq, cause })? {
             Record::NextId(next) if next >= COUNTER_END => return too_high,
@@ -83,10 +84,16 @@ impl Restore {
             }
             Record::EventsEnd(end) => self.events_end = end,
             Record::Applied { end, place, joined_in, has_outside } => {
-                (self.events_end, self.shared.place, self.shared.joined_in) = (end, Some(place), joined_in);
-                self.shared.outside.retain(|_, _| has_outside);
+                self.events_end = end;
+                self.shared.place = Some(place);
+                self.shared.joined_in = joined_in;
+                if !has_outside {
+                    self.shared.outside.clear();
+                }
             }
-            Record::Outside { name, is_known } => _ = self.shared.outside.insert(name, is_known),
+            Record::Outside { name, is_known } => {
+                self.shared.outside.insert(name, is_known);
+            }
         }
         Ok(())
     }
@@ -96,11 +103,12 @@ impl Restore {
     /// subscriber has connected in the current history. So the call can be repeated after a crash.
     #[doc(hidden)]
     pub fn set_history(&mut self, history: History, reused_from: Option<Seq>) {
-        (self.history, self.reused_from) = (history, reused_from);
+        self.history = history;
+        self.reused_from = reused_from;
     }
 
-    /// Takes the manifest of the journal `subscriptions`, whose history branches where it has lost its end. A lost
-    /// record may have had the gap for reused numbers, or a whole subscription.
+    /// Takes the manifest of the journal `subscriptions`, which shows whether that journal has lost its newest
+    /// records. A lost record may have contained a whole subscription, or a gap for reused numbers.
     #[doc(hidden)]
     pub fn set_own_manifest(&mut self, manifest: &Manifest) {
         self.branched_at = manifest.history.branch_points().last().unwrap_or_default();
@@ -134,45 +142,71 @@ impl Restore {
         base + milliseconds % (CONNECTIONS_PER_RECORD / 2)
     }
 
+    /// Creates a subscription from its record, and compares it with the history and the events.
+    fn restore_subscription(
+        &self,
+        recorded: Recorded,
+        wall: Timestamp,
+        events: &View<EventFraming>,
+    ) -> Subscription {
+        let complete_at = self.complete_at.get(&recorded.id);
+        let is_before_loss = complete_at.is_some_and(|at| *at < self.lost_at);
+        let is_before_branch = complete_at.is_some_and(|at| *at < self.branched_at);
+        let mut subscription = Subscription::restored(recorded, RecordId::default());
+
+        // A lost record may have contained the gap for an earlier branch of the events. If the events have a new
+        // branch too, the branch of the records comes from a copy, which has lost no record.
+        let may_lack_gap = is_before_loss || is_before_branch && self.reused_from.is_none();
+        let earlier = if may_lack_gap { subscription.unreported_branch(&self.history) } else { None };
+        let reused_from = self.reused_from.into_iter().chain(earlier).min();
+        if is_before_loss || is_before_branch {
+            // Record the subscription again, so that the next opening trusts it. By then, an operator may have
+            // moved its position.
+            subscription.touch(Unrecorded::Everything);
+        }
+
+        subscription.fit_to_history(&self.history, reused_from, events);
+        subscription.fit_to_journal(wall, events);
+        subscription
+    }
+
     /// Starts the bus with these events. A subscription gets a gap if it needs dropped events or is ahead of
     /// the journal.
     #[must_use]
     pub fn start(
-        self,
+        mut self,
         config: BusConfig,
         now: Monotonic,
         wall: Timestamp,
         events: &View<EventFraming>,
     ) -> EventBus {
-        let (stated_end, newest_connection) = (self.events_end(), self.first_connection(wall));
+        let stated_end = self.events_end();
+        let newest_connection = self.first_connection(wall);
+
         let mut names: BTreeMap<Box<str>, SubscriptionId> = BTreeMap::new();
         let mut subscriptions = BTreeMap::new();
-        let (mut recorded_bytes, mut records) = (0, VecDeque::new());
-        for (id, recorded) in self.subscriptions.into_iter().rev() {
-            if *names.entry(recorded.name.clone()).or_insert(id) != id {
+        let mut recorded_bytes = 0;
+        let mut records = VecDeque::new();
+        let newest_first = core::mem::take(&mut self.subscriptions).into_iter().rev();
+        for (id, recorded) in newest_first {
+            let owner = *names.entry(recorded.name.clone()).or_insert(id);
+            if owner != id {
                 // A newer subscription has the name, so the record of this removal is lost.
                 records.push_back(Record::Removed(id));
                 continue;
             }
-            let mut subscription = Subscription::restored(recorded, RecordId::default());
-            let is_before = |place| self.complete_at.get(&id).is_some_and(|at| *at < place);
-            // A copy branches the events too, and has lost nothing.
-            let may_lack =
-                is_before(self.lost_at) || is_before(self.branched_at) && self.reused_from.is_none();
-            let earlier = subscription.unreported_branch(&self.history).filter(|_| may_lack);
-            let reused_from = self.reused_from.into_iter().chain(earlier).min();
-            if is_before(self.lost_at.max(self.branched_at)) {
-                // A new complete record ends the doubt, before an operator can move the position.
-                subscription.touch(Unrecorded::Everything);
-            }
-            subscription.fit_to_history(&self.history, reused_from, events);
-            subscription.fit_to_journal(wall, events);
+            let subscription = self.restore_subscription(recorded, wall, events);
             recorded_bytes += subscription.record_bytes();
             subscriptions.insert(id, subscription);
         }
-        // The end of the lost history would look like a new loss at each opening.
-        let new_end = self.reused_from.map(|_| stated_end.min(events.durable_end()));
-        records.extend(new_end.map(Record::EventsEnd));
+
+        let mut events_end = stated_end;
+        if self.reused_from.is_some() {
+            // Replace the recorded end of the lost history, which would look like a new loss at each opening.
+            events_end = stated_end.min(events.durable_end());
+            records.push_back(Record::EventsEnd(events_end));
+        }
+
         let mut bus = EventBus {
             config,
             history: self.history,
@@ -191,7 +225,7 @@ impl Restore {
             refused: RecordId::default(),
             removed: alloc::vec::Vec::new(),
             trim: None,
-            events_end: new_end.unwrap_or(stated_end),
+            events_end,
             opened_end: Some(events.durable_end()),
             compacts_from: None,
             frees_segment: false,
@@ -207,11 +241,13 @@ impl Restore {
 impl Subscription {
     /// Compares the restored position with the existing events, and adds a gap if they do not match.
     pub(super) fn fit_to_journal(&mut self, wall: Timestamp, events: &View<EventFraming>) {
-        let (first, end) = (events.first(), events.durable_end());
+        let first = events.first();
+        let end = events.durable_end();
         if self.state == super::lifecycle::SubscriptionState::Suspended && self.since > wall {
             // The clock was ahead when the state was recorded.
             self.since = wall;
         }
+
         if self.resume_from.get() > end {
             // The journal lost events and reuses their numbers. The subscriber must not skip the new events
             // with these numbers.
@@ -222,6 +258,7 @@ impl Subscription {
             self.delivered = self.acknowledged;
             self.touch(Unrecorded::Everything);
         }
+
         self.move_to(first, Passed::Dropped(events, wall));
         assert!(self.after_gap() >= first, "a gap covers the needed events that are gone");
         assert!(self.resume_from.get() <= end.max(first), "a restored position skips no future event");

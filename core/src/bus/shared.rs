@@ -17,8 +17,10 @@ use super::{
 };
 use crate::{EventFraming, Filter, History, HistoryId, Seq, Timestamp, View};
 
-/// The place is recorded at least after this number of records or bytes. A killed node reads these again.
-const UNRECORDED_MAX: (usize, usize) = (32, 4 << 20);
+/// The bus records its place after at most this many records of the log. After a crash, a node reads them again.
+const UNRECORDED_RECORDS_MAX: usize = 32;
+/// The same limit for the total size of these records, in bytes.
+const UNRECORDED_BYTES_MAX: usize = 4 << 20;
 
 /// A position that gives a subscriber a [`GapReason::PastEnd`] gap on each node.
 const PAST_END: Seq = Seq::new(1 << 62);
@@ -66,14 +68,16 @@ pub(super) struct Shared {
     pub(super) place: Option<LogPlace>,
     /// The names that were changed without the cluster, and whether the cluster may know each.
     pub(super) outside: BTreeMap<Box<str>, bool>,
-    /// If the log lacks the place: the subscriptions that may have missed changes, and that no other node has
-    /// shared yet.
+    /// The subscriptions that may have missed changes, for example because the log no longer has `place`. A name
+    /// stays here until another node shares its version, or this node shares its own.
     doubts: Option<BTreeSet<Box<str>>>,
     /// The history in which the bus last joined.
     pub(super) joined_in: Option<HistoryId>,
     /// The history of the directory, which a node does not report.
     pub(super) history: History,
+    /// Whether changes come from the log.
     is_attached: bool,
+    /// Whether the place has to be recorded.
     is_due: bool,
     /// The records and bytes since the place was recorded.
     unrecorded: (usize, usize),
@@ -82,14 +86,19 @@ pub(super) struct Shared {
 impl Shared {
     /// Returns the record of the place if it is due. It must follow the records of all changes.
     pub(super) fn next_record(&mut self, end: Seq) -> Option<Record> {
-        let place = self.place.filter(|_| self.is_due)?;
-        (self.is_due, self.unrecorded) = (false, (0, 0));
+        if !self.is_due {
+            return None;
+        }
+        let place = self.place?;
+        self.is_due = false;
+        self.unrecorded = (0, 0);
         Some(Record::Applied { end, place, joined_in: self.joined_in, has_outside: !self.outside.is_empty() })
     }
 
     /// Makes the place due if it has moved. Returns whether it is due.
     pub(super) const fn record_place(&mut self) -> bool {
-        self.is_due |= self.unrecorded.0 > 0;
+        let (records, _bytes) = self.unrecorded;
+        self.is_due |= records > 0;
         self.is_due
     }
 
@@ -115,8 +124,8 @@ impl EventBus {
         self.shared.place
     }
 
-    /// Returns the event number from which a bus without a place must read the changes. One without
-    /// subscriptions may have lost their files.
+    /// Returns the event number from which a bus without a place must read the changes. A bus without
+    /// subscriptions reads all changes, because it may have lost their files.
     #[doc(hidden)]
     #[must_use]
     pub fn lacks_changes_from(&self) -> Seq {
@@ -129,25 +138,30 @@ impl EventBus {
         self.shared.is_attached = false;
     }
 
-    /// Notes that later changes come from the log. If it lacks the place, `resumes_at` is the event number
-    /// from which its changes count, and the versions of other nodes replace the subscriptions unless
-    /// `is_newest`. Returns whether the bus should wait for these versions. Even a bus without subscriptions
-    /// should: it would take a known subscriber for a new one, which starts at the end.
+    /// Notes that later changes come from the log.
+    ///
+    /// `resumes_at` is set if the log no longer has the recorded place. It is the event number from which the
+    /// changes in the log count. Unless this node `is_newest`, it may then have missed changes, and the versions of
+    /// other nodes replace its subscriptions.
+    ///
+    /// Returns whether the bus should wait for these versions. Even a bus without subscriptions should wait.
+    /// Otherwise, it would treat a known subscriber as a new one, which starts at the end.
     pub(crate) fn attach(&mut self, resumes_at: Option<Seq>, is_newest: bool) -> bool {
         let shared = &mut self.shared;
         let may_lack = resumes_at.is_some() && !is_newest;
         let has_doubts = may_lack && shared.place.is_some() && !self.names.is_empty();
-        (shared.is_attached, shared.doubts) =
-            (true, has_doubts.then(|| self.names.keys().cloned().collect()));
+        shared.is_attached = true;
+        shared.doubts = if has_doubts { Some(self.names.keys().cloned().collect()) } else { None };
         if let Some(first) = resumes_at {
-            (shared.place, shared.is_due) = (Some(LogPlace { first, ..LogPlace::default() }), true);
+            shared.place = Some(LogPlace { first, ..LogPlace::default() });
+            shared.is_due = true;
         }
         may_lack
     }
 
-    /// Notes that the log has more events than the bus. So a gap past its end that it gave without the cluster
-    /// may only have resulted from that, and the version of another node replaces the subscription. Returns
-    /// whether there is such a gap.
+    /// Notes that the log has more events than the bus. While the bus ran alone, it may have recorded a
+    /// [`GapReason::PastEnd`] gap only because it lacked these events. So another node's version replaces each
+    /// subscription that has such a gap and that the cluster may know. Returns whether there is one.
     pub(crate) fn doubt_past_ends(&mut self) -> bool {
         let is_known = |name: &str| self.shared.outside.get(name) == Some(&true);
         let names = self.names.keys().filter(|name| self.is_past_end(name) && is_known(name));
@@ -172,13 +186,17 @@ impl EventBus {
     pub(crate) fn adopt_history(&mut self, continues: bool, log_start: Seq) {
         let Some(current) = self.history.current() else { return };
         let before = self.shared.joined_in.replace(current);
-        // A copy from an earlier release has no place. It continues the log if it is newer.
+        // A copy from an earlier release has recorded no place. It continues the log if it was made after the log
+        // began.
         let continues =
             continues || before.is_none() && self.history.branch_points().all(|at| at > log_start);
         self.shared.is_due |= before != Some(current);
         self.shared.history = self.history.clone();
-        for own in self.subscriptions.values_mut().filter(|own| continues && own.history == before) {
-            own.enter_history(Some(current), false);
+
+        if continues {
+            for own in self.subscriptions.values_mut().filter(|own| own.history == before) {
+                own.enter_history(Some(current));
+            }
         }
     }
 
@@ -189,29 +207,31 @@ impl EventBus {
 
     /// Lets a subscriber get a gap if a restore has reused its number since it last connected to any node.
     pub(crate) fn check_reused(&self, request: &mut SubscribeRequest) {
-        let own = request.name.as_deref().and_then(|name| self.subscriptions.get(&self.find(name)?));
-        let left_at = own.and_then(|own| match own.history {
+        let Some(name) = &request.name else { return };
+        let Some(own) = self.find(name).and_then(|id| self.subscriptions.get(&id)) else { return };
+        let Some(position) = stated_position(request) else { return };
+        let left_at = match own.history {
             Some(followed) => self.shared.history.shared_end(followed),
             None => self.shared.history.branch_points().filter(|at| own.acknowledged < *at).min(),
-        });
-        let position = request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO);
-        if left_at.is_some() && position >= left_at {
+        };
+        if left_at.is_some_and(|at| position >= at) {
             request.last_sequence = Some(PAST_END);
         }
     }
 
     /// Corrects the request of a subscriber whose position comes from a server that ran alone, and so may name
-    /// other events. It continues at the stored position. Without one, it gets a gap. `end` is the end of the
-    /// events.
+    /// other events. The subscriber continues at the stored position, or gets a gap if there is none. `end` is
+    /// the end of the events.
     #[doc(hidden)]
     pub fn distrust_position(&self, request: &mut SubscribeRequest, end: Seq) {
-        let position = request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO);
-        let Some((name, position)) = request.name.as_deref().zip(position) else { return };
+        let Some(name) = &request.name else { return };
+        let Some(position) = stated_position(request) else { return };
         match self.find(name) {
             None => request.last_sequence = Some(PAST_END),
-            // Other subscribers acknowledge only with their position.
+            // In the other mode, the position is the only acknowledgement, so it has to stay.
             Some(_) if position < end && request.ack_mode == AckMode::Explicit => {
-                (request.last_sequence, request.received) = (None, None);
+                request.last_sequence = None;
+                request.received = None;
             }
             Some(_) => {}
         }
@@ -219,8 +239,8 @@ impl EventBus {
 
     /// Returns whether a subscription has a [`GapReason::PastEnd`] gap.
     pub(crate) fn is_past_end(&self, name: &str) -> bool {
-        let gap = self.find(name).and_then(|id| self.subscriptions.get(&id)?.gap);
-        gap.is_some_and(|gap| gap.reason == GapReason::PastEnd)
+        let own = self.find(name).and_then(|id| self.subscriptions.get(&id));
+        own.is_some_and(Subscription::has_past_end_gap)
     }
 
     fn step_to_share(&self, name: &str) -> Step {
@@ -229,8 +249,12 @@ impl EventBus {
         };
         // The resume position depends on the retention of this node, so it is not shared.
         let after = if self.is_past_end(name) { PAST_END } else { own.acknowledged };
-        let step = if self.shared.outside.contains_key(name) { Step::Replace } else { Step::Merge };
-        step(Filter::clone(&own.filter), after)
+        let filter = Filter::clone(&own.filter);
+        if self.shared.outside.contains_key(name) {
+            Step::Replace(filter, after)
+        } else {
+            Step::Merge(filter, after)
+        }
     }
 
     /// Notes a connection, if it can change more than an acknowledgement does. `end` is the end of the
@@ -252,7 +276,8 @@ impl EventBus {
     }
 
     fn record_outside(&mut self, name: &str, is_known: bool) {
-        if self.shared.outside.insert(name.into(), is_known) != Some(is_known) {
+        let before = self.shared.outside.insert(name.into(), is_known);
+        if before != Some(is_known) {
             self.records.push_back(Record::Outside { name: name.into(), is_known });
         }
     }
@@ -264,22 +289,30 @@ impl EventBus {
 
     /// Returns whether the bus has the changes of a record already.
     pub(crate) fn has_applied(&self, place: LogPlace) -> bool {
-        let applied = self.shared.place.filter(|_| self.shared.is_attached);
-        applied.is_some_and(|applied| place.position <= applied.position || place.first < applied.first)
+        if !self.shared.is_attached {
+            return false;
+        }
+        let Some(applied) = self.shared.place else { return false };
+        place.position <= applied.position || place.first < applied.first
     }
 
     /// Notes that all steps of a record are applied. Returns whether the bus has something to record.
     pub(crate) fn note_applied(&mut self, place: LogPlace, has_changes: bool, bytes: usize) -> bool {
         let shared = &mut self.shared;
-        // The doubts are not recorded. With the old place, they return after a crash.
+        // Doubts are not recorded. So the bus keeps its old place while it has any, and finds them again after a crash.
         if shared.is_attached && shared.doubts.is_none() {
-            let (records, bytes) = (shared.unrecorded.0 + 1, shared.unrecorded.1.saturating_add(bytes));
-            (shared.place, shared.unrecorded) = (Some(place), (records, bytes));
-            shared.is_due |= has_changes || records >= UNRECORDED_MAX.0 || bytes >= UNRECORDED_MAX.1;
+            let (unrecorded_records, unrecorded_bytes) = &mut shared.unrecorded;
+            *unrecorded_records += 1;
+            *unrecorded_bytes = unrecorded_bytes.saturating_add(bytes);
+            let is_at_limit =
+                *unrecorded_records >= UNRECORDED_RECORDS_MAX || *unrecorded_bytes >= UNRECORDED_BYTES_MAX;
+            shared.place = Some(place);
+            shared.is_due |= has_changes || is_at_limit;
         }
-        let records = has_changes || shared.is_due;
-        self.urgent |= records;
-        records
+
+        let must_record = has_changes || shared.is_due;
+        self.urgent |= must_record;
+        must_record
     }
 
     /// Applies one step. Only the rules that all nodes share can refuse it.
@@ -293,6 +326,7 @@ impl EventBus {
             self.keep_own_version(name, &step, at);
             return Ok(());
         }
+
         let is_doubted = self.shared.doubts.as_ref().is_some_and(|doubts| doubts.contains(name));
         let unknown = || ChangeRefused::UnknownName(name.into());
         match step {
@@ -303,27 +337,38 @@ impl EventBus {
                 self.force_acknowledge(at.wall, id, sequence, at.events).map_err(ChangeRefused::Acknowledge)
             }
             Step::Refuse(sequence) => {
-                let (subscription, end) = (self.find(name).ok_or_else(unknown)?, at.place.first);
+                let subscription = self.find(name).ok_or_else(unknown)?;
+                let end = at.place.first;
                 Err(ChangeRefused::Acknowledge(AcknowledgeError::PastEnd { subscription, sequence, end }))
             }
-            Step::Remove => self.remove(name).then_some(()).ok_or_else(unknown),
+            Step::Remove => {
+                let existed = self.remove(name);
+                if existed { Ok(()) } else { Err(unknown()) }
+            }
             Step::Connect(filter, after) => self.connect_at(name, filter, after, at),
             Step::Merge(filter, after) => {
-                self.shared.doubts.iter_mut().for_each(|doubts| _ = doubts.remove(name));
-                let replaces = is_doubted && self.named(name).is_some_and(|own| own.connection.is_none());
-                self.merge(name, (filter, after), replaces, at)
+                if let Some(doubts) = &mut self.shared.doubts {
+                    doubts.remove(name);
+                }
+                if is_doubted && self.named(name).is_some_and(|own| own.connection.is_none()) {
+                    self.replace(name, filter, after, at)
+                } else {
+                    self.merge(name, filter, after, at)
+                }
             }
-            Step::Replace(filter, after) => self.merge(name, (filter, after), true, at),
+            Step::Replace(filter, after) => self.replace(name, filter, after, at),
         }
     }
 
     /// Ignores a step for a subscription that was changed without the cluster.
     fn keep_own_version(&mut self, name: &str, step: &Step, at: Applying<'_>) {
-        // A copy of the directory has the same version, and must not share it again.
-        if at.is_own && matches!(step, Step::Replace(..)) || *step == self.step_to_share(name) {
+        let is_own_version = at.is_own && matches!(step, Step::Replace(..));
+        // If a copy of this directory has shared the same version, this node must not share it again.
+        if is_own_version || *step == self.step_to_share(name) {
             self.shared.outside.remove(name);
         } else {
-            self.record_outside(name, true);
+            let is_known = true;
+            self.record_outside(name, is_known);
         }
     }
 
@@ -331,22 +376,35 @@ impl EventBus {
         self.subscriptions.get_mut(self.names.get(name)?)
     }
 
+    /// Gives a subscription exactly this filter and position. If an acknowledgement is not enough for that, the
+    /// subscription is removed and created again.
+    fn replace(
+        &mut self,
+        name: &str,
+        filter: Filter,
+        after: Seq,
+        at: Applying<'_>,
+    ) -> Result<(), ChangeRefused> {
+        if let Some(own) = self.named(name) {
+            let can_stay = *own.filter == filter && own.gap.is_none() && can_advance(own, after, at);
+            if !can_stay {
+                self.remove(name);
+            }
+        }
+        self.merge(name, filter, after, at)
+    }
+
+    /// Creates a subscription, or advances the existing one to `after`.
     fn merge(
         &mut self,
         name: &str,
-        (filter, after): (Filter, Seq),
-        replaces: bool,
+        filter: Filter,
+        after: Seq,
         at: Applying<'_>,
     ) -> Result<(), ChangeRefused> {
-        let reaches = |own: &Subscription| (own.acknowledged..at.place.first).contains(&after);
-        if replaces
-            && self.named(name).is_some_and(|own| *own.filter != filter || own.gap.is_some() || !reaches(own))
-        {
-            self.remove(name);
-        }
         match self.named(name) {
             None => self.create_at(&SubscribeRequest::durable(name).filter(filter), after, at),
-            Some(own) if reaches(own) && after > own.acknowledged => {
+            Some(own) if can_advance(own, after, at) && after > own.acknowledged => {
                 self.apply_step(name, Step::Acknowledge(after), at)
             }
             Some(_) => Ok(()),
@@ -362,16 +420,19 @@ impl EventBus {
         at: Applying<'_>,
     ) -> Result<(), ChangeRefused> {
         check_request(request).map_err(ChangeRefused::Subscribe)?;
-        let (name, end) = (request.name.as_deref().unwrap_or_default(), at.place.first);
+        let name = request.name.as_deref().unwrap_or_default();
+        let end = at.place.first;
         if self.find(name).is_none() {
             self.create_suspended(at.wall, request, after.min(end.previous()), at.events);
         }
+
         let current = self.shared.history.current();
-        self.named(name).into_iter().for_each(|own| own.enter_history(current, false));
-        if let Some(own) = self.named(name).filter(|_| after >= end) {
+        let Some(own) = self.named(name) else { return Ok(()) };
+        own.enter_history(current);
+        if after >= end {
             let from = at.events.first().min(own.gap.map_or(end, |gap| gap.from));
-            (own.gap, own.reported_gap) =
-                (Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd }), None);
+            own.gap = Some(RecordedGap { from, end, count: None, reason: GapReason::PastEnd });
+            own.reported_gap = None;
             own.touch(Unrecorded::Everything);
         }
         Ok(())
@@ -392,6 +453,7 @@ impl EventBus {
         };
         own.given_up = 0;
         own.replace_filter(request.filter, Seq::ZERO, at.events, &mut self.recorded_bytes);
+
         let was_connected = own.connection.take().is_some();
         if was_connected {
             own.change(Trigger::Leave, at.wall);
@@ -403,4 +465,14 @@ impl EventBus {
         }
         Ok(())
     }
+}
+
+/// Returns the last event that a subscriber says it has, unless it has none.
+fn stated_position(request: &SubscribeRequest) -> Option<Seq> {
+    request.last_sequence.max(request.received).filter(|position| *position > Seq::ZERO)
+}
+
+/// Returns whether the event `after` precedes the record, and the subscription has acknowledged no later one.
+fn can_advance(own: &Subscription, after: Seq, at: Applying<'_>) -> bool {
+    (own.acknowledged..at.place.first).contains(&after)
 }

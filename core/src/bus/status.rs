@@ -86,7 +86,8 @@ impl Subscription {
         let from = self.resume_from.get().max(events.first());
         let first = events.first_possible_match(&self.filter, from, end);
         let report = |gap: super::gap::RecordedGap| {
-            gap.report(end, events.possible_matches(&self.filter, self.uncounted_from(), end).exact())
+            let more = events.possible_matches(&self.filter, self.uncounted_from(), end);
+            gap.report(end, more.exact())
         };
         SubscriptionStatus {
             id: self.id,

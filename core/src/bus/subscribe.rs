@@ -77,8 +77,9 @@ impl SubscribeRequest {
 
     /// Returns whether the subscriber asks for all retained events.
     pub(crate) fn starts_over(&self) -> bool {
-        let reports = self.name.is_none() || self.ack_mode == AckMode::OnReconnect;
-        self.last_sequence == Some(Seq::ZERO) && !(reports && self.received == Some(Seq::ZERO))
+        let sends_no_acks = self.name.is_none() || self.ack_mode == AckMode::OnReconnect;
+        let continues = sends_no_acks && self.received == Some(Seq::ZERO);
+        self.last_sequence == Some(Seq::ZERO) && !continues
     }
 }
 
@@ -111,65 +112,62 @@ impl EventBus {
     ) -> Result<ConnectionId, SubscribeError> {
         let known = self.check(&request)?;
         self.note_connection(&request, events.durable_end());
+
         let end = events.durable_end();
         let first = events.first().max(self.trim.as_ref().map_or(Seq::ZERO, |trim| trim.to));
         let window = ReplayWindow { first, end, events_max: self.config.replay_events_max };
         let is_foreign = self.is_foreign(&request, known, followed, events);
         let starts_over = request.starts_over();
-        let shared = followed.filter(|_| request.name.is_none()).and_then(|id| self.history.shared_end(id));
-        let start = match request.last_sequence {
-            _ if is_foreign => shared.map_or(first, |shared| shared.max(first)),
-            _ if starts_over => first,
-            None if self.has_lost_names && request.name.is_some() => EventFraming::FIRST_SEQ,
-            last => last.map_or(end, Seq::next),
+        let start = if is_foreign {
+            self.start_of_foreign(&request, followed, first)
+        } else {
+            self.start_of_new(&request, window)
         };
         if is_foreign {
-            // The position must acknowledge nothing.
+            // The position names an event of another history, so it must not acknowledge events of this one.
             request.last_sequence = Some(Seq::ZERO);
         }
-        let id = known.unwrap_or_else(|| self.create(wall, &request, start.min(end)));
+
+        let id = match known {
+            Some(id) => id,
+            None => self.create(wall, &request, start.min(end)),
+        };
         self.newest_connection += 1;
         let number = self.newest_connection;
         let awaits_acks = request.name.is_some() && request.ack_mode == AckMode::Explicit;
-        let reported = request.last_sequence.filter(|_| request.ack_mode == AckMode::OnReconnect);
         let Some(subscription) = self.subscriptions.get_mut(&id) else {
             return Ok(ConnectionId { subscription: id, number });
         };
         let stated = request.last_sequence.map_or(Seq::ZERO, Seq::next);
         subscription.replace_filter(request.filter, stated, events, &mut self.recorded_bytes);
+        subscription.enter_history(self.history.current().or_else(|| self.shared.history.current()));
+        if is_foreign {
+            // The report of an earlier gap must not settle the new one.
+            subscription.reported_gap = None;
+        }
+
         let before = subscription.resume_from.get();
-        subscription
-            .enter_history(self.history.current().or_else(|| self.shared.history.current()), is_foreign);
         let from = match request.last_sequence {
             _ if is_foreign => None,
             _ if starts_over => Some(subscription.start_over(wall, first)),
             Some(last) => subscription.start_position(wall, last, window),
             None => Some(subscription.continues_from(request.received)),
         };
-        // After the journal was emptied or replaced, the reported number belongs to an old event. It must not
-        // acknowledge a new one.
-        let is_other = subscription.gap.is_some_and(|gap| gap.reason == GapReason::PastEnd);
-        if let Some(reported) = reported.filter(|reported| *reported < end && !is_other) {
-            subscription.advance(reported);
+        if request.ack_mode == AckMode::OnReconnect
+            && let Some(reported) = request.last_sequence
+        {
+            subscription.acknowledge_reported(reported, end);
         }
         let after = subscription.resume_from.get();
-        // The number of a received message can be the end of a gap. So only `last_sequence` skips its events.
-        let restart = from.map(|from| if request.last_sequence.is_some() { from } else { after });
-        let replay = restart.and_then(|from| subscription.instead_of_gap(from, window, events));
-        let from = if replay.is_some() { restart } else { from };
-        let missed = replay.unwrap_or_else(|| match from {
-            None => MissedEvents::Gap(subscription.past_end_gap(window)),
-            // Received events are not delivered again, but delivery still waits for their acknowledgement.
-            Some(from) if request.last_sequence.is_none() => {
-                subscription.missed_events(from, after, window, events)
-            }
-            Some(from) => subscription.missed_events(from, from, window, events),
-        });
+
+        let DeliveryStart { from, missed } =
+            subscription.plan_delivery(from, request.last_sequence, window, events);
         assert!(from >= Some(first) || matches!(missed, MissedEvents::Gap(_)), "dropped events are a gap");
         subscription.connect(number, awaits_acks, missed, end, from.unwrap_or(end));
-        let live =
-            matches!(subscription.connection.as_ref().map(|connection| connection.phase), Some(Phase::Live));
-        let trigger = if live { Trigger::Subscribe } else { Trigger::SubscribeBehind };
+
+        let is_live =
+            subscription.connection.as_ref().is_some_and(|connection| connection.phase == Phase::Live);
+        let trigger = if is_live { Trigger::Subscribe } else { Trigger::SubscribeBehind };
         if known.is_some() {
             subscription.change(trigger, wall);
         } else if let Some(state) = next_state(None, trigger) {
@@ -178,6 +176,29 @@ impl EventBus {
         self.urgent = true;
         self.note_resume_position(before, after);
         Ok(ConnectionId { subscription: id, number })
+    }
+
+    /// Returns the resume position for a new subscription.
+    fn start_of_new(&self, request: &SubscribeRequest, window: ReplayWindow) -> Seq {
+        if request.starts_over() {
+            return window.first;
+        }
+        match request.last_sequence {
+            Some(last) => last.next(),
+            // The subscription may have existed before its records were lost, so it skips no event.
+            None if self.has_lost_names && request.name.is_some() => EventFraming::FIRST_SEQ,
+            None => window.end,
+        }
+    }
+
+    /// Returns the resume position for a new subscription whose request has a position from another history.
+    /// `first` is the oldest retained event.
+    fn start_of_foreign(&self, request: &SubscribeRequest, followed: Option<HistoryId>, first: Seq) -> Seq {
+        if request.name.is_some() {
+            return first;
+        }
+        let shared_end = followed.and_then(|id| self.history.shared_end(id));
+        shared_end.map_or(first, |shared_end| shared_end.max(first))
     }
 
     /// Adds a durable subscription without a connection, unless it exists. Its subscriber has processed all
@@ -206,7 +227,9 @@ impl EventBus {
         after: Seq,
         events: &View<EventFraming>,
     ) {
-        request.name.iter().for_each(|name| self.note_outside(name));
+        if let Some(name) = &request.name {
+            self.note_outside(name);
+        }
         let id = self.create(wall, request, after.next());
         if let Some(subscription) = self.subscriptions.get_mut(&id) {
             subscription.state = SubscriptionState::Suspended;
@@ -221,7 +244,8 @@ impl EventBus {
         check_request(request)?;
         let known = self.find(name);
         let before = known.and_then(|id| self.subscriptions.get(&id)).map_or(0, Subscription::record_bytes);
-        let (after, taken) = (record_bytes(name, &request.filter), self.recorded_bytes);
+        let after = record_bytes(name, &request.filter);
+        let taken = self.recorded_bytes;
         let max = self.config.subscriptions_bytes_max;
         // An existing subscription can connect even if the limit was lowered, unless its record grows.
         if after > before && taken - before + after > max {
@@ -231,12 +255,14 @@ impl EventBus {
     }
 
     fn create(&mut self, wall: Timestamp, request: &SubscribeRequest, first: Seq) -> SubscriptionId {
-        let (id, acknowledged) = (SubscriptionId::new(self.next_id), first.previous());
+        let id = SubscriptionId::new(self.next_id);
+        let acknowledged = first.previous();
         self.next_id += 1;
         if let Some(name) = &request.name {
             self.names.insert(name.clone(), id);
             self.records.push_back(Record::NextId(self.next_id));
         }
+
         let mut subscription = Subscription {
             id,
             name: request.name.clone(),
@@ -265,7 +291,46 @@ impl EventBus {
     }
 }
 
+/// How delivery starts on a new connection.
+struct DeliveryStart {
+    /// The first event to deliver. `None` if the subscriber's position is not in this journal.
+    from: Option<Seq>,
+    missed: MissedEvents,
+}
+
 impl Subscription {
+    /// Treats the position that a subscriber reports when it connects as an acknowledgement.
+    fn acknowledge_reported(&mut self, reported: Seq, end: Seq) {
+        // After the journal was emptied or replaced, the reported number belongs to an old event. It must not
+        // acknowledge a new one.
+        if reported < end && !self.has_past_end_gap() {
+            self.advance(reported);
+        }
+    }
+
+    /// Decides how delivery starts for a subscriber that lacks the events starting at `from`.
+    fn plan_delivery(
+        &self,
+        from: Option<Seq>,
+        last_sequence: Option<Seq>,
+        window: ReplayWindow,
+        events: &View<EventFraming>,
+    ) -> DeliveryStart {
+        let Some(from) = from else {
+            return DeliveryStart { from: None, missed: MissedEvents::Gap(self.past_end_gap(window)) };
+        };
+        let unacknowledged = if last_sequence.is_some() { from } else { self.resume_from.get() };
+
+        // A replay in place of the gap ignores `received`, which can be the number of the gap's report.
+        if let Some(missed) = self.instead_of_gap(unacknowledged, window, events) {
+            return DeliveryStart { from: Some(unacknowledged), missed };
+        }
+
+        // Received events are not delivered again, but delivery still waits for their acknowledgement.
+        let missed = self.missed_events(from, unacknowledged, window, events);
+        DeliveryStart { from: Some(from), missed }
+    }
+
     /// Returns the first event that the subscriber has neither processed nor received. Limits `received`
     /// to the delivered events, because a larger number comes from another journal.
     fn continues_from(&self, received: Option<Seq>) -> Seq {
@@ -291,9 +356,10 @@ impl Subscription {
                 self.resume_from.rewind(self.acknowledged.next());
             }
         }
-        if self.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd) {
+        if !self.has_past_end_gap() {
             self.delivered = self.delivered.max(last);
         }
+
         // A number before the acknowledged position requests older events again. Otherwise, delivery skips
         // the events before the resume position, which do not match the filter.
         Some(if last < self.acknowledged { next } else { self.resume_from.get().max(next) })
@@ -312,8 +378,8 @@ impl Subscription {
         first
     }
 
-    /// Sets the filter, and counts the waiting events from `from` on that only the old one matches. The count of
-    /// a gap follows the new filter.
+    /// Sets the filter, and counts the waiting events from `from` on that only the old one matches. The events
+    /// of a recorded gap are counted again with the new filter.
     pub(super) fn replace_filter(
         &mut self,
         filter: Filter,
@@ -327,16 +393,22 @@ impl Subscription {
         let count = |filter: &Filter| {
             events.count_matches(filter, from.max(self.resume_from.get()), events.durable_end())
         };
-        self.given_up =
-            count(&self.filter).saturating_sub(self.filter.and(&filter).as_ref().map_or(0, count));
+        let by_old = count(&self.filter);
+        let by_both = self.filter.and(&filter).as_ref().map_or(0, count);
+        self.given_up = by_old.saturating_sub(by_both);
+
         *all_bytes -= self.record_bytes();
-        (self.filter, self.unmatched) = (Arc::new(filter), Seq::ZERO..Seq::ZERO);
+        self.filter = Arc::new(filter);
+        self.unmatched = Seq::ZERO..Seq::ZERO;
         *all_bytes += self.record_bytes();
+
         let resume_from = self.resume_from.get();
-        if let Some(gap) = self.gap.as_mut().filter(|gap| gap.count.is_some()) {
+        if let Some(gap) = &mut self.gap
+            && gap.count.is_some()
+        {
             // Only the old filter was known not to match the events between the gap and the position.
             let count = events.possible_matches(&self.filter, gap.from, gap.end).exact();
-            gap.count = count.filter(|_| resume_from <= gap.end);
+            gap.count = if resume_from <= gap.end { count } else { None };
         }
         self.given.note_new_filter();
         self.touch(Unrecorded::Everything);
@@ -348,7 +420,8 @@ impl Subscription {
             self.change(Trigger::AcknowledgeEnd, wall);
         }
         self.reported_gap = None;
-        if self.gap.take().is_some_and(|gap| gap.end == self.unmatched.end && self.has_passed(gap, last)) {
+        let settled = self.gap.take();
+        if settled.is_some_and(|gap| gap.end == self.unmatched.end && self.has_passed(gap, last)) {
             self.move_to(self.unmatched.end, Passed::Received);
         }
         self.advance(last);
@@ -392,9 +465,13 @@ impl Subscription {
         window: ReplayWindow,
         events: &View<EventFraming>,
     ) -> Option<MissedEvents> {
-        let can_replay = self.can_replay_gap(from.min(self.resume_from.get()), window);
-        let missed = can_replay.then(|| window.decide(events, &self.filter, from, from));
-        missed.filter(|missed| !matches!(missed, MissedEvents::Gap(_)))
+        if !self.can_replay_gap(from.min(self.resume_from.get()), window) {
+            return None;
+        }
+        match window.decide(events, &self.filter, from, from) {
+            MissedEvents::Gap(_) => None,
+            missed => Some(missed),
+        }
     }
 
     /// Returns how the subscriber gets the events starting at `from`. `unacknowledged` is the first event
@@ -407,17 +484,15 @@ impl Subscription {
         events: &View<EventFraming>,
     ) -> MissedEvents {
         if let Some(gap) = self.gap {
-            // An earlier connection can have received events of the gap, and they can be acknowledged since.
+            // An earlier connection may have received and acknowledged some events of the gap.
             let first = from.min(self.resume_from.get());
             if first > gap.from && self.can_replay_gap(first, window) {
                 return window.decide(events, &self.filter, first, unacknowledged);
             }
             // If the subscriber also requests events that are older than its gap, they become part of the
             // gap.
-            let more = events
-                .possible_matches(&self.filter, from, gap.from)
-                .exact()
-                .filter(|_| from >= window.first);
+            let older = events.possible_matches(&self.filter, from, gap.from);
+            let more = if from >= window.first { older.exact() } else { None };
             let wider = RecordedGap { from, count: add_counts(gap.count, more), ..gap };
             return MissedEvents::Gap(if from < gap.from { wider } else { gap });
         }
@@ -436,8 +511,9 @@ impl Subscription {
                 (Phase::GapDue, Some(Undelivered { from: gap.from, lost: gap.count, reported: None }))
             }
         };
-        if undelivered.is_none() && self.gap.take().is_some() {
+        if undelivered.is_none() && self.gap.is_some() {
             // The rest of the gap fits into a replay.
+            self.gap = None;
             self.reported_gap = None;
             self.touch(Unrecorded::Everything);
         }
@@ -445,9 +521,12 @@ impl Subscription {
             // A cluster has withdrawn the gap, or the record had none.
             self.state = SubscriptionState::Suspended;
         }
+
         let cursor = EventCursor::new(from);
         self.latest_connection = number;
-        self.given.note_connection(self.connection.is_some(), undelivered.is_none().then(|| from.previous()));
+        let was_open = self.connection.is_some();
+        let last = if undelivered.is_none() { Some(from.previous()) } else { None };
+        self.given.note_connection(was_open, last);
         let given_up = core::mem::take(&mut self.given_up);
         self.connection = Some(Connection { number, cursor, phase, awaits_acks, undelivered, given_up });
     }

@@ -6,7 +6,7 @@ use core::fmt;
 use core::ops::Range;
 
 use super::event_cursor::EventCursor;
-use super::gap::{RecordedGap, SubscriptionGap};
+use super::gap::{GapReason, RecordedGap, SubscriptionGap};
 use super::given::Given;
 use super::lifecycle::{SubscriptionState, Trigger, next_state};
 use super::position::{Passed, ResumePoint};
@@ -214,8 +214,11 @@ impl Subscription {
     pub(super) fn change(&mut self, on: Trigger, now: Timestamp) {
         let next = next_state(Some(self.state), on);
         debug_assert!(next.is_some(), "no transition from {} on {on:?}", self.state);
-        if let Some(next) = next.filter(|next| *next != self.state) {
-            (self.state, self.since) = (next, now);
+        if let Some(next) = next
+            && next != self.state
+        {
+            self.state = next;
+            self.since = now;
             self.touch(Unrecorded::Everything);
         }
     }
@@ -237,7 +240,10 @@ impl Subscription {
     /// Returns the oldest event that this subscription pins: the first one that may match and is not
     /// acknowledged.
     pub(super) fn pins(&self, view: &View<EventFraming>) -> Option<Seq> {
-        let from = self.needs_from().filter(|_| self.is_durable())?;
+        if !self.is_durable() {
+            return None;
+        }
+        let from = self.needs_from()?;
         view.first_possible_match(&self.filter, from, view.durable_end()).map(|place| place.seq)
     }
 
@@ -250,6 +256,11 @@ impl Subscription {
     /// Returns whether the subscription has a gap that was not reported on the current connection.
     pub(super) fn has_unreported_gap(&self) -> bool {
         self.gap.is_some() && self.reported_end().is_none()
+    }
+
+    /// Returns whether the subscription has a [`GapReason::PastEnd`] gap.
+    pub(super) fn has_past_end_gap(&self) -> bool {
+        self.gap.is_some_and(|gap| gap.reason == GapReason::PastEnd)
     }
 
     /// Returns the last event of the gap that was reported on the current connection.
@@ -266,6 +277,7 @@ impl Subscription {
         if sequence > self.delivered && self.connection.as_ref().is_some_and(is_due) {
             return Acknowledged::Stored;
         }
+
         let before = self.acknowledged;
         if self.advance(sequence) {
             self.delivered = self.delivered.max(sequence);
@@ -276,18 +288,23 @@ impl Subscription {
             "the acknowledged position never moves back"
         );
         debug_assert!(self.resume_from.get() >= sequence.next(), "an acknowledged event is no longer needed");
+
         let phase = self.connection.as_ref().map(|connection| connection.phase);
         let covers_gap = self.gap.is_some_and(|gap| self.has_passed(gap, sequence));
-        let (settles, ends) = match phase {
-            None => (covers_gap, self.state == SubscriptionState::Expired && covers_gap),
-            Some(Phase::GapDue) => (false, false),
-            Some(Phase::Live) => (covers_gap, false),
-            Some(Phase::AwaitingAck { sequence: end, gap: true }) => (sequence >= end, sequence >= end),
+        let settles_gap = match phase {
+            Some(Phase::GapDue) => false,
+            Some(Phase::AwaitingAck { sequence: end, gap: true }) => sequence >= end,
+            None | Some(Phase::Live | Phase::AwaitingAck { .. } | Phase::Replaying { .. }) => covers_gap,
+        };
+        let resumes = match phase {
+            None => self.state == SubscriptionState::Expired && covers_gap,
+            Some(Phase::GapDue | Phase::Live) => false,
             Some(Phase::AwaitingAck { sequence: end, .. } | Phase::Replaying { last: end, .. }) => {
-                (covers_gap, sequence >= end)
+                sequence >= end
             }
         };
-        if settles && let Some(gap) = self.gap.take() {
+
+        if settles_gap && let Some(gap) = self.gap.take() {
             // This can skip events that were dropped after the report of the gap. They do not match the
             // filter, because otherwise the gap would be due again.
             self.move_to(gap.end, Passed::Received);
@@ -297,7 +314,8 @@ impl Subscription {
             }
         }
         self.given.note_acknowledged(sequence);
-        if !ends {
+
+        if !resumes {
             return Acknowledged::Stored;
         }
         if let Some(connection) = &mut self.connection {
@@ -317,12 +335,14 @@ impl Subscription {
     /// Returns the gap to report, up to the current end of the journal. If the connection awaits
     /// acknowledgements, delivery stops until the subscriber acknowledges this gap.
     pub(super) fn report_gap(&mut self, view: &View<EventFraming>) -> Option<SubscriptionGap> {
-        let (end, gap) = (view.durable_end(), self.gap?);
+        let end = view.durable_end();
+        let gap = self.gap?;
         let more = view.possible_matches(&self.filter, self.uncounted_from(), end).exact();
         let connection = self.connection.as_mut()?;
         let Undelivered { from, lost: count, .. } = connection.undelivered?;
         let report = RecordedGap { from, count, ..gap }.report(end, more);
         assert!(report.resume_after.next() >= gap.end, "a report reaches the end of the recorded gap");
+
         self.given.note_gap(&report);
         self.known_end = end;
         connection.cursor = EventCursor::new(report.resume_after.next());
@@ -331,13 +351,16 @@ impl Subscription {
             connection.phase = Phase::AwaitingAck { sequence: report.resume_after, gap: true };
             return Some(report);
         }
-        (connection.phase, connection.undelivered) = (Phase::Live, None);
+
+        connection.phase = Phase::Live;
+        connection.undelivered = None;
         self.reported_gap = Some(report.resume_after);
         self.go_live();
         self.delivered = self.delivered.max(report.resume_after);
         // A durable subscription keeps the gap until the subscriber confirms it.
         if self.name.is_none() {
-            (self.gap, self.acknowledged) = (None, report.resume_after);
+            self.gap = None;
+            self.acknowledged = report.resume_after;
             self.move_to(report.resume_after.next(), Passed::Received);
         }
         Some(report)

@@ -22,7 +22,10 @@ impl Ages {
     /// Starts with one point: all events before `end` count as seen now.
     pub(in crate::bus) fn new(now: Monotonic, end: Seq, age_ms_max: Option<u64>) -> Self {
         let stride = age_ms_max.map(|age| (age / POINTS).max(1));
-        let points = stride.map(|_| (now, end)).into_iter().collect();
+        let mut points = VecDeque::new();
+        if stride.is_some() {
+            points.push_back((now, end));
+        }
         Self { points, stride }
     }
 
@@ -43,14 +46,16 @@ impl Ages {
         let stride = self.stride?;
         match self.points.back() {
             None => Some(now),
-            Some((at, seq)) => (*seq < end).then(|| now.max(at.after(stride))),
+            Some((at, seq)) if *seq < end => Some(now.max(at.after(stride))),
+            Some(_) => None,
         }
     }
 
     /// Returns the first event that is at most `age` milliseconds old.
     pub(in crate::bus) fn young(&self, now: Monotonic, age: u64) -> Seq {
         let old = self.points.partition_point(|(at, _)| at.after(age) < now);
-        old.checked_sub(1).and_then(|last| self.points.get(last)).map_or(Seq::ZERO, |(_, seq)| *seq)
+        let Some(last_old) = old.checked_sub(1) else { return Seq::ZERO };
+        self.points.get(last_old).map_or(Seq::ZERO, |(_, seq)| *seq)
     }
 
     /// Returns when the next event becomes older than `age` milliseconds.

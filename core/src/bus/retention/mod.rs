@@ -117,14 +117,16 @@ impl EventBus {
         occupied: DiskUsage,
     ) {
         let is_compacting = self.config.retention.is_compacting(events, occupied);
-        let oldest = events.segments().next().filter(|_| is_compacting);
-        self.compacts_from = oldest.map(SegmentView::end);
+        self.compacts_from =
+            if is_compacting { events.segments().next().map(SegmentView::end) } else { None };
+
         // Until an event is published or acknowledged, a bus retains all events that it had at the opening.
         let is_as_opened = self.opened_end == Some(events.durable_end()) && occupied.wanted == 0;
         if self.trim.is_some() || is_as_opened {
             return;
         }
         self.opened_end = None;
+
         if let Some((to, reason)) = self.candidate(now, events, occupied) {
             assert!(to <= events.durable_end(), "retention drops only durable events");
             debug_assert!(
@@ -167,7 +169,8 @@ impl EventBus {
         if let Some(PendingTrim { to, reason, .. }) = self.trim.take_if(is_recorded) {
             return Some(BusRequest::TrimEvents { to, reason });
         }
-        self.snapshot.finish(self.recorded).map(|to| BusRequest::TrimRecords { to })
+        let to = self.snapshot.finish(self.recorded)?;
+        Some(BusRequest::TrimRecords { to })
     }
 }
 
@@ -198,7 +201,11 @@ impl SnapshotProgress {
 
     /// Ends the snapshot once all of it is durable. Returns the first record to retain.
     fn finish(&mut self, recorded: RecordId) -> Option<Seq> {
-        let first = self.first.filter(|_| self.last.is_some_and(|last| last <= recorded))?;
+        let first = self.first?;
+        let last = self.last?;
+        if last > recorded {
+            return None;
+        }
         *self = Self::default();
         Some(first)
     }
@@ -208,13 +215,16 @@ impl EventBus {
     /// Starts a snapshot if more than half of the journal `subscriptions` is outdated and its oldest segment
     /// can be removed. Call it after records became durable.
     pub fn snapshot_if_outdated(&mut self, records: &View<RecordFraming>) {
-        let sealed = records.segments().next().filter(|_| records.segments().len() > 1);
+        let has_sealed = records.segments().len() > 1;
+        let oldest = records.segments().next();
+        let can_remove_oldest = has_sealed && oldest.is_some_and(|oldest| oldest.end() > records.first());
         let is_outdated = || records.bytes() > 2 * (self.recorded_bytes + self.shared.bytes()) as u64;
-        let wanted = sealed.is_some_and(|oldest| oldest.end() > records.first()) && is_outdated();
+        let wanted = can_remove_oldest && is_outdated();
         if !wanted || self.snapshot.from.is_some() {
             return;
         }
         self.assert_invariants();
+
         self.snapshot.from = Some(self.requested);
         self.records.extend([Record::NextId(self.next_id), Record::EventsEnd(self.events_end)]);
         self.records.extend(self.shared.record_again());

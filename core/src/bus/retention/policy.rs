@@ -84,22 +84,30 @@ impl Retention {
         young: Seq,
     ) -> Option<(Seq, TrimReason)> {
         let end = view.durable_end();
-        let now = occupied.with_segments(view);
-        let soft = self.compact_above.saturating_sub(occupied.others);
+        let bytes = occupied.with_segments(view);
+
+        let soft_limit = self.compact_above.saturating_sub(occupied.others);
         // Call `pinned` only if necessary, because it searches the index for each subscription.
-        let unneeded =
-            if now > soft { trim_to_limit(view, now, soft, pinned().unwrap_or(end)) } else { Seq::ZERO };
-        let old = if self.age_ms_max.is_some() { trim_to_limit(view, now, soft, young) } else { Seq::ZERO };
-        let hard = self.bytes_max.saturating_sub(occupied.others).min(occupied.segments_max);
+        let unneeded = if bytes > soft_limit {
+            trim_to_limit(view, bytes, soft_limit, pinned().unwrap_or(end))
+        } else {
+            Seq::ZERO
+        };
+        let old =
+            if self.age_ms_max.is_some() { trim_to_limit(view, bytes, soft_limit, young) } else { Seq::ZERO };
+
+        let hard_limit = self.bytes_max.saturating_sub(occupied.others).min(occupied.segments_max);
         let next = occupied.segment.max(occupied.wanted);
-        let mut too_many = trim_to_limit(view, now.saturating_add(next), hard, end);
+        let mut too_many = trim_to_limit(view, bytes.saturating_add(next), hard_limit, end);
         // The newest segment can be too large by itself, if it was created with a larger limit. If a new
         // event waits for space, all events of this segment are then dropped.
         let newest = newest_with_events(view).map_or(0, SegmentView::bytes);
-        let is_too_large = newest > occupied.segment.saturating_mul(2) && newest.saturating_add(next) > hard;
+        let is_too_large =
+            newest > occupied.segment.saturating_mul(2) && newest.saturating_add(next) > hard_limit;
         if is_too_large && occupied.wanted > 0 {
             too_many = end;
         }
+
         // If several reasons require the same trim, `max_by_key` returns the last one. So the mildest reason
         // is last.
         let candidates =
@@ -109,7 +117,7 @@ impl Retention {
             occupied.wanted > 0 || newest_with_events(view).is_none_or(|newest| first <= newest.first()),
             "the newest events stay unless an event waits for their space"
         );
-        (first > view.first()).then_some((first.min(end), reason))
+        if first > view.first() { Some((first.min(end), reason)) } else { None }
     }
 
     /// Whether the journal is large enough to trim unneeded and old events.

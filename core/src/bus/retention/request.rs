@@ -41,27 +41,28 @@ impl EventBus {
         occupied: DiskUsage,
     ) -> RetentionPlan {
         let bytes_max = limits.bytes_max.unwrap_or(u64::MAX);
-        // Only the request and the records count, and not the limits or the spare files of a running bus. So a stopped
-        // bus has the same plan.
+        // The plan ignores the limits and the spare files of a running bus, so that a stopped bus gets the same plan.
         let segment = occupied.segment.min(SizeRules::default().event_segment_for(bytes_max));
         let occupied =
             DiskUsage { others: 2 * self.recorded_bytes as u64, segment, segments_max: u64::MAX, wanted: 0 };
         let retention = Retention { age_ms_max: None, compact_above: u64::MAX, bytes_max };
-        let fits = retention.candidate(events, occupied, || None, Seq::ZERO);
-        let whole = fits.map_or(events.first(), |(first, _)| first);
-        // Of a large segment, drop only the excess.
+        let candidate = retention.candidate(events, occupied, || None, Seq::ZERO);
+        let whole = candidate.map_or(events.first(), |(first, _)| first);
+
+        // `whole` drops whole segments. If a segment is much larger than new ones, drop only the excess.
         let room =
             bytes_max.saturating_sub(occupied.others).saturating_sub(occupied.segment.saturating_mul(2));
-        let exact = events
-            .first_that(|seq| events.bytes_with_side_files_since(seq) <= room)
-            .min(newest_with_events(events).map_or(Seq::ZERO, SegmentView::first))
-            .max(events.first());
+        let first_in_room = events.first_that(|seq| events.bytes_with_side_files_since(seq) <= room);
+        let newest_first = newest_with_events(events).map_or(Seq::ZERO, SegmentView::first);
+        let exact = first_in_room.min(newest_first).max(events.first());
         let is_large =
             events.segment_of(exact).is_some_and(|segment| segment.is_larger_than(occupied.segment));
         let fits = if is_large { exact } else { whole };
+
         let to = fits.max(limits.first_young(wall, events));
         let to = events.batch_start(to.min(events.durable_end())).max(events.first());
-        let (dropped, losses) = (events.first().until(to), self.losses(to, events));
+        let dropped = events.first().until(to);
+        let losses = self.losses(to, events);
         RetentionPlan { to, events: dropped, reason: TrimReason::Requested, losses }
     }
 }
@@ -76,13 +77,14 @@ pub struct FreesNothing(String);
 impl TrimLimits {
     /// Returns the oldest event that the age limit keeps.
     fn first_young(self, wall: Timestamp, events: &View<EventFraming>) -> Seq {
-        self.age_ms_max.map_or(events.first(), |age| {
-            let age = i64::try_from(age).unwrap_or(i64::MAX);
-            events.first_since(Timestamp::from_millis(wall.as_millis().saturating_sub(age)), wall)
-        })
+        let Some(age) = self.age_ms_max else { return events.first() };
+        let age = i64::try_from(age).unwrap_or(i64::MAX);
+        let oldest_time = Timestamp::from_millis(wall.as_millis().saturating_sub(age));
+        events.first_since(oldest_time, wall)
     }
 
-    /// Checks that the planned trim `to` frees space without a split, unless the age alone asks for it.
+    /// Checks that the planned trim `to` removes at least one whole segment. A trim that drops only events above
+    /// the age limit always passes.
     ///
     /// # Errors
     /// Returns the requests that would free space.
@@ -95,17 +97,19 @@ impl TrimLimits {
     ) -> Result<(), FreesNothing> {
         // The newest segment always stays.
         let next = events.segments().map(|segment| segment.id().0).find(|next| *next > events.first());
-        if to <= self.first_young(wall, events).max(events.first()) || next.is_some_and(|next| next <= to) {
+        let drops_only_old = to <= self.first_young(wall, events).max(events.first());
+        let removes_segment = next.is_some_and(|next| next <= to);
+        if drops_only_old || removes_segment {
             return Ok(());
         }
-        Err(FreesNothing(next.map_or_else(String::new, |next| match events.bytes_since(next) {
-            bytes if bytes >= SizeRules::default().bytes_min => {
-                format!("; a size of {bytes} bytes drops that whole segment")
-            }
-            _ => format!(
-                "; on the stopped bus, `compact --through {}` drops that whole segment",
-                next.previous()
-            ),
-        })))
+
+        let Some(next) = next else { return Err(FreesNothing(String::new())) };
+        let bytes = events.bytes_since(next);
+        let advice = if bytes >= SizeRules::default().bytes_min {
+            format!("; a size of {bytes} bytes drops that whole segment")
+        } else {
+            format!("; on the stopped bus, `compact --through {}` drops that whole segment", next.previous())
+        };
+        Err(FreesNothing(advice))
     }
 }
