@@ -221,22 +221,26 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
         self.compare_snapshot(command.previous())?;
         self.execution.apply();
         self.commands += 1;
-        match (&mut self.scope.audit, self.execution.applied()) {
-            (Some(audit), Some((seq, command, events))) if self.coverage.is_digest_compared => {
-                audit.follow(seq, command, events)
-            }
-            _ => Ok(()),
+
+        if self.coverage.is_digest_compared
+            && let Some(audit) = &mut self.scope.audit
+            && let Some((seq, command, events)) = self.execution.applied()
+        {
+            audit.follow(seq, command, events)?;
         }
+        Ok(())
     }
 
     /// Compares the snapshot once, when the engine has `applied` its last command.
     fn compare_snapshot(&mut self, applied: Seq) -> Result<(), ExecutionError<E::Error>> {
-        let (Some(audit), Some(engine)) = (&self.scope.audit, self.execution.engine()) else { return Ok(()) };
+        let Some(audit) = &self.scope.audit else { return Ok(()) };
+        let Some(engine) = self.execution.engine() else { return Ok(()) };
         if !self.coverage.is_digest_compared && applied >= audit.snapshot().position.command {
             audit.check_setup(&self.execution.setup)?;
             audit.check_events(self.execution.next_event(), self.digest.so_far())?;
             audit.check_state(engine)?;
-            (self.coverage.is_digest_compared, self.coverage.is_state_compared) = (true, audit.is_restored());
+            self.coverage.is_digest_compared = true;
+            self.coverage.is_state_compared = audit.is_restored();
         }
         Ok(())
     }
@@ -245,7 +249,8 @@ impl<E: Engine, D: Digester, S> ReplayCheck<E, D, S> {
     fn accept_missing_event(&mut self) -> Result<(), ExecutionError<E::Error>> {
         let Provenance { is_copy, is_salvaged, .. } = self.scope.provenance;
         let is_in_snapshot = self.scope.audit.is_some() && !self.coverage.is_digest_compared;
-        if !is_copy || is_in_snapshot && !is_salvaged {
+        let opening_appends = is_copy && (is_salvaged || !is_in_snapshot);
+        if !opening_appends {
             return Err(self.execution.difference(None));
         }
         if self.until_missing.is_none() {

@@ -131,7 +131,10 @@ impl EventDigest {
     pub(crate) fn restore(hash: [u32; 8], len: u64, rest: &[u8]) -> Option<Self> {
         let mut digest = Self { hash, len, rest: [0; BLOCK_LEN] };
         let held = digest.rest_len();
-        digest.rest.get_mut(..held).filter(|held| held.len() == rest.len())?.copy_from_slice(rest);
+        if rest.len() != held {
+            return None;
+        }
+        digest.rest.get_mut(..held)?.copy_from_slice(rest);
         Some(digest)
     }
 }

@@ -181,10 +181,11 @@ impl Events {
         let end = positions.end.min(self.len());
         let start = positions.start.min(end);
         let offset = start.checked_sub(1).and_then(|before| self.ends.get(before)).map_or(0, |end| *end);
-        let ends: Vec<_> =
-            self.ends.get(start..end).unwrap_or_default().iter().map(|end| end - offset).collect();
+        let old_ends = self.ends.get(start..end).unwrap_or_default();
+        let ends: Vec<_> = old_ends.iter().map(|end| end - offset).collect();
         let len = ends.last().map_or(0, |end| *end);
-        Self { bytes: self.bytes.get(offset..offset + len).unwrap_or_default().to_vec(), ends }
+        let bytes = self.bytes.get(offset..offset + len).unwrap_or_default();
+        Self { bytes: bytes.to_vec(), ends }
     }
 
     /// Removes all events and keeps the buffer.

@@ -217,6 +217,7 @@ impl fmt::Display for Difference {
             Some(from) => write!(f, "event {} differs at byte {from}: ", self.event)?,
             None => write!(f, "event {} differs: ", self.event)?,
         }
+
         match (&self.recorded, &self.replayed) {
             (Some(recorded), Some(replayed)) => {
                 let recorded = Shown { bytes: recorded, from, text: &self.described.recorded };
@@ -234,6 +235,7 @@ impl fmt::Display for Difference {
             }
             (None, None) => write!(f, "the log does not have it, and the engine does not emit it")?,
         }
+
         match self.command {
             Some(command) => {
                 let role = if self.replayed.is_some() { "caused by command" } else { "the last command is" };
@@ -252,7 +254,8 @@ impl fmt::Display for Difference {
 impl Difference {
     /// Returns the index of the first byte that differs, if both payloads exist.
     fn first_byte(&self) -> Option<usize> {
-        let (recorded, replayed) = (self.recorded.as_ref()?, self.replayed.as_ref()?);
+        let recorded = self.recorded.as_ref()?;
+        let replayed = self.replayed.as_ref()?;
         Some(recorded.iter().zip(replayed).take_while(|(recorded, replayed)| recorded == replayed).count())
     }
 }
@@ -272,7 +275,10 @@ impl fmt::Display for Shown<'_> {
         }
         let len = self.bytes.len();
         // In a long payload, skip everything up to 16 bytes before the first difference.
-        let skipped = self.from.filter(|_| len > SHOWN).map_or(0, |from| from.saturating_sub(SHOWN / 4));
+        let skipped = match self.from {
+            Some(from) if len > SHOWN => from.saturating_sub(SHOWN / 4),
+            _ => 0,
+        };
         if skipped > 0 {
             f.write_str("...")?;
         }

@@ -201,7 +201,9 @@ impl<E: Engine, S> Execution<E, S> {
     /// Moves past the current [`event`](Self::event).
     pub fn take_event(&mut self) {
         if self.taken < self.emitted.len() {
-            (self.taken, self.next_event, self.is_same) = (self.taken + 1, self.next_event.next(), false);
+            self.taken += 1;
+            self.next_event = self.next_event.next();
+            self.is_same = false;
         }
     }
 
@@ -220,6 +222,7 @@ impl<E: Engine, S> Execution<E, S> {
         if !self.is_applied {
             return Ok(ExecutionStep::Command);
         }
+
         loop {
             match next(&mut self.commands, SessionJournal::Input)? {
                 SourceStep::Read(request) => return Ok(ExecutionStep::Read(SessionJournal::Input, request)),
@@ -268,11 +271,14 @@ impl<E: Engine, S> Execution<E, S> {
     pub fn apply(&mut self) -> (Seq, &Events) {
         assert!(!self.is_applied, "apply is only called after poll returned a command");
         self.emitted.clear();
-        (self.taken, self.is_applied) = (0, true);
-        if let (Some(engine), Some((seq, command))) = (&mut self.engine, &self.command) {
+        self.taken = 0;
+        self.is_applied = true;
+        if let Some(engine) = &mut self.engine
+            && let Some((seq, command)) = &self.command
+        {
             engine.apply(*seq, command, &mut self.emitted);
         }
-        (self.command.as_ref().map_or(SETUP, |(seq, _)| *seq), &self.emitted)
+        (self.command().unwrap_or(SETUP), &self.emitted)
     }
 
     /// Compares the next event with the recorded one. If the engine emitted no more events, any recorded
@@ -304,11 +310,10 @@ impl<E: Engine, S> Execution<E, S> {
             recorded: recorded.as_ref().and_then(|bytes| E::describe(Part::Event, bytes)),
             replayed: replayed.as_ref().and_then(|bytes| E::describe(Part::Event, bytes)),
         };
-        let (event, command_bytes) = (self.next_event, command_bytes.unwrap_or_default());
         ExecutionError::Differs(Box::new(Difference {
-            event,
+            event: self.next_event,
             command,
-            command_bytes,
+            command_bytes: command_bytes.unwrap_or_default(),
             recorded,
             replayed,
             described,

@@ -65,14 +65,14 @@ impl<E: Engine> Session<E> {
     /// Creates a session that starts with the setup or with a restored engine. It continues with the later
     /// recorded commands. `skip` is a command that no engine gets from now on.
     #[must_use]
-    pub fn start_from(mut origin: Origin<E>, skip: Option<Seq>) -> Self {
-        let skip = skip.filter(|command| match origin.skipped.binary_search(command) {
-            Ok(_) => false,
-            Err(at) => {
-                origin.skipped.insert(at, *command);
-                true
+    pub fn start_from(mut origin: Origin<E>, mut skip: Option<Seq>) -> Self {
+        if let Some(command) = skip {
+            match origin.skipped.binary_search(&command) {
+                // The journal `state` already records that the command is skipped.
+                Ok(_) => skip = None,
+                Err(at) => origin.skipped.insert(at, command),
             }
-        });
+        }
         Self { execution: Execution::start_from(origin), unanswered: VecDeque::new(), skip }
     }
 
@@ -118,7 +118,8 @@ impl<E: Engine> Session<E> {
             let step = self.execution.poll(input, log)?;
             let is_due = |skip: &Seq| match step {
                 ExecutionStep::Event { is_recorded: false } | ExecutionStep::CaughtUp => true,
-                // The engine may panic at a later command too, and each start skips only one.
+                // Record the skip before a later command runs. The engine may panic at that command too, and each
+                // start can skip only one.
                 ExecutionStep::Command => {
                     self.command() > Some(*skip) && self.execution.next_event() >= log.durable_end()
                 }
@@ -152,8 +153,8 @@ impl<E: Engine> Session<E> {
 
     /// Returns the next command whose events are durable. `durable_end` is the durable end of the log.
     pub fn poll_answered(&mut self, durable_end: Seq) -> Option<Answered> {
-        self.unanswered.front().filter(|answer| answer.end <= durable_end)?;
-        self.unanswered.pop_front()
+        let oldest = self.unanswered.front()?;
+        if oldest.end <= durable_end { self.unanswered.pop_front() } else { None }
     }
 
     /// Takes the result of a read.

@@ -56,7 +56,9 @@ impl OpenRequest {
         input: Option<Range<Seq>>,
         events_end: Option<Seq>,
     ) -> Result<(), OpenRefusal> {
-        if let Some(input) = input.filter(|input| input.end != SETUP) {
+        if let Some(input) = input
+            && input.end != SETUP
+        {
             return Err(OpenRefusal::AlreadyExists { input: input.start.until(input.end) });
         }
         let has_rest = !self.has_input && (self.has_events || self.has_state);
@@ -88,9 +90,10 @@ impl OpenRequest {
     /// are gone, only the events after it can be rebuilt.
     #[must_use]
     pub fn first_event(&self, stored: &StoredState, input_first: Seq) -> Seq {
-        let Some(Snapshot { position, .. }) = stored.newest().filter(|_| !self.has_events) else {
+        if self.has_events {
             return FIRST_EVENT;
-        };
+        }
+        let Some(Snapshot { position, .. }) = stored.newest() else { return FIRST_EVENT };
         let is_complete = self.provenance.reaches(position.command, &stored.saved.skipped);
         if input_first == SETUP && is_complete {
             FIRST_EVENT
@@ -107,8 +110,8 @@ fn first_command(snapshot: Option<&Snapshot>) -> Seq {
 
 impl StoredState {
     /// Predicts why a salvaged session with this state has no start. `input_first` is its oldest command, and
-    /// `is_lost` returns whether the salvage replaces a command. With `None`, opening can still need a skip or
-    /// new events.
+    /// `is_lost` returns whether the salvage replaces a command. Even if this returns `None`, the operator
+    /// may have to skip commands or rebuild the events.
     pub fn lost_start(&self, input_first: Seq, is_lost: impl FnOnce(Seq) -> bool) -> Option<&'static str> {
         match first_command(self.newest()) {
             needed if needed < input_first => Some("no remaining snapshot replaces the oldest commands"),
@@ -180,7 +183,7 @@ impl Opening {
     /// The snapshot to start with. `None` to start with the setup.
     #[must_use]
     pub fn snapshot(&self) -> Option<&Snapshot> {
-        self.stored.newest().filter(|_| self.uses_snapshot)
+        if self.uses_snapshot { self.stored.newest() } else { None }
     }
 
     /// Returns whether the restored engine must save the pieces of the snapshot again to count as restored.
@@ -194,7 +197,11 @@ impl Opening {
     /// Returns whether an engine that saves these pieces counts as restored. One that drops a piece never does.
     #[must_use]
     pub fn accepts(&self, pieces: Resaved) -> bool {
-        pieces == Resaved::Same || pieces == Resaved::Other && !self.needs_same_pieces()
+        match pieces {
+            Resaved::Same => true,
+            Resaved::Other => !self.needs_same_pieces(),
+            Resaved::Fewer => false,
+        }
     }
 
     fn can_replace_snapshot(&self) -> bool {
@@ -206,7 +213,9 @@ impl Opening {
     /// Reports that this build cannot restore the snapshot. Returns whether the session starts with the setup
     /// instead. The snapshot remains usable for other builds.
     pub const fn handle_not_restored(&mut self) -> bool {
-        self.uses_snapshot &= !self.is_whole;
+        if self.is_whole {
+            self.uses_snapshot = false;
+        }
         self.is_whole
     }
 
@@ -221,7 +230,8 @@ impl Opening {
     /// Returns an [`OpenRefusal`] unless the command is recorded and comes after the start.
     pub fn check_skip(&mut self) -> Result<Vec<Bytes>, OpenRefusal> {
         let Some(command) = self.skip() else { return Ok(Vec::new()) };
-        let (commands, provenance) = (self.commands(), &self.request.provenance);
+        let commands = self.commands();
+        let provenance = &self.request.provenance;
         // A snapshot lists all skipped commands in one group.
         let room = usize::from(LEN_MAX).saturating_sub(self.skipped().len());
         let mut lost = Vec::new();
@@ -229,14 +239,21 @@ impl Opening {
             let earlier = commands.start.max(SETUP.next())..command.next();
             lost.extend(provenance.unskipped(earlier, self.skipped()).flatten().take(room + 1));
         }
+
         let refuse = |why| Err(OpenRefusal::Skip { command, why });
-        match command {
-            SETUP => return refuse("it is the setup"),
-            _ if command >= commands.end => return refuse("it is not recorded"),
-            _ if command < commands.start => return refuse("a snapshot already contains it"),
-            _ if lost.len().max(1) > room => return refuse("a session skips at most 65,534 commands"),
-            _ => {}
+        if command == SETUP {
+            return refuse("it is the setup");
         }
+        if command >= commands.end {
+            return refuse("it is not recorded");
+        }
+        if command < commands.start {
+            return refuse("a snapshot already contains it");
+        }
+        if lost.len().max(1) > room {
+            return refuse("a session skips at most 65,534 commands");
+        }
+
         let mut records = Vec::new();
         let first = lost.iter().copied().min().unwrap_or(command);
         if self.stored.saved.snapshot.as_ref().is_some_and(|unused| first <= unused.position.command) {
@@ -270,7 +287,8 @@ impl Opening {
         &self.stored.saved.skipped
     }
 
-    /// The command that is recorded as skipped once the recorded events have followed without it.
+    /// The command that the operator skips, unless it is recorded as skipped already. The session records it once
+    /// the engine has reproduced the recorded events without it.
     #[must_use]
     pub fn skip(&self) -> Option<Seq> {
         self.request.skip.filter(|command| self.skipped().binary_search(command).is_err())
@@ -281,7 +299,8 @@ impl Opening {
     pub fn handle_difference(&mut self) -> bool {
         let falls_back = self.can_replace_snapshot();
         if falls_back {
-            (self.uses_snapshot, self.has_fallen_back) = (false, true);
+            self.uses_snapshot = false;
+            self.has_fallen_back = true;
         }
         falls_back
     }
@@ -296,7 +315,8 @@ impl Opening {
             return Err(OpenRefusal::Skip { command, why: "the recorded events do not follow without it" });
         }
         let applied = self.commands().start..difference.command.unwrap_or_default().next();
-        Ok(match self.request.provenance.unskipped(applied, &[]).flatten().next() {
+        let first_lost = self.request.provenance.unskipped(applied, &[]).flatten().next();
+        Ok(match first_lost {
             Some(command) => ExecutionError::DiffersAfterLoss { command, difference },
             None => ExecutionError::Differs(difference),
         })
@@ -306,7 +326,8 @@ impl Opening {
     /// of the journal `state`.
     #[must_use]
     pub fn finish(mut self, state: Range<Seq>) -> Opened {
-        let (mut records, mut state_first) = (Vec::new(), state.start);
+        let mut records = Vec::new();
+        let mut state_first = state.start;
         if let Some(command) = self.skip() {
             self.stored.saved.skip(command);
         }
@@ -317,18 +338,18 @@ impl Opening {
             let skips = self.skipped().iter().copied().map(StateRecord::encode_skipped);
             let kept: Vec<_> = skips.chain(self.stored.withdrawal.map(Withdrawal::encode)).collect();
             if state.start.until(state.end) > kept.len() as u64 {
-                (records, state_first) = (kept, state.end);
+                records = kept;
+                state_first = state.end;
             }
         }
-        Opened {
-            records,
-            state_first,
-            limit: TrimLimit::of(self.snapshot().filter(|_| self.stored.withdrawn.is_none())),
-            test_until: self
-                .stored
-                .withdrawal
-                .map_or(SETUP, |found| found.command.min(self.input_end.previous())),
-            start: SavedState { snapshot: self.snapshot().cloned(), skipped: self.stored.saved.skipped },
-        }
+
+        let trusted = if self.stored.withdrawn.is_none() { self.snapshot() } else { None };
+        let limit = TrimLimit::of(trusted);
+        let test_until = match self.stored.withdrawal {
+            Some(withdrawal) => withdrawal.command.min(self.input_end.previous()),
+            None => SETUP,
+        };
+        let start = SavedState { snapshot: self.snapshot().cloned(), skipped: self.stored.saved.skipped };
+        Opened { records, state_first, start, limit, test_until }
     }
 }

@@ -81,7 +81,9 @@ impl SavedState {
         match StateRecord::decode(payload)? {
             StateRecord::Pieces(_) => {}
             StateRecord::Snapshot(snapshot) => {
-                snapshot.skipped.iter().for_each(|command| self.skip(*command));
+                for command in &snapshot.skipped {
+                    self.skip(*command);
+                }
                 self.snapshot = Some(snapshot);
             }
             StateRecord::Skipped(command) => self.skip(command),
@@ -136,11 +138,9 @@ impl<E: Engine> Restorer<E> {
             for piece in pieces {
                 let piece = piece.map_err(invalid)?;
                 self.pieces.push(hash(piece));
-                let restored = self.engine.restore(piece);
-                restored.map_err(|error| ExecutionError::Restore {
-                    command: self.snapshot.position.command,
-                    error,
-                })?;
+                if let Err(error) = self.engine.restore(piece) {
+                    return Err(ExecutionError::Restore { command: self.snapshot.position.command, error });
+                }
             }
         }
         self.snapshot.pieces.start = record.next();

@@ -81,9 +81,12 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
             }
         }
         let execution = self.check.execution();
-        [SessionJournal::Events, SessionJournal::Input]
-            .into_iter()
-            .find_map(|side| Some((side, execution.source(side).next_read()?)))
+        for side in [SessionJournal::Events, SessionJournal::Input] {
+            if let Some(request) = execution.source(side).next_read() {
+                return Some((side, request));
+            }
+        }
+        None
     }
 
     /// Takes the result of a read. If the read failed, the verdict of the scan reports it.
@@ -103,23 +106,29 @@ impl<E: Engine, D: Digester> ScanningCheck<E, D> {
     /// the scan of the input ends.
     #[must_use]
     pub fn progress(&self) -> (u64, u64) {
-        let of = self.check.execution().source(SessionJournal::Input).records().saturating_sub(1);
-        (self.check.commands(), of)
+        let records = self.check.execution().source(SessionJournal::Input).records();
+        // The first record is the setup.
+        (self.check.commands(), records.saturating_sub(1))
     }
 
     /// Returns the result, or `None` before the end of both journals.
     #[must_use]
     pub fn finish(self) -> Option<Found<E::Error>> {
         let needs = self.check.execution().needs();
-        let [input, events] = self.check.into_execution().into_sources().map(FromScan::finish);
+        let [input, events] = self.check.into_execution().into_sources();
+        let (input, input_report) = input.finish()?;
+        let (events, events_report) = events.finish()?;
         // A scan returns all records that are in the files, even if they were trimmed.
-        let [input, events] = [input?, events?].map(|(view, report)| (view.with_trimmed(), report));
-        let played = match self.ended? {
-            Ended::Completed(played) => {
-                Some(needs.check(&input.0, &events.0).map_err(CheckError::from).and(played))
-            }
+        let input = input.with_trimmed();
+        let events = events.with_trimmed();
+
+        let checked = match self.ended? {
+            Ended::Completed(result) => match needs.check(&input, &events) {
+                Ok(()) => Some(result),
+                Err(error) => Some(Err(error.into())),
+            },
             Ended::GivenUp => None,
         };
-        Some(Found { input, events, checked: played })
+        Some(Found { input: (input, input_report), events: (events, events_report), checked })
     }
 }

@@ -38,7 +38,7 @@ pub struct SnapshotMaker<E> {
     answered: Seq,
     /// The state that the next snapshot will contain, once it has passed the test.
     candidate: Option<SavedEngine>,
-    stage: Stage<E>,
+    stage: MakerStage<E>,
     /// The command that the test of each snapshot must reach.
     test_until: Seq,
 }
@@ -54,7 +54,7 @@ struct SavedEngine {
 }
 
 #[derive(Debug)]
-enum Stage<E> {
+enum MakerStage<E> {
     /// The first `target` is not chosen yet.
     Starting,
     /// The engine executes the commands up to `target`, then it is saved.
@@ -142,7 +142,7 @@ impl<E: Engine> SnapshotMaker<E> {
             target: after,
             answered: after,
             candidate: None,
-            stage: Stage::Starting,
+            stage: MakerStage::Starting,
             test_until: Seq::ZERO,
         }
     }
@@ -168,32 +168,33 @@ impl<E: Engine> SnapshotMaker<E> {
     ) -> Result<SnapshotStep, SnapshotError<E::Error>> {
         self.answered = answered;
         match &self.stage {
-            Stage::Starting => {
+            MakerStage::Starting => {
                 self.target = self.target_after(self.target);
-                self.stage = Stage::Executing;
+                self.stage = MakerStage::Executing;
             }
-            Stage::Saved(_) => self.begin_restore()?,
+            MakerStage::Saved(_) => self.begin_restore()?,
             _ => {}
         }
         match &self.stage {
-            Stage::Unsupported => return Ok(SnapshotStep::Unsupported),
-            Stage::Passed(_) => return Ok(SnapshotStep::Record),
-            Stage::Restoring(restorer, _) => {
+            MakerStage::Unsupported => return Ok(SnapshotStep::Unsupported),
+            MakerStage::Passed(_) => return Ok(SnapshotStep::Record),
+            MakerStage::Restoring(restorer, _) => {
                 let missing = restorer.missing();
                 if !missing.is_empty() {
                     return Ok(SnapshotStep::Restore(missing));
                 }
                 self.begin_test()?;
             }
-            Stage::Starting | Stage::Executing | Stage::Saved(_) | Stage::Testing(_) => {}
+            MakerStage::Starting | MakerStage::Executing | MakerStage::Saved(_) | MakerStage::Testing(_) => {}
         }
+
         if answered < self.target {
             return Ok(SnapshotStep::Wait(self.target));
         }
         if let Some((side, request)) = self.execute(input, log)? {
             return Ok(SnapshotStep::Read(side, request));
         }
-        if matches!(self.stage, Stage::Executing) {
+        if matches!(self.stage, MakerStage::Executing) {
             return Ok(SnapshotStep::Save);
         }
         self.compare()?;
@@ -235,13 +236,15 @@ impl<E: Engine> SnapshotMaker<E> {
         let mut records: Option<Range<Seq>> = None;
         let hashes = hash_records(self.execution.engine(), |record| {
             let seq = append(record)?;
-            records = Some(records.take().map_or(seq, |records| records.start)..seq.next());
+            let first = records.as_ref().map_or(seq, |records| records.start);
+            records = Some(first..seq.next());
             Ok(())
         })?;
         let Some(records) = records else {
-            self.stage = Stage::Unsupported;
+            self.stage = MakerStage::Unsupported;
             return Ok(());
         };
+
         let position = Position {
             command: self.target,
             next_event: self.execution.next_event(),
@@ -255,7 +258,7 @@ impl<E: Engine> SnapshotMaker<E> {
             // Drop this engine before another one is restored, to have only two of them in memory: one makes
             // snapshots, and one answers commands.
             self.execution = Execution::new();
-            self.stage = Stage::Saved(saved);
+            self.stage = MakerStage::Saved(saved);
         }
         Ok(())
     }
@@ -265,8 +268,9 @@ impl<E: Engine> SnapshotMaker<E> {
     /// engine is never saved after a skipped command, because the execution does not stop there.
     fn target_after(&self, command: Seq) -> Seq {
         let every = self.every.get();
-        let next = command.get().saturating_add(every).max(self.answered.get().saturating_sub(every));
-        let mut target = Seq::new(next);
+        let regular = command.get().saturating_add(every);
+        let catching_up = self.answered.get().saturating_sub(every);
+        let mut target = Seq::new(regular.max(catching_up));
         if self.candidate.is_some() {
             target = target.max(self.test_until);
         }
@@ -277,9 +281,12 @@ impl<E: Engine> SnapshotMaker<E> {
     }
 
     fn begin_restore(&mut self) -> Result<(), SnapshotError<E::Error>> {
-        let saved = core::mem::replace(&mut self.stage, Stage::Unsupported);
-        if let (Stage::Saved(saved), Some(snapshot)) = (saved, self.snapshot()) {
-            self.stage = Stage::Restoring(Box::new(Restorer::new(snapshot)?), saved);
+        let stage = core::mem::replace(&mut self.stage, MakerStage::Unsupported);
+        if let MakerStage::Saved(saved) = stage
+            && let Some(snapshot) = self.snapshot()
+        {
+            let restorer = Restorer::new(snapshot)?;
+            self.stage = MakerStage::Restoring(Box::new(restorer), saved);
         }
         Ok(())
     }
@@ -290,35 +297,35 @@ impl<E: Engine> SnapshotMaker<E> {
     /// Returns a [`SnapshotError`] if the engine rejects a piece.
     pub fn restore(&mut self, payload: &[u8]) -> Result<(), SnapshotError<E::Error>> {
         match &mut self.stage {
-            Stage::Restoring(restorer, _) => Ok(restorer.add(payload)?),
+            MakerStage::Restoring(restorer, _) => Ok(restorer.add(payload)?),
             _ => Ok(()),
         }
     }
 
     /// Lets the restored engine execute the commands between the two states.
     fn begin_test(&mut self) -> Result<(), SnapshotError<E::Error>> {
-        if let Stage::Restoring(restorer, newer) = core::mem::replace(&mut self.stage, Stage::Unsupported) {
+        let stage = core::mem::replace(&mut self.stage, MakerStage::Unsupported);
+        if let MakerStage::Restoring(restorer, newer) = stage {
             let (engine, position) = restorer.finish()?;
             self.digest = position.digest.clone();
             let origin = Origin { restored: Some((engine, position)), skipped: self.skipped.clone() };
             self.execution = Execution::start_from(origin);
-            self.stage = Stage::Testing(newer);
+            self.stage = MakerStage::Testing(newer);
         }
         Ok(())
     }
 
     /// Compares the state of the restored engine with the one that was saved before.
     fn compare(&mut self) -> Result<(), SnapshotError<E::Error>> {
-        let Stage::Testing(saved) = core::mem::replace(&mut self.stage, Stage::Unsupported) else {
-            return Ok(());
-        };
+        let stage = core::mem::replace(&mut self.stage, MakerStage::Unsupported);
+        let MakerStage::Testing(saved) = stage else { return Ok(()) };
         let Ok(hashes) = hash_records(self.execution.engine(), |_| Ok::<_, core::convert::Infallible>(()));
         if hashes != saved.hashes {
             let same = hashes.iter().zip(&saved.hashes).take_while(|(a, b)| a == b).count();
             let restored = self.candidate.as_ref().map_or(Seq::ZERO, |candidate| candidate.position.command);
             return Err(SnapshotError::Differs { restored, command: self.target, record: same });
         }
-        self.stage = Stage::Passed(saved);
+        self.stage = MakerStage::Passed(saved);
         Ok(())
     }
 
@@ -336,9 +343,11 @@ impl<E: Engine> SnapshotMaker<E> {
     /// Continues after the [`snapshot`](Self::snapshot) became durable. Returns the first record of the
     /// journal `state` that is still needed. All earlier ones can be trimmed.
     pub fn handle_recorded(&mut self) -> Option<Seq> {
-        let Stage::Passed(newer) = core::mem::replace(&mut self.stage, Stage::Executing) else { return None };
+        let stage = core::mem::replace(&mut self.stage, MakerStage::Executing);
+        let MakerStage::Passed(newer) = stage else { return None };
         self.target = self.target_after(self.target);
-        self.candidate.replace(newer).map(|recorded| recorded.records.start)
+        let recorded = self.candidate.replace(newer)?;
+        Some(recorded.records.start)
     }
 
     /// Takes the result of a read.
@@ -362,16 +371,23 @@ fn hash_records<E: Engine, X>(
     engine: Option<&E>,
     mut take: impl FnMut(&[u8]) -> Result<(), X>,
 ) -> Result<Vec<[u8; 32]>, X> {
-    let (mut packer, mut hashes, mut failed) = (Packer::new(), Vec::new(), Ok(()));
+    let mut packer = Packer::new();
+    let mut hashes = Vec::new();
+    // `Engine::save` cannot be stopped, so the records after an error are ignored.
+    let mut result = Ok(());
     let mut add = |record: Option<Bytes>| {
-        if let (Some(record), Ok(())) = (record, &failed) {
+        if let Some(record) = record
+            && result.is_ok()
+        {
             hashes.push(Sha256::digest(&record).into());
-            failed = take(&record);
+            result = take(&record);
         }
     };
+
     if let Some(engine) = engine {
         engine.save(&mut |piece| add(packer.add(piece)));
     }
     add(packer.finish());
-    failed.map(|()| hashes)
+    result?;
+    Ok(hashes)
 }

@@ -133,12 +133,18 @@ impl Snapshot {
         for number in [self.pieces.start, self.pieces.end, *command, *next_event] {
             out.put_u64_le(number.get());
         }
-        hash.iter().for_each(|word| out.put_u32_le(*word));
+        for word in hash {
+            out.put_u32_le(word);
+        }
         out.put_u64_le(len);
+
         let skipped = self.skipped.get(..usize::from(LEN_MAX)).unwrap_or(&self.skipped);
         out.put_u16_le(SKIPPED_ENTRY_LEN);
         out.put_u16_le(u16::try_from(skipped.len()).unwrap_or(LEN_MAX));
-        skipped.iter().for_each(|command| out.put_u64_le(command.get()));
+        for command in skipped {
+            out.put_u64_le(command.get());
+        }
+
         put_data(rest, &mut out);
         put_long_data(&self.setup, &mut out);
         out.freeze()
@@ -147,12 +153,14 @@ impl Snapshot {
     fn decode(mut block: Fields<'_>, mut rest: Fields<'_>) -> Result<Self, SbeError> {
         let mut number = |field| block.u64(field).map(Seq::new);
         let pieces = number("first piece")?..number("end of the pieces")?;
-        let (command, next_event) = (number("command")?, number("next event")?);
+        let command = number("command")?;
+        let next_event = number("next event")?;
         let mut hash = [0; 8];
         for word in &mut hash {
             *word = block.u32("digest")?;
         }
         let len = block.u64("length of the digest")?;
+
         let (entry_len, count) = rest.group("skipped commands")?;
         let mut skipped = Vec::new();
         for _ in 0..count {
@@ -163,8 +171,9 @@ impl Snapshot {
             }
             skipped.push(Seq::new(entry.u64("skipped command")?));
         }
-        let digest =
-            EventDigest::restore(hash, len, rest.data("digest")?).ok_or(SbeError::Short("digest"))?;
+
+        let partial_block = rest.data("digest")?;
+        let digest = EventDigest::restore(hash, len, partial_block).ok_or(SbeError::Short("digest"))?;
         let setup = Bytes::copy_from_slice(rest.long_data("setup")?);
         Ok(Self { pieces, position: Position { command, next_event, digest }, skipped, setup })
     }

@@ -40,13 +40,16 @@ impl StoredState {
             self.withdraw(withdrawal);
             return Ok(());
         }
+
+        // The older snapshot stays, unless this record is a snapshot that has all its pieces.
         let older = self.saved.snapshot.take();
         let added = self.saved.add(payload);
         let is_complete = self.saved.snapshot.as_ref().is_some_and(|Snapshot { pieces, .. }| {
             pieces.start >= first && !self.lost.iter().any(|lost| pieces.contains(lost))
         });
         if is_complete {
-            (self.withdrawn, self.withdrawal) = (None, None);
+            self.withdrawn = None;
+            self.withdrawal = None;
         } else {
             self.saved.snapshot = older;
         }
@@ -60,7 +63,9 @@ impl StoredState {
     }
 
     pub(super) fn withdraw(&mut self, withdrawal: Withdrawal) {
-        self.withdrawn = self.saved.snapshot.take().or(self.withdrawn.take());
+        if let Some(snapshot) = self.saved.snapshot.take() {
+            self.withdrawn = Some(snapshot);
+        }
         self.withdrawal = Some(withdrawal);
     }
 }
@@ -95,6 +100,7 @@ impl TrimLimit {
     /// Forbids all trims, because the commands up to `answered` have shown that a restored engine differs.
     /// If there is a snapshot, returns the record for the journal `state` that withdraws it.
     pub fn withdraw(&mut self, answered: Seq) -> Option<Bytes> {
-        self.newest.take().map(|_| Withdrawal { command: answered }.encode())
+        self.newest.take()?;
+        Some(Withdrawal { command: answered }.encode())
     }
 }
