@@ -1,4 +1,4 @@
-//! Finds the queries that match an event, without a look at the others.
+//! Finds the queries that match an event, without visiting the other queries.
 //!
 //! Each item of a query is a path in a tree: its tags in ascending order, then its source, its type and its domain.
 //! A search follows only the branches that the event has. So a common tag costs one step, however many queries have it.
@@ -36,7 +36,7 @@ enum Field {
 }
 
 /// One step of the paths of an item. An event must have one of the values.
-struct Step<'a> {
+struct PathStep<'a> {
     field: Field,
     values: Vec<&'a [u8]>,
 }
@@ -90,11 +90,13 @@ impl<Id: Ord + Copy> Interests<Id> {
         labels.extend(tags.iter().map(|tag| Label { field: Field::Tag, value: tag.as_bytes() }));
         labels.sort_unstable();
         labels.dedup();
+
         let mut found = BTreeSet::new();
         self.root.collect(&labels, &mut found);
-        // The paths of a very large query leave out some of its values.
-        found
-            .retain(|id| self.queries.get(id).is_some_and(|it| it.selects(domain, source, event_type, tags)));
+
+        // The paths of a very large query leave out some of its values, so each query is checked again.
+        let is_match = |query: &Query| query.selects(domain, source, event_type, tags);
+        found.retain(|id| self.queries.get(id).is_some_and(is_match));
         found
     }
 
@@ -104,18 +106,19 @@ impl<Id: Ord + Copy> Interests<Id> {
 }
 
 impl<Id: Ord + Copy> Node<Id> {
-    fn insert(&mut self, id: Id, steps: &[Step<'_>]) {
+    fn insert(&mut self, id: Id, steps: &[PathStep<'_>]) {
         let Some((step, later)) = steps.split_first() else {
             self.ids.insert(id);
             return;
         };
         let children = self.branches.entry(step.field).or_default();
         for value in &step.values {
-            children.entry((*value).into()).or_default().insert(id, later);
+            let child = children.entry((*value).into()).or_default();
+            child.insert(id, later);
         }
     }
 
-    fn remove(&mut self, id: Id, steps: &[Step<'_>]) {
+    fn remove(&mut self, id: Id, steps: &[PathStep<'_>]) {
         let Some((step, later)) = steps.split_first() else {
             self.ids.remove(&id);
             return;
@@ -133,12 +136,12 @@ impl<Id: Ord + Copy> Node<Id> {
         }
     }
 
-    /// Collects the ids on all paths that consist of some of the labels, which ascend.
+    /// Collects the ids on all paths that consist of some of the labels. The labels must be sorted.
     fn collect(&self, mut labels: &[Label<'_>], found: &mut BTreeSet<Id>) {
         found.extend(&self.ids);
         while let Some((label, later)) = labels.split_first() {
-            if let Some(child) =
-                self.branches.get(&label.field).and_then(|children| children.get(label.value))
+            if let Some(children) = self.branches.get(&label.field)
+                && let Some(child) = children.get(label.value)
             {
                 child.collect(later, found);
             }
@@ -148,15 +151,16 @@ impl<Id: Ord + Copy> Node<Id> {
 }
 
 /// Returns the steps of an item, in the order of the labels of an event.
-fn steps<'a>(filter: &'a Filter, tags: &'a [Box<str>]) -> Vec<Step<'a>> {
+fn steps<'a>(filter: &'a Filter, tags: &'a [Box<str>]) -> Vec<PathStep<'a>> {
     let tags: BTreeSet<_> = tags.iter().map(|tag| tag.as_bytes()).collect();
     // The limit bounds the depth of the recursion.
     let tags = tags.into_iter().take(TAGS_MAX);
-    let mut steps: Vec<_> = tags.map(|tag| Step { field: Field::Tag, values: [tag].into() }).collect();
+    let mut steps: Vec<_> = tags.map(|tag| PathStep { field: Field::Tag, values: [tag].into() }).collect();
+
     let fields = [
-        Step { field: Field::Source, values: filter.sources().map(str::as_bytes).collect() },
-        Step { field: Field::Type, values: filter.event_types().map(str::as_bytes).collect() },
-        Step { field: Field::Domain, values: filter.domain_bytes().collect() },
+        PathStep { field: Field::Source, values: filter.sources().map(str::as_bytes).collect() },
+        PathStep { field: Field::Type, values: filter.event_types().map(str::as_bytes).collect() },
+        PathStep { field: Field::Domain, values: filter.domain_bytes().collect() },
     ];
     let values: usize = fields.iter().map(|step| step.values.len()).sum();
     let mut paths = 1;

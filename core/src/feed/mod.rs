@@ -1,8 +1,8 @@
 //! Readers that follow a query in an open journal.
 //!
 //! A feed is *behind* if it may have a match to read, and otherwise *idle*. All idle feeds share one position, which
-//! moves after each commit. Only the feeds that the commit may match stay back. So a feed is woken only by its own
-//! events, a trim of other events does not fail it, and a commit does no work for it.
+//! moves after each commit. Only the feeds that the commit may match stay back. So events that an idle feed
+//! does not match neither wake it nor cause work for it, and trimming them does not make it fail.
 
 mod interests;
 mod part;
@@ -39,7 +39,7 @@ pub struct Feeds<W> {
     last_id: FeedId,
     /// The queries of the idle feeds.
     idle: Interests<FeedId>,
-    /// No idle feed has a match before this number that it has not returned.
+    /// Every idle feed has returned all its matches before this number.
     searched: Seq,
     waiting: Waiting,
 }
@@ -96,6 +96,7 @@ impl<W> Feeds<W> {
         let next = history.first_after(after, view.durable_end().previous())?;
         view.check_files(next..OPEN_END, Trims::Reported)?;
         let next = next.max(view.origin());
+
         self.search(view);
         let is_behind = next < view.durable_end();
         self.last_id.0 += 1;
@@ -137,9 +138,11 @@ impl<W> Feeds<W> {
         let feed = self.feeds.get_mut(&id).expect(REMOVED);
         assert!(feed.is_behind && feed.next == events.start, "a feed skips no event");
         feed.next = events.end;
+
         // The events that have arrived during the read are usually few. A long search is left to the next part.
         let new = events.end..view.durable_end();
-        if new.is_empty() || view.tail().has(new.start) && !feed.may_match(view, new) {
+        let is_idle = new.is_empty() || view.tail().has(new.start) && !feed.may_match(view, new);
+        if is_idle {
             self.idle.insert(id, &feed.query);
             self.change(id, |feed| feed.is_behind = false);
         }
@@ -172,7 +175,9 @@ impl<W> Feeds<W> {
     pub fn advance(&mut self, view: &View<EventFraming>, is_over: bool, woken: &mut Vec<W>) {
         self.search(view);
         let ids = if is_over { self.waiting.take_all() } else { self.waiting.take_behind() };
-        woken.extend(ids.into_iter().filter_map(|id| self.feed(id).waker.take()));
+        for id in ids {
+            woken.extend(self.feed(id).waker.take());
+        }
     }
 
     /// Collects the wakers of the feeds whose progress is due, as far as the limit for all feeds allows.
@@ -211,7 +216,8 @@ impl<W> Feeds<W> {
 
     /// Returns the idle feeds that have to search the index, because they may match one of the new events.
     fn candidates(&self, view: &View<EventFraming>, new: &Range<Seq>) -> BTreeSet<FeedId> {
-        // A few feeds search the index faster than many events search the feeds.
+        // With fewer events than feeds, it is faster to look up the feeds of each event. Otherwise, each feed
+        // searches the index.
         let are_few = new.start.until(new.end) < self.idle.ids().len() as u64;
         if are_few
             && view.is_indexed()

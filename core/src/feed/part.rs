@@ -19,11 +19,11 @@ pub struct Part {
     events: Range<Seq>,
     frames: Vec<Bytes>,
     bytes: usize,
-    stage: Stage,
+    stage: PartStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum PartStage {
     New,
     Filling,
     /// The part is long enough, and has to find the end of its last batch.
@@ -48,25 +48,25 @@ pub enum PartStep {
 impl Part {
     pub(crate) fn new(query: Query, events: Range<Seq>, view: &View<EventFraming>) -> Self {
         let cursor = SelectionCursor::written(query, events.clone(), view);
-        Self { cursor, events, frames: Vec::new(), bytes: 0, stage: Stage::New }
+        Self { cursor, events, frames: Vec::new(), bytes: 0, stage: PartStage::New }
     }
 
     /// Collects events until it needs the caller. The part ends with the batch in which it reaches `bytes_max`.
     pub fn poll(&mut self, bytes_max: usize) -> PartStep {
-        while !matches!(self.stage, Stage::New | Stage::Full) {
+        while !matches!(self.stage, PartStage::New | PartStage::Full) {
             match self.cursor.poll(Oldest) {
                 SelectionStep::Event(frame) => {
                     self.bytes += frame.len();
                     self.frames.push(frame);
-                    if self.stage == Stage::Filling && self.bytes >= bytes_max {
-                        self.stage = Stage::Full;
+                    if self.stage == PartStage::Filling && self.bytes >= bytes_max {
+                        self.stage = PartStage::Full;
                     }
                 }
                 SelectionStep::Plan => break,
                 SelectionStep::Read(request) => return PartStep::Read(request),
                 SelectionStep::Index(need) => return PartStep::Index(need),
                 SelectionStep::End => {
-                    self.stage = Stage::Done;
+                    self.stage = PartStage::Done;
                     return PartStep::Done;
                 }
             }
@@ -80,18 +80,27 @@ impl Part {
     /// Returns the errors of a selection. The caller must then drop the part.
     pub fn plan(&mut self, view: &View<EventFraming>) -> Result<(), ReadError> {
         match self.stage {
-            Stage::New => {
+            PartStage::New => {
                 // The events before a loss are returned, and the next part fails.
-                let end = view.unknown(self.events.clone()).next().map(|gone| view.batch_start(gone.start));
-                self.limit(end.filter(|end| *end > self.events.start), Stage::Filling);
+                if let Some(gone) = view.unknown(self.events.clone()).next() {
+                    let end = view.batch_start(gone.start);
+                    if end > self.events.start {
+                        self.events.end = self.events.end.min(end);
+                    }
+                }
+                self.enter(PartStage::Filling);
             }
-            Stage::Full => {
-                let next =
-                    self.frames.last().and_then(|frame| EventFraming::stated_seq(frame)).map(Seq::next);
-                // A trim removes the bounds of batches too.
-                self.limit(next.map(|next| view.batch_end(next.max(view.first()))), Stage::Ending);
+            PartStage::Full => {
+                if let Some(frame) = self.frames.last()
+                    && let Some(last) = EventFraming::stated_seq(frame)
+                {
+                    // A trim removes the bounds of batches too, so the search starts at a retained event.
+                    let end = view.batch_end(last.next().max(view.first()));
+                    self.events.end = self.events.end.min(end);
+                }
+                self.enter(PartStage::Ending);
             }
-            Stage::Filling | Stage::Ending | Stage::Done => {}
+            PartStage::Filling | PartStage::Ending | PartStage::Done => {}
         }
         self.cursor.plan(Oldest, view)
     }
@@ -108,14 +117,14 @@ impl Part {
 
     pub(crate) fn into_frames(self) -> (Range<Seq>, Vec<Bytes>) {
         assert!(
-            self.stage == Stage::Done && !self.cursor.has_failed(),
+            self.stage == PartStage::Done && !self.cursor.has_failed(),
             "a feed moves only over a complete part"
         );
         (self.events, self.frames)
     }
 
-    fn limit(&mut self, end: Option<Seq>, stage: Stage) {
-        self.events.end = end.map_or(self.events.end, |end| end.min(self.events.end));
+    /// Begins a stage, in which the cursor stops at the current end of the part.
+    fn enter(&mut self, stage: PartStage) {
         self.cursor.before(self.events.end);
         self.stage = stage;
     }

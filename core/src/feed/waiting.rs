@@ -1,4 +1,4 @@
-//! Decides which waiting feed is woken next, without a look at the others.
+//! Decides which waiting feed is woken next, without visiting the other feeds.
 
 use alloc::collections::BTreeSet;
 use core::mem::take;
@@ -31,7 +31,7 @@ pub(super) struct Waiting {
     round_wakes: usize,
 }
 
-/// The order begins with the feed whose last report is the oldest.
+/// A waiting feed. The feed whose last report is the oldest sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Waiter {
     /// The earliest time to report progress.
@@ -89,8 +89,8 @@ impl Waiting {
         Some(if self.round_wakes < ROUND_WAKES_MAX { due } else { due.max(self.round_end()) })
     }
 
-    /// Returns when the progress of a new feed is due. The time has passed, but is not before that of the feeds
-    /// that the limit has delayed. Otherwise, a steady flow of new feeds could delay them forever.
+    /// Returns when the progress of a new feed is due. It is due at once, but not before the feeds that
+    /// [`ROUND_WAKES_MAX`] has delayed. Otherwise, a steady flow of new feeds could delay them forever.
     pub(super) const fn first_due(&self) -> Monotonic {
         self.round_start
     }
