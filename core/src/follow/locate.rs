@@ -33,8 +33,7 @@ pub(super) struct Located {
 
 impl Listed {
     pub(super) fn new(listing: Listing, manifest: Option<Manifest>) -> Self {
-        let (segments, naming) = (listing.files(), listing.naming());
-        Self { segments, naming, manifest }
+        Self { segments: listing.files(), naming: listing.naming(), manifest }
     }
 
     /// Returns the first record of the next segment. All earlier records are durable if there is one.
@@ -60,17 +59,20 @@ impl Listed {
     ) -> Result<Located, Setback> {
         let mut segments = self.segments.clone();
         let newest = segments.last_mut().ok_or(Setback::Stale)?;
-        // The search would read all preallocated zeros. If it misses marks, it only finds an earlier place.
-        let written = (newest.id, last_written(files, *newest)?);
-        newest.len = newest.len.min(written.1 + 2 * PROBE_BYTES as u64);
+        // Shorten the file for the search, which would otherwise read all preallocated zeros. If that hides some
+        // marks, the search only finds an earlier place.
+        let written_offset = last_written(files, *newest)?;
+        let written = (newest.id, written_offset);
+        newest.len = newest.len.min(written_offset + 2 * PROBE_BYTES as u64);
         let listing = self.listing(segments);
         let start = StartPoint::find_with::<F>(self.manifest.as_ref(), &listing, (from, None), |request| {
             files.read(request)
         });
+
         let containing = self.segments.iter().rfind(|file| file.id.0 <= from);
-        let (segment, offset, seq) = match containing.filter(|_| even_trimmed && start.from() > from) {
-            Some(file) => (file.id, 0, from),
-            None => start.place(),
+        let (segment, offset, seq) = match containing {
+            Some(file) if even_trimmed && start.from() > from => (file.id, 0, from),
+            _ => start.place(),
         };
         let head = self.start_of::<F>(files, segment)?;
         let first = head.map_or(start.from(), |head| head.seq.max(start.from()));
@@ -85,13 +87,18 @@ impl Listed {
 
     /// Returns the verdict of a scan on the rest of a segment, and on the number of the next one.
     pub(super) fn judge<F: Framing>(&self, files: &mut dyn Files, start: StartPoint) -> Verdict {
-        let segments = self.segments.iter().filter(|file| file.id >= start.place().0).take(2);
+        let (segment, ..) = start.place();
+        let segments = self.segments.iter().filter(|file| file.id >= segment).take(2);
+        let listing = self.listing(segments.copied().collect());
         let options = ScanOptions { has_writer: true, ..ScanOptions::default() };
-        let mut step = Scan::<F>::start_at(self.listing(segments.copied().collect()), options, start);
+        let mut step = Scan::<F>::start_at(listing, options, start);
         loop {
             step = match step {
-                ScanStep::Read(request, _) if request.segment != start.place().0 => return Verdict::Sound,
-                ScanStep::Read(request, scan) => scan.resume(files.read(request).as_deref().map_err(|e| *e)),
+                ScanStep::Read(request, _) if request.segment != segment => return Verdict::Sound,
+                ScanStep::Read(request, scan) => {
+                    let answer = files.read(request);
+                    scan.resume(answer.as_deref().map_err(|failure| *failure))
+                }
                 ScanStep::Done(_, report) => return report.verdict,
             };
         }
@@ -110,16 +117,19 @@ impl Listed {
     }
 }
 
-/// Returns the offset of a block that is not zero and that zeros follow, or 0. It is the last such block,
-/// unless a payload has many zeros.
+/// Bisects a file for a block that has data and is followed by zeros. Returns its offset, or 0. This is the last
+/// written block, unless a payload contains a whole block of zeros.
 fn last_written(files: &mut dyn Files, file: SegmentFile) -> Result<u64, Setback> {
     let block = PROBE_BYTES as u64;
-    let (mut low, mut high) = (0, file.len.div_ceil(block));
+    let mut low = 0;
+    let mut high = file.len.div_ceil(block);
     while low + 1 < high {
         let middle = low.midpoint(high);
-        match read(files, file.id, middle * block, PROBE_BYTES)?.iter().any(|byte| *byte != 0) {
-            true => low = middle,
-            false => high = middle,
+        let bytes = read(files, file.id, middle * block, PROBE_BYTES)?;
+        if bytes.iter().any(|byte| *byte != 0) {
+            low = middle;
+        } else {
+            high = middle;
         }
     }
     Ok(low * block)

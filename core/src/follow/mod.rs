@@ -22,7 +22,7 @@ use core::marker::PhantomData;
 use bytes::Bytes;
 use locate::Listed;
 use siphasher::sip::SipHasher13;
-use walk::{Chunk, Place, Stop, add_frame};
+use walk::{Chunk, ChunkEnd, Place, add_frame};
 
 use crate::directory::Manifest;
 use crate::{
@@ -133,8 +133,9 @@ struct Bookmark {
     place: Place,
     /// A later place in the same segment, after all valid frames that were seen.
     scout: Place,
-    /// The newest durable end and the newest start of the journal that the scout has seen.
+    /// The highest durable end in the marks that the scout has seen.
     proven: Seq,
+    /// The start of the journal according to the newest of these marks.
     trimmed: Seq,
     /// The first retained record when the position was searched.
     first: Seq,
@@ -147,7 +148,7 @@ struct Bookmark {
 /// Invalid bytes that a scan did not refuse.
 #[derive(Clone, Copy, Debug)]
 struct Doubt {
-    at: (StartPoint, Stop),
+    at: (StartPoint, ChunkEnd),
     torn: Option<TornTail>,
     polls: u32,
 }
@@ -176,8 +177,9 @@ impl<F: Framing> Follow<F> {
     /// Starts again after a saved position. The next poll checks its history.
     pub fn resume(&mut self, position: crate::Position) {
         let from = if position == crate::Position::START { F::FIRST_SEQ } else { position.seq().next() };
-        let history = Some(position.history()).filter(|_| from > F::FIRST_SEQ);
-        let (is_unconfirmed, trusts_unmarked) = (history.is_some(), self.trusts_unmarked);
+        let history = if from > F::FIRST_SEQ { Some(position.history()) } else { None };
+        let is_unconfirmed = history.is_some();
+        let trusts_unmarked = self.trusts_unmarked;
         *self = Self { history, is_unconfirmed, trusts_unmarked, ..Self::new(from, self.until, None) };
     }
 
@@ -187,7 +189,8 @@ impl<F: Framing> Follow<F> {
     pub fn position(&self, seq: Seq) -> crate::Position {
         let unproven = self.returned.filter(|returned| !returned.is_proven);
         let proven_end = unproven.map_or(self.next, |returned| returned.first);
-        crate::Position::new(seq, self.history.filter(|_| seq < proven_end))
+        let history = if seq < proven_end { self.history } else { None };
+        crate::Position::new(seq, history)
     }
 
     /// Continues over lost files, because the caller reports them itself.
@@ -197,7 +200,8 @@ impl<F: Framing> Follow<F> {
 
     /// Also returns the written records of version 1 segments, which have no marks.
     pub const fn trust_unmarked(&mut self) {
-        (self.trusts_unmarked, self.position) = (true, None);
+        self.trusts_unmarked = true;
+        self.position = None;
     }
 
     /// The next record to return.
@@ -209,7 +213,8 @@ impl<F: Framing> Follow<F> {
     /// The torn tail that the last polls have found unchanged.
     #[must_use]
     pub fn torn_tail(&self) -> Option<TornTail> {
-        self.doubt.filter(|doubt| doubt.polls > 0)?.torn
+        let doubt = self.doubt?;
+        if doubt.polls > 0 { doubt.torn } else { None }
     }
 
     /// Checks once for new records. `files` must have no file open from an earlier check.
@@ -227,36 +232,47 @@ impl<F: Framing> Follow<F> {
                 }
                 Err(setback) => setback,
             };
-            (self.position, self.doubt) = (None, None);
+            self.position = None;
+            self.doubt = None;
             match setback {
                 Setback::Obstacle(obstacle) if before == Some(obstacle) => return Err(obstacle),
                 Setback::Obstacle(obstacle) => before = Some(obstacle),
                 Setback::Stale => before = None,
             }
         }
-        // A busy writer can remove a segment during each attempt. Other obstacles do not pass.
-        before.filter(|obstacle| !is_removal(obstacle)).map_or(Ok(FollowStep::CaughtUp), Err)
+
+        // A busy writer can remove a segment during each attempt, so a missing file is no error here.
+        match before {
+            Some(obstacle) if !is_removal(&obstacle) => Err(obstacle),
+            _ => Ok(FollowStep::CaughtUp),
+        }
     }
 
     fn attempt(&mut self, files: &mut dyn Files) -> Result<FollowStep<F>, Setback> {
         let manifest = files.manifest();
-        let was_idle = self.idle_with.take().is_some_and(|known| Some(&known) == manifest.as_ref());
+        let idle_with = self.idle_with.take();
+        let was_idle = idle_with.is_some() && idle_with == manifest;
         if was_idle && self.position.is_some_and(|position| position.scout.is_last::<F>(files)) {
             self.idle_with = manifest;
             return Ok(FollowStep::CaughtUp);
         }
+
         self.check_history(manifest.as_ref())?;
-        if let Some(manifest) = manifest.as_ref().filter(|_| !self.passes_losses) {
-            manifest
-                .check_files(&(self.next..crate::OPEN_END))
-                .map_err(|lost| Setback::Obstacle(Obstacle::Lost(lost)))?;
+        if !self.passes_losses
+            && let Some(manifest) = &manifest
+            && let Err(lost) = manifest.check_files(&(self.next..crate::OPEN_END))
+        {
+            return Err(Setback::Obstacle(Obstacle::Lost(lost)));
         }
-        let listed = Listed::new(files.list().ok_or(Setback::Obstacle(Obstacle::Unlisted))?, manifest);
-        let Some(mut position) =
-            self.position.map_or_else(|| self.locate(files, &listed), |at| Ok(Some(at)))?
-        else {
-            return Ok(FollowStep::CaughtUp);
+
+        let listing = files.list().ok_or(Setback::Obstacle(Obstacle::Unlisted))?;
+        let listed = Listed::new(listing, manifest);
+        let position = match self.position {
+            Some(known) => Some(known),
+            None => self.locate(files, &listed)?,
         };
+        let Some(mut position) = position else { return Ok(FollowStep::CaughtUp) };
+
         let step = loop {
             if let Some(step) = self.advance(files, &listed, &mut position)? {
                 break step;
@@ -278,12 +294,14 @@ impl<F: Framing> Follow<F> {
                 Ok(())
             };
         };
+
         let followed = self.history;
         if followed.is_some_and(|id| !history.fits_before::<F>(id, self.next)) {
             return Err(Setback::Obstacle(Obstacle::Replaced(None)));
         }
         self.is_unconfirmed = false;
-        let is_new = core::mem::replace(&mut self.history, history.current()) != history.current();
+        self.history = history.current();
+        let is_new = self.history != followed;
         // The proofs that the scout has collected belong to the old history.
         if is_new && followed.is_some() { Err(Setback::Stale) } else { Ok(()) }
     }
@@ -291,16 +309,20 @@ impl<F: Framing> Follow<F> {
     /// Searches the position by number. Returns `None` if its segment has no complete beginning yet.
     fn locate(&mut self, files: &mut dyn Files, listed: &Listed) -> Result<Option<Bookmark>, Setback> {
         let from = self.returned.map_or(self.next, |returned| returned.first);
-        let found = listed.locate::<F>(files, from, self.returned.is_some())?;
+        let even_trimmed = self.returned.is_some();
+        let found = listed.locate::<F>(files, from, even_trimmed)?;
         let Some(place) = found.place else {
-            self.judge(files, listed, (StartPoint::at(found.segment, 0, found.segment.0), Stop::End))?;
+            self.judge(files, listed, StartPoint::at(found.segment, 0, found.segment.0), ChunkEnd::End)?;
             return match self.returned {
                 Some(_) => Err(Setback::Obstacle(Obstacle::Replaced(Some(found.segment.0)))),
                 None => Ok(None),
             };
         };
+
         // Records whose file is gone cannot be compared.
-        self.returned = self.returned.filter(|returned| place.seq <= returned.first);
+        if self.returned.is_some_and(|returned| returned.first < place.seq) {
+            self.returned = None;
+        }
         Ok(Some(Bookmark {
             place,
             scout: place,
@@ -321,61 +343,83 @@ impl<F: Framing> Follow<F> {
     ) -> Result<Option<FollowStep<F>>, Setback> {
         // Events start with 1, so a follower at 0 has missed no record.
         if position.audit.is_none() && position.first > self.next.max(F::FIRST_SEQ) {
-            (self.next, self.returned) = (position.first, None);
+            self.next = position.first;
+            self.returned = None;
             return Ok(Some(FollowStep::Trimmed(position.first)));
         }
+
         let successor = listed.successor(position.place.segment);
-        let stop = if successor.is_some() { Stop::End } else { position.scout::<F>(files)? };
-        let (stored_trim, stored_end) =
-            listed.manifest.as_ref().map(|manifest| (manifest.trimmed, manifest.end)).unwrap_or_default();
+        let stop = if successor.is_some() { ChunkEnd::End } else { position.scout::<F>(files)? };
+        let stored_trim = listed.manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.trimmed);
+        let stored_end = listed.manifest.as_ref().map_or(Seq::ZERO, |manifest| manifest.end);
         let trimmed = position.trimmed.max(stored_trim);
         if trimmed > self.next.max(self.checked_trim).max(F::FIRST_SEQ) {
             self.checked_trim = trimmed;
             return Err(Setback::Stale);
         }
+
         let end = successor.unwrap_or(position.scout.seq);
         let proven = successor.unwrap_or(position.proven.max(stored_end).min(end));
-        if let Some(returned) = self.returned.filter(|returned| !returned.is_proven && proven >= self.next)
+        // Records that were returned without a proof are audited once they have one.
+        if let Some(returned) = self.returned
+            && !returned.is_proven
+            && proven >= self.next
             && position.audit.is_none()
         {
             position.place = returned.place;
             position.audit = Some(Returned::new(returned.first, returned.place));
             return Ok(None);
         }
+
         let is_trusted = self.trusts_unmarked && !position.place.layout.has_marks();
         let wanted = if self.until == ReadUpTo::Written || is_trusted { end } else { proven };
-        let limit = if position.audit.is_some() { self.next } else { wanted.max(self.next) }.min(end);
+        let limit = if position.audit.is_some() { self.next } else { wanted.max(self.next) };
+        let limit = limit.min(end);
         if position.place.seq < limit {
             let chunk = position.place.read::<F>(files, limit)?;
+            if chunk.after_records.offset > position.place.offset {
+                return self.take(files, position, chunk, proven);
+            }
             match chunk.stop {
-                _ if chunk.after_records.offset > position.place.offset => {
-                    return self.take(files, position, chunk, proven);
-                }
-                Stop::Limit if successor.is_none() || limit < end => {}
+                ChunkEnd::Limit if successor.is_none() || limit < end => {}
                 // The scout has seen these records, so they have changed.
                 _ if successor.is_none() => return Err(Setback::Stale),
                 stop => {
-                    return self
-                        .judge(files, listed, (chunk.after_marks.point(), stop))
-                        .and(Err(Setback::Stale));
+                    self.judge(files, listed, chunk.after_marks.point(), stop)?;
+                    return Err(Setback::Stale);
                 }
             }
         } else if successor == Some(position.place.seq) {
             return self.enter_next(files, listed, position);
         }
+
         let scout = position.scout;
-        let has_hole = position.written.0 == scout.segment && scout.offset < position.written.1;
-        if successor.is_none() && (stop != Stop::End || has_hole || end < stored_end) {
-            self.judge(files, listed, (scout.point(), stop))?;
+        let (written_segment, written_offset) = position.written;
+        let has_hole = written_segment == scout.segment && scout.offset < written_offset;
+        if successor.is_none() && (stop != ChunkEnd::End || has_hole || end < stored_end) {
+            self.judge(files, listed, scout.point(), stop)?;
         } else {
             self.doubt = None;
-            self.idle_with = listed.manifest.clone().filter(|_| successor.is_none() && end >= self.next);
+            let is_idle = successor.is_none() && end >= self.next;
+            self.idle_with = if is_idle { listed.manifest.clone() } else { None };
         }
-        let short = Some(end).filter(|end| *end < self.next);
-        if position.audit.is_some() || (short.is_some() && self.has_returned) {
-            return Err(Setback::Obstacle(Obstacle::Replaced(short)));
+        self.step_at_end(position, end).map(Some)
+    }
+
+    /// Returns the result of an attempt that has no more records to read. `end` is the end of the valid records.
+    fn step_at_end(&self, position: &Bookmark, end: Seq) -> Result<FollowStep<F>, Setback> {
+        // An unfinished audit has not found all returned records again.
+        let is_auditing = position.audit.is_some();
+        if end < self.next {
+            if is_auditing || self.has_returned {
+                return Err(Setback::Obstacle(Obstacle::Replaced(Some(end))));
+            }
+            return Ok(FollowStep::PastEnd(end));
         }
-        Ok(Some(short.map_or(FollowStep::CaughtUp, FollowStep::PastEnd)))
+        if is_auditing {
+            return Err(Setback::Obstacle(Obstacle::Replaced(None)));
+        }
+        Ok(FollowStep::CaughtUp)
     }
 
     /// Audits, skips or returns the records of a chunk.
@@ -398,6 +442,7 @@ impl<F: Framing> Follow<F> {
             }
             return Ok(None);
         }
+
         let records = chunk.records.since(self.next);
         if records.is_empty() {
             return Ok(None);
@@ -407,12 +452,14 @@ impl<F: Framing> Follow<F> {
             records.end() <= proven || self.until == ReadUpTo::Written || self.trusts_unmarked,
             "a durable record has a proof"
         );
+
         // A restore may have replaced the files since the first check.
         self.check_history(files.manifest().as_ref())?;
         let unproven = self.returned.filter(|returned| !returned.is_proven);
         let mut returned = unproven.unwrap_or(Returned::new(records.first(), before));
         returned.add(records.clone(), proven);
-        (self.next, self.returned) = (records.end(), Some(returned));
+        self.next = records.end();
+        self.returned = Some(returned);
         self.has_returned = true;
         Ok(Some(FollowStep::Records(records)))
     }
@@ -425,17 +472,23 @@ impl<F: Framing> Follow<F> {
         position: &mut Bookmark,
     ) -> Result<Option<FollowStep<F>>, Setback> {
         let rest = position.place.read::<F>(files, position.place.seq)?;
-        if rest.stop != Stop::End {
-            return self.judge(files, listed, (rest.after_marks.point(), rest.stop)).and(Err(Setback::Stale));
+        if rest.stop != ChunkEnd::End {
+            self.judge(files, listed, rest.after_marks.point(), rest.stop)?;
+            return Err(Setback::Stale);
         }
+
         let next = SegmentId(position.place.seq);
         match listed.start_of::<F>(files, next)? {
-            Some(place) => (position.place, position.scout) = (place, place),
-            None => self.judge(files, listed, (StartPoint::at(next, 0, next.0), Stop::End))?,
+            Some(place) => {
+                position.place = place;
+                position.scout = place;
+            }
+            None => self.judge(files, listed, StartPoint::at(next, 0, next.0), ChunkEnd::End)?,
         }
-        let has_entered = position.place.segment == next;
+        if position.place.segment == next {
+            return Ok(None);
+        }
         match position.audit {
-            _ if has_entered => Ok(None),
             Some(_) => Err(Setback::Obstacle(Obstacle::Replaced(Some(next.0)))),
             None => Ok(Some(FollowStep::CaughtUp)),
         }
@@ -446,15 +499,20 @@ impl<F: Framing> Follow<F> {
         &mut self,
         files: &mut dyn Files,
         listed: &Listed,
-        at: (StartPoint, Stop),
+        start: StartPoint,
+        stop: ChunkEnd,
     ) -> Result<(), Setback> {
-        let (segment, offset, _) = at.0.place();
-        let polls = self.doubt.filter(|doubt| doubt.at == at).map_or(0, |doubt| doubt.polls.wrapping_add(1));
+        let (segment, offset, _) = start.place();
+        let at = (start, stop);
+        let polls = match self.doubt {
+            Some(doubt) if doubt.at == at => doubt.polls.wrapping_add(1),
+            _ => 0,
+        };
         let torn = match self.doubt {
             Some(doubt) if !polls.is_multiple_of(POLLS_PER_SCAN) => doubt.torn,
             // The file has grown since it was listed.
             _ if !listed.reaches(segment, offset) => return Ok(()),
-            _ => match listed.judge::<F>(files, at.0) {
+            _ => match listed.judge::<F>(files, start) {
                 Verdict::Sound => None,
                 Verdict::TornTail(torn) => Some(torn),
                 Verdict::Refused(Refusal::Shrank { .. }) => return Err(Setback::Stale),
@@ -468,22 +526,25 @@ impl<F: Framing> Follow<F> {
 
 impl Bookmark {
     /// Moves the scout to the end of the valid frames, and returns what follows them.
-    fn scout<F: Framing>(&mut self, files: &mut dyn Files) -> Result<Stop, Setback> {
-        let mut may_return = true;
+    fn scout<F: Framing>(&mut self, files: &mut dyn Files) -> Result<ChunkEnd, Setback> {
+        let mut may_restart = true;
         loop {
             let chunk = match self.scout.read::<F>(files, NO_LIMIT) {
                 // A rollback or a recovery has removed frames. If the place has survived, no search is needed.
-                Err(Setback::Stale) if core::mem::take(&mut may_return) => {
-                    (self.scout, self.proven) = (self.place, Seq::ZERO);
+                Err(Setback::Stale) if may_restart => {
+                    may_restart = false;
+                    self.scout = self.place;
+                    self.proven = Seq::ZERO;
                     continue;
                 }
                 chunk => chunk?,
             };
             self.scout = chunk.after_marks;
             if let Some(mark) = chunk.last_mark {
-                (self.proven, self.trimmed) = (self.proven.max(mark.durable_end), mark.first);
+                self.proven = self.proven.max(mark.durable_end);
+                self.trimmed = mark.first;
             }
-            if !matches!(chunk.stop, Stop::More(_)) {
+            if !matches!(chunk.stop, ChunkEnd::More(_)) {
                 return Ok(chunk.stop);
             }
         }

@@ -17,8 +17,9 @@ use crate::{
 const PEEK_BYTES: usize = 512;
 /// The longest read. Every frame and every atomic batch is shorter.
 const READ_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
-/// The number of first and last bytes that identify a frame. They include its number and its checksum.
-const ENDS: (usize, usize) = (34, 4);
+/// The first and the last bytes of a frame identify it, because they include its number and its checksum.
+const HEAD_BYTES: usize = 34;
+const TAIL_BYTES: usize = 4;
 
 /// Reads up to `len` bytes.
 pub(super) fn read(
@@ -33,8 +34,8 @@ pub(super) fn read(
 
 /// Adds a frame to a digest. A CRC would not do, because the CRC of bytes that end with their CRC is constant.
 pub(super) fn add_frame(digest: &mut SipHasher13, frame: &[u8]) {
-    digest.write(frame.get(..ENDS.0).unwrap_or(frame));
-    digest.write(frame.get(frame.len().saturating_sub(ENDS.1)..).unwrap_or(frame));
+    digest.write(frame.get(..HEAD_BYTES).unwrap_or(frame));
+    digest.write(frame.get(frame.len().saturating_sub(TAIL_BYTES)..).unwrap_or(frame));
 }
 
 fn digest_of(frame: &[u8]) -> u64 {
@@ -60,7 +61,7 @@ pub(super) struct Place {
 
 /// The reason why a chunk ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(super) enum ChunkEnd {
     /// The next record, or the end of its atomic batch, is past the limit.
     Limit,
     /// The read ended inside a frame, which needs a read of this many bytes.
@@ -80,7 +81,24 @@ pub(super) struct Chunk<F: Framing> {
     /// The place after the marks that follow them.
     pub(super) after_marks: Place,
     pub(super) last_mark: Option<Mark>,
-    pub(super) stop: Stop,
+    pub(super) stop: ChunkEnd,
+}
+
+/// A place that a walk has reached. Its anchor is computed later, because only the last places need one.
+#[derive(Clone, Copy)]
+struct Boundary<'a> {
+    place: Place,
+    /// The frame before the place. `None` at the start of the walk, where the place has its anchor already.
+    frame: Option<&'a [u8]>,
+}
+
+impl Boundary<'_> {
+    fn anchored(self) -> Place {
+        match self.frame {
+            Some(frame) => Place { anchor: (frame.len(), digest_of(frame)), ..self.place },
+            None => self.place,
+        }
+    }
 }
 
 impl Place {
@@ -91,11 +109,13 @@ impl Place {
         naming: Naming,
     ) -> Result<Option<Self>, Setback> {
         let bytes = read(files, segment, 0, F::HEADER_LEN + F::MARK_LEN)?;
-        Ok(Layout::of_head::<F>(&bytes, segment, naming).and_then(|(layout, salt, seq, offset)| {
-            let head = bytes.get(..usize::try_from(offset).ok()?)?;
-            let anchor = (head.len(), digest_of(head));
-            Some(Self { segment, offset, seq, layout, salt, anchor, is_behind: false })
-        }))
+        let Some((layout, salt, seq, offset)) = Layout::of_head::<F>(&bytes, segment, naming) else {
+            return Ok(None);
+        };
+        let Ok(head_len) = usize::try_from(offset) else { return Ok(None) };
+        let Some(head) = bytes.get(..head_len) else { return Ok(None) };
+        let anchor = (head.len(), digest_of(head));
+        Ok(Some(Self { segment, offset, seq, layout, salt, anchor, is_behind: false }))
     }
 
     /// Returns the place after a later mark of the same segment, which the record `seq` follows. Returns this
@@ -107,7 +127,9 @@ impl Place {
         seq: Seq,
     ) -> Result<Self, Setback> {
         let bytes = read(files, self.segment, offset, F::MARK_LEN)?;
-        let after = Self { offset, seq, ..self }.walk::<F>(bytes, false, seq).after_marks;
+        let before = Self { offset, seq, ..self };
+        let can_grow = false;
+        let after = before.walk::<F>(bytes, can_grow, seq).after_marks;
         Ok(if after.offset > offset { after } else { self })
     }
 
@@ -119,17 +141,24 @@ impl Place {
             let can_grow = bytes.len() == len && len < READ_BYTES_MAX;
             let mut chunk = self.walk::<F>(bytes, can_grow, limit);
             match chunk.stop {
-                Stop::More(need) if len < ReadRequest::LEN_MAX || chunk.after_marks.offset == self.offset => {
+                ChunkEnd::More(need)
+                    if len < ReadRequest::LEN_MAX || chunk.after_marks.offset == self.offset =>
+                {
                     len = need.max(4 * len).min(READ_BYTES_MAX);
                 }
                 stop => {
-                    // The anchor is checked last, so that it vouches for the bytes of the chunk.
+                    // Check the anchor after the read. A check before it would miss this race:
+                    // 1. The follower finds the anchor unchanged.
+                    // 2. The writer removes that frame, and writes other frames.
+                    // 3. The follower reads bytes that do not continue its place.
                     self.check_anchor(files)?;
-                    if chunk.records.is_empty() && matches!(stop, Stop::More(_)) {
+
+                    let is_behind = matches!(stop, ChunkEnd::More(_));
+                    if chunk.records.is_empty() && is_behind {
                         chunk.after_records = chunk.after_marks;
                     }
-                    let is_behind = matches!(stop, Stop::More(_));
-                    (chunk.after_records.is_behind, chunk.after_marks.is_behind) = (is_behind, is_behind);
+                    chunk.after_records.is_behind = is_behind;
+                    chunk.after_marks.is_behind = is_behind;
                     return Ok(chunk);
                 }
             }
@@ -138,11 +167,18 @@ impl Place {
 
     /// Whether this place is unchanged, and neither a frame nor the next segment follows it.
     pub(super) fn is_last<F: Framing>(&self, files: &mut dyn Files) -> bool {
-        let is_empty = |rest: Chunk<F>| rest.stop == Stop::End && rest.after_marks.offset == self.offset;
-        let next = ReadRequest { segment: SegmentId(self.seq), offset: 0, len: 1 };
-        self.read::<F>(files, self.seq).is_ok_and(is_empty)
-            && (next.segment == self.segment
-                || files.read(next).is_err_and(|failure| failure.cause == IoCause::NotFound))
+        let Ok(rest) = self.read::<F>(files, self.seq) else { return false };
+        if rest.stop != ChunkEnd::End || rest.after_marks.offset != self.offset {
+            return false;
+        }
+
+        let next = SegmentId(self.seq);
+        if next == self.segment {
+            // A segment without records has no successor.
+            return true;
+        }
+        let answer = files.read(ReadRequest { segment: next, offset: 0, len: 1 });
+        answer.is_err_and(|failure| failure.cause == IoCause::NotFound)
     }
 
     /// Returns this place as the start of a scan.
@@ -156,22 +192,26 @@ impl Place {
         let ends = if len <= PEEK_BYTES {
             read(files, self.segment, start, len)?
         } else {
-            let first = read(files, self.segment, start, ENDS.0)?;
-            [first, read(files, self.segment, self.offset - ENDS.1 as u64, ENDS.1)?].concat().into()
+            let head = read(files, self.segment, start, HEAD_BYTES)?;
+            let tail = read(files, self.segment, self.offset - TAIL_BYTES as u64, TAIL_BYTES)?;
+            [head, tail].concat().into()
         };
         if digest_of(&ends) == digest { Ok(()) } else { Err(Setback::Stale) }
     }
 
     /// Verifies the bytes after this place. `can_grow` is true if a longer read may return more.
     fn walk<F: Framing>(&self, bytes: Bytes, can_grow: bool, limit: Seq) -> Chunk<F> {
-        let (mut here, mut at, mut last_mark) = (*self, 0, None);
-        // Each place comes with the frame before it. Only the last ones need a digest.
-        let (mut after_records, mut after_marks) = ((here, None), (here, None));
+        let mut here = *self;
+        let mut at = 0;
+        let mut last_mark = None;
+        let mut after_records = Boundary { place: here, frame: None };
+        let mut after_marks = after_records;
+
         let stop = loop {
             let rest = bytes.get(at..).unwrap_or_default();
-            let is_boundary = here.offset == after_marks.0.offset;
+            let is_boundary = here.offset == after_marks.place.offset;
             let (len, is_mark) = match front::<F>(here.layout, rest) {
-                Front::Incomplete { need } if can_grow => break Some(Stop::More(at + need)),
+                Front::Incomplete { need } if can_grow => break ChunkEnd::More(at + need),
                 Front::Whole { len, frame: Frame::Mark(mark) }
                     if is_boundary && mark.fits(here.salt, here.offset, here.seq) =>
                 {
@@ -184,31 +224,34 @@ impl Place {
                         && here.links_fit(F::links(rest), is_boundary) =>
                 {
                     if here.seq >= limit {
-                        break Some(Stop::Limit);
+                        break ChunkEnd::Limit;
                     }
-                    (here.seq, here.layout) = (here.seq.next(), layout);
+                    here.seq = here.seq.next();
+                    here.layout = layout;
                     (len, false)
                 }
-                _ => break None,
+                _ if is_boundary && rest.iter().take(PEEK_BYTES).all(|byte| *byte == 0) => {
+                    break ChunkEnd::End;
+                }
+                _ => {
+                    let peeked = rest.get(..PEEK_BYTES).unwrap_or(rest);
+                    break ChunkEnd::Invalid(SipHasher13::new().hash(peeked) ^ here.offset);
+                }
             };
+
             let frame = rest.get(..len).unwrap_or_default();
-            (at, here.offset) = (at + len, here.offset.saturating_add(len as u64));
+            at += len;
+            here.offset = here.offset.saturating_add(len as u64);
             if is_mark {
-                after_marks = (here, Some(frame));
+                after_marks = Boundary { place: here, frame: Some(frame) };
             } else if !F::continues(frame) {
-                (after_records, after_marks) = ((here, Some(frame)), (here, Some(frame)));
+                after_records = Boundary { place: here, frame: Some(frame) };
+                after_marks = after_records;
             }
         };
-        let stop = stop.unwrap_or_else(|| {
-            let rest = bytes.get(at..).unwrap_or_default();
-            let is_end = here.offset == after_marks.0.offset && rest.iter().take(PEEK_BYTES).all(|b| *b == 0);
-            let digest = || SipHasher13::new().hash(rest.get(..PEEK_BYTES).unwrap_or(rest)) ^ here.offset;
-            if is_end { Stop::End } else { Stop::Invalid(digest()) }
-        });
-        let [after_records, after_marks] = [after_records, after_marks].map(|(place, frame)| Self {
-            anchor: frame.map_or(place.anchor, |frame: &[u8]| (frame.len(), digest_of(frame))),
-            ..place
-        });
+
+        let after_records = after_records.anchored();
+        let after_marks = after_marks.anchored();
         debug_assert!(after_records.seq <= limit.max(self.seq), "a chunk ends at its limit");
         debug_assert_eq!(after_marks.seq, after_records.seq, "no place is inside an atomic batch");
         let records = Batch::new(bytes, self.seq, after_records.seq);
