@@ -49,7 +49,8 @@ impl Seen {
     /// Notes that all matches before `end` were read from the files. `last` is the last new one.
     pub fn note_read(&mut self, last: Option<Seq>, end: Seq) {
         self.matched_end = last.map_or(self.matched_end, Seq::next);
-        (self.end, self.written_end) = (self.end.max(end), self.written_end.max(end));
+        self.end = self.end.max(end);
+        self.written_end = self.written_end.max(end);
     }
 
     /// Whether this state is a better start for the next decision than another state of the same query.
@@ -113,6 +114,8 @@ pub enum Retry {
 impl Defeats {
     /// The number of defeats after which a decision fails.
     pub const MAX: u32 = 32;
+    /// The number of further defeats during one commit after which a decision waits for the next commit.
+    const REPEATS_MAX: u32 = 16;
 
     /// Notes a defeat while `commit` is the newest one. Each commit counts once, because a short burst of appends can
     /// defeat a fast rule many times.
@@ -122,10 +125,13 @@ impl Defeats {
         } else {
             *self = Self { count: self.count + 1, commit, repeats: 0 };
         }
-        match (self.count, self.repeats) {
-            (Self::MAX.., _) => Retry::Never,
-            (_, 16..) => Retry::AfterCommit,
-            _ => Retry::Now,
+
+        if self.count >= Self::MAX {
+            Retry::Never
+        } else if self.repeats >= Self::REPEATS_MAX {
+            Retry::AfterCommit
+        } else {
+            Retry::Now
         }
     }
 }

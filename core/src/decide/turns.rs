@@ -57,6 +57,7 @@ pub struct Caller {
     /// The start of the current step. `None` while the caller waits.
     running_since: Option<Monotonic>,
     slowest_step_ms: u64,
+    /// How often the caller came too late after it was woken.
     misses: u32,
 }
 
@@ -97,7 +98,7 @@ impl Caller {
     pub fn add_changed(&mut self, query: &Query, drafts: &[OwnedDraft]) {
         for item in Wanted::from(query).each() {
             let mut parts = drafts.iter().map(OwnedDraft::parts);
-            if parts.any(|(it, tags)| item.selects(it.domain, it.source, it.event_type, tags)) {
+            if parts.any(|(draft, tags)| item.selects(draft.domain, draft.source, draft.event_type, tags)) {
                 self.add_items(item);
             }
         }
@@ -109,10 +110,14 @@ impl Caller {
         for (filter, tags) in wanted.items() {
             match tags {
                 [] if filter.sources().len() > 0 => {
-                    filter.sources().for_each(|it| _ = self.add_entity(hash(it)));
+                    for source in filter.sources() {
+                        self.add_entity(hash(source));
+                    }
                 }
                 [] if filter.event_types().len() > 0 => {
-                    filter.event_types().for_each(|it| _ = self.add_entity(hash(it)));
+                    for event_type in filter.event_types() {
+                        self.add_entity(hash(event_type));
+                    }
                 }
                 [] => _ = self.add_entity(EVERYTHING),
                 [tag] => _ = self.add_entity(hash(tag)),
@@ -148,7 +153,8 @@ impl Caller {
 
     /// Returns when a turn that begins now expires.
     fn expiry(&self, now: Monotonic) -> Monotonic {
-        now.after(self.slowest_step_ms.saturating_mul(4).clamp(*TURN_MS.start(), *TURN_MS.end()))
+        let turn_ms = self.slowest_step_ms.saturating_mul(4);
+        now.after(turn_ms.clamp(*TURN_MS.start(), *TURN_MS.end()))
     }
 
     /// Returns a measure of the memory that the caller and its turns need. It is at least 1.
@@ -204,6 +210,13 @@ struct Line {
 }
 
 impl Line {
+    /// Ends the turn if this caller has it.
+    fn release(&mut self, id: CallerId) {
+        if self.holder.is_some_and(|(holder, _)| holder == id) {
+            self.holder = None;
+        }
+    }
+
     fn is_contested(&self) -> bool {
         self.holder.is_some() && !self.waiting.is_empty()
     }
@@ -225,58 +238,70 @@ impl Turns {
     /// Returns the id of a caller that must wait. It asks again when [`poll_woken`](Self::poll_woken) returns that id.
     pub fn take(&mut self, caller: &mut Caller, now: Monotonic) -> Result<(), CallerId> {
         if let Some(since) = caller.running_since.replace(now) {
-            caller.slowest_step_ms =
-                caller.slowest_step_ms.max(now.as_millis().saturating_sub(since.as_millis()));
+            let step_ms = now.as_millis().saturating_sub(since.as_millis());
+            caller.slowest_step_ms = caller.slowest_step_ms.max(step_ms);
         } else if caller.asked.is_some_and(|(id, _)| !self.waiters.contains_key(&id)) {
+            // A tick has removed the waiter, because it came too late.
             caller.misses = MISSES_MAX.min(caller.misses + 1);
         }
+
         self.join_changed(caller);
         if caller.entities.is_empty() || self.is_closed {
             return Ok(());
         }
+
         let (id, since) = *caller.asked.get_or_insert_with(|| {
             self.last_id += 1;
             (CallerId(self.last_id), now)
         });
         self.count_prefixes(caller);
         if self.is_free(id, &caller.entities, now) {
-            self.waiters.remove(&id);
-            for entity in &caller.entities {
-                let line = self.lines.entry(*entity).or_default();
-                line.holder = Some((id, caller.expiry(now)));
-                line.is_read = caller.joined.binary_search(entity).is_err();
-                line.waiting.remove(&id);
-                if !line.waiting.is_empty() {
-                    self.contested.push(*entity);
-                }
-            }
-            return Ok(());
+            self.grant(id, caller, now);
+            Ok(())
+        } else {
+            self.enqueue(id, caller, since, now);
+            Err(id)
         }
+    }
+
+    /// Gives a caller the turns of all its entities.
+    fn grant(&mut self, id: CallerId, caller: &Caller, now: Monotonic) {
+        self.waiters.remove(&id);
+        for entity in &caller.entities {
+            let line = self.lines.entry(*entity).or_default();
+            line.holder = Some((id, caller.expiry(now)));
+            line.is_read = caller.joined.binary_search(entity).is_err();
+            line.waiting.remove(&id);
+            if !line.waiting.is_empty() {
+                self.contested.push(*entity);
+            }
+        }
+    }
+
+    /// Lets a caller wait for all its entities, and passes on the turns that it has. It first asked at `since`.
+    fn enqueue(&mut self, id: CallerId, caller: &mut Caller, since: Monotonic, now: Monotonic) {
         if self.waiters.is_empty() {
             self.next_tick = now.after(TICK_MS);
             self.contested.clear();
             self.expected.clear();
         }
+
         caller.running_since = None;
-        self.waiters.insert(
-            id,
-            Waiter {
-                entities: caller.entities.clone(),
-                since,
-                woken_at: None,
-                grace_ms: TICK_MS << caller.misses,
-            },
-        );
+        let grace_ms = TICK_MS << caller.misses;
+        let waiter = Waiter { entities: caller.entities.clone(), since, woken_at: None, grace_ms };
+        self.waiters.insert(id, waiter);
+
         for entity in &caller.entities {
             let line = self.lines.entry(*entity).or_default();
-            line.holder.take_if(|(holder, _)| *holder == id);
+            line.release(id);
             line.waiting.insert(id);
             if line.holder.is_some() {
                 self.contested.push(*entity);
             }
         }
-        caller.entities.iter().for_each(|entity| self.wake_first(*entity, now));
-        Err(id)
+        for entity in &caller.entities {
+            self.wake_first(*entity, now);
+        }
     }
 
     /// Lets the turns that a caller still has last as long as possible, until it [takes](Self::take) them again.
@@ -300,8 +325,10 @@ impl Turns {
         caller.tag_sets.clear();
         let Some((id, _)) = caller.asked.take() else { return };
         self.release_prefixes(caller);
-        // The adapter must release the waker of this wait.
-        if self.waiters.remove(&id).is_some_and(|waiter| waiter.woken_at.is_none()) {
+        if let Some(waiter) = self.waiters.remove(&id)
+            && waiter.woken_at.is_none()
+        {
+            // Report the end of the wait, so that the adapter releases its waker.
             self.woken.push(id);
         }
         self.remove(id, &caller.entities, now);
@@ -313,6 +340,8 @@ impl Turns {
             return;
         }
         self.next_tick = now.after(TICK_MS);
+
+        // Remove the woken callers that have not come in time.
         for id in core::mem::take(&mut self.expected) {
             let Entry::Occupied(waiter) = self.waiters.entry(id) else { continue };
             let Some(woken_at) = waiter.get().woken_at else { continue };
@@ -323,6 +352,8 @@ impl Turns {
                 self.remove(id, &absent.entities, now);
             }
         }
+
+        // Wake the callers that wait for an expired turn.
         let mut contested = core::mem::take(&mut self.contested);
         contested.sort_unstable();
         contested.dedup();
@@ -349,7 +380,7 @@ impl Turns {
     /// Returns when the next [`tick`](Self::tick) is needed.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        (!self.waiters.is_empty()).then_some(self.next_tick)
+        if self.waiters.is_empty() { None } else { Some(self.next_tick) }
     }
 
     /// Whether no caller has a turn or waits for one.
@@ -367,13 +398,19 @@ impl Turns {
     /// Adds the entities that the caller's events change, and on which another caller is deciding.
     fn join_changed(&self, caller: &mut Caller) {
         let mut join = |entity: u64| {
-            if self.lines.get(&entity).is_some_and(|line| line.is_read)
-                && insert(&mut caller.entities, entity)
-            {
+            let is_read = self.lines.get(&entity).is_some_and(|line| line.is_read);
+            if !is_read {
+                return;
+            }
+            let is_new = insert(&mut caller.entities, entity);
+            if is_new {
                 insert(&mut caller.joined, entity);
             }
         };
-        caller.changed.iter().copied().for_each(&mut join);
+
+        for entity in &caller.changed {
+            join(*entity);
+        }
         if !self.prefixes.is_empty() {
             for tags in caller.tag_sets.iter().filter_map(|part| caller.changed.get(part.clone())) {
                 self.visit_subsets(tags, &mut join);
@@ -387,7 +424,8 @@ impl Turns {
         while let Some((prefix, mut rest)) = open.pop() {
             while let Some(tag) = rest.first() {
                 // An event can have a tag several times.
-                rest = rest.get(rest.partition_point(|it| it == tag)..).unwrap_or_default();
+                let copies = rest.partition_point(|other| other == tag);
+                rest = rest.get(copies..).unwrap_or_default();
                 let subset = prefix.wrapping_add(*tag);
                 visit(subset);
                 if self.prefixes.contains_key(&subset) {
@@ -416,38 +454,40 @@ impl Turns {
     }
 
     fn is_free(&self, id: CallerId, entities: &[u64], now: Monotonic) -> bool {
-        entities.iter().filter_map(|entity| self.lines.get(entity)).all(|line| match line.holder {
+        let mut lines = entities.iter().filter_map(|entity| self.lines.get(entity));
+        lines.all(|line| match line.holder {
             Some((holder, _)) if holder == id => true,
             Some((_, expiry)) if now < expiry => false,
-            _ => {
-                let earlier = line.waiting.first().filter(|first| **first < id);
-                earlier
-                    .and_then(|first| self.waiters.get(first))
-                    .is_none_or(|it| now < it.since.after(PATIENCE_MS))
-            }
+            _ => !self.must_yield(id, line, now),
         })
+    }
+
+    /// Whether an earlier caller has waited in this line for so long that it may not be overtaken.
+    fn must_yield(&self, id: CallerId, line: &Line, now: Monotonic) -> bool {
+        let Some(first) = line.waiting.first() else { return false };
+        *first < id && self.waiters.get(first).is_some_and(|waiter| now >= waiter.since.after(PATIENCE_MS))
     }
 
     fn remove(&mut self, id: CallerId, entities: &[u64], now: Monotonic) {
         for entity in entities {
             let Entry::Occupied(mut entry) = self.lines.entry(*entity) else { continue };
             let line = entry.get_mut();
-            line.holder.take_if(|(holder, _)| *holder == id);
+            line.release(id);
             line.waiting.remove(&id);
             if line.holder.is_none() && line.waiting.is_empty() {
                 entry.remove();
             }
         }
-        entities.iter().for_each(|entity| self.wake_first(*entity, now));
+        for entity in entities {
+            self.wake_first(*entity, now);
+        }
     }
 
     fn wake_first(&mut self, entity: u64, now: Monotonic) {
-        let Some(&id) = self.lines.get(&entity).and_then(|line| line.waiting.first()) else { return };
-        if self
-            .waiters
-            .get(&id)
-            .is_some_and(|it| it.woken_at.is_none() && self.is_free(id, &it.entities, now))
-        {
+        let Some(line) = self.lines.get(&entity) else { return };
+        let Some(&id) = line.waiting.first() else { return };
+        let Some(waiter) = self.waiters.get(&id) else { return };
+        if waiter.woken_at.is_none() && self.is_free(id, &waiter.entities, now) {
             self.waiters.entry(id).and_modify(|waiter| waiter.woken_at = Some(now));
             self.woken.push(id);
             self.expected.push(id);
