@@ -165,7 +165,7 @@ impl Attempts {
             wait_ms: request.wait_ms,
             has_append: request.append.is_some(),
             has_history: request.reads.iter().any(has_history),
-            // A process that was suspended during its first attempt has not asked for long.
+            // If the process is suspended during its first attempt, the deadline can pass before any node was asked.
             failures_min: nodes.count + 1,
             node: nodes.preferred,
             began: now,
@@ -214,7 +214,7 @@ impl Attempts {
             }
             _ if !has_asked_all => self.repeat(now, random),
             _ if !is_uncertain => Verdict::Fail,
-            // No further attempt can find an earlier one.
+            // Another attempt could not find out whether an earlier one has stored the events.
             Cause::MissingEvents | Cause::TooLong => Verdict::Unconfirmed,
             // A late attempt can still succeed, for example at another node, or once the disk has space.
             _ => self.repeat(now, random),
@@ -241,6 +241,7 @@ impl Attempts {
                 *is_uncertain = false;
             }
         }
+
         self.failures = self.failures.saturating_add(1);
         let is_refusal = failure.cause != Cause::Temporary;
         self.refusals_in_a_row = if is_refusal { self.refusals_in_a_row.saturating_add(1) } else { 0 };
@@ -256,6 +257,7 @@ impl Attempts {
         if now >= self.deadline && self.failures >= self.failures_min {
             return if self.is_uncertain.contains(&true) { Verdict::Unconfirmed } else { Verdict::Fail };
         }
+
         let rounds = (self.failures / self.nodes()).min(6);
         let longest_ms = (FIRST_PAUSE_MS << rounds).min(PAUSE_MS_MAX);
         let pause_ms = longest_ms - random % (longest_ms / 2);

@@ -35,7 +35,7 @@ pub(super) fn cursor_of(frame: &[u8]) -> Option<Position> {
     Some(Position::new(event.seq, Some(digest)))
 }
 
-/// Returns the cursor of an event that is trimmed. Like any digest, it fits where that event was the last to go.
+/// Returns the cursor of an event that is trimmed. A journal accepts any digest for its newest trimmed event.
 pub(super) const fn blank_cursor(seq: Seq) -> Position {
     Position::new(seq, Some(HistoryId(MARK)))
 }

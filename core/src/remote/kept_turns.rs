@@ -37,10 +37,15 @@ impl KeptTurns {
     /// Returns the caller of a request with an append. A decision needs the turns of its reads. Every append waits for
     /// the decisions that it would defeat, because those need a round trip for each attempt.
     pub fn caller_of(&mut self, request: &Request) -> Caller {
-        let mut caller = request.turn.and_then(|id| self.remove(id)).unwrap_or_default();
+        let mut caller = match request.turn {
+            Some(id) => self.remove(id).unwrap_or_default(),
+            None => Caller::default(),
+        };
         caller.expect_step(STEP_MS);
         if request.turn.is_some() {
-            request.reads.iter().for_each(|read| caller.add(&read.query));
+            for read in &request.reads {
+                caller.add(&read.query);
+            }
         }
         if let Some(append) = &request.append {
             caller.will_append(append.events());
@@ -56,6 +61,7 @@ impl KeptTurns {
         self.places.insert(id, self.next_place);
         self.callers.insert(self.next_place, Kept { id, caller, since: now });
         self.next_place += 1;
+
         while let Some((_, oldest)) = self.callers.first_key_value() {
             if self.weight <= WEIGHT_MAX && now < oldest.since.after(KEPT_MS) {
                 break;

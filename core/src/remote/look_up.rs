@@ -91,10 +91,12 @@ pub fn look_up(
     });
     let mut lookup =
         Lookup { source, place, origin, end, lost, bytes_left: PAGES_BYTES, cursors: BTreeMap::new() };
+
     let Some(append) = &request.append else {
         let pages = lookup.pages(request)?;
         return lookup.answer(pages).map(Found::Answer);
     };
+
     let stored = match stored {
         Some(first) => Some(first),
         None => lookup.earlier_attempt(append, request.attempts_after())?,
@@ -104,14 +106,17 @@ pub fn look_up(
             Err(Stop::Refused(_)) => Vec::new(),
             pages => pages?,
         };
-        return Ok(Found::Answer(Answer { stored, ..lookup.answer(pages)? }));
+        let answer = lookup.answer(pages)?;
+        return Ok(Found::Answer(Answer { stored, ..answer }));
     }
+
     let conflict = lookup.conflict(request, append)?;
     if conflict.is_none() {
         return Ok(Found::Unmatched(end.previous()));
     }
     let pages = lookup.pages(request)?;
-    Ok(Found::Answer(Answer { conflict, ..lookup.answer(pages)? }))
+    let answer = lookup.answer(pages)?;
+    Ok(Found::Answer(Answer { conflict, ..answer }))
 }
 
 struct Lookup<'a, S> {
@@ -129,7 +134,7 @@ struct Lookup<'a, S> {
 }
 
 /// The matches that a read has found.
-struct Matches {
+struct PageMatches {
     frames: Vec<Bytes>,
     /// The exclusive end of the page's position.
     end: Seq,
@@ -163,7 +168,8 @@ impl<S: Source> Lookup<'_, S> {
     /// Returns an event that prevents the append. Without an error, no earlier attempt has stored the batch.
     fn conflict(&mut self, request: &Request, append: &Append) -> Result<Option<Seq>, Stop> {
         match append.after() {
-            // Nodes that still have the event must agree with the one that has given out this cursor.
+            // A node that had trimmed the event gave out this cursor. Nodes that still have the event must accept
+            // it too, so only its number is checked.
             Some(After::Position(cursor)) if cursor == blank_cursor(cursor.seq()) => {
                 self.first_after(After::Number(cursor.seq()))?;
             }
@@ -172,6 +178,7 @@ impl<S: Source> Lookup<'_, S> {
         }
         let attempts_from = first_after_number(request.attempts_after());
         self.source.with_view(|view| view.check_retained(attempts_from))?;
+
         let mut conflict = None;
         for read in &request.reads {
             let range = self.range_of(read)?;
@@ -188,8 +195,8 @@ impl<S: Source> Lookup<'_, S> {
 
     fn page(&mut self, read: &Read) -> Result<Page, Stop> {
         let range = self.range_of(read)?;
-        let Matches { frames, end, has_more } = if range.is_empty() {
-            Matches { frames: Vec::new(), end: range.end, has_more: false }
+        let PageMatches { frames, end, has_more } = if range.is_empty() {
+            PageMatches { frames: Vec::new(), end: range.end, has_more: false }
         } else if read.is_backwards || read.limit.is_some() {
             self.counted_matches(read, range)?
         } else {
@@ -206,6 +213,7 @@ impl<S: Source> Lookup<'_, S> {
             let cursors = frames.iter().filter_map(|frame| cursor_of(frame));
             self.cursors.extend(cursors.map(|cursor| (cursor.seq(), cursor)));
         }
+
         let mut positions = Vec::with_capacity(frames.len());
         // Finding the end of a batch takes time, so each is found only once.
         let mut batch = Seq::ZERO..Seq::ZERO;
@@ -219,7 +227,8 @@ impl<S: Source> Lookup<'_, S> {
                 batch_end = batch.end;
             }
             let own = self.saved_position_before(seq.next())?;
-            positions.push(EventPositions { own, batch_end: self.saved_position_before(batch_end)? });
+            let batch_end = self.saved_position_before(batch_end)?;
+            positions.push(EventPositions { own, batch_end });
         }
         Ok(positions)
     }
@@ -274,14 +283,16 @@ impl<S: Source> Lookup<'_, S> {
             return Ok(false);
         }
         // A trim up to a saved state must not invalidate its position, although the digest cannot be checked now.
-        if self.source.with_view(|view| seq.next() == view.first() && seq >= view.origin()) {
+        let is_newest_trimmed =
+            self.source.with_view(|view| seq.next() == view.first() && seq >= view.origin());
+        if is_newest_trimmed {
             self.cursors.insert(seq, cursor);
         }
         Ok(self.cursor_at(seq)? == Some(cursor))
     }
 
     /// Returns the cursor of a reader that has all events before `end`. If the last of them is gone or unreadable,
-    /// the history of the journal has to do, which other nodes do not know.
+    /// the cursor has the history of the journal instead, which other nodes do not know.
     fn cursor_before(&mut self, end: Seq) -> Result<Position, Stop> {
         if self.place == Place::Directory || end <= self.origin.max(Seq::new(1)) {
             return Ok(self.position_before(end));
@@ -307,7 +318,9 @@ impl<S: Source> Lookup<'_, S> {
         let mut selection = self.select(Filter::all().into(), seq.max(self.origin)..seq.next());
         let frame = self.next_frame(&mut selection, SelectionEnd::Oldest)?;
         let cursor = frame.and_then(|frame| cursor_of(&frame));
-        self.cursors.extend(cursor.map(|cursor| (seq, cursor)));
+        if let Some(cursor) = cursor {
+            self.cursors.insert(seq, cursor);
+        }
         Ok(cursor)
     }
 
@@ -321,29 +334,31 @@ impl<S: Source> Lookup<'_, S> {
     }
 
     /// Returns the first matches, up to the end of an atomic batch.
-    fn whole_batches(&mut self, read: &Read, range: Range<Seq>) -> Result<Matches, Stop> {
+    fn whole_batches(&mut self, read: &Read, range: Range<Seq>) -> Result<PageMatches, Stop> {
         if self.bytes_left == 0 {
-            return Ok(Matches { frames: Vec::new(), end: range.start, has_more: true });
+            return Ok(PageMatches { frames: Vec::new(), end: range.start, has_more: true });
         }
         let mut part = self.source.with_view(|view| Part::new(read.query.clone(), range.clone(), view));
         loop {
             match part.poll(self.bytes_left) {
                 PartStep::Plan => self.source.with_view(|view| part.plan(view))?,
                 PartStep::Read(request) => {
-                    part.handle_read(self.source.read(request).ok_or(Stop::NeedsDisk)?);
+                    let bytes = self.source.read(request).ok_or(Stop::NeedsDisk)?;
+                    part.handle_read(bytes);
                 }
                 PartStep::Index(need) => part.handle_index(&self.source.serve_index(need)?),
                 PartStep::Done => break,
             }
         }
+
         let (covered, frames) = part.into_frames();
         let bytes = frames.iter().map(Bytes::len).sum();
         self.bytes_left = self.bytes_left.saturating_sub(bytes);
-        Ok(Matches { frames, end: covered.end, has_more: covered.end < range.end })
+        Ok(PageMatches { frames, end: covered.end, has_more: covered.end < range.end })
     }
 
     /// Returns the matches at one end of a range, up to the limit of the read.
-    fn counted_matches(&mut self, read: &Read, range: Range<Seq>) -> Result<Matches, Stop> {
+    fn counted_matches(&mut self, read: &Read, range: Range<Seq>) -> Result<PageMatches, Stop> {
         let side = if read.is_backwards { SelectionEnd::Newest } else { SelectionEnd::Oldest };
         let mut selection = self.select(read.query.clone(), range.clone());
         let mut frames = Vec::new();
@@ -359,15 +374,16 @@ impl<S: Source> Lookup<'_, S> {
                     self.bytes_left = self.bytes_left.saturating_sub(frame.len());
                     frames.push(frame);
                 }
-                Ok(None) => return Ok(Matches { frames, end: range.end, has_more: false }),
+                Ok(None) => return Ok(PageMatches { frames, end: range.end, has_more: false }),
                 // The next page reports the error, unless the caller has enough events by then.
                 Err(Stop::Refused(_)) if !frames.is_empty() => break true,
                 Err(stop) => return Err(stop),
             }
         };
+
         let last = frames.last().and_then(|frame| EventFraming::stated_seq(frame));
         let end = if read.is_backwards { range.end } else { last.map_or(range.start, Seq::next) };
-        Ok(Matches { frames, end, has_more })
+        Ok(PageMatches { frames, end, has_more })
     }
 
     fn select(&mut self, query: Query, range: Range<Seq>) -> SelectionCursor {

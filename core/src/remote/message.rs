@@ -179,6 +179,7 @@ impl Request {
         if self.wait_ms > Self::WAIT_MS_MAX {
             return Err(InvalidRequest::WaitTooLong);
         }
+
         let waits = self.wait_ms > 0;
         if waits && (self.append.is_some() || self.reads.is_empty()) {
             return Err(InvalidRequest::CannotWait);
@@ -233,7 +234,7 @@ impl After {
     }
 }
 
-/// Refuses events that readers would get without their last tag.
+/// Refuses events whose last tag looks like the id of a request, because readers would not get that tag.
 ///
 /// # Errors
 /// Returns [`InvalidRequest::ReservedTag`] for such an event.
@@ -258,9 +259,10 @@ impl Append {
             event.check()?;
         }
         check_own_tags(&events)?;
-        let has_room = |(_, event): &(usize, &mut OwnedDraft)| event.tags().iter().count() < TAGS_MAX;
-        let (marked, event) =
-            events.iter_mut().enumerate().find(has_room).ok_or(InvalidRequest::NoRoomForTag)?;
+
+        let mut numbered = events.iter_mut().enumerate();
+        let with_room = numbered.find(|(_, event)| event.tags().iter().count() < TAGS_MAX);
+        let (marked, event) = with_room.ok_or(InvalidRequest::NoRoomForTag)?;
         event.push_tag(&id.tag());
         Ok(Self { id, after: None, events, marked })
     }

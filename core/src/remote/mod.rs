@@ -4,8 +4,8 @@
 //!
 //! 1. An append carries the tag of its id. The server looks for that tag first, and its condition includes the tag.
 //!    So a client can repeat the request at any node.
-//! 2. After an attempt without an answer, a client believes only a refusal from that same node, and only one that no
-//!    attempt can pass.
+//! 2. After an attempt without an answer, a client believes a refusal only if it comes from that same node, and if
+//!    its reason applies to every attempt.
 //! 3. A cached state is only a guess. An append checks it, and any other answer needs a fresh read.
 
 mod attempts;

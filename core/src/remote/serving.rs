@@ -18,7 +18,7 @@ pub struct Serving {
     stored: Option<Seq>,
 }
 
-/// The next step of a server. After each but the first two, it looks the request up again.
+/// The next step of a server. Unless it answers or refuses, it then looks the request up again.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
     /// Send this answer.
@@ -57,8 +57,9 @@ impl Serving {
         Self { place, began: now, is_confirmed, may_wait: true, has_offered: false, stored: None }
     }
 
-    /// Returns the step before the first lookup, if there is one. An append confirms itself, and a follower needs a
-    /// confirmation only for an answer without events.
+    /// Returns the step before the first lookup, if there is one. Only a fresh read that does not wait is
+    /// confirmed at once. A stored append needs no confirmation, and a read that waits needs one only if it finds
+    /// no events.
     pub fn first_step(&mut self, request: &Request) -> Option<Step> {
         let only_reads = request.append.is_none() && request.wait_ms == 0;
         if only_reads && request.is_fresh { self.confirm() } else { None }
@@ -89,13 +90,15 @@ impl Serving {
                 return Step::Append(condition(request, last));
             }
             (Err(_), Some(first)) => only_stored(first),
-            // A node repeats a record that the log has not confirmed, so the conflict may be with the append itself.
+            // A node sends a record again if the log has not confirmed it. So an append that seemed to conflict may
+            // have met its own first copy, and its events may be stored.
             (Err(failure), None) if self.has_offered && self.place == Place::Node => {
                 return Step::Refuse(Failure::uncertain(failure.message));
             }
             // A node that is behind may lack the event of a position, or an earlier attempt.
             (Err(failure), None) => return self.confirm().unwrap_or(Step::Refuse(failure)),
         };
+
         let is_idle = answer.pages.iter().all(|page| page.frames.is_empty() && !page.has_more);
         if is_idle && request.wait_ms > 0 {
             if let Some(wait) = self.wait(request, &answer, now) {
@@ -107,6 +110,7 @@ impl Serving {
                 return confirm;
             }
         }
+
         // The log has accepted the append after the request was sent, and this node has all earlier events.
         answer.is_fresh = self.is_confirmed || answer.stored.is_some();
         Step::Answer(answer)
@@ -140,11 +144,14 @@ impl Serving {
 fn condition(request: &Request, last: Seq) -> Condition {
     let append = request.append.as_ref().expect("only a request with an append is unmatched");
     let own_tag = Query::tagged(&append.id().tag());
-    let query = request.any_read().into_iter().fold(own_tag, Query::or);
+    let query = match request.any_read() {
+        Some(reads) => own_tag.or(reads),
+        None => own_tag,
+    };
     Condition::unmatched(query, last)
 }
 
-/// An error of a read must not hide that the events are stored.
+/// Returns the answer to a stored append whose reads have failed. The failure must not hide that it is stored.
 const fn only_stored(first: Seq) -> Answer {
     Answer {
         pages: Vec::new(),

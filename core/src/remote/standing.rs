@@ -54,7 +54,7 @@ pub struct Standing {
     first_request: u64,
     has_turn: bool,
     has_discarded: bool,
-    /// The defeats so far, in parts of which [`NODE_PATIENCE`] make one.
+    /// The weighted defeats so far. A conflict that is not fresh counts 1, and any other defeat [`NODE_PATIENCE`].
     defeats: u32,
 }
 
@@ -96,8 +96,10 @@ impl Standing {
     /// Notes a refusal, and returns whether the call starts again from the initial values. A cache never changes a
     /// result, so the refusal is final only if it does not depend on a cached state.
     pub const fn discards_states(&mut self, cause: Cause, are_cold: bool) -> bool {
+        if are_cold {
+            return false;
+        }
         let discards = match cause {
-            _ if are_cold => false,
             // The store can be restored again while the states are loaded.
             Cause::StalePosition => true,
             // The event of a cursor may be gone, although no state needs it.
