@@ -32,10 +32,11 @@ impl<'a> Envelope<'a> {
             return None;
         }
         let text = str::from_utf8(payload).ok()?;
-        // Most payloads are not parsed. A name can have escapes.
+        // Parse only a payload that may have the member `specversion`, whose name can be written with escapes.
         if !text.contains("specversion") && !text.contains("\\u00") {
             return None;
         }
+
         let mut envelope = Self::default();
         Members::new(text).read(|name, value| envelope.set(name, value))?;
         envelope.is_complete().then_some(envelope)
@@ -57,7 +58,8 @@ impl<'a> Envelope<'a> {
     }
 
     fn is_complete(&self) -> bool {
-        let is_set = |value: Option<Value<'_>>| value.and_then(Value::text).is_some_and(|it| !it.is_empty());
+        let is_set =
+            |value: Option<Value<'_>>| value.and_then(Value::text).is_some_and(|text| !text.is_empty());
         let has_version = self.specversion.and_then(Value::text).is_some_and(|version| version == "1.0");
         has_version && is_set(self.id) && is_set(self.source) && is_set(self.event_type)
     }
@@ -71,6 +73,7 @@ impl<'a> Envelope<'a> {
             }
             return base64::decode(&encoded.text()?).map(Cow::Owned);
         }
+
         let Some(data) = self.data else { return Some(Cow::Borrowed(&[])) };
         if self.has_json() {
             return Some(Cow::Borrowed(data.json().as_bytes()));
