@@ -73,7 +73,9 @@ impl EventBlock {
         for group in parts {
             out.put_u16_le(0);
             out.put_u16_le(u16::try_from(group.len()).unwrap_or(LEN_MAX));
-            group.iter().for_each(|part| put_long_data(part, out));
+            for part in group {
+                put_long_data(part, out);
+            }
         }
     }
 
@@ -82,13 +84,16 @@ impl EventBlock {
         block: &mut Fields<'_>,
         rest: &mut Fields<'_>,
     ) -> Result<Self, SbeError> {
-        let (instance, first) = (block.u64("instance")?, Seq::new(block.u64("first event")?));
+        let instance = block.u64("instance")?;
+        let first = Seq::new(block.u64("first event")?);
         let previous = block.u32("checksum")?;
         let mut group = |name| {
             let (_, count) = rest.group(name)?;
             (0..count).map(|_| Ok(record.slice_ref(rest.long_data(name)?))).collect::<Result<Vec<_>, _>>()
         };
-        Ok(Self { previous, instance, first, events: group("events")?, changes: group("changes")? })
+        let events = group("events")?;
+        let changes = group("changes")?;
+        Ok(Self { previous, instance, first, events, changes })
     }
 }
 
@@ -100,11 +105,8 @@ pub fn encode_event(draft: EventDraft<'_>, timestamp: Timestamp) -> Bytes {
 
 /// Returns the bytes of an event in the log. If `continues`, another event of its atomic batch follows.
 #[must_use]
-pub fn encode_in_batch(
-    (draft, tags): (EventDraft<'_>, Tags<'_>),
-    timestamp: Timestamp,
-    continues: bool,
-) -> Bytes {
+pub fn encode_in_batch(event: (EventDraft<'_>, Tags<'_>), timestamp: Timestamp, continues: bool) -> Bytes {
+    let (draft, tags) = event;
     let EventDraft { domain, event_type, source, payload, timestamp: own } = draft;
     let template = match (tags.is_empty(), continues) {
         (true, false) => EVENT,
@@ -112,6 +114,7 @@ pub fn encode_in_batch(
         (false, _) => TAGGED_EVENT,
     };
     let tags = tags.as_stored();
+
     let mut out = BytesMut::with_capacity(event_type.len() + source.len() + tags.len() + payload.len() + 28);
     SCHEMA.put_header(template, &mut out);
     out.put_i64_le(own.unwrap_or(timestamp).as_millis());
@@ -188,7 +191,9 @@ pub fn decode_tagged(bytes: &[u8]) -> Result<(EventDraft<'_>, Tags<'_>), SbeErro
     let (template, mut block, mut rest) = SCHEMA.open(bytes, &[EVENT, CONTINUED_EVENT, TAGGED_EVENT])?;
     let timestamp = Some(Timestamp::from_millis(block.i64("time")?));
     let domain = block.u8("domain")?;
-    let (event_type, source, mut tags) = (rest.text("type")?, rest.text("source")?, Tags::NONE);
+    let event_type = rest.text("type")?;
+    let source = rest.text("source")?;
+    let mut tags = Tags::NONE;
     if template == TAGGED_EVENT {
         // A node compares the bytes of events, so each event must have only one encoding.
         if let value @ 2.. = block.u8("end of the batch")? {
@@ -198,7 +203,8 @@ pub fn decode_tagged(bytes: &[u8]) -> Result<(EventDraft<'_>, Tags<'_>), SbeErro
             .filter(|tags| !tags.is_empty())
             .ok_or(SbeError::Short("tags"))?;
     }
-    Ok((EventDraft { domain, event_type, source, payload: rest.long_data("payload")?, timestamp }, tags))
+    let payload = rest.long_data("payload")?;
+    Ok((EventDraft { domain, event_type, source, payload, timestamp }, tags))
 }
 
 impl<'a> From<Event<'a>> for EventDraft<'a> {
@@ -291,7 +297,10 @@ impl SubscriptionChange {
         let (template, mut block, mut rest) = SCHEMA.open(bytes, &[SUBSCRIBED, ACKNOWLEDGED, REMOVED])?;
         Ok(match template {
             SUBSCRIBED => {
-                let after = Some(block.u64("last event")?).filter(|after| *after != NULL).map(Seq::new);
+                let after = match block.u64("last event")? {
+                    NULL => None,
+                    number => Some(Seq::new(number)),
+                };
                 let connects = block.u8("connects")? != 0;
                 let (name, filter) = get_filter(&mut rest)?;
                 Self::Subscribed { name, filter, after, connects }

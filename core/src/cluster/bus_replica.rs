@@ -106,17 +106,18 @@ pub enum BusStep {
 
 impl BusReplica {
     /// Creates a node that has read the log up to `log`. `journal_end` is the end of its journal of events.
-    /// `instance` is higher than those of all earlier processes of the node.
+    /// `process` has the name of the node and its instance, which is higher than those of its earlier processes.
     ///
     /// The caller then passes the retained events to [`remember`](Self::remember).
     #[must_use]
     pub fn new(
-        (node, instance): (&str, u64),
+        process: (&str, u64),
         identify: Identify,
         log: LogEnd,
         journal_end: Seq,
         now: Monotonic,
     ) -> Self {
+        let (node, instance) = process;
         Self {
             node: node.into(),
             instance,
@@ -140,7 +141,8 @@ impl BusReplica {
     /// Continues after `log`, because the log has lost records. `journal_end` is the end of the journal after
     /// the caller has recorded everything that this node has read.
     pub fn restart(&mut self, log: LogEnd, journal_end: Seq) {
-        (self.tail, self.journal_end) = (Tail::new(log), journal_end);
+        self.tail = Tail::new(log);
+        self.journal_end = journal_end;
         self.outbox.put_back();
         self.steps.clear();
     }
@@ -165,7 +167,8 @@ impl BusReplica {
     /// Publishes an [encoded](super::encode_event) event. [`BusStep::Apply`] or [`BusStep::Repeated`] reports
     /// its number.
     pub fn publish(&mut self, token: Token, event: Bytes) {
-        self.outbox.push_events((token, token), [event], None);
+        let run = token;
+        self.outbox.push_events(token, run, [event], None);
     }
 
     /// Changes a subscription on all nodes. `change` is an encoded
@@ -235,11 +238,9 @@ impl BusReplica {
         judge: Option<Judge<'_>>,
     ) -> Vec<(Token, Result<Seq, BatchRefused>)> {
         let Taken { events, changes, repeated, judged } = self.outbox.take(self.support.settled, judge);
-        self.steps.extend(
-            repeated
-                .into_iter()
-                .map(|(token, number)| (BusStep::Repeated(token, number), self.tail.end.id())),
-        );
+        for (token, number) in repeated {
+            self.steps.push_back((BusStep::Repeated(token, number), self.tail.end.id()));
+        }
         if !events.is_empty() || !changes.is_empty() {
             self.append(now, self.instance, events, changes);
         }
@@ -260,6 +261,7 @@ impl BusReplica {
         if !status.is_from_other(&self.node, self.instance)? {
             return Ok(());
         }
+
         // A message can be late. A journal never gets shorter, unless the node starts again with another one.
         let known = self.others.get(&status.node).filter(|known| known.instance == status.instance);
         self.has_newcomer |= known.is_none();
@@ -270,6 +272,7 @@ impl BusReplica {
             heard: now,
         };
         self.others.insert(status.node.clone(), other);
+
         if status.position < self.tail.end.position {
             // The other node may be slow, or the log may have lost the last record.
             self.tail.check_soon(now.after(CHECK_AFTER));
@@ -293,17 +296,18 @@ impl BusReplica {
     pub fn handle_appended(
         &mut self,
         now: Monotonic,
-        (after, records): (RecordId, &[Bytes]),
+        appended: (RecordId, &[Bytes]),
         outcome: &Result<(), AppendFailure>,
     ) -> Result<(), ReplicaError> {
-        let is_current = self.tail.handle_appended(now, (after, records), outcome);
+        let (after, records) = appended;
+        let is_current = self.tail.handle_appended(now, after, records, outcome);
         if is_current && matches!(outcome, Err(AppendFailure::Unknown(_))) {
             self.handle_unavailable(now);
         }
         if outcome.is_ok() {
-            after
-                .numbered(records)
-                .try_for_each(|(position, record)| self.handle_record(now, position, record))?;
+            for (position, record) in after.numbered(records) {
+                self.handle_record(now, position, record)?;
+            }
         }
         Ok(())
     }
@@ -328,19 +332,24 @@ impl BusReplica {
         if block.events.last().is_some_and(|event| continues(event)) {
             return Err(ReplicaError::Invalid { position, error: SbeError::Short("atomic batch") });
         }
-        block.events.iter().for_each(|event| self.support.settle(features_of(event)));
+
+        for event in &block.events {
+            self.support.settle(features_of(event));
+        }
         self.tail.end.next_command = block.end();
         for (event, number) in block.events.iter().zip(block.first.get()..) {
             let (event, _) =
                 decode_tagged(event).map_err(|error| ReplicaError::Invalid { position, error })?;
             self.outbox.remember(Seq::new(number), event.payload);
         }
+
         let mut tokens = Tokens::default();
         if is_own == Some(false) {
             // The log has another record in its place.
             self.outbox.put_back();
             // Tell the others at once, so that they let this node append.
-            (self.is_waiting, self.status_due) = (true, now);
+            self.is_waiting = true;
+            self.status_due = now;
         } else if is_own == Some(true) {
             tokens = self.outbox.confirm();
             self.is_waiting = false;
@@ -348,6 +357,7 @@ impl BusReplica {
                 self.yields_until = now.after(YIELD_FOR);
             }
         }
+
         self.outbox.void_positions(&block.removed());
         self.steps.push_back((BusStep::Apply { block, tokens }, self.tail.end.id()));
         Ok(())
@@ -362,6 +372,7 @@ impl BusReplica {
             self.polled = record;
             return Some(step);
         }
+
         // The others pause after each append until they hear that this node no longer waits.
         let has_stopped_waiting = self.has_announced_waiting && !self.waits();
         if now >= self.status_due || has_stopped_waiting {
@@ -369,6 +380,7 @@ impl BusReplica {
             self.status_due = now.after(STATUS_EVERY);
             return Some(BusStep::Announce(self.status()));
         }
+
         if let Some(position) = self.tail.poll_check(now) {
             return Some(BusStep::Reread(position));
         }
@@ -384,7 +396,8 @@ impl BusReplica {
 
     /// Returns the events of the journal that the log has lost.
     fn poll_recall(&mut self, now: Monotonic) -> Option<(Seq, Seq)> {
-        let (from, end) = (self.tail.end.next_command, self.journal_end);
+        let from = self.tail.end.next_command;
+        let end = self.journal_end;
         if end <= from {
             self.recall_due = None;
             return None;

@@ -64,11 +64,16 @@ impl<V, const HASH_BITS: u32> ByClient<V, HASH_BITS> {
     /// Removes the value of a client if `is_done` returns true for it.
     pub(super) fn remove_if(&mut self, client: &str, is_done: impl Fn(&V) -> bool) {
         match self.by_hash.entry(Self::hash(client)) {
-            Entry::Occupied(found) if *found.get().0 == *client => {
-                let _ = is_done(&found.get().1).then(|| found.remove());
+            Entry::Occupied(found) if matches!(found.get(), (name, _) if **name == *client) => {
+                let (_, value) = found.get();
+                if is_done(value) {
+                    found.remove();
+                }
             }
             _ => {
-                let _ = self.collided.get(client).is_some_and(is_done).then(|| self.collided.remove(client));
+                if self.collided.get(client).is_some_and(is_done) {
+                    self.collided.remove(client);
+                }
             }
         }
     }

@@ -48,6 +48,7 @@ impl ReadBlock {
         if bus.has_applied(self.place) {
             return Ok(AppliedChanges { results, must_record: false });
         }
+
         let at = Applying { place: self.place, is_own: !self.tokens.is_empty(), wall, events };
         let steps = steps(&self.block)?;
         let has_changes = steps.iter().any(|(_, name, _)| !name.is_empty());
@@ -56,6 +57,7 @@ impl ReadBlock {
                 *result = bus.apply_step(&name, step, at);
             }
         }
+
         let bytes = self.block.events.iter().map(bytes::Bytes::len).sum();
         let must_record = bus.note_applied(self.place, has_changes, bytes);
         Ok(AppliedChanges { results, must_record })
@@ -64,7 +66,8 @@ impl ReadBlock {
 
 /// Returns the steps of a record in the order in which they apply, each with the index of its change.
 fn steps(block: &EventBlock) -> Result<Vec<(usize, Box<str>, Step)>, SbeError> {
-    let (mut acknowledgements, mut others) = (Vec::new(), Vec::new());
+    let mut acknowledgements = Vec::new();
+    let mut others = Vec::new();
     for (index, change) in block.changes.iter().enumerate() {
         match SubscriptionChange::decode(change)? {
             SubscriptionChange::Acknowledged { name, sequence } => {
@@ -73,14 +76,16 @@ fn steps(block: &EventBlock) -> Result<Vec<(usize, Box<str>, Step)>, SbeError> {
             }
             SubscriptionChange::Removed { name } => others.push((index, name, Step::Remove)),
             SubscriptionChange::Subscribed { name, filter, after, connects } => {
+                // A removal directly before a subscription without a connection means a replacement.
                 let removal =
                     others.pop_if(|(_, other, step)| !connects && *other == name && *step == Step::Remove);
+                let after = after.unwrap_or(block.first.previous());
                 let step = match removal {
-                    Some(_) => Step::Replace,
-                    None if connects => Step::Connect,
-                    None => Step::Merge,
+                    Some(_) => Step::Replace(filter, after),
+                    None if connects => Step::Connect(filter, after),
+                    None => Step::Merge(filter, after),
                 };
-                others.push((index, name, step(filter, after.unwrap_or(block.first.previous()))));
+                others.push((index, name, step));
             }
         }
     }

@@ -119,19 +119,27 @@ impl Health {
     #[doc(hidden)]
     #[must_use]
     pub fn features(message: &[u8]) -> Features {
-        let features = Self::decode_with_rest(message)
-            .and_then(|(_, rest)| SCHEMA.open(rest, &[FEATURES])?.1.u64("features"));
-        features.map_or(Features::NONE, Features)
+        Self::decode_features(message).unwrap_or(Features::NONE)
+    }
+
+    fn decode_features(message: &[u8]) -> Result<Features, SbeError> {
+        let (_, rest) = Self::decode_with_rest(message)?;
+        let (_, mut block, _) = SCHEMA.open(rest, &[FEATURES])?;
+        block.u64("features").map(Features)
     }
 
     fn decode_with_rest(message: &[u8]) -> Result<(Self, &[u8]), SbeError> {
-        let bytes = message.get(Status::decode(message)?.encode().len()..).unwrap_or_default();
+        let status_len = Status::decode(message)?.encode().len();
+        let bytes = message.get(status_len..).unwrap_or_default();
+
         let (_, mut block, mut rest) = SCHEMA.open(bytes, &[HEALTH])?;
-        let (behind, value) = (block.u64("behind")?, block.u8("condition")?);
+        let behind = block.u64("behind")?;
+        let value = block.u8("condition")?;
         let condition =
             *Condition::ALL.get(usize::from(value)).ok_or(SbeError::Value { field: "condition", value })?;
         let missing = group(&mut rest, "missing")?.into_iter().map(Into::into).collect();
-        let (reason, warning) = (rest.text("reason")?.into(), rest.text("warning")?);
+        let reason = rest.text("reason")?.into();
+        let warning = rest.text("warning")?;
         let warning = (!warning.is_empty()).then(|| warning.into());
         Ok((Self { condition, reason, warning, behind, missing }, rest.rest))
     }

@@ -31,7 +31,8 @@ pub trait OwnBus {
     /// the boundaries of their batches.
     fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>>;
 
-    /// Returns the place of the subscriptions in the log, and the number from which they need it otherwise.
+    /// Returns the place in the log that the subscriptions have reached. Without a place, they need the log from
+    /// the returned event number on.
     fn place(&self) -> (Option<LogPlace>, Seq);
 
     /// Returns the first number that the bus may have given out without the cluster.
@@ -96,9 +97,10 @@ pub async fn join_bus<L: SharedLog>(
     own: &impl OwnBus,
     first: Result<Seq, LogUnavailable>,
 ) -> Result<Joining, JoinError> {
-    let (journal_end, (place, recorded_end)) = (own.retained().end, own.place());
+    let journal_end = own.retained().end;
+    let (place, recorded_end) = own.place();
     let (has_begun, oldest) = begin_log(log, || first.map(|first| start_record(own, first))).await?;
-    let (log_first, is_trimmed) = check_oldest(&oldest, own)?;
+    let OldestRecord { first: log_first, is_trimmed } = check_oldest(&oldest, own)?;
     let find =
         async |end| Ok::<_, JoinError>(find_bus_position(log, end).await?.ok_or_else(LogUnavailable::empty)?);
 
@@ -110,14 +112,17 @@ pub async fn join_bus<L: SharedLog>(
     if by_events.next_command < common_end {
         let (_, record) = log.fetch(by_events.position.next()).await?;
         let compare = |record: &LogRecord<'_>| compare_record(own, record);
-        if let Ok(Err(found)) = LogRecord::decode(&record).map(|record| compare(&record)) {
-            return Err(earliest_difference(log, (found, unproven_from(own)), compare).await);
+        if let Ok(record) = LogRecord::decode(&record)
+            && let Err(found) = compare(&record)
+        {
+            return Err(earliest_difference(log, found, unproven_from(own), compare).await);
         }
     }
-    // Both have given out these numbers, and the journal no longer has an event to compare.
-    let is_unproven =
-        |left_at: &Seq| (*left_at).max(log_first) < common_end && common_end <= own.retained().start;
-    if let Some(left_at) = own.left_at().filter(is_unproven) {
+    // The bus and the cluster have given out the same numbers, and the journal no longer has an event to compare.
+    if let Some(left_at) = own.left_at()
+        && left_at.max(log_first) < common_end
+        && common_end <= own.retained().start
+    {
         return Err(JoinError::Differs(left_at));
     }
     check_appendable(own, log_end)?;
@@ -129,6 +134,7 @@ pub async fn join_bus<L: SharedLog>(
         let after = if end.next_command <= journal_end { end } else { by_events };
         return Ok(Joining { after, resumes_at: None, has_begun, log_end, log_start });
     }
+
     // In a copy of a running bus, the subscriptions are older than the events.
     let resumes_at = place.map_or(recorded_end, |place| place.first).min(journal_end);
     let was_passed = match place {
@@ -140,13 +146,8 @@ pub async fn join_bus<L: SharedLog>(
         return Err(JoinError::ChangesTrimmed);
     }
     let resumes_at = resumes_at.max(log_first);
-    Ok(Joining {
-        after: find(resumes_at).await?,
-        resumes_at: Some(resumes_at),
-        has_begun,
-        log_end,
-        log_start,
-    })
+    let after = find(resumes_at).await?;
+    Ok(Joining { after, resumes_at: Some(resumes_at), has_begun, log_end, log_start })
 }
 
 fn compare_record(own: &impl OwnBus, record: &LogRecord<'_>) -> Result<(), JoinError> {
@@ -159,19 +160,24 @@ fn compare_record(own: &impl OwnBus, record: &LogRecord<'_>) -> Result<(), JoinE
 /// Returns the record that has the event or command with this number.
 async fn record_with<L: SharedLog>(log: &L, number: Seq) -> Result<Bytes, PositionError> {
     let before = find_bus_position(log, number.next()).await?.ok_or_else(LogUnavailable::empty)?;
-    Ok(log.fetch(before.position.next()).await?.1)
+    let (_, record) = log.fetch(before.position.next()).await?;
+    Ok(record)
 }
 
-/// If `found` is a difference, searches the first one, from which the operator must save the node's own
-/// events or commands. Two histories share everything up to one number, and then nothing. If the log lacks
-/// the number before the difference, everything from `unproven` on may differ.
+/// Searches the first number at which the journal differs from the log. The operator must save the node's own
+/// events or commands from there on. If `found` is no difference, it is returned as it is.
+///
+/// Two histories share everything up to one number, and then nothing, so a binary search finds it. If the log
+/// lacks the number before the difference, everything from `unproven` on may differ.
 pub(super) async fn earliest_difference<L: SharedLog>(
     log: &L,
-    (found, unproven): (JoinError, Seq),
+    found: JoinError,
+    unproven: Seq,
     compare: impl Fn(&LogRecord<'_>) -> Result<(), JoinError>,
 ) -> JoinError {
     let JoinError::Differs(mut differs) = found else { return found };
-    let (mut low, mut is_proven) = (Seq::new(1), true);
+    let mut low = Seq::new(1);
+    let mut is_proven = true;
     while low < differs {
         let middle = Seq::new(low.get().midpoint(differs.get()));
         let record = match record_with(log, middle).await {
@@ -189,7 +195,8 @@ pub(super) async fn earliest_difference<L: SharedLog>(
         match record.as_ref().map(&compare) {
             Some(Err(JoinError::Differs(number))) if number <= middle => differs = number,
             None | Some(Ok(()) | Err(JoinError::Differs(_))) => {
-                (low, is_proven) = (middle.next(), record.is_some());
+                low = middle.next();
+                is_proven = record.is_some();
             }
             Some(Err(error)) => return error,
         }
@@ -211,7 +218,11 @@ async fn check_salvaged<L: SharedLog>(
 ) -> Result<(), JoinError> {
     while let Some(lost) = own.first_lost(common.clone()) {
         let record = record_with(log, lost.start).await?;
-        match LogRecord::decode(&record).map_or(Ok(()), |record| compare_record(own, &record)) {
+        let compared = match LogRecord::decode(&record) {
+            Ok(record) => compare_record(own, &record),
+            Err(_) => Ok(()),
+        };
+        match compared {
             Err(JoinError::Differs(number)) if lost.contains(&number) => {
                 return Err(JoinError::Salvaged(number));
             }
@@ -233,13 +244,17 @@ async fn find_place<L: SharedLog>(
     if position == Seq::ZERO || last < position {
         return Ok(None);
     }
+
     let (found, record) = log.fetch(position).await?;
-    Ok(match LogRecord::decode(&record) {
-        Ok(LogRecord::Events(next)) if (found, next.previous) == (position.next(), checksum) => {
-            Some(LogEnd { position, checksum, epoch: 0, next_command: next.first })
-        }
-        _ => Some(end_of(found, &record)?).filter(|end| (end.position, end.checksum) == (position, checksum)),
-    })
+    if let Ok(LogRecord::Events(next)) = LogRecord::decode(&record)
+        && found == position.next()
+        && next.previous == checksum
+    {
+        return Ok(Some(LogEnd { position, checksum, epoch: 0, next_command: next.first }));
+    }
+    let end = end_of(found, &record)?;
+    let is_same = end.position == position && end.checksum == checksum;
+    Ok(is_same.then_some(end))
 }
 
 /// Returns the first record of a log that begins with `first`, or else after the journal.
@@ -252,16 +267,24 @@ fn start_record(own: &impl OwnBus, first: Seq) -> Bytes {
 /// Returns the checksum of the event before `end`, or nothing if there is none. The first record of the log
 /// has it, so that a bus with other events cannot join.
 fn checksum_before(own: &impl OwnBus, end: Seq) -> Vec<u8> {
-    let event = own.read(end.previous()..end).next().and_then(Result::ok);
-    event.map(|(_, event)| checksum(&event).to_le_bytes().to_vec()).unwrap_or_default()
+    match own.read(end.previous()..end).next() {
+        Some(Ok((_, event))) => checksum(&event).to_le_bytes().to_vec(),
+        _ => Vec::new(),
+    }
 }
 
-/// Checks that the log belongs to a bus with the same earlier events. Returns its first number, and whether
-/// it was trimmed.
-fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<(Seq, bool), JoinError> {
+/// What the oldest record tells about the log.
+struct OldestRecord {
+    /// The number of the first event in the log.
+    first: Seq,
+    is_trimmed: bool,
+}
+
+/// Checks that the log belongs to a bus with the same earlier events.
+fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<OldestRecord, JoinError> {
     let (next, setup) = match LogRecord::decode(oldest).map_err(JoinError::Start)? {
         LogRecord::Start { next_command, setup } => (next_command, setup),
-        LogRecord::Events(block) => return Ok((block.first, true)),
+        LogRecord::Events(block) => return Ok(OldestRecord { first: block.first, is_trimmed: true }),
         _ => return Err(JoinError::NoBus),
     };
     let Setup { engine, setup: last } = Setup::decode(setup).map_err(JoinError::Start)?;
@@ -272,12 +295,13 @@ fn check_oldest(oldest: &Bytes, own: &impl OwnBus) -> Result<(Seq, bool), JoinEr
     if !last.is_empty() && !ours.is_empty() && last != ours {
         return Err(JoinError::Differs(next.previous().min(unproven_from(own))));
     }
-    Ok((next, false))
+    Ok(OldestRecord { first: next, is_trimmed: false })
 }
 
 fn check_appendable(own: &impl OwnBus, mut from: Seq) -> Result<(), JoinError> {
     while from < own.retained().end {
-        from = Seq::new(from.get() + recall(own, from..own.retained().end)?.len() as u64);
+        let count = recall(own, from..own.retained().end)?.len();
+        from = Seq::new(from.get() + count as u64);
     }
     Ok(())
 }
@@ -287,8 +311,10 @@ fn check_appendable(own: &impl OwnBus, mut from: Seq) -> Result<(), JoinError> {
 /// # Errors
 /// Returns a [`JoinError`] if the log cannot get the first one.
 pub fn recall(own: &impl OwnBus, range: Range<Seq>) -> Result<Vec<Bytes>, JoinError> {
-    // `whole` is the number of events in complete batches.
-    let (mut events, mut bytes, mut whole) = (Vec::new(), 0, 0);
+    let mut events = Vec::new();
+    let mut bytes = 0;
+    // The number of events in complete batches.
+    let mut whole = 0;
     for (event, expected) in own.read(range.clone()).zip(range.start.get()..) {
         let (number, event) = event.map_err(JoinError::Read)?;
         bytes += event.len() + 4;
@@ -304,9 +330,12 @@ pub fn recall(own: &impl OwnBus, range: Range<Seq>) -> Result<Vec<Bytes>, JoinEr
                 alloc::format!("its atomic batch has more than the {BLOCK_BYTES} bytes that the log accepts");
             return Err(JoinError::CannotAppend(range.start, why.into()));
         }
-        whole = if continues(&event) { whole } else { events.len() + 1 };
+        if !continues(&event) {
+            whole = events.len() + 1;
+        }
         events.push(event);
     }
+
     events.truncate(whole);
     if events.is_empty() {
         return Err(JoinError::CannotAppend(range.start, "it was dropped from the journal".into()));

@@ -37,7 +37,7 @@ pub async fn join_session<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Resu
         LogRecord::Block(block) => compare_commands(own, block.first, &block.commands),
         _ => Ok(()),
     };
-    Err(earliest_difference(log, (found, Seq::new(1)), compare).await)
+    Err(earliest_difference(log, found, Seq::new(1), compare).await)
 }
 
 async fn find_and_compare<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Result<LogEnd, JoinError> {
@@ -47,24 +47,29 @@ async fn find_and_compare<L: SharedLog>(log: &L, own: &impl OwnCommands) -> Resu
         // The record after the position may hold the end of the journal.
         match reread(log, end.position.next()).await? {
             None => _ = recall_commands(own, end.next_command..end.next_command.next())?,
-            Some(record) => _ = compare_record(own, (end.position.next(), record))?,
+            Some(record) => _ = compare_record(own, end.position.next(), record)?,
         }
     }
-    if !compare_record(own, log.fetch(end.position).await?)? {
+
+    let (found, record) = log.fetch(end.position).await?;
+    let has_commands = compare_record(own, found, record)?;
+    if !has_commands {
         // Any number of elections can follow the last command.
         let before = find_bus_position(log, end.next_command).await?.ok_or_else(LogUnavailable::empty)?;
         let position =
             if before.next_command < end.next_command { before.position.next() } else { before.position };
-        compare_record(own, log.fetch(position).await?)?;
+        let (found, record) = log.fetch(position).await?;
+        compare_record(own, found, record)?;
     }
     Ok(end)
 }
 
 /// Compares a record with the journal. Returns whether it has commands.
-fn compare_record(own: &impl OwnCommands, (position, record): (Seq, Bytes)) -> Result<bool, JoinError> {
+fn compare_record(own: &impl OwnCommands, position: Seq, record: Bytes) -> Result<bool, JoinError> {
     match LogRecord::decode(&record).map_err(|error| PositionError::Foreign { position, error })? {
         LogRecord::Block(block) => {
-            compare_commands(own, block.first, &block.commands).map(|()| !block.commands.is_empty())
+            compare_commands(own, block.first, &block.commands)?;
+            Ok(!block.commands.is_empty())
         }
         _ => Ok(false),
     }
@@ -76,8 +81,12 @@ fn compare_record(own: &impl OwnCommands, (position, record): (Seq, Bytes)) -> R
 /// Returns a [`JoinError`] if a command differs or cannot be read.
 pub fn compare_commands(own: &impl OwnCommands, first: Seq, commands: &[Bytes]) -> Result<(), JoinError> {
     let own = own.read(first, commands.len()).map_err(JoinError::Read)?;
-    let differs = own.iter().zip(commands).zip(first.get()..).find(|((own, command), _)| own != command);
-    differs.map_or(Ok(()), |(_, number)| Err(JoinError::Differs(Seq::new(number))))
+    for ((own, command), number) in own.iter().zip(commands).zip(first.get()..) {
+        if own != command {
+            return Err(JoinError::Differs(Seq::new(number)));
+        }
+    }
+    Ok(())
 }
 
 /// Reads commands that the log lacks.
@@ -101,14 +110,18 @@ pub fn recall_commands(own: &impl OwnCommands, range: Range<Seq>) -> Result<Vec<
 /// Returns an error if the caller has to try again.
 pub async fn begin_session_log<L: SharedLog>(
     log: &L,
-    (own, setup): (Option<&impl OwnCommands>, &[u8]),
+    session: (Option<&impl OwnCommands>, &[u8]),
     first: Result<Seq, LogUnavailable>,
     replaces: bool,
 ) -> Result<(bool, Bytes), LogUnavailable> {
+    let (own, setup) = session;
     let start = |first: Seq| {
         let first = if replaces { first.previous().max(Seq::new(1)) } else { first };
-        let trimmed = own.filter(|own| recall_commands(*own, first..first.next()).is_err());
-        LogRecord::Start { next_command: trimmed.map_or(first, OwnCommands::end), setup }.encode()
+        let next_command = match own {
+            Some(own) if recall_commands(own, first..first.next()).is_err() => own.end(),
+            _ => first,
+        };
+        LogRecord::Start { next_command, setup }.encode()
     };
     begin_log(log, || first.map(start)).await
 }

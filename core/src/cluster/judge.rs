@@ -101,16 +101,18 @@ impl<'a> Judge<'a> {
         let query = condition.query();
         let matches = |event: &Bytes| {
             decode_tagged(event)
-                .is_ok_and(|(it, tags)| query.selects(it.domain, it.source, it.event_type, tags))
+                .is_ok_and(|(draft, tags)| query.selects(draft.domain, draft.source, draft.event_type, tags))
         };
         let last = |events: &Vec<(Seq, Bytes)>| {
             let mut later = events.iter().rev().take_while(|(number, _)| *number > condition.after());
             later.find(|(_, event)| matches(event)).map(|(number, _)| *number)
         };
-        // Such an item can match in any list. One scan finds the matches of all items.
+
+        // An item without tags and sources can match in any list. One scan then finds the matches of all items.
         if query.items().any(|(filter, tags)| tags.is_empty() && filter.sources().len() == 0) {
             return self.recent.values().filter_map(last).max();
         }
+
         let last_of_item = |(filter, tags): (&Filter, &[Box<str>])| {
             let rarest =
                 tags.iter().map(|tag| self.recent.get(tag)).min_by_key(|events| events.map(Vec::len));

@@ -97,13 +97,18 @@ impl BusMember {
             // Another node may have events that the log lacks.
             self.replica.handle_unavailable(now);
         }
+
         if joining.log_end <= journal_end {
             bus.confirm_loss();
         }
         bus.adopt_history(joining.resumes_at.is_none(), joining.log_start);
-        let may_lack = bus.attach(joining.resumes_at, joining.has_begun)
-            | (joining.log_end > journal_end && bus.doubt_past_ends());
-        self.phase = Phase::Reading { until: self.change(&SubscriptionChange::nothing()), may_lack };
+        let mut may_lack = bus.attach(joining.resumes_at, joining.has_begun);
+        if joining.log_end > journal_end {
+            may_lack |= bus.doubt_past_ends();
+        }
+
+        let until = self.change(&SubscriptionChange::nothing());
+        self.phase = Phase::Reading { until, may_lack };
     }
 
     /// Continues on a log that no other node reads. All changes count as made without the cluster.
@@ -156,22 +161,25 @@ impl BusMember {
         self.unapplied.len()
     }
 
-    /// Publishes an encoded event. `run` is the token of an earlier event. If that one or another of its run
-    /// is refused while this one waits, so is this one.
+    /// Publishes an encoded event. With `run`, it joins the run of the earlier event that has this token. If an
+    /// older node causes the refusal of an event, all waiting events of its run are refused too.
     pub fn publish(&mut self, event: Bytes, run: Option<Token>) -> Token {
         self.newest += 1;
-        self.replica.outbox.push_events((self.newest, run.unwrap_or(self.newest)), [event], None);
+        let run = run.unwrap_or(self.newest);
+        self.replica.outbox.push_events(self.newest, run, [event], None);
         self.newest
     }
 
     /// Publishes an [encoded](super::encode_batch) atomic batch, if the condition holds at its place in the
     /// log. The first number that is reported for the token is that of the first event.
     pub fn publish_batch(&mut self, events: Vec<Bytes>, condition: Option<Condition>) -> Token {
-        let is_unread =
-            condition.as_ref().is_some_and(|it| it.after() >= self.replica.log_end().next_command);
-        let probe = is_unread.then(|| self.change(&SubscriptionChange::nothing()));
+        let read_end = self.replica.log_end().next_command;
+        let is_unread = condition.as_ref().is_some_and(|condition| condition.after() >= read_end);
+        let probe = if is_unread { Some(self.change(&SubscriptionChange::nothing())) } else { None };
+
         self.newest += 1;
-        self.replica.outbox.push_events((self.newest, self.newest), events, Some(Batch { condition, probe }));
+        let run = self.newest;
+        self.replica.outbox.push_events(self.newest, run, events, Some(Batch { condition, probe }));
         self.newest
     }
 
@@ -183,11 +191,11 @@ impl BusMember {
         let first = self.replica.log_end().next_command;
         let mut judge = Judge::new(stored, first, self.replica.support.readers(now));
         for Unapplied { first, events, .. } in &self.unapplied {
-            events
-                .iter()
-                .zip(first.get()..)
-                .for_each(|(event, number)| judge.add_read(Seq::new(number), event));
+            for (event, number) in events.iter().zip(first.get()..) {
+                judge.add_read(Seq::new(number), event);
+            }
         }
+
         for (token, outcome) in self.replica.fill_block(now, Some(judge)) {
             // The client will read the event that the answer names, probably from this node. A journal has
             // only whole batches, so the first event of a repeated one is enough.
@@ -216,13 +224,18 @@ impl BusMember {
     ) -> Result<Token, SubscribeError> {
         bus.check(request)?;
         bus.check_reused(request);
-        let (name, filter) = (request.name.clone().unwrap_or_default(), request.filter.clone());
+
+        let name = request.name.clone().unwrap_or_default();
+        let filter = request.filter.clone();
         // 0 stands for all events that this node retains. Other nodes may retain more or fewer.
         let start = request.starts_over().then(|| events.first().previous());
-        // Starting over after such a gap moves the position back.
-        let restart = start.filter(|_| bus.is_past_end(&name));
-        let mut changes = restart
-            .map_or_else(Vec::new, |after| changes_of(name.clone(), Step::Replace(filter.clone(), after)));
+        let mut changes = match start {
+            // A subscriber that is past the end and starts over needs its position moved back.
+            Some(after) if bus.is_past_end(&name) => {
+                changes_of(name.clone(), Step::Replace(filter.clone(), after))
+            }
+            _ => Vec::new(),
+        };
         changes.push(SubscriptionChange::Subscribed {
             name,
             filter,
@@ -238,9 +251,8 @@ impl BusMember {
             return self.change(&SubscriptionChange::nothing());
         }
         self.newest += 1;
-        self.replica
-            .outbox
-            .push_change(self.newest, changes.iter().map(SubscriptionChange::encode).collect());
+        let parts = changes.iter().map(SubscriptionChange::encode).collect();
+        self.replica.outbox.push_change(self.newest, parts);
         self.newest
     }
 
@@ -250,7 +262,7 @@ impl BusMember {
     }
 
     /// Decides when a request may be answered that names the event `sequence`. Returns the change to wait
-    /// for, unless the journal has the event. Afterwards, the journal has it, or no node had.
+    /// for, unless the journal has the event. If the journal still lacks it after that change, no node had it.
     ///
     /// The change is a *barrier*: its record is made after this call, and so follows each event that any node
     /// has acknowledged, also as a repetition. Calls get the same change until it is put into a record.
@@ -272,8 +284,10 @@ impl BusMember {
             last = Some(self.change_together(&changes_of(name, step)));
         }
         self.replica.has_newcomer = false;
-        self.phase =
-            last.filter(|_| !self.is_joined()).map_or(Phase::Joined, |until| Phase::Sharing { until });
+        self.phase = match last {
+            Some(until) if !self.is_joined() => Phase::Sharing { until },
+            _ => Phase::Joined,
+        };
     }
 
     /// Notes that the oldest unapplied record is applied and durable. Returns the numbers of this node's
@@ -282,7 +296,8 @@ impl BusMember {
         let Some(Unapplied { first, tokens, .. }) = self.unapplied.pop_front() else { return Vec::new() };
         match self.phase {
             Phase::Reading { until, may_lack } if tokens.changes.contains(&until) => {
-                self.phase = Phase::SharesAt(now.after(if may_lack { OTHERS_SHARE_FOR } else { 0 }));
+                let wait = if may_lack { OTHERS_SHARE_FOR } else { 0 };
+                self.phase = Phase::SharesAt(now.after(wait));
             }
             Phase::Sharing { until } if tokens.changes.contains(&until) => self.phase = Phase::Joined,
             _ => {}
@@ -298,6 +313,7 @@ impl BusMember {
                 (_, token, Err(refused)) => MemberStep::Refused(token, refused),
             });
         }
+
         let Some(step) = self.replica.poll(now) else {
             // The replica has no step left, so each record that it has read is stored or in `unapplied`.
             if self.replica.may_fill(now) && self.replica.needs_judge(now) {
@@ -308,11 +324,14 @@ impl BusMember {
                 || self.is_joined() && self.replica.has_newcomer;
             return is_due.then_some(MemberStep::Share);
         };
+
         Some(match step {
             BusStep::Apply { block, tokens } => {
                 let RecordId { number: position, checksum } = self.replica.polled;
-                let (first, changes) = (block.first, tokens.changes.clone());
-                let (events, removed) = (block.events.clone(), block.removed());
+                let first = block.first;
+                let changes = tokens.changes.clone();
+                let events = block.events.clone();
+                let removed = block.removed();
                 self.unapplied.push_back(Unapplied { first, events, tokens, removed });
                 MemberStep::Apply(ReadBlock {
                     block,

@@ -61,8 +61,9 @@ impl Membership {
     /// # Errors
     /// Returns the refusal if a node runs.
     pub fn leave(&mut self, running: Result<Vec<Box<str>>, String>, end: Seq) -> Result<String, String> {
-        let (name, servers, file) =
-            (self.address.name.escape_debug(), self.address.servers.join(","), Self::FILE);
+        let name = self.address.name.escape_debug();
+        let servers = self.address.servers.join(",");
+        let file = Self::FILE;
         let seen = match running {
             Ok(nodes) if nodes.is_empty() => "none of its nodes runs".into(),
             Err(why) => format!("its nodes may be running, but cannot be asked ({why})"),
@@ -73,7 +74,9 @@ impl Membership {
                 ));
             }
         };
-        let left_at = *self.left_at.insert(self.left_at.map_or(end, |earlier| earlier.min(end)));
+
+        let left_at = self.left_at.map_or(end, |earlier| earlier.min(end));
+        self.left_at = Some(left_at);
         Ok(format!(
             "the directory belongs to the cluster `{name}`, and continues alone from number {left_at}; {seen}. Keep all other nodes stopped, and start this one first when you return"
         ))
@@ -96,14 +99,19 @@ impl Membership {
     /// Decodes the file. Returns `None` if it is corrupt.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (bytes, _) =
-            bytes.split_last_chunk().filter(|(bytes, sum)| checksum(bytes).to_le_bytes() == **sum)?;
+        let (bytes, sum) = bytes.split_last_chunk()?;
+        if checksum(bytes) != u32::from_le_bytes(*sum) {
+            return None;
+        }
+
         let (_, mut block, mut rest) = SCHEMA.open(bytes, &[MEMBERSHIP]).ok()?;
-        let left_at = Some(block.u64("left at").ok()?).filter(|at| *at != u64::MAX).map(Seq::new);
-        let (servers, monitors) = (group(&mut rest, "servers").ok()?, group(&mut rest, "monitors").ok()?);
-        Some(Self {
-            address: ClusterAddress { name: rest.text("name").ok()?.into(), servers, monitors },
-            left_at,
-        })
+        let left_at = match block.u64("left at").ok()? {
+            u64::MAX => None,
+            number => Some(Seq::new(number)),
+        };
+        let servers = group(&mut rest, "servers").ok()?;
+        let monitors = group(&mut rest, "monitors").ok()?;
+        let name = rest.text("name").ok()?.into();
+        Some(Self { address: ClusterAddress { name, servers, monitors }, left_at })
     }
 }

@@ -65,10 +65,12 @@ struct Goal(Seq, Monotonic);
 impl Goal {
     /// Returns whether the node is late. It gets the `newest` goal once it has reached the one before.
     fn is_late(&mut self, now: Monotonic, reached: Seq, newest: Seq) -> bool {
-        if reached >= self.0.min(newest) {
-            *self = Self(newest, now);
+        let Self(goal, since) = self;
+        if reached >= newest.min(*goal) {
+            *goal = newest;
+            *since = now;
         }
-        now >= self.1.after(PATIENCE)
+        now >= since.after(PATIENCE)
     }
 }
 
@@ -79,7 +81,11 @@ impl Monitor {
         self.answering_since = state.is_ok().then(|| self.answering_since.unwrap_or(now));
         self.empty_since = is_empty.then(|| self.empty_since.unwrap_or(now));
         match state {
-            Ok(state) => (self.state, self.answered, self.unanswered) = (Some(state), now, None),
+            Ok(state) => {
+                self.state = Some(state);
+                self.answered = now;
+                self.unanswered = None;
+            }
             Err(error) => self.unanswered = Some(error.to_string()),
         }
     }
@@ -94,7 +100,10 @@ impl Monitor {
         let due = self.failing.as_ref().map_or(now.after(PATIENCE), |(due, ..)| *due);
         self.was_overtaken = matches!(outcome, Err(AppendFailure::NotNext));
         match outcome {
-            Ok(()) => (self.answered, self.failing) = (now, None),
+            Ok(()) => {
+                self.answered = now;
+                self.failing = None;
+            }
             // A server without a quorum says this too, while it still holds an earlier attempt. So only the
             // record of the faster node shows that the log works.
             Err(AppendFailure::NotNext) => {}
@@ -115,14 +124,18 @@ impl Monitor {
     pub fn handle_status(&mut self, now: Monotonic, status: &Status) {
         if !self.others.contains_key(&status.node) {
             let replaced = self.silent(now).next();
-            replaced.and_then(|node| self.others.remove(&node));
+            if let Some(node) = replaced {
+                self.others.remove(&node);
+            }
         }
+
         // A message can be late.
-        let is_newer = |(known, _): &&(Status, _)| {
-            known.instance == status.instance && known.journal_end > status.journal_end
+        let is_newer =
+            |known: &Status| known.instance == status.instance && known.journal_end > status.journal_end;
+        let newest = match self.others.get(&status.node) {
+            Some((known, _)) if is_newer(known) => known.clone(),
+            _ => status.clone(),
         };
-        let newest =
-            self.others.get(&status.node).filter(is_newer).map_or(status, |(known, _)| known).clone();
         self.others.insert(status.node.clone(), (newest, now));
     }
 
@@ -162,6 +175,7 @@ impl Monitor {
         if self.empty_since.is_none_or(|since| now < since.after(LISTEN_FOR)) {
             return Err(LogUnavailable::empty());
         }
+
         let is_bus = matches!(own.role, Role::Peer | Role::WaitingPeer);
         let has_more_changes =
             |other: &&Status| is_bus && other.journal_end == own.journal_end && other.position > own.position;
@@ -173,56 +187,59 @@ impl Monitor {
                 other.node.escape_debug()
             )));
         }
+
         let ends = self.running(now).map(|other| other.journal_end);
         Ok(ends.filter(|end| end.until(own.journal_end) <= REPEATED_MAX).min().unwrap_or(own.journal_end))
     }
 
-    /// Returns the end that the log must reach before a node returns that has given out the numbers from
-    /// `left_at` on alone. So the running nodes append their versions first. `None` while it has to listen to
-    /// them.
+    /// For a node that has given out the numbers from `left_at` on alone, returns the end that the log must reach
+    /// before it may rejoin. This lets the running nodes append their records first. Returns `None` while the node
+    /// still has to listen to them.
     #[must_use]
     pub fn end_before_return(&self, now: Monotonic, left_at: Seq) -> Option<Seq> {
-        self.answering_since.filter(|since| now >= since.after(LISTEN_FOR))?;
-        Some(
-            self.running(now)
-                .map(|other| other.journal_end)
-                .filter(|end| *end > left_at)
-                .max()
-                .unwrap_or(Seq::ZERO),
-        )
+        if now < self.answering_since?.after(LISTEN_FOR) {
+            return None;
+        }
+        let ends = self.running(now).map(|other| other.journal_end);
+        Some(ends.filter(|end| *end > left_at).max().unwrap_or(Seq::ZERO))
     }
 
     /// Returns the health of the node. Call this several times a second.
     pub fn assess(&mut self, now: Monotonic, own: &Status, activity: &Activity) -> Health {
         let end = self.running(now).map(|other| other.journal_end).fold(activity.read_end, Seq::max);
         let last = self.state.as_ref().map_or(Seq::ZERO, |state| state.last);
-        let is_late = self.reading.is_late(now, own.position, last)
-            | self.recording.is_late(now, own.journal_end.min(activity.read_end), end.max(own.journal_end));
-        if core::mem::replace(&mut self.position, own.position) < own.position && self.was_overtaken {
-            (self.answered, self.failing) = (now, None);
+        let reads_late = self.reading.is_late(now, own.position, last);
+        let recorded_end = own.journal_end.min(activity.read_end);
+        let records_late = self.recording.is_late(now, recorded_end, end.max(own.journal_end));
+
+        let has_read_on = self.position < own.position;
+        self.position = own.position;
+        if has_read_on && self.was_overtaken {
+            self.answered = now;
+            self.failing = None;
         }
-        self.failing.take_if(|_| !activity.appends);
-        let (condition, reason) = self.blocked(now, own.role, activity).unwrap_or_else(|| {
-            if is_late || !activity.is_joined {
-                let why = self.unread.as_deref().unwrap_or("wait, or use another node");
-                let what = if own.position < last || !activity.is_joined {
-                    "the node is reading the log"
-                } else if activity.read_end < end.max(own.journal_end) {
-                    "the log lacks records that a node has to append again"
-                } else {
-                    "the node is recording what it has read"
-                };
-                (Condition::CatchingUp, format!("{what}; {why}"))
-            } else if own.role == Role::Follower && self.running(now).all(|other| other.role != Role::Leader)
-            {
-                (
-                    Condition::NoLeader,
-                    "no node leads; wait some seconds, and then check the other nodes".into(),
-                )
+        if !activity.appends {
+            self.failing = None;
+        }
+
+        let (condition, reason) = if let Some(trouble) = self.blocked(now, own.role, activity) {
+            trouble
+        } else if reads_late || records_late || !activity.is_joined {
+            let why = self.unread.as_deref().unwrap_or("wait, or use another node");
+            let what = if own.position < last || !activity.is_joined {
+                "the node is reading the log"
+            } else if activity.read_end < end.max(own.journal_end) {
+                "the log lacks records that a node has to append again"
             } else {
-                (Condition::Ready, String::new())
-            }
-        });
+                "the node is recording what it has read"
+            };
+            (Condition::CatchingUp, format!("{what}; {why}"))
+        } else if own.role == Role::Follower && self.running(now).all(|other| other.role != Role::Leader) {
+            (Condition::NoLeader, "no node leads; wait some seconds, and then check the other nodes".into())
+        } else {
+            (Condition::Ready, String::new())
+        };
+
         let warning = self.state.as_ref().and_then(|state| state.warning.clone());
         Health {
             condition,
@@ -250,13 +267,21 @@ impl Monitor {
         if let Some(refusal) = self.state.as_ref().and_then(|state| state.refusal.as_deref()) {
             return Some((Condition::LogRefuses, refusal.into()));
         }
-        if let Some((_, condition, why)) = self.failing.clone().filter(|(due, ..)| now >= *due) {
-            return Some((condition, why));
+        if let Some((due, condition, why)) = &self.failing
+            && now >= *due
+        {
+            return Some((*condition, why.clone()));
         }
-        let (node, condition, why) = self.failing_leader.as_ref().filter(|_| role == Role::Follower)?;
-        let leader =
-            self.running(now).filter(|other| other.role == Role::Leader).max_by_key(|it| it.epoch)?;
-        (leader.node == *node)
-            .then(|| (*condition, format!("at the leader `{}`: {why}", node.escape_debug())))
+        if role != Role::Follower {
+            return None;
+        }
+
+        let (node, condition, why) = self.failing_leader.as_ref()?;
+        let leaders = self.running(now).filter(|other| other.role == Role::Leader);
+        let leader = leaders.max_by_key(|leader| leader.epoch)?;
+        if leader.node != *node {
+            return None;
+        }
+        Some((*condition, format!("at the leader `{}`: {why}", node.escape_debug())))
     }
 }

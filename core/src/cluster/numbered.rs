@@ -123,8 +123,11 @@ impl<E> Numbered<E> {
         let mut out = BytesMut::new();
         SCHEMA.put_header(CLIENTS, &mut out);
         out.put_u64_le(self.next_event.get());
-        hash.iter().for_each(|word| out.put_u32_le(*word));
+        for word in hash {
+            out.put_u32_le(word);
+        }
         out.put_u64_le(len);
+
         out.put_u16_le(CLIENT_LEN);
         out.put_u16_le(u16::try_from(self.clients.len()).unwrap_or_default());
         let mut clients: Vec<_> = self.clients.iter().collect();
@@ -147,11 +150,14 @@ impl<E> Numbered<E> {
             *word = block.u32("digest")?;
         }
         let len = block.u64("length of the digest")?;
+
         let (entry_len, count) = rest.group("clients")?;
         for _ in 0..count {
             let mut entry = rest.entry(entry_len, "client")?;
-            let (number, command) = (entry.u64("number")?, Seq::new(entry.u64("command")?));
-            let (first_event, events) = (Seq::new(entry.u64("first event")?), entry.u64("events")?);
+            let number = entry.u64("number")?;
+            let command = Seq::new(entry.u64("command")?);
+            let first_event = Seq::new(entry.u64("first event")?);
+            let events = entry.u64("events")?;
             self.clients.insert(rest.text("client")?, Applied { number, command, first_event, events });
         }
         let restored = EventDigest::restore(hash, len, rest.data("digest")?);
@@ -163,8 +169,9 @@ impl<E> Numbered<E> {
 impl<E: Engine> Engine for Numbered<E> {
     const ID: &'static str = {
         const PREFIX: &str = "numbered/1 ";
-        let joined: &'static ([u8; 256], usize) = &join(PREFIX, E::ID);
-        match core::str::from_utf8(joined.0.split_at(joined.1).0) {
+        let (bytes, len): &'static ([u8; 256], usize) = &join(PREFIX, E::ID);
+        let (id, _) = bytes.split_at(*len);
+        match core::str::from_utf8(id) {
             Ok(id) => id,
             Err(_) => PREFIX,
         }
@@ -190,10 +197,12 @@ impl<E: Engine> Engine for Numbered<E> {
         let decoded = NumberedCommand::decode(command);
         assert!(decoded.is_ok(), "the command has no client and no number; encode it as a `NumberedCommand`");
         let Ok(NumberedCommand { client, number, command }) = decoded else { return };
+
         let last = self.clients.get_mut(client);
         let is_repeated = last.as_ref().is_some_and(|last| last.number >= number);
         if !is_repeated {
-            let (before, first_event) = (events.len(), self.next_event);
+            let before = events.len();
+            let first_event = self.next_event;
             self.engine.apply(seq, command, events);
             for event in events.iter().skip(before) {
                 self.events.update(self.next_event, event);
@@ -210,6 +219,7 @@ impl<E: Engine> Engine for Numbered<E> {
                 }
             }
         }
+
         if self.newest.len() == NEWEST {
             self.newest.pop_front();
         }
@@ -220,7 +230,8 @@ impl<E: Engine> Engine for Numbered<E> {
         let mut is_first = true;
         self.engine.save(&mut |piece| {
             // An engine that saves nothing must have no snapshots, so its clients are not saved either.
-            if core::mem::take(&mut is_first) {
+            if is_first {
+                is_first = false;
                 emit(&self.encode_clients());
             }
             emit(piece);
@@ -228,9 +239,10 @@ impl<E: Engine> Engine for Numbered<E> {
     }
 
     fn restore(&mut self, piece: &[u8]) -> Result<(), Self::Error> {
-        if core::mem::replace(&mut self.is_restored, true) {
+        if self.is_restored {
             self.engine.restore(piece).map_err(NumberedError::Engine)
         } else {
+            self.is_restored = true;
             self.restore_clients(piece).map_err(NumberedError::Clients)
         }
     }
@@ -249,10 +261,11 @@ impl<E: Engine> Engine for Numbered<E> {
     }
 }
 
-/// Joins two texts. Returns their bytes and the common length.
+/// Joins two texts. Returns a buffer that begins with them, and their total length.
 #[allow(clippy::indexing_slicing, reason = "the compiler runs this function, and reports a wrong index")]
 const fn join(first: &str, second: &str) -> ([u8; 256], usize) {
-    let (mut joined, mut len) = ([0; 256], 0);
+    let mut joined = [0; 256];
+    let mut len = 0;
     let parts = [first.as_bytes(), second.as_bytes()];
     let mut part = 0;
     while part < parts.len() {

@@ -78,7 +78,7 @@ struct Waiting {
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) condition: Option<Condition>,
-    /// A change that shows, once the log has it, whether the event exists that the condition names.
+    /// A change without an effect. Once the log has it, the node knows whether the condition's event exists.
     pub(super) probe: Option<Token>,
 }
 
@@ -94,8 +94,11 @@ impl WaitingEvent {
     /// Returns the number of the oldest equal event that was published before.
     fn number_in(&self, known: &BTreeSet<(Identity, Seq)>) -> Option<Seq> {
         let identity = self.identity?;
-        let next = known.range((identity, Seq::ZERO)..).next();
-        self.dropped_as.or(next.filter(|(other, _)| *other == identity).map(|(_, number)| *number))
+        if self.dropped_as.is_some() {
+            return self.dropped_as;
+        }
+        let (other, number) = known.range((identity, Seq::ZERO)..).next()?;
+        (*other == identity).then_some(*number)
     }
 }
 
@@ -109,14 +112,15 @@ impl Waiting {
         {
             return Ok(Some(first));
         }
+
         let mut seen = BTreeSet::new();
         let is_duplicate = |event: &WaitingEvent| {
             event.number_in(known).is_some() || event.identity.is_some_and(|identity| !seen.insert(identity))
         };
-        self.events
-            .iter()
-            .position(is_duplicate)
-            .map_or(Ok(None), |index| Err(BatchRefused::Duplicate(index)))
+        match self.events.iter().position(is_duplicate) {
+            Some(index) => Err(BatchRefused::Duplicate(index)),
+            None => Ok(None),
+        }
     }
 
     fn identities(&self) -> impl Iterator<Item = Identity> {
@@ -154,7 +158,8 @@ impl Size {
         let bytes = self.bytes + len_in_record(parts.clone());
         let fits = self.count == 0 || bytes <= BLOCK_BYTES && self.count < EventBlock::COUNT_MAX / 2;
         if fits {
-            (self.bytes, self.count) = (bytes, self.count + parts.into_iter().count());
+            self.bytes = bytes;
+            self.count += parts.into_iter().count();
         }
         fits
     }
@@ -203,7 +208,8 @@ impl Outbox {
     /// Adds one event, or the events of a batch.
     pub(super) fn push_events(
         &mut self,
-        (token, run): (Token, Token),
+        token: Token,
+        run: Token,
         events: impl IntoIterator<Item = Bytes>,
         batch: Option<Batch>,
     ) {
@@ -217,6 +223,7 @@ impl Outbox {
                 event.identity = None;
             }
         }
+
         let needs = if batch.is_some() { Features::BATCHES } else { Features::NONE };
         let needs = events.iter().fold(needs, |needs, event| needs | features_of(&event.bytes));
         self.events.push_back(Waiting { token, events, batch, needs, run, is_deferred: false });
@@ -229,8 +236,9 @@ impl Outbox {
     /// Drops a change that is in no record. Returns whether there was one.
     pub(super) fn cancel(&mut self, token: Token) -> bool {
         self.close_barrier(token);
-        let index = self.changes.iter().position(|change| change.token == token);
-        index.and_then(|index| self.changes.remove(index)).is_some()
+        let Some(index) = self.changes.iter().position(|change| change.token == token) else { return false };
+        self.changes.remove(index);
+        true
     }
 
     fn close_barrier(&mut self, token: Token) {
@@ -239,7 +247,7 @@ impl Outbox {
         }
     }
 
-    /// Takes the effect from the waiting positions of removed subscriptions.
+    /// Replaces the waiting positions of removed subscriptions with changes that have no effect.
     pub(super) fn void_positions(&mut self, removed: &BTreeSet<Box<str>>) {
         for change in &mut self.changes {
             if change.decoded.is_position() && removed.contains(change.decoded.name()) {
@@ -260,13 +268,16 @@ impl Outbox {
     /// number of its equal, because its client may have published it through another node meanwhile.
     pub(super) fn forget_before(&mut self, first: Seq) {
         if self.by_number.front().is_some_and(|(oldest, _)| *oldest < first) {
-            let waiting =
-                self.events.iter_mut().chain(&mut self.sent.0).flat_map(|waiting| &mut waiting.events);
+            let (sent_events, _) = &mut self.sent;
+            let waiting = self.events.iter_mut().chain(sent_events).flat_map(|waiting| &mut waiting.events);
             for event in waiting.filter(|event| event.dropped_as.is_none()) {
                 event.dropped_as = event.number_in(&self.known).filter(|number| *number < first);
             }
         }
-        while let Some(&(number, identity)) = self.by_number.front().filter(|(number, _)| *number < first) {
+
+        while let Some(&(number, identity)) = self.by_number.front()
+            && number < first
+        {
             self.known.remove(&(identity, number));
             self.by_number.pop_front();
         }
@@ -276,26 +287,35 @@ impl Outbox {
     /// that needs one.
     pub(super) fn take(&mut self, settled: Features, judge: Option<Judge<'_>>) -> Taken {
         let mut size = Size::default();
-        self.sent = (Vec::new(), self.take_changes(&mut size));
-        let changes = self.sent.1.iter().flat_map(|change| change.parts.iter().cloned()).collect();
+        let sent_changes = self.take_changes(&mut size);
+        let changes = sent_changes.iter().flat_map(|change| change.parts.iter().cloned()).collect();
+        self.sent = (Vec::new(), sent_changes);
+
         let mut taken = Taken { events: Vec::new(), changes, repeated: Vec::new(), judged: Vec::new() };
         self.take_events(settled, judge, size, &mut taken);
         taken
     }
 
     fn take_changes(&mut self, size: &mut Size) -> Vec<Change> {
-        let (skips_changes, mut names) = (mem::take(&mut self.needs_own_record), BTreeMap::new());
+        if self.needs_own_record {
+            self.needs_own_record = false;
+            return Vec::new();
+        }
+
+        let mut names = BTreeMap::new();
         let mut changes = Vec::new();
-        while let Some(Change { parts, decoded, .. }) = self.changes.front().filter(|_| !skips_changes) {
+        while let Some(Change { parts, decoded, .. }) = self.changes.front() {
             // Only acknowledgements of a subscription share a record. So a record that a crash has
             // interrupted can be applied again.
             let is_ack = matches!(decoded, SubscriptionChange::Acknowledged { .. });
             let earlier = names.insert(Box::<str>::from(decoded.name()), is_ack);
-            if earlier.is_some_and(|was_ack| !(was_ack && is_ack)) || !size.add(parts) {
+            let may_share = earlier.is_none_or(|was_ack| was_ack && is_ack);
+            if !may_share || !size.add(parts) {
                 break;
             }
             changes.extend(self.changes.pop_front());
         }
+
         for change in &changes {
             self.close_barrier(change.token);
         }
@@ -309,6 +329,7 @@ impl Outbox {
         mut size: Size,
         taken: &mut Taken,
     ) {
+        let (sent_events, sent_changes) = &mut self.sent;
         let mut identities = BTreeSet::new();
         while let Some(waiting) = self.events.front() {
             let Waiting { token, needs, run, .. } = *waiting;
@@ -326,19 +347,25 @@ impl Outbox {
                 // If the same event waits twice, the second one waits until the first has a number.
                 _ if waiting.identities().any(|identity| identities.contains(&identity)) => break,
                 (_, Some(batch), Some(judge)) => {
-                    let mut unconfirmed = self.sent.1.iter().chain(&self.changes);
-                    let is_current = batch.probe.is_none_or(|probe| unconfirmed.all(|it| it.token != probe));
+                    let mut unconfirmed = sent_changes.iter().chain(&self.changes);
+                    let is_current =
+                        batch.probe.is_none_or(|probe| unconfirmed.all(|change| change.token != probe));
                     judge.rule(needs, batch.condition.as_ref(), is_current)
                 }
-                (_, None, Some(judge)) => judge.rule(needs, None, true),
+                (_, None, Some(judge)) => {
+                    // Only a condition can name an event that the node has not read.
+                    let is_current = true;
+                    judge.rule(needs, None, is_current)
+                }
                 (.., None) => Ruling::Append,
             };
+
             match ruling {
                 Ruling::Wait => break,
                 Ruling::Refuse(refused @ BatchRefused::OlderNode(..)) => {
-                    let rest = self.events.iter().filter(|it| it.run == run);
-                    taken.judged.extend(rest.map(|it| (it.token, Err(refused.clone()))));
-                    self.events.retain(|it| it.run != run);
+                    let rest = self.events.iter().filter(|other| other.run == run);
+                    taken.judged.extend(rest.map(|other| (other.token, Err(refused.clone()))));
+                    self.events.retain(|other| other.run != run);
                     continue;
                 }
                 Ruling::Refuse(refused) => {
@@ -354,23 +381,30 @@ impl Outbox {
                     identities.extend(waiting.identities());
                     taken.events.extend(waiting.bytes().cloned());
                     if let Some(judge) = &mut judge {
-                        waiting.bytes().for_each(|event| judge.add_taken(event));
+                        for event in waiting.bytes() {
+                            judge.add_taken(event);
+                        }
                     }
                 }
                 Ruling::Defer => {}
             }
-            let is_deferred = matches!(ruling, Ruling::Defer);
-            self.sent.0.extend(self.events.pop_front().map(|waiting| Waiting { is_deferred, ..waiting }));
+
+            if let Some(mut waiting) = self.events.pop_front() {
+                waiting.is_deferred = matches!(ruling, Ruling::Defer);
+                sent_events.push(waiting);
+            }
         }
     }
 
     /// Returns the tokens of the events and changes that the log has now.
     pub(super) fn confirm(&mut self) -> Tokens {
         let (events, changes) = mem::take(&mut self.sent);
-        let (deferred, events): (Vec<_>, Vec<_>) = events.into_iter().partition(|it| it.is_deferred);
-        deferred.into_iter().rev().for_each(|batch| self.events.push_front(batch));
+        let (deferred, events): (Vec<_>, Vec<_>) = events.into_iter().partition(|sent| sent.is_deferred);
+        for batch in deferred.into_iter().rev() {
+            self.events.push_front(batch);
+        }
         Tokens {
-            events: events.iter().flat_map(|it| it.events.iter().map(|_| it.token)).collect(),
+            events: events.iter().flat_map(|sent| sent.events.iter().map(|_| sent.token)).collect(),
             changes: changes.iter().flat_map(|change| change.parts.iter().map(|_| change.token)).collect(),
         }
     }
@@ -378,7 +412,11 @@ impl Outbox {
     /// Puts the events and changes of the last record back, because the log has another one in its place.
     pub(super) fn put_back(&mut self) {
         let (events, changes) = mem::take(&mut self.sent);
-        events.into_iter().rev().for_each(|event| self.events.push_front(event));
-        changes.into_iter().rev().for_each(|change| self.changes.push_front(change));
+        for event in events.into_iter().rev() {
+            self.events.push_front(event);
+        }
+        for change in changes.into_iter().rev() {
+            self.changes.push_front(change);
+        }
     }
 }

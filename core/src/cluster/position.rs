@@ -95,18 +95,21 @@ async fn find<L: SharedLog>(
     if is_before(end.next_command) {
         return Ok(Some(end));
     }
+
     let (first, record) = log.fetch(Seq::new(1)).await?;
     let mut found = end_of(first, &record)?;
     if let Ok(LogRecord::Events(block)) = LogRecord::decode(&record)
         && !is_before(found.next_command)
     {
         // The log was trimmed. Begin before this record, because its changes may be missing in the journal.
-        let (position, checksum) = (first.previous(), block.previous);
+        let position = first.previous();
+        let checksum = block.previous;
         found = LogEnd { position, checksum, epoch: 0, next_command: block.first };
     }
     if found.next_command > journal_end {
         return Err(PositionError::Trimmed { first: found.next_command, needed: journal_end });
     }
+
     let mut beyond = last.get();
     while beyond.saturating_sub(found.position.get()) > 1 {
         let position = Seq::new(found.position.get().midpoint(beyond));
@@ -170,5 +173,6 @@ pub async fn begin_log<L: SharedLog>(
             Err(error) => return Err(LogUnavailable::new(&error)),
         }
     }
-    Ok((false, log.fetch(Seq::new(1)).await?.1))
+    let (_, oldest) = log.fetch(Seq::new(1)).await?;
+    Ok((false, oldest))
 }

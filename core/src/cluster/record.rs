@@ -127,8 +127,10 @@ impl<'a> LogRecord<'a> {
             },
             EVENTS => Self::Events(EventBlock::decode(record, &mut block, &mut rest)?),
             _ => {
-                let (epoch, first) = (block.u64("epoch")?, Seq::new(block.u64("first command")?));
-                let (checked, previous) = (Checked::decode(&mut block)?, block.u32("checksum")?);
+                let epoch = block.u64("epoch")?;
+                let first = Seq::new(block.u64("first command")?);
+                let checked = Checked::decode(&mut block)?;
+                let previous = block.u32("checksum")?;
                 let (_, count) = rest.group("commands")?;
                 let command = |_| Ok(record.slice_ref(rest.long_data("command")?));
                 let commands = (0..count).map(command).collect::<Result<_, _>>()?;
@@ -149,7 +151,9 @@ impl<'a> LogRecord<'a> {
             }
             Self::Lead { previous, epoch, next_command, instance, node } => {
                 SCHEMA.put_header(LEAD, &mut out);
-                [*epoch, next_command.get(), *instance].iter().for_each(|number| out.put_u64_le(*number));
+                out.put_u64_le(*epoch);
+                out.put_u64_le(next_command.get());
+                out.put_u64_le(*instance);
                 out.put_u32_le(*previous);
                 put_data(node.as_bytes(), &mut out);
             }
@@ -206,7 +210,9 @@ impl Block {
         out.put_u32_le(self.previous);
         out.put_u16_le(0);
         out.put_u16_le(u16::try_from(self.commands.len()).unwrap_or(LEN_MAX));
-        self.commands.iter().for_each(|command| put_long_data(command, out));
+        for command in &self.commands {
+            put_long_data(command, out);
+        }
     }
 }
 
@@ -272,8 +278,10 @@ impl Status {
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         SCHEMA.put_header(STATUS, &mut out);
-        let numbers = [self.instance, self.epoch, self.position.get(), self.journal_end.get()];
-        numbers.iter().for_each(|number| out.put_u64_le(*number));
+        out.put_u64_le(self.instance);
+        out.put_u64_le(self.epoch);
+        out.put_u64_le(self.position.get());
+        out.put_u64_le(self.journal_end.get());
         self.checked.encode(&mut out);
         out.put_u8(self.role.value());
         put_data(self.node.as_bytes(), &mut out);
@@ -286,14 +294,15 @@ impl Status {
     /// Returns an [`SbeError`] if the bytes are not the status of a node.
     pub fn decode(bytes: &[u8]) -> Result<Self, SbeError> {
         let (_, mut block, mut rest) = SCHEMA.open(bytes, &[STATUS])?;
-        let (instance, epoch) = (block.u64("instance")?, block.u64("epoch")?);
-        let (position, journal_end) = (block.u64("position")?, block.u64("end of the journal")?);
+        let instance = block.u64("instance")?;
+        let epoch = block.u64("epoch")?;
+        let position = Seq::new(block.u64("position")?);
+        let journal_end = Seq::new(block.u64("end of the journal")?);
         let checked = Checked::decode(&mut block)?;
         let value = block.u8("role")?;
         let role = Role::ALL.into_iter().find(|role| role.value() == value);
         let role = role.ok_or(SbeError::Value { field: "role", value })?;
         let node = rest.text("node")?.into();
-        let (position, journal_end) = (Seq::new(position), Seq::new(journal_end));
         Ok(Self { node, instance, epoch, role, position, journal_end, checked })
     }
 }

@@ -28,7 +28,8 @@ impl Comparison {
         names: [Option<HistoryId>; 2],
         replicated_end: Option<Seq>,
     ) -> Self {
-        let (next, last) = (copied.end, copied.end.previous());
+        let next = copied.end;
+        let last = copied.end.previous();
         let shared = names.into_iter().filter_map(|id| history.shared_end(id?)).max();
         let is_foreign = shared.is_none() && names != [None, None];
         let branch = shared.or_else(|| history.branch_points().min()).unwrap_or(next);

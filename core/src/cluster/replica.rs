@@ -215,7 +215,8 @@ impl Replica {
 
     /// Notes that the session has recorded all commands before `journal_end`, and its newest digest.
     pub const fn handle_executed(&mut self, journal_end: Seq, digest: Checked) {
-        (self.journal_end, self.digest) = (journal_end, digest);
+        self.journal_end = journal_end;
+        self.digest = digest;
     }
 
     /// Takes the number of the last record, as the log reports it. Call this about once a second, so that an
@@ -262,14 +263,15 @@ impl Replica {
     pub fn handle_appended(
         &mut self,
         now: Monotonic,
-        (after, records): (RecordId, &[Bytes]),
+        appended: (RecordId, &[Bytes]),
         outcome: &Result<(), AppendFailure>,
     ) -> Result<(), ReplicaError> {
-        self.tail.handle_appended(now, (after, records), outcome);
+        let (after, records) = appended;
+        self.tail.handle_appended(now, after, records, outcome);
         if outcome.is_ok() {
-            after
-                .numbered(records)
-                .try_for_each(|(position, record)| self.handle_record(now, position, record))?;
+            for (position, record) in after.numbered(records) {
+                self.handle_record(now, position, record)?;
+            }
         }
         Ok(())
     }
@@ -305,7 +307,7 @@ impl Replica {
                 self.change_leader(now, node, instance);
             }
             LogRecord::Block(block)
-                if (block.epoch, block.first) == (self.tail.end.epoch, self.tail.end.next_command) =>
+                if block.epoch == self.tail.end.epoch && block.first == self.tail.end.next_command =>
             {
                 self.heard = Some(now);
                 self.tail.end.next_command = block.end();
@@ -329,9 +331,11 @@ impl Replica {
             epoch: self.tail.end.epoch,
             former,
         });
+
         self.recalls = self.leads() && self.journal_end > self.tail.end.next_command;
         if self.recalls {
-            let (from, end) = (self.tail.end.next_command, self.journal_end);
+            let from = self.tail.end.next_command;
+            let end = self.journal_end;
             self.steps.push_back(ReplicaStep::Recall { from, end });
         }
         self.resend(now, now);
@@ -344,7 +348,9 @@ impl Replica {
             unrecorded.sent = now;
             commands.push(unrecorded.command.clone());
         }
-        commands.into_iter().for_each(|command| self.send(command));
+        for command in commands {
+            self.send(command);
+        }
     }
 
     /// Notes that the log has these commands.
@@ -377,6 +383,7 @@ impl Replica {
         if let Some(position) = self.tail.poll_check(now) {
             return Some(ReplicaStep::Reread(position));
         }
+
         if self.is_behind(now) {
             // The log has lost commands. Only the node that still has them can append them again, so it must
             // lead.
@@ -419,8 +426,8 @@ impl Replica {
         let LogEnd { checksum: mut previous, epoch, next_command: mut first, .. } = self.tail.end;
         let mut records = Vec::new();
         while !self.queue.is_empty() && records.len() < RECORDS_MAX {
-            let block =
-                Block { previous, epoch, first, checked: self.digest, commands: self.take_commands() };
+            let commands = self.take_commands();
+            let block = Block { previous, epoch, first, checked: self.digest, commands };
             first = block.end();
             self.outgoing.push_back(block.commands.clone());
             let record = LogRecord::Block(block).encode();
@@ -432,7 +439,8 @@ impl Replica {
 
     /// Takes the commands of one block from the queue.
     fn take_commands(&mut self) -> Vec<Bytes> {
-        let (mut commands, mut bytes) = (Vec::new(), 0);
+        let mut commands = Vec::new();
+        let mut bytes = 0;
         while let Some(command) = self.queue.front() {
             let is_full =
                 bytes + command.len() + 4 > self.block_bytes || commands.len() == Block::COMMANDS_MAX;
@@ -449,8 +457,8 @@ impl Replica {
 
     /// The time without a message from the leader after which this node tries to lead, in milliseconds.
     fn patience(&self) -> u64 {
-        let hash =
-            crc32c::crc32c_append(crc32c::crc32c(self.node.as_bytes()), &self.tail.end.epoch.to_le_bytes());
+        let name_hash = crc32c::crc32c(self.node.as_bytes());
+        let hash = crc32c::crc32c_append(name_hash, &self.tail.end.epoch.to_le_bytes());
         SILENCE_MIN + u64::from(hash) % SILENCE_SPREAD
     }
 
@@ -464,7 +472,8 @@ impl Replica {
     /// Tries to lead.
     fn stand(&mut self, now: Monotonic) {
         let LogEnd { checksum: previous, epoch, next_command, .. } = self.tail.end;
-        let (instance, node) = (self.instance, &*self.node);
+        let instance = self.instance;
+        let node = &*self.node;
         let lead = LogRecord::Lead { previous, epoch: epoch + 1, next_command, instance, node };
         self.tail.append(now, vec![lead.encode()]);
     }

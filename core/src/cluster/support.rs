@@ -52,7 +52,7 @@ impl BitOr for Features {
 /// The releases of the other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Support {
-    /// The features without which no node can follow the log anyway, because it has them or no other reader.
+    /// The features that need no more checks, because the log uses them already, or no other node reads it.
     pub(super) settled: Features,
     listens_until: Monotonic,
     others: BTreeMap<Box<str>, Other>,

@@ -72,11 +72,14 @@ pub enum ReplicaError {
 impl Status {
     /// Returns whether another node sent the message. `node` and `instance` are those of the receiver.
     pub(super) fn is_from_other(&self, node: &str, instance: u64) -> Result<bool, ReplicaError> {
-        // A message of an earlier process of this node can be late.
-        match *self.node == *node {
-            true if self.instance > instance => Err(ReplicaError::SameName(node.into())),
-            is_own => Ok(!is_own),
+        if *self.node != *node {
+            return Ok(true);
         }
+        if self.instance > instance {
+            return Err(ReplicaError::SameName(node.into()));
+        }
+        // A message of an earlier process of this node can be late.
+        Ok(false)
     }
 }
 
@@ -107,6 +110,13 @@ struct Outgoing {
 }
 
 impl Outgoing {
+    /// Whether these are the records of an append after the record `after`.
+    fn matches(&self, after: RecordId, records: &[Bytes]) -> bool {
+        after == self.after
+            && records.len() == self.records.len()
+            && self.records.iter().zip(records).all(|(one, other)| are_equal(one, other))
+    }
+
     /// Whether the node has read all records.
     fn is_read(&self) -> bool {
         self.read == self.records.len()
@@ -115,7 +125,8 @@ impl Outgoing {
 
 /// Returns whether two records are equal. Compares their bytes only if they are at different addresses.
 fn are_equal(one: &Bytes, other: &Bytes) -> bool {
-    (one.as_ptr(), one.len()) == (other.as_ptr(), other.len()) || one == other
+    let is_same_memory = one.as_ptr() == other.as_ptr() && one.len() == other.len();
+    is_same_memory || one == other
 }
 
 /// A record that follows the end of the log.
@@ -183,19 +194,20 @@ impl Tail {
     pub(super) fn handle_appended(
         &mut self,
         now: Monotonic,
-        (after, records): (RecordId, &[Bytes]),
+        after: RecordId,
+        records: &[Bytes],
         outcome: &Result<(), AppendFailure>,
     ) -> bool {
-        let is_current = |outgoing: &&mut Outgoing| {
-            let mut pairs = outgoing.records.iter().zip(records);
-            (after, records.len()) == (outgoing.after, outgoing.records.len())
-                && pairs.all(|(one, other)| are_equal(one, other))
-        };
-        let Some(outgoing) = self.outgoing.as_mut().filter(is_current) else { return false };
+        let Some(outgoing) = &mut self.outgoing else { return false };
+        if !outgoing.matches(after, records) {
+            return false;
+        }
+
         // The log may have the records already, get them later, or lose them before this node reads them. So
         // append the same records again, unless the log turns out to have another one in their place.
         let wait = if outcome.is_ok() { REPEAT_AFTER } else { RETRY_AFTER };
-        (outgoing.due, outgoing.was_tried) = (Some(now.after(wait)), true);
+        outgoing.due = Some(now.after(wait));
+        outgoing.was_tried = true;
         if matches!(outcome, Err(AppendFailure::NotNext)) {
             // Usually, this node has not read the newest records yet.
             self.check_soon(now.after(RETRY_AFTER));
@@ -220,21 +232,34 @@ impl Tail {
         if !decoded.follows(self.end.checksum) {
             return Err(ReplicaError::Lost(self.end.position));
         }
-        (self.end.position, self.end.checksum) = (position, checksum(record));
+
+        self.end.position = position;
+        self.end.checksum = checksum(record);
         // This record follows the last one, so the log still had it.
         self.check_due = None;
-        let is_own = self.outgoing.as_mut().map(|outgoing| {
-            let is_own = outgoing.records.get(outgoing.read).is_some_and(|next| are_equal(next, record));
-            outgoing.read += usize::from(is_own);
-            is_own
-        });
-        self.outgoing.take_if(|outgoing| is_own == Some(false) || outgoing.is_read());
+        let is_own = self.advance_outgoing(record);
         Ok(Some(Next { record: decoded, is_own }))
+    }
+
+    /// Returns whether `record` is the next one that this node appends, or `None` if it appends none. The append
+    /// ends once the log has all its records, or another one in their place.
+    fn advance_outgoing(&mut self, record: &Bytes) -> Option<bool> {
+        let outgoing = self.outgoing.as_mut()?;
+        let is_own = outgoing.records.get(outgoing.read).is_some_and(|next| are_equal(next, record));
+        if is_own {
+            outgoing.read += 1;
+        }
+        if !is_own || outgoing.is_read() {
+            self.outgoing = None;
+        }
+        Some(is_own)
     }
 
     /// Returns the last record if it is time to check that the log still has it.
     pub(super) fn poll_check(&mut self, now: Monotonic) -> Option<Seq> {
-        self.check_due.filter(|due| now >= *due)?;
+        if now < self.check_due? {
+            return None;
+        }
         self.check_due = Some(now.after(REPEAT_AFTER));
         Some(self.end.position)
     }
@@ -242,10 +267,14 @@ impl Tail {
     /// Returns the records to append now, with the one before them.
     pub(super) fn poll_append(&mut self, now: Monotonic) -> Option<(RecordId, Vec<Bytes>)> {
         let outgoing = self.outgoing.as_mut()?;
-        outgoing.due.filter(|due| now >= *due)?;
+        if now < outgoing.due? {
+            return None;
+        }
+
         outgoing.due = None;
         // If the log has lost only the last records, the others are not appended again.
-        outgoing.records.drain(..core::mem::take(&mut outgoing.read));
+        outgoing.records.drain(..outgoing.read);
+        outgoing.read = 0;
         outgoing.after = self.end.id();
         Some((outgoing.after, outgoing.records.clone()))
     }
@@ -269,7 +298,7 @@ mod tests {
         tail.append(now, records.clone());
         let (after, appended) = tail.poll_append(now).unwrap();
         assert_eq!((after, &appended), (RecordId::default(), &records));
-        tail.handle_appended(now, (after, &appended), &Err(AppendFailure::NotNext));
+        tail.handle_appended(now, after, &appended, &Err(AppendFailure::NotNext));
 
         let next = tail.handle_record(Seq::new(1), &records[0]).unwrap().unwrap();
         assert_eq!(next.is_own, Some(true));
