@@ -105,44 +105,60 @@ impl CopyPlan {
         if !earlier.has_same_path && earlier.manifest.as_ref().is_some_and(|old| old.copied_from.is_none()) {
             return Err(Conflict::InUse);
         }
-        let oldest = self.parts.segments.first().map_or(self.parts.end, |(id, _)| id.0);
+
+        let oldest = self.oldest();
         let (older, covered): (Vec<&EarlierFile>, Vec<_>) =
             files.iter().partition(|file| file.id.0 < oldest.min(file.end));
-        let is_rewritten = earlier.has_identity()
-            && earlier.manifest.as_ref().is_some_and(|old| old.tag != self.manifest.tag);
         // A salvage keeps the history, but the bytes that were not compared may be the records that it has lost.
         let is_proven = |file: &EarlierFile| {
-            !(is_rewritten && self.manifest.is_salvaged) && self.is_copy_of(source, earlier, file.end)
+            let is_salvaged_since = self.is_rewritten(earlier) && self.manifest.is_salvaged;
+            !is_salvaged_since && self.is_copy_of(source, earlier, file.end)
         };
         if covered.iter().any(|file| file.has_unknown && !is_proven(file)) {
             return Err(Conflict::OtherHistory);
         }
-        let is_planned = |id: &SegmentId| self.parts.segments.binary_search_by_key(id, |(id, _)| *id).is_ok();
-        let replaced = covered.iter().map(|file| file.id).filter(|id| !is_planned(id));
-        let mut update = Update { leaving: replaced.map(|id| (id, Fate::Remove)).collect(), rescued: None };
-        let Some(start) = older.first().map(|file| file.id.0) else { return Ok(update) };
 
-        let trimmed = source.trimmed().filter(|_| self.continues(source, earlier, end.min(oldest)));
-        let retained = earlier.manifest.as_ref().map_or(start, |manifest| manifest.trimmed.max(start));
-        let is_trimmed = |file: &EarlierFile| Some(file.end.min(oldest)) <= trimmed;
-        let (gone, rescued): (Vec<&EarlierFile>, Vec<_>) = older.iter().partition(|file| is_trimmed(file));
-        if trimmed.is_none() {
+        let replaced = covered.iter().map(|file| file.id).filter(|id| !self.is_planned(*id));
+        let mut update = Update { leaving: replaced.map(|id| (id, Fate::Remove)).collect(), rescued: None };
+        self.update_older(source, earlier, &older, end, &mut update)?;
+        Ok(update)
+    }
+
+    /// Decides about the `older` files of the backup, which begin before this copy. `end` is the end of the backup.
+    fn update_older(
+        &mut self,
+        source: &Survey,
+        earlier: &Earlier,
+        older: &[&EarlierFile],
+        end: Seq,
+        update: &mut Update,
+    ) -> Result<(), Conflict> {
+        let Some(start) = older.first().map(|file| file.id.0) else { return Ok(()) };
+        let oldest = self.oldest();
+        let is_continued = self.continues(source, earlier, end.min(oldest));
+        let proven_trim = if is_continued { source.trimmed() } else { None };
+        let Some(trimmed) = proven_trim else {
             // Releases without manifests leave no proof, and their backups must continue.
             let is_likely = earlier.has_same_path || earlier.files.iter().any(|file| file.has_equal);
             if earlier.has_identity() || !is_likely || self.manifest.is_original {
                 return Err(Conflict::OtherHistory);
             }
             update.leaving.extend(older.iter().map(|file| (file.id, Fate::SetAside)));
-            return Ok(update);
-        }
+            return Ok(());
+        };
+
         // A program that only repairs the journal may have opened it without `keeps_old`.
         let keeps_old = self.manifest.keeps_old || earlier.manifest.as_ref().is_some_and(|old| old.keeps_old);
+        let retained = earlier.manifest.as_ref().map_or(start, |manifest| manifest.trimmed.max(start));
         // Trimmed records that were to be kept are lost like any others if their file is gone.
-        let lost =
-            if keeps_old || earlier.has_kept { start } else { retained }..self.manifest.origin.min(end);
+        let needed_from = if keeps_old || earlier.has_kept { start } else { retained };
+        let lost = needed_from..self.manifest.origin.min(end);
         if !lost.is_empty() {
             return Err(Conflict::LastCopy(lost));
         }
+
+        let (gone, rescued): (Vec<&EarlierFile>, Vec<_>) =
+            older.iter().partition(|file| file.end.min(oldest) <= trimmed);
         if let (Some(first), Some(last)) = (rescued.first(), rescued.last()) {
             let records = first.id.0.max(self.manifest.trimmed)..last.end.min(oldest);
             if last.end != oldest {
@@ -151,19 +167,39 @@ impl CopyPlan {
             let theirs = earlier.manifest.as_ref().map_or(Some(Manifest::UNCHECKED), |old| old.understated);
             self.manifest.understated = self.manifest.understated.max(theirs);
             self.manifest.oldest = self.manifest.oldest.min(first.id.0);
-            (self.manifest.copied_from, update.rescued) = (Some(first.id.0), Some(records));
+            self.manifest.copied_from = Some(first.id.0);
+            update.rescued = Some(records);
         }
+
         // A salvage divides the records differently, so the kept segments of both would overlap.
-        if keeps_old && is_rewritten && !gone.is_empty() {
+        if keeps_old && self.is_rewritten(earlier) && !gone.is_empty() {
             return Err(Conflict::OtherHistory);
         }
         let fate = if keeps_old { Fate::Archive } else { Fate::Remove };
-        let is_put_back = |id: SegmentId| earlier.manifest.as_ref().is_some_and(|old| id.0 < old.oldest);
-        update.leaving.extend(
-            gone.iter().map(|file| (file.id, if is_put_back(file.id) { Fate::SetAside } else { fate })),
+        for file in gone {
+            let is_put_back = earlier.manifest.as_ref().is_some_and(|old| file.id.0 < old.oldest);
+            let fate = if is_put_back { Fate::SetAside } else { fate };
+            update.leaving.push((file.id, fate));
+        }
+        assert!(
+            !update.leaving.iter().any(|(id, _)| self.is_planned(*id)),
+            "no planned segment leaves a backup"
         );
-        assert!(!update.leaving.iter().any(|(id, _)| is_planned(id)), "no planned segment leaves a backup");
-        Ok(update)
+        Ok(())
+    }
+
+    /// The first number of the oldest segment of this copy, or its end if it has none.
+    fn oldest(&self) -> Seq {
+        self.parts.segments.first().map_or(self.parts.end, |(id, _)| id.0)
+    }
+
+    fn is_planned(&self, segment: SegmentId) -> bool {
+        self.parts.segments.binary_search_by_key(&segment, |(id, _)| *id).is_ok()
+    }
+
+    /// Whether the salts of the source and of the backup have different tags, as after a salvage.
+    fn is_rewritten(&self, earlier: &Earlier) -> bool {
+        earlier.has_identity() && earlier.manifest.as_ref().is_some_and(|old| old.tag != self.manifest.tag)
     }
 
     /// Whether the source has the records of the backup before `end`, although some cannot be compared. Equal

@@ -1,9 +1,14 @@
 //! Finds the ends that several journals of events had at one moment, without stopping their writer.
 //!
 //! A program's journals can refer to each other in any direction, so no order of reading keeps a copy from having an
-//! effect without its cause. Instead, the caller reads each journal, waits for the next millisecond, and then lists and
-//! reads again. An event from before that millisecond has only causes that were written before it too. So the second
-//! reading has them all, and each journal ends before its first later event.
+//! effect without its cause. Instead, the caller cuts all journals at one time:
+//!
+//! 1. It reads each journal.
+//! 2. It waits for the next millisecond, which is the time of the cut.
+//! 3. It lists and reads the journals again.
+//! 4. It ends each journal before its first new event of that time or later.
+//!
+//! The causes of an event from before that time were also written before it. So the second reading has them all.
 
 use crate::{Seq, Timestamp};
 
@@ -27,8 +32,9 @@ impl Clocks {
     }
 
     const fn is_set_back_since(self, earlier: Self) -> bool {
-        self.wall.saturating_sub(earlier.wall)
-            < self.monotonic.saturating_sub(earlier.monotonic).saturating_sub(JITTER_US)
+        let wall_passed = self.wall.saturating_sub(earlier.wall);
+        let monotonic_passed = self.monotonic.saturating_sub(earlier.monotonic);
+        wall_passed < monotonic_passed.saturating_sub(JITTER_US)
     }
 }
 
@@ -53,7 +59,8 @@ impl Cut {
     /// Takes the next event, and returns whether the end is still open.
     pub fn add(&mut self, seq: Seq, time: Timestamp) -> bool {
         let (first, last) = self.times.unwrap_or((time, time));
-        (self.times, self.is_ordered) = (Some((first, time)), self.is_ordered && last <= time);
+        self.times = Some((first, time));
+        self.is_ordered = self.is_ordered && last <= time;
         if seq == self.end && time < self.before {
             self.end = seq.next();
         }
@@ -95,20 +102,17 @@ impl Moment {
 
     /// Whether the cuts of all journals are one moment. The clocks are from before and after the second reading.
     #[must_use]
-    pub fn is_proven<'a>(
-        &self,
-        mut cuts: impl Iterator<Item = &'a Cut>,
-        (listed, ended): (Clocks, Clocks),
-    ) -> bool {
+    pub fn is_proven<'a>(&self, mut cuts: impl Iterator<Item = &'a Cut>, clocks: (Clocks, Clocks)) -> bool {
+        let (listed, ended) = clocks;
         let steps = [(self.began, self.between), (self.between, listed), (listed, ended)];
         let is_steady =
             self.has_come(listed) && !steps.iter().any(|(earlier, later)| later.is_set_back_since(*earlier));
         let earliest = Timestamp::from_millis(self.began.time().as_millis() - DELAY_MS);
-        // Two equal readings need no clock.
+
         cuts.all(|cut| {
-            cut.times.is_none_or(|(first, last)| {
-                is_steady && cut.is_ordered && earliest <= first && last <= ended.time()
-            })
+            // If the second reading has found no new event, the clocks do not matter.
+            let Some((first, last)) = cut.times else { return true };
+            is_steady && cut.is_ordered && earliest <= first && last <= ended.time()
         })
     }
 }

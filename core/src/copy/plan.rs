@@ -35,13 +35,14 @@ impl CopyPlan {
     /// # Errors
     /// Returns [`NotRetained`] if no record before `until` is retained.
     pub fn new<F: Framing>(
-        (survey, view, report): (&Survey, &View<F>, &Report),
+        scanned: (&Survey, &View<F>, &Report),
         earlier: &[&Survey],
         until: Option<Seq>,
     ) -> Result<Self, NotRetained> {
-        match until.map(|end| view.batch_start(end)).filter(|end| *end <= view.first()) {
-            Some(end) => Err(NotRetained { end, first: view.first() }),
-            None => Self::of_part((survey, view, report), earlier, until),
+        let (_, view, _) = scanned;
+        match until.map(|end| view.batch_start(end)) {
+            Some(end) if end <= view.first() => Err(NotRetained { end, first: view.first() }),
+            _ => Self::of_part(scanned, earlier, until),
         }
     }
 
@@ -50,14 +51,16 @@ impl CopyPlan {
     /// # Errors
     /// Returns [`NotRetained`] if the journal is trimmed beyond `until`.
     pub fn of_part<F: Framing>(
-        (survey, view, report): (&Survey, &View<F>, &Report),
+        scanned: (&Survey, &View<F>, &Report),
         earlier: &[&Survey],
         until: Option<Seq>,
     ) -> Result<Self, NotRetained> {
+        let (survey, view, report) = scanned;
         let until = until.map(|end| view.batch_start(end));
         if let Some(end) = until.filter(|end| *end < view.first()) {
             return Err(NotRetained { end, first: view.first() });
         }
+
         let until = until.filter(|end| *end < view.written_end());
         let end = until.unwrap_or(view.written_end());
         let kept: Vec<_> = view
@@ -77,14 +80,17 @@ impl CopyPlan {
         if let Some(needed) = Survey::needed_from(earlier, survey.name.as_str())
             && needed.max(oldest) < manifest.trimmed
         {
-            (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), needed.max(oldest));
+            manifest.undone = manifest.undone.max(manifest.trimmed);
+            manifest.trimmed = needed.max(oldest);
         }
-        (manifest.newest, manifest.end) = (kept.last().map(|segment| segment.id()), end);
+        manifest.newest = kept.last().map(|segment| segment.id());
+        manifest.end = end;
         // A copy of the events alone is a plain journal.
         manifest.has_subscriptions &=
             Survey::find(earlier, SUBSCRIPTIONS).is_some_and(|found| found.extent.is_some());
         manifest.copied_from = Some(oldest);
         manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
+
         let latest = report.latest.unwrap_or(Timestamp::from_millis(0));
         let mark =
             kept.last().and_then(|last| closing_mark::<F>(last, len(last), (manifest.trimmed, end), latest));
@@ -104,12 +110,14 @@ impl CopyPlan {
 pub(crate) fn closing_mark<F: Framing>(
     last: &SegmentView,
     offset: u64,
-    (first, durable_end): (Seq, Seq),
+    bounds: (Seq, Seq),
     latest: Timestamp,
 ) -> Option<(u64, Bytes)> {
+    let (first, durable_end) = bounds;
     assert!(first <= durable_end, "a copy does not end before its start");
+    let mark = Mark { durable_end, salt: last.salt?, offset, first };
     let mut bytes = BytesMut::new();
-    push_mark::<F>(last.layout(), &Mark { durable_end, salt: last.salt?, offset, first }, latest, &mut bytes);
+    push_mark::<F>(last.layout(), &mark, latest, &mut bytes);
     Some((offset, bytes.freeze()))
 }
 
@@ -135,7 +143,7 @@ pub fn source_faults(surveys: &[&Survey], until: Option<Seq>) -> Vec<Fault> {
 #[must_use]
 pub fn end_of(journal: &JournalName, surveys: &[&Survey], until: Option<Seq>) -> Option<Seq> {
     let is_single = matches!(surveys, [only] if only.manifest().is_none_or(|manifest| manifest.has_events));
-    until.filter(|_| is_single || journal.as_str() == EVENT_JOURNAL)
+    if is_single || journal.as_str() == EVENT_JOURNAL { until } else { None }
 }
 
 /// Returns the first fault with which a copy of the directory would not open, or would hide a loss.

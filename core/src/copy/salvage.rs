@@ -12,9 +12,10 @@ use crate::{Config, Framing, JournalName, RecordFraming, SalvagedSegment, Segmen
 /// The maximum number of consecutive lost records that are replaced. A misplaced file of another journal can
 /// begin with a much higher number. Replacing all records before this number would take too long.
 const LOST_MAX: u64 = 10_000_000;
-/// The smallest and the largest size of new segments, in bytes. Between these limits, new segments are as
-/// large as the largest old one.
-const SEGMENT_BYTES: (u64, u64) = (1 << 20, 64 << 20);
+/// New segments are as large as the largest old one, but have at least this size in bytes.
+const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+/// The largest size of new segments, in bytes.
+const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
 /// The accounts of the salvage of one journal. The caller passes its files in the order of their records.
 #[derive(Debug)]
@@ -116,6 +117,22 @@ pub fn salvage_order(journals: &mut [JournalName]) {
     journals.sort_by_key(|name| name.as_str() == EVENTS);
 }
 
+/// Returns the first event that a session can make again from its salvaged journals `input` and `state`.
+fn first_rebuildable(session: &[&Survey]) -> Option<Seq> {
+    let input = Survey::find(session, INPUT)?;
+    let (first_command, _) = input.range()?;
+    let has_setup = first_command == Seq::ZERO;
+    let is_whole = has_setup && input.manifest()?.lost.is_empty();
+    let has_state = Survey::find(session, STATE).is_some();
+    if is_whole || has_setup && !has_state {
+        return Some(Seq::new(1));
+    }
+
+    // Without the commands after its start, the session cannot make any event.
+    let has_commands = Survey::needed_from(session, INPUT)? >= input.extent.as_ref()?.oldest;
+    if has_commands { Survey::needed_from(session, EVENTS) } else { None }
+}
+
 impl Salvage {
     /// Starts the salvage of a journal. `salts` are those of its files. `session` has the new journals
     /// `input` and `state` if this journal has the events of a session.
@@ -126,20 +143,8 @@ impl Salvage {
             salts.is_empty() || !salts.iter().all(|(id, salt)| manifest.is_foreign(*id, *salt))
         };
         let manifest = manifest.filter(fits);
-        let rebuilds_from = Survey::find(session, INPUT).and_then(|input| {
-            let has_setup = input.range()?.0 == Seq::ZERO;
-            let is_whole = has_setup && input.manifest()?.lost.is_empty();
-            let has_state = Survey::find(session, STATE).is_some();
-            if is_whole || has_setup && !has_state {
-                Some(Seq::new(1))
-            } else {
-                // Without the commands after its start, the session cannot make any event.
-                let has_commands = Survey::needed_from(session, INPUT)? >= input.extent.as_ref()?.oldest;
-                Survey::needed_from(session, EVENTS).filter(|_| has_commands)
-            }
-        });
         Self {
-            rebuilds_from,
+            rebuilds_from: first_rebuildable(session),
             first: None,
             next: Seq::ZERO,
             end: Seq::ZERO,
@@ -184,20 +189,26 @@ impl Salvage {
         self.start();
         if seq < self.next {
             // Two files have the same records if one is a copy of the other.
-            self.summary.left_out +=
-                u64::from(self.fingerprints.get(&seq) != Some(&F::fingerprint(record, tags)));
+            let is_copy = self.fingerprints.get(&seq) == Some(&F::fingerprint(record, tags));
+            if !is_copy {
+                self.summary.left_out += 1;
+            }
             return Ok(Take::default());
         }
-        let (missing, placeholders) = (self.next.until(seq), self.lose_until(seq)?);
+
+        let missing = self.next.until(seq);
+        let placeholders = self.lose_until(seq)?;
         assert!(placeholders == missing || self.summary.rebuilt_from.is_some(), "a copy keeps its number");
-        if self.file.1.is_some_and(|next| next <= seq) {
+        let (_, next_file) = self.file;
+        if next_file.is_some_and(|next| next <= seq) {
             self.fingerprints.insert(seq, F::fingerprint(record, tags));
         }
+
         // The session may now start from an older snapshot, and so reach the placeholder of an earlier
         // salvage.
         let was_lost = |old: &Manifest| old.lost.iter().any(|lost| lost.contains(&seq));
-        if self.rebuilds_from.is_some_and(|from| from <= seq) && self.manifest.as_ref().is_some_and(was_lost)
-        {
+        let can_rebuild = self.rebuilds_from.is_some_and(|from| from <= seq);
+        if can_rebuild && self.manifest.as_ref().is_some_and(was_lost) {
             self.summary.rebuilt_from.get_or_insert(seq);
         }
         self.next = seq.next();
@@ -207,7 +218,9 @@ impl Salvage {
     /// Ends a file of `len` bytes. `left_out` is the number of its valid records that repeat a number.
     pub fn end_file<F: Framing>(&mut self, len: u64, found: SalvagedSegment, left_out: u64) {
         self.summary.left_out += left_out;
-        let (id, is_valid) = (SegmentId(self.file.0), found.records + found.marks > 0);
+        let (file_first, _) = self.file;
+        let id = SegmentId(file_first);
+        let is_valid = found.records + found.marks > 0;
         if is_valid || !self.manifest.as_ref().is_some_and(|manifest| manifest.is_tagged(id)) {
             self.newest = Some(id);
         }
@@ -215,7 +228,8 @@ impl Salvage {
             self.summary.has_unknown_loss |= len > 0;
             return;
         }
-        self.starts.push(self.file.0);
+
+        self.starts.push(file_first);
         self.start();
         if found.marks > 0 {
             self.stated_first = self.stated_first.max(Some(found.journal_first.max(F::FIRST_SEQ)));
@@ -253,7 +267,7 @@ impl Salvage {
             first_seq: Some(self.start()),
             sync: SyncPolicy::Never,
             preallocate_bytes: 0,
-            segment_bytes: largest.clamp(SEGMENT_BYTES.0, SEGMENT_BYTES.1).min(given.segment_bytes),
+            segment_bytes: largest.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX).min(given.segment_bytes),
             tail_bytes_max: 0,
             keeps_old: self.manifest.as_ref().map_or(given.keeps_old, |old| old.keeps_old),
             ..given.clone()
@@ -263,13 +277,15 @@ impl Salvage {
     /// Returns the result. The new journal must be trimmed to its range.
     #[must_use]
     pub fn summary(&self) -> SalvageSummary {
-        let (oldest, end) = (self.first.unwrap_or_default(), self.summary.rebuilt_from.unwrap_or(self.next));
+        let oldest = self.first.unwrap_or_default();
+        let end = self.summary.rebuilt_from.unwrap_or(self.next);
         // Without a mark or a manifest, it is unknown whether the records before the oldest file were lost or
         // trimmed.
         let named = self.named_first.map_or(oldest, |named| named.min(oldest));
         let stated = self.stated_first.unwrap_or(named);
         let first = oldest.max(stated.min(end));
         assert!(first <= end, "a salvage trims only records that it has written");
+
         let from = if self.reads_trimmed { stated.min(named) } else { stated.min(first) };
         let replaced = self.summary.lost.iter().map(|lost| lost.start.max(from)..lost.end);
         let lost = core::iter::once(from..oldest).chain(replaced).filter(|lost| !lost.is_empty()).collect();
@@ -279,7 +295,8 @@ impl Salvage {
     /// Returns the manifest of the new journal. `written` is the one that it got when it was written.
     #[must_use]
     pub fn manifest<F: Framing>(&self, written: &Manifest) -> Manifest {
-        let (old, summary) = (self.manifest.clone().unwrap_or_default(), self.summary());
+        let old = self.manifest.clone().unwrap_or_default();
+        let summary = self.summary();
         let first = summary.range.start;
         let mut lost = old.lost;
         if F::MAGIC == RecordFraming::MAGIC {
@@ -287,10 +304,12 @@ impl Salvage {
             lost.extend(summary.lost.iter().filter(|lost| in_files.contains(&lost.start)).cloned());
             lost.sort_by_key(|lost| lost.start);
         }
+
         let mut history = if old.history.current().is_some() { old.history } else { written.history.clone() };
         // Without a placeholder at the end, nothing else shows subscribers that the newest files were lost.
         let has_placeholder = summary.lost.last().is_some_and(|lost| lost.end == summary.range.end);
         history.has_new_loss |= old.has_events && self.newest < old.newest && !has_placeholder;
+
         Manifest {
             origin: if self.stated_first < Some(first) { first } else { old.origin.min(first) },
             reused_from: old.reused_from,
@@ -310,7 +329,8 @@ impl Salvage {
     /// Returns the first record of the new journal: that of the first file with a valid frame.
     fn start(&mut self) -> Seq {
         if self.first.is_none() {
-            self.next = self.file.0.min(Seq::LAST);
+            let (file_first, _) = self.file;
+            self.next = file_first.min(Seq::LAST);
             if let Some(from) = self.rebuilds_from.filter(|from| *from < self.next) {
                 self.next = from;
             }
@@ -333,6 +353,7 @@ impl Salvage {
         if replaced > LOST_MAX || ranges >= Manifest::LOST_MAX {
             return Err(TooManyLost { lost, end });
         }
+
         debug_assert!(self.summary.lost.last().is_none_or(|last| last.end <= self.next), "the losses ascend");
         self.summary.lost.push(self.next..end);
         self.next = end;

@@ -60,14 +60,17 @@ impl Copied for EventFraming {
         tags: Tags<'_>,
         append: impl for<'a> FnOnce(EventDraft<'a>, Tags<'a>) -> R,
     ) -> (R, Option<String>) {
-        let (Event { seq, domain, event_type, source, .. }, draft) = (event, Self::draft(event));
+        let Event { seq, domain, event_type, source, .. } = event;
+        let draft = Self::draft(event);
         let is_allowed = |draft| Self::measure(draft, PAYLOAD_BYTES_MAX).is_ok();
         if is_allowed(draft) {
             return (append(draft, tags), None);
         }
+
         // A type that begins with the reserved prefix `strandline.` becomes valid with another prefix.
-        let [source, plain, prefixed] =
-            [source, event_type, &format!("salvaged.{event_type}")].map(allowed_label);
+        let prefixed = allowed_label(&format!("salvaged.{event_type}"));
+        let plain = allowed_label(event_type);
+        let source = allowed_label(source);
         let draft = EventDraft { domain: domain.max(1), event_type: &plain, source: &source, ..draft };
         let draft = if is_allowed(draft) { draft } else { EventDraft { event_type: &prefixed, ..draft } };
         let EventDraft { domain, event_type, .. } = draft;

@@ -59,7 +59,8 @@ impl Split {
 
 fn pieces(segment: &SegmentView, bytes: u64, from: Seq) -> Vec<Range<Seq>> {
     let offset = |seq| segment.event_at(seq).unwrap_or(segment.bytes());
-    let (mut pieces, mut start) = (Vec::new(), segment.first());
+    let mut pieces = Vec::new();
+    let mut start = segment.first();
     let mut end = segment.batch_end(from.max(start.next()));
     while end < segment.end() {
         let seq = end;
@@ -89,12 +90,19 @@ impl SplitWriter {
     /// Takes the next events, and returns the next bytes of the current segment with their offset. `None` if
     /// the batch has no event of that segment. After the last event of a segment, the next one is current.
     pub fn encode(&mut self, batch: &mut Batch<EventFraming>) -> Option<(u64, Bytes)> {
-        let piece = self.split.pieces.get(self.piece).filter(|_| !batch.is_empty())?.clone();
-        let (mut events, mut out) = (batch.clone().before(piece.end), BytesMut::new());
+        if batch.is_empty() {
+            return None;
+        }
+        let piece = self.split.pieces.get(self.piece)?.clone();
+        let mut events = batch.clone().before(piece.end);
+        let mut out = BytesMut::new();
         let times = || events.records().map(|event| event.timestamp);
-        let (earliest, latest) = (times().next(), times().max());
+        let earliest = times().next();
+        let latest = times().max();
+
         if events.first() == piece.start {
-            (self.salt, self.offset) = (self.salts.next(), 0);
+            self.salt = self.salts.next();
+            self.offset = 0;
             self.split.latest = self.split.latest.or(earliest);
             self.mark(piece.start, &mut out);
         }
@@ -107,8 +115,11 @@ impl SplitWriter {
         if !is_in_batch {
             self.mark(events.end(), &mut out);
         }
+
         *batch = batch.clone().since(events.end());
-        self.piece += usize::from(events.end() == piece.end);
+        if events.end() == piece.end {
+            self.piece += 1;
+        }
         let offset = self.offset;
         self.offset += out.len() as u64;
         Some((offset, out.freeze()))
@@ -121,8 +132,11 @@ impl SplitWriter {
     }
 
     fn mark(&self, durable_end: Seq, out: &mut BytesMut) {
-        if let (true, Some(latest)) = (self.split.layout.has_marks(), self.split.latest) {
-            let (offset, first) = (self.offset + out.len() as u64, self.split.trimmed.min(durable_end));
+        if self.split.layout.has_marks()
+            && let Some(latest) = self.split.latest
+        {
+            let offset = self.offset + out.len() as u64;
+            let first = self.split.trimmed.min(durable_end);
             let mark = Mark { durable_end, salt: self.salt, offset, first };
             push_mark::<EventFraming>(self.split.layout, &mark, latest, out);
         }

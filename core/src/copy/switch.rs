@@ -35,29 +35,34 @@ impl Switch {
     /// Returns the name that a file has after the switch. `None` if it is removed.
     #[must_use]
     pub fn name_after<'a>(&'a self, file: &'a str) -> Option<&'a str> {
-        self.changes.get(file).map_or(Some(file).filter(|file| *file != names::SWITCH), Option::as_deref)
+        match self.changes.get(file) {
+            Some(to) => to.as_deref(),
+            None if file == names::SWITCH => None,
+            None => Some(file),
+        }
     }
 
-    /// Whether each new manifest exists, under its old or its new name. After half a transfer, one may not, and then
-    /// nothing else shows which segments are missing.
+    /// Whether each new manifest exists, under its old or its new name. An interrupted transfer can leave one out,
+    /// and then nothing else shows which segments are missing.
     #[must_use]
     pub fn has_manifests(&self, exists: impl Fn(&str) -> bool) -> bool {
         // The old name comes first, because the switch may be running.
         self.changes().all(|(file, to)| {
-            to.is_none_or(|to| {
-                !matches!(FileName::of(to), FileName::Manifest(_)) || exists(file) || exists(to)
-            })
+            let Some(to) = to else { return true };
+            let is_manifest = matches!(FileName::of(to), FileName::Manifest(_));
+            !is_manifest || exists(file) || exists(to)
         })
     }
 
     /// Whether a salvage may replace the journals of a directory that has this switch and these files. The
-    /// switch must fill a new directory, which no program has used then, because a writer removes the switch
-    /// first. A backup is never replaced.
+    /// switch must be one that fills a new directory. No program has used such a directory, because a writer would
+    /// have removed the switch. A backup is never replaced.
     #[must_use]
     pub fn may_be_repeated<'a>(&self, mut files: impl Iterator<Item = &'a str>) -> bool {
-        self.name_after(names::FILLING).is_none()
-            && !files
-                .any(|file| file == names::SOURCE || FileName::of(file) == FileName::Staged(names::SOURCE))
+        let fills_new_directory = self.name_after(names::FILLING).is_none();
+        let marks_backup =
+            |file: &str| file == names::SOURCE || FileName::of(file) == FileName::Staged(names::SOURCE);
+        fills_new_directory && !files.any(marks_backup)
     }
 
     /// Returns a switch that changes no journal, and only states that no program has used the directory.

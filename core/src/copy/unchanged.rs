@@ -29,9 +29,14 @@ impl CopyPlan {
         let ComparedFile { file, equal, salt, tail } = compared;
         let segments = &self.parts.segments;
         let index = segments.binary_search_by_key(&file.id, |(id, _)| *id).ok()?;
-        let ((_, len), next) = (*segments.get(index)?, segments.get(index + 1));
+        let (_, len) = *segments.get(index)?;
+        let next = segments.get(index + 1);
         let end = next.map_or(self.parts.end, |(id, _)| id.0);
-        let mark = self.parts.mark.as_ref().filter(|_| next.is_none()).map_or(&[][..], |(_, mark)| mark);
+        let mark: &[u8] = match &self.parts.mark {
+            Some((_, mark)) if next.is_none() => mark,
+            _ => &[],
+        };
+
         let is_current = equal >= len && file.len == len + mark.len() as u64 && tail.ends_with(mark);
         let end = if is_current {
             end
@@ -41,9 +46,14 @@ impl CopyPlan {
             };
             let is_closing =
                 Some(mark.salt) == salt && mark.offset.checked_add(tail.len() as u64) == Some(file.len);
-            (is_closing && mark.offset <= equal.min(len)).then_some(mark.durable_end)?
+            if !is_closing || mark.offset > equal.min(len) {
+                return None;
+            }
+            mark.durable_end
         };
-        let (id, has_equal) = (file.id, end > file.id.0);
+
+        let id = file.id;
+        let has_equal = end > file.id.0;
         Some(EarlierFile { id, salt, end, is_current, has_equal, has_different: false, has_unknown: false })
     }
 
@@ -51,25 +61,31 @@ impl CopyPlan {
     /// scan, and `current` the number of oldest planned segments that the backup already had.
     #[must_use]
     pub fn proven_files(&self, listed: &Survey, current: usize) -> Vec<SegmentFile> {
-        let is_as_planned =
-            listed.files.iter().map(|file| file.id).eq(self.parts.segments.iter().map(|it| it.0));
+        let planned = self.parts.segments.iter().map(|(id, _)| *id);
+        let is_as_planned = listed.files.iter().map(|file| file.id).eq(planned);
         // The references are in the records of all files.
         let needs_all = References::of(&listed.name).is_some() && current < listed.files.len();
-        listed.files.iter().copied().take(if is_as_planned && !needs_all { current } else { 0 }).collect()
+        if !is_as_planned || needs_all {
+            return Vec::new();
+        }
+        listed.files.iter().copied().take(current).collect()
     }
 
     /// Adds the [`proven`](Self::proven_files) files to the survey of the copy's other files. Their contents
     /// are taken from the survey of the original.
     pub fn add_proven(&self, copy: &mut Survey, proven: &[SegmentFile], source: Survey) {
-        let (Some(last), Some(mut known)) = (proven.last(), source.extent) else { return };
+        let Some(last) = proven.last() else { return };
+        let Some(mut known) = source.extent else { return };
         if copy.files.is_empty() {
             let closing = self.parts.mark.as_ref().map(|_| self.manifest.trimmed);
-            (known.stated_first, known.has_long_tail) = (known.stated_first.max(closing), false);
-            (copy.extent, copy.references) = (Some(known), source.references);
+            known.stated_first = known.stated_first.max(closing);
+            known.has_long_tail = false;
+            copy.extent = Some(known);
+            copy.references = source.references;
         } else if let Some(extent) = &mut copy.extent {
             extent.salts.splice(..0, known.salts.into_iter().filter(|(id, _)| *id <= last.id));
-            (extent.oldest, extent.stated_first) =
-                (known.oldest, known.stated_first.max(extent.stated_first));
+            extent.oldest = known.oldest;
+            extent.stated_first = known.stated_first.max(extent.stated_first);
         }
         copy.files.splice(..0, proven.iter().copied());
     }

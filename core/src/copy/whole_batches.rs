@@ -29,7 +29,8 @@ impl WholeBatches {
     /// Takes the frame of the next valid record. If it completes a batch, returns the records of that batch.
     pub fn push<'a, F: Framing>(&'a mut self, frame: &'a [u8]) -> Vec<(F::Record<'a>, Tags<'a>)> {
         let Some(seq) = F::stated_seq(frame) else { return Vec::new() };
-        let (links, fits) = (F::links(frame), self.frames.len() + frame.len() <= PAYLOAD_BYTES_MAX);
+        let links = F::links(frame);
+        let fits = self.frames.len() + frame.len() <= PAYLOAD_BYTES_MAX;
         let open = self.open.take_if(|open| links.previous && open.end == seq && fits);
         if open.is_none() {
             self.abandon();
@@ -42,9 +43,11 @@ impl WholeBatches {
                 return F::decode(frame).map(|record| (record, F::tags(frame))).into_iter().collect();
             }
         }
+
         self.frames.extend_from_slice(frame);
         if links.next {
-            self.open = Some(open.map_or(seq, |open| open.start)..seq.next());
+            let start = open.map_or(seq, |open| open.start);
+            self.open = Some(start..seq.next());
             return Vec::new();
         }
         self.whole_end = seq.next();
