@@ -34,7 +34,8 @@ impl Default for SizeRules {
 impl SizeRules {
     /// Returns the size of a segment of events. A lookup searches all segments, so they grow with the size limit.
     pub(crate) fn event_segment_for(self, bytes_max: u64) -> u64 {
-        (bytes_max / 50).max(self.event_segment.0).min(self.event_segment.1)
+        let (least, most) = self.event_segment;
+        (bytes_max / 50).max(least).min(most)
     }
 }
 
@@ -57,7 +58,11 @@ impl Budget {
     /// Divides the size limit of `config`. Returns `None` if it is too small.
     #[must_use]
     pub fn new(config: BusConfig, rules: SizeRules) -> Option<Self> {
-        let bytes_max = Some(config.retention.bytes_max).filter(|bytes| *bytes >= rules.bytes_min)?;
+        let bytes_max = config.retention.bytes_max;
+        if bytes_max < rules.bytes_min {
+            return None;
+        }
+
         let within = |bytes: u64, (least, most)| bytes.max(least).min(most);
         let event_segment = rules.event_segment_for(bytes_max);
         let record_segment = within(bytes_max / 200, rules.record_segment);
@@ -70,6 +75,7 @@ impl Budget {
         // Two events of this size and a spare segment must fit into the limit. No trim could make room for a
         // longer event.
         let payload = (events.checked_sub(event_segment)? / 2).checked_sub(rules.event_overhead)?;
+
         let subscriptions_bytes_max = usize::try_from(subscriptions).unwrap_or(usize::MAX);
         let config = BusConfig { subscriptions_bytes_max, ..config };
         // A full segment can be far shorter than its limit, because a commit is never divided.

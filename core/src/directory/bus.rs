@@ -32,19 +32,29 @@ impl BusLimits {
     #[must_use]
     pub fn chosen(config: &BusConfig, stored: Self) -> Self {
         fn pick<T: Copy + Eq>(
-            [given, default, stored]: [Option<T>; 3],
+            given: Option<T>,
+            default: Option<T>,
+            stored: Option<T>,
             retains_all: fn(T, T) -> bool,
         ) -> Option<T> {
-            given.filter(|value| given != default || stored.is_some_and(|stored| retains_all(*value, stored)))
+            let value = given?;
+            let is_chosen = given != default || stored.is_some_and(|stored| retains_all(value, stored));
+            is_chosen.then_some(value)
         }
-        let all = [Self::of(config), Self::of(&BusConfig::default()), stored];
-        Self {
-            size: pick(all.map(|limits| limits.size), |new, old| new.0 >= old.0 && new.1 >= old.1),
-            age_ms_max: pick(all.map(|limits| limits.age_ms_max), |new, old| {
-                new.unwrap_or(u64::MAX) >= old.unwrap_or(u64::MAX)
-            }),
-            replay_events_max: pick(all.map(|limits| limits.replay_events_max), |new, old| new >= old),
-        }
+
+        let given = Self::of(config);
+        let default = Self::of(&BusConfig::default());
+        let size = pick(given.size, default.size, stored.size, |(new_soft, new_max), (old_soft, old_max)| {
+            new_soft >= old_soft && new_max >= old_max
+        });
+        let age_ms_max = pick(given.age_ms_max, default.age_ms_max, stored.age_ms_max, |new, old| {
+            new.unwrap_or(u64::MAX) >= old.unwrap_or(u64::MAX)
+        });
+        let replay_events_max =
+            pick(given.replay_events_max, default.replay_events_max, stored.replay_events_max, |new, old| {
+                new >= old
+            });
+        Self { size, age_ms_max, replay_events_max }
     }
 
     /// Returns these limits, with the missing ones from `stored`.
@@ -60,8 +70,9 @@ impl BusLimits {
     /// Returns `config` with these limits.
     #[must_use]
     pub fn apply(self, mut config: BusConfig) -> BusConfig {
-        if let Some(size) = self.size {
-            (config.retention.compact_above, config.retention.bytes_max) = size;
+        if let Some((compact_above, bytes_max)) = self.size {
+            config.retention.compact_above = compact_above;
+            config.retention.bytes_max = bytes_max;
         }
         config.retention.age_ms_max = self.age_ms_max.unwrap_or(config.retention.age_ms_max);
         config.replay_events_max = self.replay_events_max.unwrap_or(config.replay_events_max);
@@ -95,10 +106,13 @@ impl LimitsFrom {
             Self::Given(limits) => limits,
             Self::Maintenance => stored,
         };
-        let accepts = if matches!(self, Self::Maintenance) { Accepts::Lasting } else { Accepts::LostEvents };
-        let intent =
-            Intent { limits: given.or(stored), ..Intent::new(accepts, !matches!(self, Self::Settings)) };
-        (if matches!(self, Self::Maintenance) { BusLimits::of(config) } else { intent.limits }, intent)
+
+        let is_maintenance = matches!(self, Self::Maintenance);
+        let accepts = if is_maintenance { Accepts::Lasting } else { Accepts::LostEvents };
+        let uses_stored = !matches!(self, Self::Settings);
+        let intent = Intent { limits: given.or(stored), ..Intent::new(accepts, uses_stored) };
+        let in_effect = if is_maintenance { BusLimits::of(config) } else { intent.limits };
+        (in_effect, intent)
     }
 }
 
@@ -119,7 +133,7 @@ pub enum BusRefusal {
 }
 
 /// Returns the limits with which a plain journal becomes a bus, unless a size limit is given. It then drops
-/// nothing until somebody does.
+/// nothing until somebody sets a size limit.
 #[must_use]
 pub fn keeps_all(
     events: &View<EventFraming>,
@@ -132,7 +146,7 @@ pub fn keeps_all(
     is_protected.then_some(BusLimits { size: Some((u64::MAX, u64::MAX)), ..limits })
 }
 
-/// Decides whether a bus may open. `limits` are the given and the stored ones.
+/// Decides whether a bus may open. `sizes` has its budget, and the given and stored limits.
 ///
 /// # Errors
 /// Returns a [`BusRefusal`] if the bus would lose all subscriptions, or drop events that no caller agreed to
@@ -140,18 +154,18 @@ pub fn keeps_all(
 pub fn check_bus(
     events: &View<EventFraming>,
     subscriptions: &Survey,
-    (budget, limits): (&Budget, BusLimits),
+    sizes: (&Budget, BusLimits),
     may_drop: bool,
 ) -> Result<(), BusRefusal> {
+    let (budget, limits) = sizes;
     let is_plain = subscriptions.files.is_empty() && subscriptions.manifest.is_none();
     let retention = budget.config.retention;
     // A plain journal has no limit, so a default must not take effect with the next event.
-    let limit = match is_plain && limits.size.is_none() {
-        true => {
-            let soft = retention.compact_above.saturating_sub(retention.bytes_max - budget.events);
-            soft.min(budget.events.saturating_sub(3 * budget.event_segment))
-        }
-        false => retention.bytes_max,
+    let limit = if is_plain && limits.size.is_none() {
+        let soft = retention.compact_above.saturating_sub(retention.bytes_max - budget.events);
+        soft.min(budget.events.saturating_sub(3 * budget.event_segment))
+    } else {
+        retention.bytes_max
     };
     let bytes = events.bytes_since(events.first());
     if bytes > limit && !may_drop {
@@ -161,6 +175,7 @@ pub fn check_bus(
             to: events.first_within(limit.min(budget.events)),
         });
     }
+
     let is_emptied = !subscriptions.files.is_empty() && subscriptions.is_empty();
     if is_emptied && events.bytes() > 0 { Err(BusRefusal::Emptied) } else { Ok(()) }
 }

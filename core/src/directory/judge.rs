@@ -28,8 +28,8 @@ impl Fault {
         !matches!(self.kind, FaultKind::OldestMissing(_) | FaultKind::Unaccepted(_))
     }
 
-    /// Whether no journal may open in a directory that no writer has used, because a transfer may be incomplete. A bus
-    /// opens without its manifests, and reports that as a loss.
+    /// Whether this fault suggests an incomplete transfer, and so keeps the first writer out of a directory. A bus
+    /// still opens without its manifests, and reports that as a loss.
     #[must_use]
     pub fn stops_first_writer(&self, accepts: super::Accepts) -> bool {
         matches!(self.kind, FaultKind::PartOfBackup(_))
@@ -179,10 +179,10 @@ pub fn judge(surveys: &[&Survey]) -> Vec<Fault> {
             lost_end(survey, surveys),
             session_needs(survey, surveys),
         ];
-        // The loss of the oldest files shows itself until a trim covers it.
-        let stored = survey
-            .unaccepted()
-            .filter(|lost| oldest_missing(survey).is_none_or(|it| it.lost().as_ref() != Some(lost)));
+        // Until a trim covers it, a loss of the oldest files is a fault anyway. Do not report it twice.
+        let is_reported =
+            |lost: &Range<Seq>| oldest_missing(survey).is_some_and(|kind| kind.lost().as_ref() == Some(lost));
+        let stored = survey.unaccepted().filter(|lost| !is_reported(lost));
         let kinds = kinds.into_iter().flatten().chain(stored.map(FaultKind::Unaccepted));
         faults.extend(kinds.map(|kind| Fault { journal: survey.name.clone(), kind }));
     }
@@ -193,7 +193,8 @@ fn other_directory(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
     let is_part = |survey: &Survey| {
         survey.is_session() || [EVENT_JOURNAL, SUBSCRIPTIONS].contains(&survey.name.as_str())
     };
-    let directory = |survey: &Survey| survey.directory().filter(|_| !survey.is_empty() && is_part(survey));
+    let directory =
+        |survey: &Survey| if !survey.is_empty() && is_part(survey) { survey.directory() } else { None };
     let own = directory(survey)?;
     let is_other = |name: &JournalName| {
         Survey::find(surveys, name.as_str()).and_then(directory).is_some_and(|other| other != own)
@@ -208,15 +209,23 @@ fn oldest_missing(survey: &Survey) -> Option<FaultKind> {
 
 fn lost_end(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
     let none = Manifest::default();
-    let (manifest, subscriptions) = (survey.manifest().unwrap_or(&none), survey.subscriptions(surveys));
+    let manifest = survey.manifest().unwrap_or(&none);
+    let subscriptions = survey.subscriptions(surveys);
     let end = match &survey.extent {
         Some(extent) => extent.end,
-        None if survey.files.is_empty() => manifest.trimmed.max(Seq::new(subscriptions.is_some().into())),
+        None if survey.files.is_empty() => {
+            let first = if subscriptions.is_some() { Seq::new(1) } else { Seq::ZERO };
+            manifest.trimmed.max(first)
+        }
         None => return None,
     };
     let is_handled =
         [manifest.copied_from, manifest.reused_from].into_iter().flatten().any(|from| from <= end);
-    let known_end = subscriptions.filter(|_| survey.is_empty()).map_or(Seq::ZERO, |known| known.events_end());
+    let known_end = match subscriptions {
+        Some(known) if survey.is_empty() => known.events_end(),
+        _ => Seq::ZERO,
+    };
+
     let last = survey.files.last();
     let is_emptied =
         last.is_some_and(|last| last.len == 0 && (manifest.is_tagged(last.id) || manifest.end > end));
@@ -226,33 +235,39 @@ fn lost_end(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
     if lacks_newest || is_emptied || known_end > end && !is_handled {
         return Some(FaultKind::NewestMissing(end..manifest.end.max(known_end)));
     }
+
     if end < manifest.end && last.is_some() {
         let has_more =
             end.next() < manifest.end && survey.extent.as_ref().is_some_and(|extent| extent.has_long_tail);
-        return Some(if has_more { FaultKind::CorruptEnd } else { FaultKind::Shortened }(end..manifest.end));
+        let lost = end..manifest.end;
+        return Some(if has_more { FaultKind::CorruptEnd(lost) } else { FaultKind::Shortened(lost) });
     }
+
     let received = subscriptions?.positions().map(|(_, needs)| needs).max()?;
     (received > end && !is_handled).then_some(FaultKind::SubscribersAhead(end..received))
 }
 
 fn session_needs(survey: &Survey, surveys: &[&Survey]) -> Option<FaultKind> {
     let mut needed = Survey::needed_from(surveys, survey.name.as_str())?;
-    let (is_events, commands) =
-        (survey.name.as_str() == EVENTS, Survey::find(surveys, INPUT).and_then(Survey::range));
-    let start = Seq::new(is_events.into());
+    let is_events = survey.name.as_str() == EVENTS;
+    let commands = Survey::find(surveys, INPUT).and_then(Survey::range);
+    let start = if is_events { Seq::new(1) } else { Seq::ZERO };
     let (first, end) = if survey.is_empty() { (start, start) } else { survey.range()? };
     // Opening the session undoes the trim of records that it needs.
     if first > needed && !survey.trimmed_but_present().contains(&needed) {
         return Some(FaultKind::SessionNeeds(needed..first));
     }
+
     // Once a session has recorded anything, it needs both journals.
-    let has_begun = match is_events {
-        true => commands.is_some_and(|(_, end)| end > Seq::new(1)),
-        false => Survey::find(surveys, EVENTS).is_some_and(|events| !events.is_empty()),
+    let has_begun = if is_events {
+        commands.is_some_and(|(_, end)| end > Seq::new(1))
+    } else {
+        Survey::find(surveys, EVENTS).is_some_and(|events| !events.is_empty())
     };
     if survey.is_empty() && has_begun {
         needed = needed.max(start.next());
     }
+
     let is_salvaged = !survey.is_empty() && survey.manifest().is_some_and(|manifest| manifest.is_salvaged);
     let is_rebuilt =
         is_events && is_salvaged && first == start && commands.is_some_and(|(first, _)| first == Seq::ZERO);

@@ -101,10 +101,12 @@ impl Keeper {
     /// or shared with another directory.
     #[must_use]
     pub fn next_write(&self, may_overwrite: bool) -> ManifestWrite {
-        let (manifest, slot_len) = (self.manifest.clone(), self.manifest.encode(0).len());
-        let fits = |file: &&ManifestFile| file.slot_len == slot_len && file.generation < u64::MAX;
-        let result = match self.file.as_ref().filter(fits).filter(|_| may_overwrite) {
-            // Otherwise, one power loss could tear both slots.
+        let manifest = self.manifest.clone();
+        let slot_len = self.manifest.encode(0).len();
+        let can_overwrite =
+            |file: &&ManifestFile| may_overwrite && file.slot_len == slot_len && file.generation < u64::MAX;
+        let result = match self.file.as_ref().filter(can_overwrite) {
+            // Write the newer slot again, to make it durable first. Otherwise, one power loss could tear both slots.
             Some(file) if !self.is_durable => file.clone(),
             Some(file) => ManifestFile {
                 manifest,
@@ -133,6 +135,7 @@ impl Keeper {
     pub fn handle_written(&mut self, write: ManifestWrite) {
         self.has_old_choices = write.offset.is_some()
             && self.stored().is_some_and(|old| old.choices() != write.result.manifest.choices());
-        (self.file, self.is_durable) = (Some(write.result), true);
+        self.file = Some(write.result);
+        self.is_durable = true;
     }
 }

@@ -141,6 +141,19 @@ impl Manifest {
         self.encode(0).repeat(2)
     }
 
+    /// Returns the lowest version that can store the manifest.
+    const fn version(&self) -> u16 {
+        if self.part.is_some() {
+            4
+        } else if !self.accepted.is_empty() {
+            3
+        } else if !self.unaccepted.is_empty() {
+            2
+        } else {
+            1
+        }
+    }
+
     pub(super) fn encode(&self, generation: u64) -> Vec<u8> {
         let BusLimits { size, age_ms_max, replay_events_max } = self.limits;
         let flags = [
@@ -155,16 +168,17 @@ impl Manifest {
             self.history.has_new_loss,
             self.has_subscriptions,
         ];
+        let version = self.version();
+
         let mut out = Vec::with_capacity(512);
         out.extend(MAGIC);
-        let needs = [!self.unaccepted.is_empty(), !self.accepted.is_empty(), self.part.is_some()];
-        let version =
-            (2..=VERSION).zip(needs).rfind(|(_, is_needed)| *is_needed).map_or(1, |(version, _)| version);
         out.put_u16_le(version);
         out.put_u16_le(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u16::from(*flag)));
         out.put_u64_le(generation);
         out.put_u64_le(self.directory);
-        [self.origin, self.trimmed, self.end].iter().for_each(|seq| out.put_u64_le(seq.get()));
+        for seq in [self.origin, self.trimmed, self.end] {
+            out.put_u64_le(seq.get());
+        }
         for seq in [self.newest.map(|id| id.0), self.tagged_from, self.reused_from, self.copied_from] {
             out.put_u64_le(seq.map_or(NULL, Seq::get));
         }
@@ -174,8 +188,10 @@ impl Manifest {
         out.put_u64_le(bytes_max);
         out.put_u64_le(age_ms_max.map_or(0, |age| age.unwrap_or(NULL)));
         out.put_u64_le(replay_events_max.unwrap_or_default());
-        [self.oldest, self.undone].iter().for_each(|seq| out.put_u64_le(seq.get()));
+        out.put_u64_le(self.oldest.get());
+        out.put_u64_le(self.undone.get());
         out.put_u32_le(self.tag);
+
         put_pairs(self.history.branches.iter().map(|(id, at)| (id.0, at.get())), &mut out);
         for list in [&self.lost, &self.unaccepted, &self.accepted].into_iter().take(version.into()) {
             put_pairs(list.iter().map(|lost| (lost.start.get(), lost.end.get())), &mut out);
@@ -190,16 +206,20 @@ impl Manifest {
 
     fn decode(slot: &[u8]) -> Result<(u64, Self), ManifestError> {
         let (covered, checksum) = slot.split_last_chunk().ok_or(ManifestError::Corrupt)?;
-        let is_valid = crc32c::crc32c(covered) == u32::from_le_bytes(*checksum);
-        let rest = covered.strip_prefix(&MAGIC).filter(|_| is_valid).ok_or(ManifestError::Corrupt)?;
+        if crc32c::crc32c(covered) != u32::from_le_bytes(*checksum) {
+            return Err(ManifestError::Corrupt);
+        }
+
+        let rest = covered.strip_prefix(&MAGIC).ok_or(ManifestError::Corrupt)?;
         let mut fields = Fields { rest, is_older: false };
         match fields.u16("version") {
             Ok(version @ 1..=VERSION) => {
-                let (generation, manifest) =
+                let (generation, mut manifest) =
                     Self::decode_fields(&mut fields, version).map_err(|_| ManifestError::Corrupt)?;
-                let part =
-                    (version > 3).then(|| part(&mut fields).ok_or(ManifestError::Corrupt)).transpose()?;
-                Ok((generation, Self { part, ..manifest }))
+                if version > 3 {
+                    manifest.part = Some(part(&mut fields).ok_or(ManifestError::Corrupt)?);
+                }
+                Ok((generation, manifest))
             }
             Ok(version) => Err(ManifestError::Version(version)),
             Err(_) => Err(ManifestError::Corrupt),
@@ -216,6 +236,7 @@ impl Manifest {
         let understated = Some(fields.i64("time")?).filter(|time| *time > i64::MIN);
         let [compact_above, bytes_max, age, replay] = numbers(fields)?;
         let [oldest, undone] = numbers(fields)?.map(Seq::new);
+
         let range = |[start, end]: [u64; 2]| Seq::new(start)..Seq::new(end);
         let manifest = Self {
             directory,
@@ -263,11 +284,15 @@ fn part(fields: &mut Fields<'_>) -> Option<super::Part> {
 
 fn put_pairs(pairs: impl ExactSizeIterator<Item = (u64, u64)>, out: &mut Vec<u8>) {
     out.put_u32_le(u32::try_from(pairs.len()).unwrap_or(u32::MAX));
-    pairs.flat_map(<[u64; 2]>::from).for_each(|number| out.put_u64_le(number));
+    for (first, second) in pairs {
+        out.put_u64_le(first);
+        out.put_u64_le(second);
+    }
 }
 
 fn pairs<T>(fields: &mut Fields<'_>, make: impl Fn([u64; 2]) -> T) -> Result<Vec<T>, SbeError> {
-    (0..fields.u32("count")?).map(|_| numbers(fields).map(&make)).collect()
+    let count = fields.u32("count")?;
+    (0..count).map(|_| numbers(fields).map(&make)).collect()
 }
 
 fn numbers<const N: usize>(fields: &mut Fields<'_>) -> Result<[u64; N], SbeError> {

@@ -59,6 +59,7 @@ pub enum Missing {
 /// Describes a range of records that is not empty.
 #[must_use]
 pub fn describe_records(range: &Range<Seq>) -> String {
-    let (first, last) = (range.start, range.end.previous());
+    let first = range.start;
+    let last = range.end.previous();
     if first == last { alloc::format!("record {first}") } else { alloc::format!("records {first} to {last}") }
 }

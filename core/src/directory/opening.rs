@@ -58,6 +58,29 @@ impl Intent {
     }
 }
 
+/// What a journal means to the program that opens it.
+#[derive(Clone, Copy)]
+struct Purpose {
+    /// Whether it belongs to a session.
+    is_session: bool,
+    /// Whether the program can continue without its old records.
+    is_expendable: bool,
+}
+
+impl Purpose {
+    fn of(own: &Survey, intent: Intent) -> Self {
+        let is_session = intent.is_session || own.is_session();
+        let is_expendable = match own.name.as_str() {
+            // A session makes these records again.
+            EVENTS | STATE => is_session,
+            // These files may have been moved away on purpose.
+            SUBSCRIPTIONS => own.is_empty() && intent.accepts != Accepts::Nothing,
+            _ => false,
+        };
+        Self { is_session, is_expendable }
+    }
+}
+
 /// The decision to open a journal. The caller stores the manifest, removes the files, and then recovers.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -87,7 +110,8 @@ impl Opening {
     /// Whether this may be the first writer of a backup, which must [check it as a whole](super::judge_parts).
     #[must_use]
     pub fn checks_parts(own: &Survey, intent: Intent) -> bool {
-        intent.accepts != Accepts::Everything && own.manifest().is_none_or(|it| it.copied_from.is_some())
+        let may_be_copy = own.manifest().is_none_or(|manifest| manifest.copied_from.is_some());
+        intent.accepts != Accepts::Everything && may_be_copy
     }
 
     /// Decides about the scanned journal `own`. `others` are its [partners](super::partners).
@@ -105,54 +129,53 @@ impl Opening {
         let mut faults = judge(&all);
         // A session decides itself whether it has the records that it needs, because it can rebuild some.
         faults.retain(|fault| fault.journal == own.name && !matches!(fault.kind, FaultKind::SessionNeeds(_)));
-        let is_session = intent.is_session || own.is_session();
-        // A session makes these records again, and the files of subscriptions may be moved away on purpose.
-        let is_expendable = match own.name.as_str() {
-            EVENTS | STATE => is_session,
-            SUBSCRIPTIONS => own.is_empty() && intent.accepts != Accepts::Nothing,
-            _ => false,
-        };
-        if let Some(fault) =
-            faults.iter().find(|fault| !may_open(fault, intent.accepts, (is_session, is_expendable)))
-        {
+        let purpose = Purpose::of(own, intent);
+        if let Some(fault) = faults.iter().find(|fault| !may_open(fault, intent.accepts, purpose)) {
             return Err(fault.clone());
         }
-        let (manifest, range) = (own.current_manifest(), own.range());
+
+        let manifest = own.current_manifest();
         let mut opening = Self { manifest, needs_manifest: false, emptied: Vec::new(), faults, fresh: None };
         let is_lost = opening.faults.iter().any(|fault| matches!(fault.kind, FaultKind::NewestMissing(_)));
-        // An opening after a loss ended before its first segment. After an acceptance, only the branch shows that.
+        // An earlier opening after a loss may have stopped before it created a segment. If an operator has accepted
+        // that loss, only the branch in the history shows this.
         let is_unfinished = own.manifest().is_some_and(|old| {
             old.newest.is_none() && (old.end > old.trimmed || old.history.branch_points().next().is_some())
         });
         if own.files.is_empty() || own.is_empty() && (is_lost || is_unfinished) {
             let first = config.first_seq.unwrap_or(F::FIRST_SEQ);
-            opening.start_fresh(own, first, (is_lost || is_unfinished) && !is_expendable);
+            let continues = (is_lost || is_unfinished) && !purpose.is_expendable;
+            opening.start_fresh(own, first, continues);
         }
-        let (first, end) = opening.fresh.map(|first| (first, first)).or(range).unwrap_or_default();
-        opening.identify(own, others, config, (first, end));
+        let (first, end) = match opening.fresh {
+            Some(first) => (first, first),
+            None => own.range().unwrap_or_default(),
+        };
 
-        opening.record_losses(intent.accepts, end, is_session && is_expendable);
+        opening.identify(own, others, config, first, end);
+        opening.record_losses(intent.accepts, end, purpose);
+        opening.undo_needed_trim(own, &all, intent);
+
         let manifest = &mut opening.manifest;
-        // The snapshot that allowed a trim can be lost. The session then needs the trimmed records again.
-        let needed = Survey::needed_if(true, &all, own.name.as_str()).filter(|_| intent.is_session);
-        if let Some(needed) = needed.filter(|needed| own.trimmed_but_present().contains(needed)) {
-            (manifest.undone, manifest.trimmed) = (manifest.undone.max(manifest.trimmed), needed);
-            opening.needs_manifest = true;
-        }
         if intent.accepts == Accepts::Everything && manifest.trimmed < first {
-            (manifest.origin, manifest.trimmed, manifest.end) = (first, first, manifest.end.max(first));
+            manifest.origin = first;
+            manifest.trimmed = first;
+            manifest.end = manifest.end.max(first);
             manifest.oldest = first;
         }
         for list in [&mut manifest.lost, &mut manifest.accepted] {
             list.retain(|lost| lost.start < end);
-            list.iter_mut().for_each(|lost| lost.end = lost.end.min(end));
+            for lost in list {
+                lost.end = lost.end.min(end);
+            }
         }
         manifest.keeps_old = config.keeps_old || intent.uses_stored && manifest.keeps_old;
         manifest.has_events = F::MAGIC == crate::EventFraming::MAGIC;
-        manifest.is_session = is_session;
+        manifest.is_session = purpose.is_session;
         manifest.limits = intent.limits.or(manifest.limits);
         opening.needs_manifest |= intent.accepts == Accepts::Everything
             || own.manifest().is_some_and(|old| old.choices() != manifest.choices());
+
         assert!(
             manifest.trimmed <= first && manifest.end <= end,
             "opening neither trims nor demands records"
@@ -173,8 +196,21 @@ impl Opening {
         self.manifest.accepted.truncate(Manifest::LOST_MAX);
     }
 
+    /// Undoes the trim of records that a session needs again, because the snapshot that allowed the trim is lost.
+    fn undo_needed_trim(&mut self, own: &Survey, all: &[&Survey], intent: Intent) {
+        if intent.is_session
+            && let Some(needed) = Survey::needed_if(intent.is_session, all, own.name.as_str())
+            && own.trimmed_but_present().contains(&needed)
+        {
+            self.manifest.undone = self.manifest.undone.max(self.manifest.trimmed);
+            self.manifest.trimmed = needed;
+            self.needs_manifest = true;
+        }
+    }
+
     /// Stores each loss with which the journal opens, because new records or a trim would hide it.
-    fn record_losses(&mut self, accepts: Accepts, end: Seq, makes_again: bool) {
+    fn record_losses(&mut self, accepts: Accepts, end: Seq, purpose: Purpose) {
+        let makes_again = purpose.is_session && purpose.is_expendable;
         let unaccepted = &mut self.manifest.unaccepted;
         for fault in &self.faults {
             let lost = match &fault.kind {
@@ -191,7 +227,9 @@ impl Opening {
                 self.needs_manifest = true;
             }
         }
-        unaccepted.retain(|_| accepts != Accepts::Everything);
+        if accepts == Accepts::Everything {
+            unaccepted.clear();
+        }
     }
 
     /// Plans a journal without files. If it `continues` after lost records, it reuses no number that is
@@ -200,21 +238,27 @@ impl Opening {
         if continues {
             let lost = self.faults.iter().filter_map(|fault| fault.kind.lost());
             let known = lost.map(|lost| lost.end).chain(own.manifest().map(|old| old.end));
-            first = known.chain(own.files.last().map(|file| file.id.0)).fold(first, Seq::max).min(Seq::LAST);
-            let oldest_event = Seq::new((own.name.as_str() == EVENT_JOURNAL).into());
+            let newest_file = own.files.last().map(|file| file.id.0);
+            first = known.chain(newest_file).fold(first, Seq::max).min(Seq::LAST);
+            let oldest_event = if own.name.as_str() == EVENT_JOURNAL { Seq::new(1) } else { Seq::ZERO };
             self.manifest.trimmed = self.manifest.trimmed.max(oldest_event).min(first);
         } else {
-            (self.manifest.origin, self.manifest.trimmed, self.manifest.oldest) = (first, first, first);
+            self.manifest.origin = first;
+            self.manifest.trimmed = first;
+            self.manifest.oldest = first;
             self.manifest.is_original |= own.manifest.is_none();
         }
-        (self.manifest.newest, self.manifest.end, self.manifest.understated) = (None, first, None);
+
+        self.manifest.newest = None;
+        self.manifest.end = first;
+        self.manifest.understated = None;
         assert!(own.is_empty(), "opening removes only files without bytes");
         self.emptied = own.files.iter().map(|file| file.id).collect();
         self.fresh = Some(first);
     }
 
     /// Gives the journal an identity, and a new history if numbers can be used twice.
-    fn identify(&mut self, own: &Survey, others: &[&Survey], config: &Config, (first, end): (Seq, Seq)) {
+    fn identify(&mut self, own: &Survey, others: &[&Survey], config: &Config, first: Seq, end: Seq) {
         let manifest = &mut self.manifest;
         let mut hasher = SipHasher13::new_with_keys(config.salt_seed, 2);
         hasher.write(own.name.as_str().as_bytes());
@@ -223,30 +267,32 @@ impl Opening {
             hasher.write(&[0]);
             hasher.finish().max(1)
         };
+
         if manifest.history.current().is_none() {
             // The tag of the newest segment ties the manifest to the existing files.
-            let newest = own
-                .extent
-                .as_ref()
-                .and_then(|extent| extent.salts.last())
-                .filter(|(id, _)| Some(*id) == manifest.newest);
-            (manifest.tag, manifest.tagged_from) =
-                (tag_of(newest.map_or_else(&mut random, |(_, salt)| *salt)), newest.map(|(id, _)| id.0));
+            let last = own.extent.as_ref().and_then(|extent| extent.salts.last());
+            let newest = last.filter(|(id, _)| Some(*id) == manifest.newest);
+            let salt = match newest {
+                Some((_, salt)) => *salt,
+                None => random(),
+            };
+            manifest.tag = tag_of(salt);
+            manifest.tagged_from = newest.map(|(id, _)| id.0);
             manifest.history.branch(random(), Seq::ZERO);
         }
-        let with_files = others.iter().filter(|other| !other.is_empty()).find_map(|other| other.directory());
-        let any = || others.iter().find_map(|other| other.directory());
+
         // Only one journal chooses the number, because a full disk can delay its manifest.
         let chooses = [EVENT_JOURNAL, INPUT].contains(&own.name.as_str()) || others.is_empty();
-        manifest.directory = with_files
-            .or_else(|| own.directory().filter(|_| !own.is_empty()))
-            .or_else(any)
-            .or(own.directory())
-            .or_else(|| chooses.then(&mut random))
-            .unwrap_or(0);
+        manifest.directory = match known_directory(own, others) {
+            Some(directory) => directory,
+            None if chooses => random(),
+            None => 0,
+        };
+
         let next_segment = manifest.newest.map_or(first, |newest| newest.0.next());
-        manifest.tagged_from = Some(manifest.tagged_from.unwrap_or(next_segment).min(next_segment))
-            .filter(|from| config.version > 1 && *from <= Seq::LAST);
+        let tagged_from = manifest.tagged_from.unwrap_or(next_segment).min(next_segment);
+        let can_tag = config.version > 1 && tagged_from <= Seq::LAST;
+        manifest.tagged_from = can_tag.then_some(tagged_from);
 
         let reused = self.faults.iter().filter_map(|fault| match fault.kind {
             FaultKind::NewestMissing(_)
@@ -276,22 +322,37 @@ impl Opening {
 
     /// Starts the recovery of the scanned files.
     #[must_use]
-    pub fn recover<F: Framing>(&self, config: Config, view: View<F>, report: Report) -> RecoveryStep<F> {
-        let (mut view, mut report) =
-            self.fresh.map_or((view, report), |first| (View::empty(first), Report::empty(first)));
+    pub fn recover<F: Framing>(
+        &self,
+        config: Config,
+        mut view: View<F>,
+        mut report: Report,
+    ) -> RecoveryStep<F> {
+        if let Some(first) = self.fresh {
+            view = View::empty(first);
+            report = Report::empty(first);
+        }
+
         view.set_trimmed(self.manifest.trimmed);
         // The manifest alone proves nothing: it has the same origin after an accepted loss or a partial import.
-        view.set_origin(config.first_seq.unwrap_or(F::FIRST_SEQ).min(self.manifest.origin.max(F::FIRST_SEQ)));
+        let configured = config.first_seq.unwrap_or(F::FIRST_SEQ);
+        let stored = self.manifest.origin.max(F::FIRST_SEQ);
+        view.set_origin(configured.min(stored));
         view.unaccepted = self.manifest.reused().collect();
         view.accepted = self.manifest.accepted.as_slice().into();
         report.first = view.first();
-        Recovery::after_scan(
-            Config { keeps_old: self.manifest.keeps_old, ..config },
-            self.manifest.tag,
-            view,
-            report,
-        )
+
+        let config = Config { keeps_old: self.manifest.keeps_old, ..config };
+        Recovery::after_scan(config, self.manifest.tag, view, report)
     }
+}
+
+/// Returns the identity of the directory, if a manifest has one. Journals with bytes count before empty ones, and
+/// among equals the partners count first.
+fn known_directory(own: &Survey, others: &[&Survey]) -> Option<u64> {
+    let all = || others.iter().copied().chain([own]);
+    let with_bytes = all().filter(|survey| !survey.is_empty()).find_map(Survey::directory);
+    with_bytes.or_else(|| all().find_map(Survey::directory))
 }
 
 /// Whether events may be lost without a hole in the numbers, so that no subscriber would miss them.
@@ -305,8 +366,9 @@ const fn loses_unseen(fault: &Fault) -> bool {
     )
 }
 
-/// Decides whether a journal opens with a fault. `makes_again` states that it needs none of its old records.
-fn may_open(fault: &Fault, accepts: Accepts, (is_session, makes_again): (bool, bool)) -> bool {
+/// Decides whether a journal opens with a fault.
+fn may_open(fault: &Fault, accepts: Accepts, purpose: Purpose) -> bool {
+    let Purpose { is_session, is_expendable } = purpose;
     let is_bus = accepts == Accepts::LostEvents;
     let reports_gaps = is_bus && fault.journal.as_str() == EVENT_JOURNAL;
     match fault.kind {
@@ -314,9 +376,9 @@ fn may_open(fault: &Fault, accepts: Accepts, (is_session, makes_again): (bool, b
         _ if accepts == Accepts::Everything => fault.kind.can_be_accepted(),
         // A session decides itself whether it needs its oldest records.
         FaultKind::OldestMissing(_) | FaultKind::Unaccepted(_) => is_bus || is_session,
-        FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => is_bus || makes_again,
+        FaultKind::Shortened(_) | FaultKind::SubscribersAhead(_) => is_bus || is_expendable,
         FaultKind::Manifest(ManifestError::Missing) => is_bus,
-        FaultKind::NewestMissing(_) => reports_gaps || makes_again,
+        FaultKind::NewestMissing(_) => reports_gaps || is_expendable,
         FaultKind::OtherDirectory(_) => reports_gaps,
         FaultKind::SessionNeeds(_)
         | FaultKind::CorruptEnd(_)

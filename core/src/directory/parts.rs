@@ -23,12 +23,16 @@ pub struct Part {
 
 /// Lets the manifests of all journals of a new backup state that they belong together.
 pub fn tie(journals: &mut [(&JournalName, &mut Manifest)]) {
-    let (mut digest, names) = (SipHasher13::new(), Vec::from_iter(journals.iter().map(|(name, _)| *name)));
+    let mut digest = SipHasher13::new();
     for (name, manifest) in &*journals {
         digest.write(name.as_str().as_bytes());
-        let numbers = [0, manifest.end.get(), manifest.history.current().map_or(0, |id| id.0)];
-        numbers.iter().for_each(|number| digest.write(&number.to_le_bytes()));
+        let history = manifest.history.current().map_or(0, |id| id.0);
+        for number in [0, manifest.end.get(), history] {
+            digest.write(&number.to_le_bytes());
+        }
     }
+
+    let names = Vec::from_iter(journals.iter().map(|(name, _)| *name));
     for ((name, manifest), next) in journals.iter_mut().zip(names.iter().cycle().skip(1)) {
         manifest.part = (name != next).then(|| Part { backup: digest.finish(), next: (*next).clone() });
     }
@@ -41,6 +45,11 @@ pub fn tie(journals: &mut [(&JournalName, &mut Manifest)]) {
 #[must_use]
 pub fn judge_parts(surveys: &[&Survey], is_backup: bool) -> Vec<Fault> {
     let manifests = || surveys.iter().filter_map(|survey| survey.manifest());
+    let has_had_writer = manifests().any(|manifest| manifest.copied_from.is_none());
+    if has_had_writer {
+        return Vec::new();
+    }
+
     let parts = || manifests().filter_map(|manifest| manifest.part.as_ref());
     let backup = parts().next().map(|part| part.backup);
     let is_other = |survey: &&&Survey| match (&survey.manifest, &survey.extent) {
@@ -52,12 +61,12 @@ pub fn judge_parts(surveys: &[&Survey], is_backup: bool) -> Vec<Fault> {
         // A corrupt manifest is a fault by itself.
         _ => false,
     };
-    let names = BTreeSet::from_iter(surveys.iter().filter(|it| it.manifest.is_some()).map(|it| &it.name));
+
+    let with_manifest = surveys.iter().filter(|survey| survey.manifest.is_some());
+    let names = BTreeSet::from_iter(with_manifest.map(|survey| &survey.name));
     let absent = parts().map(|part| &part.next).find(|next| !names.contains(next));
     let wrong = absent.or_else(|| surveys.iter().find(is_other).map(|survey| &survey.name));
-    let Some(wrong) = wrong.filter(|_| manifests().all(|it| it.copied_from.is_some())) else {
-        return Vec::new();
-    };
+    let Some(wrong) = wrong else { return Vec::new() };
     names
         .into_iter()
         .map(|name| Fault { journal: name.clone(), kind: FaultKind::PartOfBackup(wrong.clone()) })

@@ -38,6 +38,7 @@ impl EarlierScan {
         if !has_same_events || !then.files.get(..earlier_count)?.ends_with(sealed_files) {
             return None;
         }
+
         let prefix = IndexedPrefix::of_scanned(last);
         Some(Self {
             sealed: view.segments().skip(earlier_count - count).take(count).cloned().collect(),
@@ -61,6 +62,7 @@ impl EarlierScan {
         if !is_same || !is_adjacent || later.written_end() < self.durable_end {
             return None;
         }
+
         let mut view = View::empty(self.sealed.first().unwrap_or(continued).first());
         for segment in self.sealed.into_iter().chain(later.segments().cloned()) {
             view.push(segment);

@@ -103,16 +103,19 @@ pub fn adopted_segment(head: &[u8]) -> SegmentId {
     SegmentId(EventFraming::stated_first(head).unwrap_or_default().clamp(EventFraming::FIRST_SEQ, Seq::LAST))
 }
 
-/// Returns how much counts of a trim up to `stated` that marks state. A manifest confirms the trim up to
-/// `stored`, and `starts` are the first numbers of the files. Marks alone never trim a whole file that
-/// exists, because a segment that was put back looks like one whose removal had not begun.
+/// Returns the number before which records count as trimmed. The marks state a trim up to `stated`, the manifest
+/// confirms one up to `stored`, and `starts` are the first numbers of the files.
+///
+/// Marks alone never trim a whole file that exists, because a segment that was put back looks like one whose
+/// removal had not begun.
 pub(crate) fn confirmed_trim(stated: Seq, stored: Seq, starts: &[Seq]) -> Seq {
     let certain = starts.iter().min().map_or(stored, |oldest| stored.max(*oldest));
     let trims_file = starts.iter().any(|start| certain < *start && *start <= stated);
     if trims_file { certain } else { stated.max(stored) }
 }
 
-/// A new segment exists just before the manifest that names it, so it counts only with a record.
+/// Whether a segment has a format that only releases with manifests write. A new segment exists just before the
+/// manifest that names it, so it counts only with a record.
 fn implies_manifest<F: Framing>(view: &View<F>) -> bool {
     view.segments().any(|segment| segment.layout().has_batches() && !segment.is_empty())
 }
@@ -150,9 +153,10 @@ impl Manifest {
         }
         let applies = is_own && self.end.max(self.trimmed) <= records.end;
         let stored = if applies { self.trimmed } else { self.trimmed.min(records.start) };
-        stated
-            .filter(|stated| *stated > self.undone)
-            .map_or(stored, |stated| confirmed_trim(stated, stored, starts))
+        match stated {
+            Some(stated) if stated > self.undone => confirmed_trim(stated, stored, starts),
+            _ => stored,
+        }
     }
 }
 
@@ -178,10 +182,11 @@ impl Survey {
 
     /// Takes the result of a scan, and applies the trim that the manifest states to it.
     pub fn add_scan<F: Framing>(&mut self, view: &mut View<F>, report: &mut Report, verify: Verify) {
-        let Some(oldest) = self.files.first().filter(|_| !matches!(report.verdict, Verdict::Refused(_)))
-        else {
+        let Some(oldest) = self.files.first() else { return };
+        if matches!(report.verdict, Verdict::Refused(_)) {
             return;
-        };
+        }
+
         let known = self.manifest().map_or(Some(Manifest::UNCHECKED), |manifest| manifest.understated);
         let has_skipped_last = view.last().is_some_and(crate::SegmentView::has_stored_index);
         let is_whole = verify == Verify::All || self.files.len() == 1 && !has_skipped_last;
@@ -193,10 +198,12 @@ impl Survey {
             has_long_tail: report.has_long_tail,
             is_proven: report.proven_end == report.end && report.verdict == Verdict::Sound,
             salts: view.segments().filter_map(|segment| Some((segment.id(), segment.salt?))).collect(),
-            understated: report.understated.max(known.filter(|_| !is_whole)),
+            understated: if is_whole { report.understated } else { report.understated.max(known) },
         });
+
         view.set_trimmed(self.trimmed().unwrap_or(view.first()));
-        (report.first, report.proven_end) = (view.first(), view.durable_end());
+        report.first = view.first();
+        report.proven_end = view.durable_end();
     }
 
     /// The manifest, if it is valid.
@@ -233,29 +240,30 @@ impl Survey {
     /// The trimmed records that the files still have.
     #[must_use]
     pub fn trimmed_but_present(&self) -> Range<Seq> {
-        self.extent
-            .as_ref()
-            .zip(self.range())
-            .map(|(extent, (first, _))| extent.oldest..first)
-            .unwrap_or_default()
+        match (&self.extent, self.range()) {
+            (Some(extent), Some((first, _))) => extent.oldest..first,
+            _ => Range::default(),
+        }
     }
 
-    /// Returns why the manifest cannot be used. Releases without manifests give no two segments the same tag, and
-    /// end each backup with a mark. Other releases copy the manifests of all journals.
+    /// Returns why the manifest cannot be used. Its absence is an error only if the files show that they had one.
     pub(crate) fn manifest_error(&self, all: &[&Self]) -> Option<ManifestError> {
-        let Some(manifest) = &self.manifest else {
-            let Extent { salts, is_proven, implies_manifest, .. } = self.extent.as_ref()?;
-            let has_manifest = |name: JournalName| {
-                Self::find(all, name.as_str())
-                    .and_then(Self::manifest)
-                    .is_some_and(|it| it.copied_from.is_some())
-            };
-            let is_cut =
-                self.is_backup && (!is_proven && !salts.is_empty() || partners(&self.name).any(has_manifest));
-            return (is_cut || *implies_manifest || share_a_tag(salts.iter().map(|(_, salt)| *salt)))
-                .then_some(ManifestError::Missing);
+        if let Some(manifest) = &self.manifest {
+            return manifest.clone().err();
+        }
+
+        let Extent { salts, is_proven, implies_manifest, .. } = self.extent.as_ref()?;
+        // A release without manifests ends each backup with a mark.
+        let lacks_closing_mark = !is_proven && !salts.is_empty();
+        // Any other release copies the manifests of all journals.
+        let has_copied_manifest = |name: JournalName| {
+            let manifest = Self::find(all, name.as_str()).and_then(Self::manifest);
+            manifest.is_some_and(|manifest| manifest.copied_from.is_some())
         };
-        manifest.clone().err()
+        let is_cut = self.is_backup && (lacks_closing_mark || partners(&self.name).any(has_copied_manifest));
+        // A release without manifests gives no two segments the same tag.
+        let had_manifest = is_cut || *implies_manifest || share_a_tag(salts.iter().map(|(_, salt)| *salt));
+        had_manifest.then_some(ManifestError::Missing)
     }
 
     /// Returns the stored losses, except those whose records were put back.
@@ -271,7 +279,8 @@ impl Survey {
     }
 
     pub(crate) fn foreign_segment(&self) -> Option<SegmentId> {
-        let (manifest, extent) = (self.manifest()?, self.extent.as_ref()?);
+        let manifest = self.manifest()?;
+        let extent = self.extent.as_ref()?;
         extent.salts.iter().find(|(id, salt)| manifest.is_foreign(*id, *salt)).map(|(id, _)| *id)
     }
 
@@ -279,17 +288,22 @@ impl Survey {
     /// fault.
     #[must_use]
     pub fn may_have_fault<F: Framing>(&self, view: &View<F>) -> bool {
-        let contradicts = |manifest: &Manifest| {
-            view.written_end() < manifest.end
-                || !manifest.unaccepted.is_empty()
-                || view.segments().any(|it| it.salt.is_some_and(|salt| manifest.is_foreign(it.id(), salt)))
-        };
-        let may_lack_manifest = self.is_backup || self.files.len() > 1 || implies_manifest(view);
-        self.may_lack_files()
-            || self
-                .manifest
-                .as_ref()
-                .map_or(may_lack_manifest, |found| found.as_ref().map_or(true, contradicts))
+        if self.may_lack_files() {
+            return true;
+        }
+        match &self.manifest {
+            // The journal may have lost its manifest.
+            None => self.is_backup || self.files.len() > 1 || implies_manifest(view),
+            Some(Err(_)) => true,
+            Some(Ok(manifest)) => {
+                let is_foreign = |segment: &crate::SegmentView| {
+                    segment.salt.is_some_and(|salt| manifest.is_foreign(segment.id(), salt))
+                };
+                view.written_end() < manifest.end
+                    || !manifest.unaccepted.is_empty()
+                    || view.segments().any(is_foreign)
+            }
+        }
     }
 
     /// Whether the names and lengths of the files suggest that some are missing.
@@ -327,6 +341,7 @@ impl Survey {
     pub(crate) fn current_manifest(&self) -> Manifest {
         let mut manifest = Manifest { part: None, ..self.manifest().cloned().unwrap_or_default() };
         let Some(extent) = &self.extent else { return manifest };
+
         manifest.trimmed = self.trimmed().unwrap_or(extent.oldest);
         if let Some(stated) = extent.stated_first.filter(|stated| *stated > manifest.trimmed) {
             manifest.undone = manifest.undone.max(stated);
@@ -337,9 +352,11 @@ impl Survey {
         if extent.oldest <= manifest.trimmed {
             manifest.oldest = extent.oldest;
         }
+
         manifest.newest = self.files.last().map(|file| file.id);
         manifest.end = manifest.end.min(extent.end).max(manifest.trimmed);
-        (manifest.understated, manifest.unaccepted) = (extent.understated, self.unaccepted().collect());
+        manifest.understated = extent.understated;
+        manifest.unaccepted = self.unaccepted().collect();
         if let Some((id, _)) = extent.salts.iter().rfind(|(id, salt)| manifest.is_foreign(*id, *salt)) {
             manifest.tagged_from = Some(id.0.next());
         }
@@ -361,7 +378,8 @@ impl Survey {
     /// Returns the first record of a journal that the session reads when it starts. `None` if the journal is
     /// not the commands or events of a session, or the snapshots are unknown.
     pub(crate) fn needed_from(surveys: &[&Self], journal: &str) -> Option<Seq> {
-        Self::needed_if(surveys.iter().any(|survey| survey.is_session()), surveys, journal)
+        let is_session = surveys.iter().any(|survey| survey.is_session());
+        Self::needed_if(is_session, surveys, journal)
     }
 
     /// Works like [`needed_from`](Self::needed_from) if the caller knows whether the directory has a session.
