@@ -80,9 +80,11 @@ impl JournalName {
     /// ```
     #[must_use]
     pub fn segment_file(&self, segment: SegmentId) -> String {
-        let (mut digits, mut rest) = ([b'0'; SEQ_DIGITS], segment.0.get());
+        let mut digits = [b'0'; SEQ_DIGITS];
+        let mut rest = segment.0.get();
         for digit in digits.iter_mut().rev() {
-            (*digit, rest) = (*digit + (rest % 10) as u8, rest / 10);
+            *digit += (rest % 10) as u8;
+            rest /= 10;
         }
         [self.as_str(), "-", str::from_utf8(&digits).expect("digits are ASCII"), SUFFIX].concat()
     }
@@ -130,9 +132,11 @@ impl FileKind {
         let looks_like = file
             .strip_prefix(journal.as_str())
             .is_some_and(|rest| rest.starts_with('-') && rest.ends_with(SUFFIX));
-        looks_like && matches!(Self::of(file), Self::NearSegment)
-            || has_upper_case(file)
-                && parse_segment(&file.to_ascii_lowercase()).is_some_and(|(of, _)| of == *journal)
+        if looks_like && matches!(Self::of(file), Self::NearSegment) {
+            return true;
+        }
+        has_upper_case(file)
+            && parse_segment(&file.to_ascii_lowercase()).is_some_and(|(of, _)| of == *journal)
     }
 }
 
@@ -140,9 +144,17 @@ impl FileKind {
 fn split_segment(file: &str) -> Option<(&str, SegmentId)> {
     let stem = file.strip_suffix(SUFFIX)?;
     let (name, digits) = stem.split_at_checked(stem.len().checked_sub(SEQ_DIGITS)?)?;
-    let add = |sum: u64, digit| sum.checked_mul(10)?.checked_add(char::from(digit).to_digit(10)?.into());
-    let first = digits.bytes().skip_while(|digit| *digit == b'0').try_fold(0, add);
-    Some((name.strip_suffix('-')?, SegmentId(Seq::new(first.filter(|first| *first < u64::MAX)?))))
+    let name = name.strip_suffix('-')?;
+
+    let mut first: u64 = 0;
+    for digit in digits.bytes().skip_while(|digit| *digit == b'0') {
+        let value = char::from(digit).to_digit(10)?;
+        first = first.checked_mul(10)?.checked_add(value.into())?;
+    }
+    if first == u64::MAX {
+        return None;
+    }
+    Some((name, SegmentId(Seq::new(first))))
 }
 
 fn parse_segment(file: &str) -> Option<(JournalName, SegmentId)> {

@@ -80,8 +80,8 @@ impl<'a> FileName<'a> {
             ("strandline", _) => removed_number(name).map(Self::Removed),
             _ => {
                 let (stem, place) = name.rsplit_once(".torn-")?;
-                let ((journal, segment), (offset, k)) =
-                    (parse_segment(stem)?, place.split_once('.').unwrap_or((place, "0")));
+                let (journal, segment) = parse_segment(stem)?;
+                let (offset, k) = place.split_once('.').unwrap_or((place, "0"));
                 Some(Self::Torn(journal, TornCopy { segment, offset: number(offset)?, k: number(k)? }))
             }
         }
@@ -101,7 +101,8 @@ impl<'a> FileName<'a> {
     #[must_use]
     pub fn is_copied(&self) -> bool {
         let unstaged = if let Self::Staged(name) = self { Self::of(name) } else { self.clone() };
-        match if let Self::Temporary(name, _) = unstaged { Self::of(name) } else { unstaged } {
+        let target = if let Self::Temporary(name, _) = unstaged { Self::of(name) } else { unstaged };
+        match target {
             Self::Segment(..) | Self::Kept(..) | Self::Manifest(_) => true,
             Self::Unproven(name) => matches!(Self::of(name), Self::Segment(..)),
             other => matches!(other, Self::Plain(FILLING | SWITCH | INTERRUPTED | SOURCE)),
@@ -133,11 +134,17 @@ impl fmt::Display for FileName<'_> {
 }
 
 fn number(digits: &str) -> Option<u64> {
-    digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
+    if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    digits.parse().ok()
 }
 
 fn removed_number(name: &str) -> Option<u64> {
-    let digits = name.strip_prefix(REMOVED).filter(|digits| digits.len() == 16 && !has_upper_case(digits))?;
+    let digits = name.strip_prefix(REMOVED)?;
+    if digits.len() != 16 || has_upper_case(digits) {
+        return None;
+    }
     digits.chars().try_fold(0, |sum, digit| Some(sum * 16 + u64::from(digit.to_digit(16)?)))
 }
 
@@ -221,12 +228,14 @@ pub fn journal_of_segment(name: &str) -> Option<JournalName> {
 /// Other programs have manifests too, so only the files of existing journals count.
 #[must_use]
 pub fn has_wrong_case(name: &str, exists: impl FnOnce(&JournalName) -> bool) -> bool {
-    has_upper_case(name)
-        && match FileName::of(&name.to_ascii_lowercase()) {
-            FileName::Kept(journal, _) | FileName::Manifest(journal) => exists(&journal),
-            FileName::Unnumbered(journal) => journal.as_str() == EVENT_JOURNAL,
-            other => matches!(other, FileName::Plain(FILLING | SWITCH | INTERRUPTED | MEMBERSHIP | LOCK)),
-        }
+    if !has_upper_case(name) {
+        return false;
+    }
+    match FileName::of(&name.to_ascii_lowercase()) {
+        FileName::Kept(journal, _) | FileName::Manifest(journal) => exists(&journal),
+        FileName::Unnumbered(journal) => journal.as_str() == EVENT_JOURNAL,
+        other => matches!(other, FileName::Plain(FILLING | SWITCH | INTERRUPTED | MEMBERSHIP | LOCK)),
+    }
 }
 
 /// The copy of a torn tail, as its name describes it. The derived order is from old to new. A journal only
@@ -250,6 +259,7 @@ impl TornCopy {
     /// Returns the copies that must make room for a new one of `len` bytes. `copies` has their lengths, oldest
     /// first.
     pub fn superfluous(copies: &[(Self, u64)], mut len: u64) -> impl Iterator<Item = Self> {
+        // The new copy is the first one that counts.
         copies.iter().rev().zip(2..).filter_map(move |((copy, more), count)| {
             len = len.saturating_add(*more);
             (count > Self::COUNT_MAX || len > Self::BYTES_MAX).then_some(*copy)
