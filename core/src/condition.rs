@@ -135,11 +135,15 @@ impl Condition {
         if left.is_empty() || !sealed.is_indexed() {
             return Ok(None);
         }
+
         let mut search = Search::default();
         let mut found = None;
         while found.is_none() && !left.is_empty() {
             match search.need() {
-                Some(need @ IndexNeed::Read(request)) => search.handle(&read(request).ok_or(need)?),
+                Some(need @ IndexNeed::Read(request)) => {
+                    let bytes = read(request).ok_or(need)?;
+                    search.handle(&bytes);
+                }
                 Some(need @ IndexNeed::Rebuild(_)) => return Err(need),
                 None => search.run(sealed, (&self.query).into(), &mut left, SelectionEnd::Newest, |hit| {
                     found = Some(hit.seq);
@@ -156,7 +160,8 @@ impl Condition {
     /// Returns the reason if the condition does not hold, or cannot be checked.
     #[doc(hidden)]
     pub fn check(&self, events: &View<EventFraming>) -> Result<(), Unmet> {
-        let (from, end) = (self.first().max(events.origin()), events.written_end());
+        let from = self.first().max(events.origin());
+        let end = events.written_end();
         if let Err(ReadError::Unaccepted { from }) = events.check_files(Seq::ZERO..OPEN_END, Trims::Reported)
         {
             return Err(Unmet::Unaccepted { from });
@@ -164,6 +169,7 @@ impl Condition {
         if self.after > end.previous() {
             return Err(Unmet::PastEnd { last: end.previous() });
         }
+
         let mut checked = events.segments().rev().take_while(|segment| segment.end() > from);
         if let Some(segment) = checked.find(|segment| !segment.is_empty() && !segment.is_indexed()) {
             return Err(Unmet::Unknown { through: segment.end().previous() });
@@ -172,14 +178,15 @@ impl Condition {
         if events.needs_index_file(from.max(searched_end)) {
             return Err(Unmet::Unknown { through: end.previous() });
         }
+
         let later = events.matching(&self.query, from.max(searched_end), end).next_back();
         if let Some(seq) = later.or(found.filter(|seq| *seq >= events.first())) {
             debug_assert!(seq >= self.first(), "an event that the writer has seen is no conflict");
             return Err(Unmet::Conflict { seq });
         }
-        events
-            .unknown(from..end)
-            .last()
-            .map_or(Ok(()), |gone| Err(Unmet::Unknown { through: gone.end.previous() }))
+        if let Some(gone) = events.unknown(from..end).last() {
+            return Err(Unmet::Unknown { through: gone.end.previous() });
+        }
+        Ok(())
     }
 }

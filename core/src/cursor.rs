@@ -228,7 +228,8 @@ impl<F: Framing> Cursor<F> {
     /// Limits each read to a single event until a read succeeds. This has no effect without an index of
     /// events.
     pub(crate) const fn read_one(&mut self) {
-        (self.reads_one, self.need) = (true, 0);
+        self.reads_one = true;
+        self.need = 0;
     }
 
     /// Gives a batch back to the cursor, so that the next poll delivers it again.
@@ -268,7 +269,9 @@ impl<F: Framing> Cursor<F> {
         if self.next < view.first() {
             // Events start with 1, so a cursor at 0 has missed no record.
             let missed = view.first() > F::FIRST_SEQ;
-            (self.next, self.place, self.ready) = (view.first(), None, None);
+            self.next = view.first();
+            self.place = None;
+            self.ready = None;
             if missed {
                 return CursorStep::Trimmed { first: self.next };
             }
@@ -276,6 +279,7 @@ impl<F: Framing> Cursor<F> {
         if self.next > view.written_end() {
             return CursorStep::PastEnd { end: view.written_end() };
         }
+
         let limit = match self.until {
             ReadUpTo::Durable => view.durable_end(),
             ReadUpTo::Written => view.written_end(),
@@ -288,22 +292,29 @@ impl<F: Framing> Cursor<F> {
             self.place = None;
             return self.deliver(batch, end);
         }
+
         let Some(segment) = view.segment_of(self.next) else { return CursorStep::CaughtUp };
-        let read_end = if self.reads_one { self.next } else { read_end() }.max(self.next.next());
+        let wanted_end = if self.reads_one { self.next } else { read_end() };
+        let read_end = wanted_end.max(self.next.next());
         CursorStep::Read(self.request_read(segment, limit.min(end).min(read_end)))
     }
 
     /// Continues with the record at this offset and skips all records before it.
     pub(crate) fn skip_to(&mut self, seq: Seq, segment: SegmentId, offset: u64) {
         debug_assert!(seq >= self.next, "a cursor never moves back");
-        (self.next, self.place) = (seq, Some(Place { segment, offset, seq }));
-        (self.ready, self.need) = (None, 0);
+        self.next = seq;
+        self.place = Some(Place { segment, offset, seq });
+        self.ready = None;
+        self.need = 0;
     }
 
     /// Skips to the record `seq`, unless the cursor has already passed it. The next poll looks up its offset.
     pub(crate) fn skip_before(&mut self, seq: Seq) {
         if seq > self.next {
-            (self.next, self.place, self.ready, self.need) = (seq, None, None, 0);
+            self.next = seq;
+            self.place = None;
+            self.ready = None;
+            self.need = 0;
         }
     }
 
@@ -311,11 +322,10 @@ impl<F: Framing> Cursor<F> {
         let batch = batch.before(end);
         assert_eq!(batch.first(), self.next, "a cursor neither skips nor repeats a record");
         debug_assert!(!batch.is_empty(), "each batch moves the cursor");
-        if batch.end() < end {
-            self.next = batch.end();
-        } else {
+        self.next = batch.end();
+        if batch.end() >= end {
             // `place` is the offset after the whole batch, but the next record is inside the batch.
-            (self.next, self.place) = (batch.end(), None);
+            self.place = None;
         }
         CursorStep::Records(batch)
     }
@@ -366,12 +376,14 @@ impl<F: Framing> Cursor<F> {
         // `place` is never `None`, because the index of every segment with records contains its first record.
         let place = place.unwrap_or(Place { segment: segment.id(), offset: 0, seq: segment.first() });
         debug_assert!(place.seq <= self.next && self.next < limit, "a read covers the next record");
+
         let up_to = |end: u64| usize::try_from(end.saturating_sub(place.offset)).unwrap_or(usize::MAX);
         let wanted = up_to(segment.end_before(limit));
         let wanted = if self.reads_one { wanted } else { wanted.min(ReadRequest::LEN_MAX) };
         // If the length in an event is corrupt, `need` can be larger than the event. Only a read of `need`
         // bytes can then prove the corruption.
         let len = wanted.max(self.need).min(up_to(segment.bytes()));
+
         self.pending_read = Some(PendingRead {
             place,
             layout: segment.layout(),
@@ -400,9 +412,14 @@ impl<F: Framing> Cursor<F> {
             match found {
                 Front::Whole { len, frame: Frame::Record(record, _) } if F::seq(record) == seq => {
                     if seq <= self.next {
-                        (start, unfinished) = (position, None);
+                        start = position;
+                        unfinished = None;
                     }
-                    unfinished = unfinished.or(Some((seq, position))).filter(|_| F::continues(rest));
+                    if !F::continues(rest) {
+                        unfinished = None;
+                    } else if unfinished.is_none() {
+                        unfinished = Some((seq, position));
+                    }
                     seq = seq.next();
                     position += len;
                 }
@@ -411,16 +428,24 @@ impl<F: Framing> Cursor<F> {
                     if read.place.offset + (position + need) as u64 <= read.segment_bytes =>
                 {
                     self.need = if position == 0 { need } else { 0 };
-                    if let Some(batch) = unfinished.filter(|_| seq > self.next) {
+                    if let Some((batch_seq, batch_position)) = unfinished
+                        && seq > self.next
+                    {
                         // Leave the atomic batch to the next read. If it is the first one, that read is longer.
-                        self.need = (position - batch.1 + need).saturating_mul(2);
-                        (seq, position) = batch;
+                        self.need = (position - batch_position + need).saturating_mul(2);
+                        seq = batch_seq;
+                        position = batch_position;
                     }
                     break;
                 }
                 // The records before this frame, or before its atomic batch, are valid. The next read fails.
                 Front::Whole { .. } | Front::Unreadable | Front::Incomplete { .. } => {
-                    (seq, position) = unfinished.filter(|_| !self.divides_corrupt).unwrap_or((seq, position));
+                    if let Some((batch_seq, batch_position)) = unfinished
+                        && !self.divides_corrupt
+                    {
+                        seq = batch_seq;
+                        position = batch_position;
+                    }
                     if seq <= self.next {
                         return Err(damaged);
                     }
@@ -428,9 +453,11 @@ impl<F: Framing> Cursor<F> {
                 }
             }
         }
+
         self.place = Some(Place { offset: read.place.offset + position as u64, seq, ..read.place });
         if seq > self.next {
-            (self.need, self.reads_one) = (0, false);
+            self.need = 0;
+            self.reads_one = false;
             self.ready = Some(Batch::new(bytes.slice(start..position), self.next, seq));
         }
         Ok(())

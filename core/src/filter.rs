@@ -93,10 +93,14 @@ impl Filter {
             if one.is_empty() || other.is_empty() {
                 return Some(one | other);
             }
-            Some(one & other).filter(|both| !both.is_empty())
+            let common = one & other;
+            if common.is_empty() { None } else { Some(common) }
         }
-        let (domains, sources) = (both(&self.domains, &other.domains)?, both(&self.sources, &other.sources)?);
-        Some(Self { domains, sources, event_types: both(&self.event_types, &other.event_types)? })
+
+        let domains = both(&self.domains, &other.domains)?;
+        let sources = both(&self.sources, &other.sources)?;
+        let event_types = both(&self.event_types, &other.event_types)?;
+        Some(Self { domains, sources, event_types })
     }
 
     /// The domains in the form that the event index uses.

@@ -28,7 +28,10 @@ impl FromStr for HistoryId {
 
     fn from_str(text: &str) -> Result<Self, InvalidHistory> {
         let is_valid = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        u64::from_str_radix(text, 16).ok().filter(|_| is_valid).map(Self).ok_or(InvalidHistory)
+        if !is_valid {
+            return Err(InvalidHistory);
+        }
+        u64::from_str_radix(text, 16).map(Self).map_err(|_| InvalidHistory)
     }
 }
 
@@ -84,8 +87,12 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Self, InvalidPosition> {
         let (seq, history) = text.split_once('@').ok_or(InvalidPosition)?;
-        let seq = seq.parse().ok().map(Seq::new).filter(|seq| *seq <= Seq::LAST).ok_or(InvalidPosition)?;
-        Ok(Self { seq, history: history.parse().map_err(|_| InvalidPosition)? })
+        let seq = Seq::new(seq.parse().map_err(|_| InvalidPosition)?);
+        if seq > Seq::LAST {
+            return Err(InvalidPosition);
+        }
+        let history = history.parse().map_err(|_| InvalidPosition)?;
+        Ok(Self { seq, history })
     }
 }
 
@@ -127,7 +134,8 @@ impl History {
     /// because a power loss can reuse its number without a trace.
     #[must_use]
     pub fn position(&self, seq: Seq, last: Seq) -> Position {
-        Position::new(seq, self.current().filter(|_| seq <= last))
+        let history = if seq <= last { self.current() } else { None };
+        Position::new(seq, history)
     }
 
     /// Decides for every reader whether a position still fits: no number up to `last` was reused since the history
@@ -146,13 +154,15 @@ impl History {
     }
 
     fn shares(&self, followed: HistoryId, last: Seq) -> bool {
-        Some(last) < self.shared_end(followed)
+        self.shared_end(followed).is_some_and(|end| last < end)
     }
 
     /// Returns the position of a reader that has all events before `end`, in a journal that began with `origin`. No
     /// position can state that only the event 0 was read, so [`first_after`](Self::first_after) refuses that one.
     pub(crate) fn position_before(&self, end: Seq, origin: Seq) -> Position {
-        Position::new(end.previous(), self.current().filter(|_| (origin.get(), end.get()) != (0, 1)))
+        let has_only_event_0 = origin == Seq::ZERO && end == Seq::new(1);
+        let history = if has_only_event_0 { None } else { self.current() };
+        Position::new(end.previous(), history)
     }
 
     /// Works like [`resume`](Self::resume), but returns the first number that the position does not cover.
@@ -160,7 +170,8 @@ impl History {
         if position == Position::new(Seq::ZERO, None) {
             return Err(ReadError::OtherHistory { position });
         }
-        self.resume(position, last).map(|_| position.end())
+        self.resume(position, last)?;
+        Ok(position.end())
     }
 
     /// Returns the number of a position, if the events up to it are still the same. `last` is the last durable
@@ -194,6 +205,10 @@ impl History {
     #[must_use]
     pub fn shared_with(&self, other: &Self) -> Option<Seq> {
         let mut newest_first = self.branches.iter().rev();
-        newest_first.find_map(|(id, _)| Some(other.shared_end(*id)?.min(self.shared_end(*id)?)))
+        newest_first.find_map(|(id, _)| {
+            let theirs = other.shared_end(*id)?;
+            let ours = self.shared_end(*id)?;
+            Some(theirs.min(ours))
+        })
     }
 }

@@ -4,7 +4,7 @@
 //! This crate contains no I/O, clock, threads or randomness. A state machine requests disk operations:
 //! [`Effect`]s and [`ReadRequest`]s. The caller performs them and returns the results. The `strandline` crate
 //! drives these machines with real files. The simulator drives the same machines with a fake disk, and
-//! crashes them at every byte of every write.
+//! crashes them at every byte of each write of up to 16 KiB.
 //!
 //! | task | start with |
 //! |---|---|
@@ -15,24 +15,7 @@
 //! | find the valid records of a corrupt segment | [`SegmentSalvage`] |
 //! | understand how corruption is judged | [`verdict`], the table that decides |
 //!
-//! Each folder of the source code contains one feature:
-//!
-//! | folder | contents |
-//! |---|---|
-//! | `files/` | the names of all files, and their part in a journal |
-//! | `framing/` | encodes and decodes records, events and marks |
-//! | `content/` | finds the data in a payload that is a CloudEvent |
-//! | `recovery/` | opens a journal after a crash; `scan/` reads its files and judges the first invalid byte, `salvage/` finds the valid records after it |
-//! | `journal/` | appends, commits, rotates, rolls back and closes |
-//! | `index/` | the [`View`] of a journal, which finds records and matching events |
-//! | `follow/` | follows a journal that another process writes |
-//! | `directory/` | keeps the manifest of each journal, judges a whole directory, and decides whether it may open |
-//! | `copy/` | plans backups, restores and salvages, and splits large segments |
-//! | `bus/` | subscriptions, delivery, gaps and acknowledgements; `retention/` trims old events |
-//! | `session/` | runs, resumes and checks deterministic engines |
-//! | `cluster/` | runs a session or a bus on several machines |
-//!
-//! The other files contain the types that several folders share.
+//! `ARCHITECTURE.md` describes the folders of the source code.
 //!
 //! Journals, scans and cursors are generic over a [`Framing`]: [`RecordFraming`] for opaque records,
 //! [`EventFraming`] for events. `core/FORMAT.md` describes the bytes.

@@ -45,7 +45,9 @@ impl Query {
     /// Keeps only the events that also have this tag. It is added to every item so far.
     #[must_use]
     pub fn tag(mut self, tag: &str) -> Self {
-        core::iter::once(&mut self.first).chain(&mut self.others).for_each(|item| item.tags.push(tag.into()));
+        for item in core::iter::once(&mut self.first).chain(&mut self.others) {
+            item.tags.push(tag.into());
+        }
         self
     }
 

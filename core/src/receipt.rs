@@ -8,7 +8,8 @@ use core::time::Duration;
 
 use crate::{Seq, Timestamp};
 
-/// The pause before numbers are used again. It exceeds a millisecond by more than an unnoticed step of the clock.
+/// The pause before numbers are used again. Times have whole milliseconds. After 2 ms the time differs, even if the
+/// clock stepped back 0.5 ms.
 pub(crate) const REUSE_PAUSE: Duration = Duration::from_millis(2);
 /// A caller must measure the difference of its two clocks at least this precisely.
 pub const CLOCK_PRECISION: Duration = Duration::from_micros(100);
@@ -36,17 +37,18 @@ pub enum Fate {
 }
 
 impl Receipt {
-    /// Compares the contents of an append with the events that were `found` under its numbers, in a journal whose last
-    /// durable event is `last`. The writer must have finished the append, or have ended.
+    /// Compares the contents of an append with the journal. `stored` has the events under the append's numbers, and the
+    /// number of the last durable event. The writer must have finished the append, or have ended.
     ///
     /// `clock_step_us` is how far the wall clock has moved against the monotonic clock since before the append.
     #[must_use]
     pub fn judge<T: PartialEq>(
         self,
         appended: &[T],
-        (found, last): (&[(Timestamp, T)], Seq),
+        stored: (&[(Timestamp, T)], Seq),
         clock_step_us: i64,
     ) -> Fate {
+        let (found, last) = stored;
         if self.first.until(last.next()) < appended.len() as u64 {
             Fate::NotStored
         } else if found.len() != appended.len() {

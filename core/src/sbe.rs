@@ -91,8 +91,11 @@ impl Schema {
         known: &[Template],
     ) -> Result<(Template, Fields<'a>, Fields<'a>), SbeError> {
         let mut rest = Fields { rest: bytes, is_older: false };
-        let (block_len, template) = (usize::from(rest.u16("header")?), rest.u16("header")?);
-        let (schema, version) = (rest.u16("header")?, rest.u16("header")?);
+        let block_len = usize::from(rest.u16("header")?);
+        let template = rest.u16("header")?;
+        let schema = rest.u16("header")?;
+        let version = rest.u16("header")?;
+
         if schema != self.id {
             return Err(SbeError::Schema { found: schema, expected: self.id });
         }
@@ -192,8 +195,11 @@ impl<'a> Fields<'a> {
         if self.is_missing() {
             return Ok(&[]);
         }
-        let len = Some(self.u16(field)?).filter(|len| *len <= LEN_MAX);
-        self.take(usize::from(len.ok_or(SbeError::Short(field))?), field)
+        let len = self.u16(field)?;
+        if len > LEN_MAX {
+            return Err(SbeError::Short(field));
+        }
+        self.take(usize::from(len), field)
     }
 
     /// Reads variable-length data after its length, a 32-bit number.

@@ -119,15 +119,18 @@ impl Planned {
         Self { seq, segment: segment.id(), layout: segment.layout(), bytes, frame, is_sparse: true }
     }
 
-    /// Returns the frame, if it is read. A caller that keeps it must not keep the events of other entities in memory.
+    /// Takes the frame, if it is read. A sparse one is copied, so that a caller who keeps it does not keep the events
+    /// of other entities in memory.
     fn hand_out(&mut self) -> Option<Bytes> {
-        self.frame.take().map(|frame| if self.is_sparse { Bytes::copy_from_slice(&frame) } else { frame })
+        let frame = self.frame.take()?;
+        Some(if self.is_sparse { Bytes::copy_from_slice(&frame) } else { frame })
     }
 
     /// Verifies the event and stores its frame. The bytes begin at the offset `base`, before the event.
     fn take(&mut self, mut own: Bytes, base: u64) -> Result<(), ReadError> {
         let Self { seq: expected, segment, .. } = *self;
-        let (read, end) = (own.len(), base + own.len() as u64);
+        let read = own.len();
+        let end = base + own.len() as u64;
         let position =
             |offset: u64| usize::try_from(offset.saturating_sub(base)).unwrap_or(usize::MAX).min(read);
         // Unlike a slice, this allocates nothing if the event was read alone.
@@ -151,13 +154,13 @@ impl SelectionCursor {
     /// Selects among the events that are durable now. The view needs no index yet.
     #[must_use]
     pub fn new(query: impl Into<Query>, view: &View<EventFraming>) -> Self {
+        let has_lost_files = !view.unaccepted.is_empty() || view.trimmed() < view.first();
         Self {
             query: query.into(),
             last_seen: view.durable_end().previous(),
             last: view.durable_end().previous(),
             unchecked: None,
-            covered: Some(Seq::ZERO..OPEN_END)
-                .filter(|_| !view.unaccepted.is_empty() || view.trimmed() < view.first()),
+            covered: has_lost_files.then_some(Seq::ZERO..OPEN_END),
             unplanned: view.origin()..view.durable_end(),
             trims: Trims::Reported,
             has_failed: false,
@@ -187,14 +190,19 @@ impl SelectionCursor {
     /// Returns the position at which the selection ends. After an error, no journal accepts it.
     #[must_use]
     pub fn position(&self, history: &History) -> Position {
-        Position::new(self.last, history.current().filter(|_| !self.has_failed))
+        let current = if self.has_failed { None } else { history.current() };
+        Position::new(self.last, current)
     }
 
     /// Leaves out the event `seq` and all earlier ones.
     pub fn after(&mut self, seq: Seq) {
         self.unplanned.start = self.unplanned.start.max(seq.next());
-        self.unchecked = self.unchecked.max(Some(seq).filter(|seq| *seq > self.last_seen));
-        self.covered.iter_mut().for_each(|covered| covered.start = covered.start.max(seq.next()));
+        if seq > self.last_seen {
+            self.unchecked = self.unchecked.max(Some(seq));
+        }
+        if let Some(covered) = &mut self.covered {
+            covered.start = covered.start.max(seq.next());
+        }
         self.retain(|planned| planned > seq);
     }
 
@@ -202,7 +210,9 @@ impl SelectionCursor {
     pub fn before(&mut self, seq: Seq) {
         self.unplanned.end = self.unplanned.end.min(seq);
         self.last = self.last.min(seq.previous());
-        self.covered.iter_mut().for_each(|covered| covered.end = covered.end.min(seq));
+        if let Some(covered) = &mut self.covered {
+            covered.end = covered.end.min(seq);
+        }
         self.retain(|planned| planned < seq);
     }
 
@@ -213,8 +223,11 @@ impl SelectionCursor {
 
     /// Ends the selection after an error.
     pub fn abandon(&mut self) {
-        (self.unplanned, self.unchecked, self.failed) = (Seq::ZERO..Seq::ZERO, None, None);
-        (self.has_failed, self.covered) = (true, None);
+        self.unplanned = Seq::ZERO..Seq::ZERO;
+        self.unchecked = None;
+        self.failed = None;
+        self.has_failed = true;
+        self.covered = None;
         self.retain(|_| false);
     }
 
@@ -237,6 +250,13 @@ impl SelectionCursor {
         }
     }
 
+    fn has_planned_at(&self, end: SelectionEnd) -> bool {
+        match end {
+            SelectionEnd::Oldest => !self.oldest.is_empty(),
+            SelectionEnd::Newest => !self.newest.is_empty(),
+        }
+    }
+
     /// Completes the last plan, and returns whether the next event at this end needs another one.
     pub fn needs_plan(&mut self, end: SelectionEnd) -> bool {
         if self.failed.is_some() || self.unchecked.is_some() || self.covered.is_some() {
@@ -253,7 +273,7 @@ impl SelectionCursor {
                 self.deferred = Some((end, range, sealed));
             }
         }
-        self.search.need().is_none() && !self.unplanned.is_empty() && self.plans(end).0.is_empty()
+        self.search.need().is_none() && !self.unplanned.is_empty() && !self.has_planned_at(end)
     }
 
     /// Whether an event was found and not returned yet, or an index file may have one.
@@ -279,6 +299,7 @@ impl SelectionCursor {
         if let Some(need) = self.search.need() {
             return SelectionStep::Index(need);
         }
+
         let (own, other) = self.plans(end);
         if own.is_empty() {
             own.extend(other.drain(..).rev());
@@ -294,13 +315,15 @@ impl SelectionCursor {
     /// Returns the read of the next planned events, and their number. It covers at most one event more than
     /// the caller has taken, because the caller may stop at any time.
     fn next_read(&mut self, end: SelectionEnd) -> Option<(ReadRequest, usize)> {
-        let (span, ahead) = (self.span, self.ahead);
+        let span = self.span;
+        let ahead = self.ahead;
         let (own, _) = self.plans(end);
         let first = own.front()?;
         let unread = own.iter().take_while(|next| next.segment == first.segment && next.frame.is_none());
         let extents = (1..=ahead.saturating_add(1)).zip(unread);
         let (count, last) =
             span.last_of(extents.map(|(count, next)| ((count, next), next.bytes.start, next.bytes.end)))?;
+
         let offset = first.bytes.start.min(last.bytes.start);
         let len = usize::try_from(first.bytes.end.max(last.bytes.end) - offset).unwrap_or(usize::MAX);
         Some((ReadRequest { segment: first.segment, offset, len }, count))
@@ -310,17 +333,25 @@ impl SelectionCursor {
     pub fn handle_read(&mut self, end: SelectionEnd, answer: Result<Bytes, IoFailure>) {
         let Some((ReadRequest { segment, offset, len }, count)) = self.next_read(end) else { return };
         let (own, _) = self.plans(end);
-        let wanted: u64 = own.iter().take(count).map(|it| it.bytes.end - it.bytes.start).sum();
-        own.iter_mut().take(count).for_each(|it| it.is_sparse = wanted < len as u64);
+        let wanted: u64 = own.iter().take(count).map(|event| event.bytes.end - event.bytes.start).sum();
+        for event in own.iter_mut().take(count) {
+            event.is_sparse = wanted < len as u64;
+        }
+
         let mut events = own.iter_mut().take(count);
         let Some(first) = events.next() else { return };
         let expected = first.seq;
-        let read = answer.map_err(|failure| ReadError::Failed { segment, offset, expected, failure });
-        let result = read.and_then(|bytes| {
-            // A later event that is invalid fails when its turn comes.
-            events.for_each(|later| _ = later.take(bytes.clone(), offset));
-            first.take(bytes, offset)
-        });
+        let result = match answer {
+            Ok(bytes) => {
+                for later in events {
+                    // A later event that is invalid fails when its turn comes.
+                    _ = later.take(bytes.clone(), offset);
+                }
+                first.take(bytes, offset)
+            }
+            Err(failure) => Err(ReadError::Failed { segment, offset, expected, failure }),
+        };
+
         match result {
             Ok(()) => self.span.grow(),
             // The unreadable bytes may belong to another event.
@@ -336,12 +367,19 @@ impl SelectionCursor {
     /// events. Also fails if the view has no index.
     pub fn plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
         self.deferred = None;
-        self.try_plan(end, view).inspect_err(|_| self.abandon())
+        let result = self.try_plan(end, view);
+        if result.is_err() {
+            self.abandon();
+        }
+        result
     }
 
     fn try_plan(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
-        let (first, last) = (view.first(), view.durable_end().previous());
-        self.covered.take().map_or(Ok(()), |covered| view.check_files(covered, self.trims))?;
+        let first = view.first();
+        let last = view.durable_end().previous();
+        if let Some(covered) = self.covered.take() {
+            view.check_files(covered, self.trims)?;
+        }
         // A start after `last_seen` is valid if another thread has seen that event since.
         if let Some(after) = self.unchecked.take() {
             return if after > last { Err(ReadError::PastEnd { after, last }) } else { Ok(()) };
@@ -356,26 +394,43 @@ impl SelectionCursor {
             None if !view.is_indexed() => return Err(ReadError::NotIndexed),
             None => {}
         }
+        self.plan_next(end, view)
+    }
+
+    /// Searches the unplanned numbers at one end, up to the nearest absent events. Leaves a search of sealed segments
+    /// to the next poll.
+    fn plan_next(&mut self, end: SelectionEnd, view: &View<EventFraming>) -> Result<(), ReadError> {
         let Range { start: from, end: to } = self.unplanned;
-        if from >= to || !self.plans(end).0.is_empty() || self.search.need().is_some() {
+        if from >= to || self.has_planned_at(end) || self.search.need().is_some() {
             return Ok(());
         }
-        let (mut start, mut stop, is_back) = (from, to, end == SelectionEnd::Newest);
+
+        let mut start = from;
+        let mut stop = to;
+        let is_back = end == SelectionEnd::Newest;
         if let Some(Absence { events, error }) = view.absence(from..to, end, self.trims) {
-            (start, stop) = if is_back { (events.end, to) } else { (from, events.start) };
+            if is_back {
+                start = events.end;
+            } else {
+                stop = events.start;
+            }
             if start >= stop {
                 self.unplanned = if is_back { from..events.start } else { events.end..to };
-                return error.map_or(Ok(()), Err);
+                return match error {
+                    Some(error) => Err(error),
+                    None => Ok(()),
+                };
             }
         }
+
         let sealed = view.shared_sealed();
         let border = sealed.map_or(start, |sealed| sealed.written_end().clamp(start, stop));
-        match sealed.filter(|_| if is_back { border == stop } else { border > start }) {
-            Some(sealed) => self.deferred = Some((end, start..border, Arc::clone(sealed))),
-            None => {
-                let mut range = view.short_search((&self.query).into(), border..stop, is_back);
-                self.search(end, &mut range, view);
-            }
+        let begins_in_sealed = if is_back { border == stop } else { border > start };
+        if begins_in_sealed && let Some(sealed) = sealed {
+            self.deferred = Some((end, start..border, Arc::clone(sealed)));
+        } else {
+            let mut range = view.short_search((&self.query).into(), border..stop, is_back);
+            self.search(end, &mut range, view);
         }
         Ok(())
     }
@@ -383,8 +438,8 @@ impl SelectionCursor {
     /// Plans the matches that are nearest to one end of the unplanned numbers. `sound` has no trimmed or lost
     /// events, and keeps the numbers that are not searched yet.
     fn search(&mut self, end: SelectionEnd, sound: &mut Range<Seq>, view: &View<EventFraming>) {
-        let count =
-            self.plan_events.unwrap_or(if end == SelectionEnd::Oldest { PLAN_EVENTS.start } else { 1 });
+        let first_count = if end == SelectionEnd::Oldest { PLAN_EVENTS.start } else { 1 };
+        let count = self.plan_events.unwrap_or(first_count);
         let plan = match end {
             SelectionEnd::Oldest => {
                 assert_eq!(sound.start, self.unplanned.start, "a search skips no older event");
@@ -399,6 +454,7 @@ impl SelectionCursor {
             plan.push_back(Planned::new(hit, view));
             if plan.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
+
         match end {
             SelectionEnd::Oldest => self.unplanned.start = sound.start,
             SelectionEnd::Newest => self.unplanned.end = sound.end,
