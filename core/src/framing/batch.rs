@@ -68,7 +68,8 @@ impl<F: Framing> Batch<F> {
     pub fn pop_frame(&mut self) -> Option<Bytes> {
         let mut records = self.records();
         let (frame, record) = records.next_frame()?;
-        let (next, frame) = (F::seq(record).next(), self.frames.slice_ref(frame));
+        let next = F::seq(record).next();
+        let frame = self.frames.slice_ref(frame);
         let taken = self.frames.len() - records.rest.len();
         self.frames.advance(taken);
         self.first = next;
@@ -95,7 +96,8 @@ impl Batch<RecordFraming> {
     pub fn pop_first(&mut self) -> Option<(Seq, Bytes)> {
         let mut records = self.records();
         let record = records.next()?;
-        let (seq, payload) = (record.seq, self.frames.slice_ref(record.payload));
+        let seq = record.seq;
+        let payload = self.frames.slice_ref(record.payload);
         let taken = self.frames.len() - records.rest.len();
         self.frames.advance(taken);
         self.first = seq.next();

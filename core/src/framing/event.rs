@@ -136,7 +136,8 @@ impl Framing for EventFraming {
         Ok(HEADER + draft.event_type.len() + draft.source.len() + draft.payload.len())
     }
 
-    fn measure_tagged((draft, tags): (EventDraft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
+    fn measure_tagged(tagged: (EventDraft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
+        let (draft, tags) = tagged;
         let frame = Self::measure(draft, max)?;
         if tags.is_empty() {
             return Ok(frame);
@@ -145,9 +146,15 @@ impl Framing for EventFraming {
             return Err(DraftError::TypeReserved);
         }
         tags.check()?;
-        // With the tags counted as payload, no frame is longer than a bus has room for.
-        let (len, max) = (draft.payload.len() + tags.0.len(), max.min(PAYLOAD_BYTES_MAX));
-        if len > max { Err(DraftError::PayloadTooLong { len, max }) } else { Ok(frame + tags.0.len()) }
+
+        // The tags count as payload, so that every frame fits into the room that a bus reserves.
+        let tags_len = tags.as_stored().len();
+        let len = draft.payload.len() + tags_len;
+        let max = max.min(PAYLOAD_BYTES_MAX);
+        if len > max {
+            return Err(DraftError::PayloadTooLong { len, max });
+        }
+        Ok(frame + tags_len)
     }
 
     fn encode(layout: Layout, seq: Seq, now: Timestamp, draft: EventDraft<'_>, out: &mut BytesMut) {
@@ -159,25 +166,26 @@ impl Framing for EventFraming {
     }
 
     fn tags(frame: &[u8]) -> Tags<'_> {
-        let tags = || {
-            let lengths = lengths(frame)?;
-            let field = frame.get(HEADER + lengths.event_type..)?.get(..lengths.source)?;
-            core::str::from_utf8(field.get(source_len(field)..)?).ok()
-        };
-        Tags(has_tags(frame).then(tags).flatten().unwrap_or_default())
+        if !has_tags(frame) {
+            return Tags::NONE;
+        }
+        stored_tags(frame).map_or(Tags::NONE, Tags)
     }
 
     fn encode_linked(
-        (layout, links): (Layout, Links),
+        format: (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        (draft, Tags(tags)): (EventDraft<'_>, Tags<'_>),
+        tagged: (EventDraft<'_>, Tags<'_>),
         out: &mut BytesMut,
     ) {
+        let (layout, links) = format;
+        let (draft, Tags(tags)) = tagged;
         debug_assert!(
             tags.is_empty() || layout.has_tags(),
             "an older version would take tags for the source"
         );
+
         let start = out.len();
         out.put_slice(&Self::MAGIC);
         out.put_u8(layout.version);
@@ -193,10 +201,9 @@ impl Framing for EventFraming {
         out.put_slice(draft.source.as_bytes());
         out.put_slice(tags.as_bytes());
         out.put_slice(draft.payload);
-        let Some((header, body)) = out.get_mut(start..).and_then(|frame| frame.split_at_mut_checked(HEADER))
-        else {
-            return;
-        };
+
+        let Some(frame) = out.get_mut(start..) else { return };
+        let Some((header, body)) = frame.split_at_mut_checked(HEADER) else { return };
         let (fields, mut checksum) = header.split_at_mut(CHECKSUM_AT);
         checksum.put_u32_le(match (layout.version, layout.checksum) {
             (1, Checksum::Castagnoli) => crc32c::crc32c(draft.payload),
@@ -227,6 +234,7 @@ impl Framing for EventFraming {
             fields.put_u64_le(mark.durable_end.get());
             fields.put_i64_le(latest.as_millis());
         }
+
         let mut payload = [0u8; MARK_PAYLOAD];
         {
             let mut fields = payload.as_mut_slice();
@@ -234,6 +242,7 @@ impl Framing for EventFraming {
             fields.put_u64_le(mark.offset);
             fields.put_u64_le(mark.first.get());
         }
+
         out.put_slice(&header);
         out.put_u32_le(crc32c::crc32c_append(crc32c::crc32c(&header), &payload));
         out.put_slice(&payload);
@@ -297,7 +306,8 @@ impl Framing for EventFraming {
     }
 
     fn flipped_bit(layout: Layout, frame: &[u8]) -> Option<usize> {
-        let (head, body) = (frame.get(..CHECKSUM_AT)?, frame.get(HEADER..)?);
+        let head = frame.get(..CHECKSUM_AT)?;
+        let body = frame.get(HEADER..)?;
         let stated = u32_at(frame, CHECKSUM_AT)?;
         let (found, covered_at) = if layout.version == 1 {
             let lengths = lengths(frame)?;
@@ -312,6 +322,7 @@ impl Framing for EventFraming {
             let computed = crc32c::crc32c_append(crc32c::crc32c(head), body);
             (find_flipped_bit(CASTAGNOLI, computed ^ stated, head.len() + body.len())?, 0)
         };
+
         Some(match found {
             FlippedBit::Checksum(bit) => CHECKSUM_AT * 8 + bit,
             // In version 2, the checksum covers all other bytes of the frame. So the covered bits after the
@@ -325,11 +336,11 @@ impl Framing for EventFraming {
         if bytes.len() < Self::MARK_LEN || !bytes.starts_with(&Self::MAGIC) {
             return None;
         }
-        let shape = (bytes.get(DOMAIN_AT)?, lengths(bytes)?, Self::links(bytes));
-        let lengths = Lengths { event_type: 0, source: 0, payload: MARK_PAYLOAD };
-        if !(2..=TAGS_VERSION).contains(bytes.get(VERSION_AT)?)
-            || shape != (&DOMAIN_MARK, lengths, Links::NONE)
-        {
+        let is_mark = *bytes.get(DOMAIN_AT)? == DOMAIN_MARK
+            && lengths(bytes)? == Lengths { event_type: 0, source: 0, payload: MARK_PAYLOAD }
+            && Self::links(bytes) == Links::NONE
+            && (2..=TAGS_VERSION).contains(bytes.get(VERSION_AT)?);
+        if !is_mark {
             return None;
         }
         Some(Mark {
@@ -364,11 +375,11 @@ struct Lengths {
 }
 
 fn lengths(frame: &[u8]) -> Option<Lengths> {
-    Some(Lengths {
-        event_type: usize::from(u16_at(frame, TYPE_LEN_AT)?),
-        source: usize::from(u16_at(frame, SOURCE_LEN_AT)?),
-        payload: usize::try_from(payload_field(frame)?.1).ok()?,
-    })
+    let event_type = usize::from(u16_at(frame, TYPE_LEN_AT)?);
+    let source = usize::from(u16_at(frame, SOURCE_LEN_AT)?);
+    let (_, payload_len) = payload_field(frame)?;
+    let payload = usize::try_from(payload_len).ok()?;
+    Some(Lengths { event_type, source, payload })
 }
 
 /// Returns the links and the length of the payload.
@@ -380,6 +391,14 @@ fn payload_field(frame: &[u8]) -> Option<(Links, u32)> {
 
 fn has_tags(frame: &[u8]) -> bool {
     frame.get(VERSION_AT) == Some(&TAGS_VERSION)
+}
+
+/// Returns the text that follows the source in a frame that can have tags.
+fn stored_tags(frame: &[u8]) -> Option<&str> {
+    let lengths = lengths(frame)?;
+    let field = frame.get(HEADER + lengths.event_type..)?.get(..lengths.source)?;
+    let tags = field.get(source_len(field)..)?;
+    core::str::from_utf8(tags).ok()
 }
 
 /// Returns the length of the source in a field that can have tags.
@@ -399,6 +418,7 @@ fn check_version_1(layout: Layout, frame: &[u8]) -> Frame<'_, EventFraming> {
     if event.event_type.is_empty() || event.event_type.contains('\0') || event.source.contains('\0') {
         return Frame::Corrupt;
     }
+
     let stated = u32_at(frame, CHECKSUM_AT);
     let iso = stated == Some(crc32fast::hash(event.payload));
     let castagnoli = stated == Some(crc32c::crc32c(event.payload));

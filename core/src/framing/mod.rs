@@ -80,19 +80,22 @@ pub trait Framing: Copy + Debug + Default + Send + Sync + Sized + 'static {
 
     /// Like [`measure`](Self::measure), for a record with tags.
     #[doc(hidden)]
-    fn measure_tagged((draft, tags): (Self::Draft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
+    fn measure_tagged(tagged: (Self::Draft<'_>, Tags<'_>), max: usize) -> Result<usize, DraftError> {
+        let (draft, tags) = tagged;
         if tags.is_empty() { Self::measure(draft, max) } else { Err(DraftError::TagsUnsupported) }
     }
 
     /// Like [`encode`](Self::encode), for a record of an atomic batch or with tags.
     #[doc(hidden)]
     fn encode_linked(
-        (layout, _): (Layout, Links),
+        format: (Layout, Links),
         seq: Seq,
         now: Timestamp,
-        (draft, _): (Self::Draft<'_>, Tags<'_>),
+        tagged: (Self::Draft<'_>, Tags<'_>),
         out: &mut BytesMut,
     ) {
+        let (layout, _) = format;
+        let (draft, _) = tagged;
         Self::encode(layout, seq, now, draft, out);
     }
 
@@ -226,7 +229,7 @@ impl Layout {
     /// Whether a journal that is set to `version` continues with this layout. It keeps a later version that a
     /// batch or a tag has needed.
     pub(crate) const fn serves(self, version: u8) -> bool {
-        self.version == version || self.version > version && version >= 2
+        self.version == version || (self.version > version && version >= 2)
     }
 }
 
@@ -269,7 +272,9 @@ impl Links {
     fn join(self, len: usize) -> u32 {
         // `measure` has checked that the length fits.
         let len = u32::try_from(len).unwrap_or(u32::MAX);
-        len | if self.previous { Self::PREVIOUS } else { 0 } | if self.next { Self::NEXT } else { 0 }
+        let previous = if self.previous { Self::PREVIOUS } else { 0 };
+        let next = if self.next { Self::NEXT } else { 0 };
+        len | previous | next
     }
 }
 
@@ -311,7 +316,8 @@ impl Mark {
         salt.is_some() && self.may_belong_to(salt) && self.offset == offset && self.durable_end <= next
     }
 
-    /// Whether the writer of a segment can have made the mark, at any offset. `None` if its salt is unknown.
+    /// Whether the writer of a segment can have made the mark, at any offset. `salt` is the salt of that
+    /// segment, or `None` if it is unknown.
     pub(crate) fn may_belong_to(&self, salt: Option<u64>) -> bool {
         salt.is_none_or(|salt| salt == self.salt) && self.first <= self.durable_end
     }
@@ -470,7 +476,8 @@ pub(crate) fn records_in<F: Framing>(frames: &[u8]) -> impl Iterator<Item = (usi
 pub(crate) fn frames_in<F: Framing>(frames: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let mut next = 0;
     core::iter::from_fn(move || {
-        let (at, rest) = (next, frames.get(next..)?);
+        let at = next;
+        let rest = frames.get(next..)?;
         let Bounds::Len(len) = F::bounds(rest) else { return None };
         next += len;
         Some((at, rest.get(..len)?))
@@ -485,7 +492,8 @@ pub(crate) fn possible_marks<F: Framing>(bytes: &[u8]) -> impl Iterator<Item = (
     // Skip the chunks without the first byte of a mark. This is fast, because `contains` compares many bytes
     // at once.
     let chunks = bytes.chunks(CHUNK).enumerate().filter(move |(_, chunk)| chunk.contains(&first));
-    chunks.flat_map(|(index, chunk)| (index * CHUNK..).take(chunk.len())).filter_map(|at| {
+    let offsets = chunks.flat_map(|(index, chunk)| (index * CHUNK..).take(chunk.len()));
+    offsets.filter_map(|at| {
         let window = bytes.get(at..)?.get(..F::MARK_LEN)?;
         window.starts_with(&F::MARK_START).then_some((at, window))
     })

@@ -86,16 +86,24 @@ impl Framing for RecordFraming {
     }
 
     fn links(frame: &[u8]) -> Links {
-        u32_at(frame, 0).filter(|word| word & MARK_BIT == 0).map_or(Links::NONE, |word| Links::split(word).0)
+        let Some(word) = u32_at(frame, 0) else { return Links::NONE };
+        if word & MARK_BIT != 0 {
+            return Links::NONE;
+        }
+        let (links, _) = Links::split(word);
+        links
     }
 
     fn encode_linked(
-        (_, links): (Layout, Links),
+        format: (Layout, Links),
         seq: Seq,
         _: Timestamp,
-        (draft, _): (&[u8], Tags<'_>),
+        tagged: (&[u8], Tags<'_>),
         out: &mut BytesMut,
     ) {
+        let (_, links) = format;
+        let (draft, _) = tagged;
+
         let length = links.join(draft.len());
         let start = out.len();
         let mut head = [0; PAYLOAD_AT];
@@ -131,8 +139,11 @@ impl Framing for RecordFraming {
 
     fn bounds(prefix: &[u8]) -> Bounds {
         let Some(word) = u32_at(prefix, 0) else { return Bounds::Short };
-        match usize::try_from(Links::split(word).1) {
-            _ if word == MARK_WORD => Bounds::Len(Self::MARK_LEN),
+        if word == MARK_WORD {
+            return Bounds::Len(Self::MARK_LEN);
+        }
+        let (_, length) = Links::split(word);
+        match usize::try_from(length) {
             Ok(length) if length <= PAYLOAD_BYTES_MAX => Bounds::Len(OVERHEAD + length),
             _ => Bounds::Unreadable,
         }

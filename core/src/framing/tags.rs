@@ -74,10 +74,11 @@ impl<'a> Tags<'a> {
     }
 
     pub(super) fn check(self) -> Result<(), DraftError> {
-        match self.iter().count() {
-            ..=TAGS_MAX => self.iter().try_for_each(|tag| check_label("tag", tag, TAG_BYTES_MAX)),
-            count => Err(DraftError::TooManyTags { count, max: TAGS_MAX }),
+        let count = self.iter().count();
+        if count > TAGS_MAX {
+            return Err(DraftError::TooManyTags { count, max: TAGS_MAX });
         }
+        self.iter().try_for_each(|tag| check_label("tag", tag, TAG_BYTES_MAX))
     }
 }
 
@@ -134,8 +135,14 @@ impl OwnedDraft {
         source: impl Into<String>,
         payload: impl Into<Vec<u8>>,
     ) -> Self {
-        let (event_type, source, payload) = (event_type.into(), source.into(), payload.into());
-        Self { domain: 1, event_type, source, tags: String::new(), payload, timestamp: None }
+        Self {
+            domain: 1,
+            event_type: event_type.into(),
+            source: source.into(),
+            tags: String::new(),
+            payload: payload.into(),
+            timestamp: None,
+        }
     }
 
     /// Adds a tag of 1 to 255 bytes without control characters. An event can have 128 tags. The append
@@ -148,7 +155,8 @@ impl OwnedDraft {
 
     pub(crate) fn push_tag(&mut self, tag: &str) {
         self.tags.push(TAG_START);
-        // With another control character in its place, the append refuses the tag instead of storing two.
+        // `TAG_START` inside a tag would divide it into two. Replace it with another control character, so
+        // that the append refuses the tag.
         self.tags.extend(tag.chars().map(|c| if c == TAG_START { '\0' } else { c }));
     }
 
