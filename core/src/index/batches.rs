@@ -24,13 +24,17 @@ impl Batches {
     }
 
     pub(super) fn encode(&self, out: &mut Parts) {
-        Packed::new(self.linked.iter().flat_map(|words| words.iter().copied())).encode(Tier::Batches, out);
+        let words = self.linked.iter().flat_map(|words| words.iter().copied());
+        Packed::new(words).encode(Tier::Batches, out);
     }
 
     /// Reads the bits of a segment with this many records.
     pub(super) fn decode(fields: &mut Fields, records: u64) -> Option<Self> {
-        let words = Packed::decode(Tier::Batches, fields)
-            .filter(|words| words.len() as u64 <= records.div_ceil(64))?;
+        let words = Packed::decode(Tier::Batches, fields)?;
+        if words.len() as u64 > records.div_ceil(64) {
+            return None;
+        }
+
         let mut unpacked = Vec::with_capacity(words.len());
         for block in blocks(0..words.len()) {
             unpacked.extend(words.part(block));

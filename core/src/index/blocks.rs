@@ -32,7 +32,8 @@ impl Blocks {
         let mut left = self.len;
         for mut part in parts.iter().map(|part| &part[..]) {
             while !part.is_empty() {
-                let (taken, rest) = part.split_at(part.len().min(CONTENT_LEN - block.len()));
+                let room = CONTENT_LEN - block.len();
+                let (taken, rest) = part.split_at(part.len().min(room));
                 block.put_slice(taken);
                 left -= taken.len();
                 part = rest;
@@ -73,6 +74,7 @@ impl Blocks {
             }
             content.put_slice(covered);
         }
+
         let content = Bytes::from(content);
         let wanted = content.get(range.start % CONTENT_LEN..)?.get(..range.len())?;
         Some(content.slice_ref(wanted))

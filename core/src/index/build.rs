@@ -60,6 +60,7 @@ impl IndexBuilder {
                 return Err(ReadError::Failed { segment, offset, expected: self.left.start, failure });
             }
         };
+
         let mut rest = &bytes[..];
         self.need = 0;
         while !self.left.is_empty() {
@@ -82,6 +83,7 @@ impl IndexBuilder {
             rest = rest.get(frame_len..).unwrap_or_default();
             self.offset += frame_len as u64;
         }
+
         if self.left.is_empty() && self.is_whole {
             self.index = self.index.packed();
         }
@@ -103,7 +105,8 @@ impl IndexBuilder {
 impl SegmentView {
     /// The events that are not in the index in memory.
     pub(super) fn unindexed(&self) -> Range<Seq> {
-        self.first..Seq::new(self.end.get().saturating_sub(self.events.as_deref().map_or(0, EventIndex::len)))
+        let indexed = self.events.as_deref().map_or(0, EventIndex::len);
+        self.first..Seq::new(self.end.get().saturating_sub(indexed))
     }
 
     /// Identifies the index file, if the first events are indexed only there.
@@ -148,7 +151,9 @@ impl View<EventFraming> {
         }
         let turn = Arc::new(());
         self.builder = Arc::downgrade(&turn);
-        self.segments.back_mut()?.events.get_or_insert_with(|| Arc::new(EventIndex::new(seed)));
+
+        let last = self.segments.back_mut()?;
+        last.events.get_or_insert_with(|| Arc::new(EventIndex::new(seed)));
         let segment = self.segments.iter().rfind(|segment| !segment.is_indexed())?;
         Some(segment.builder(seed, turn))
     }
@@ -170,9 +175,11 @@ impl<F: Framing> View<F> {
             return;
         };
         let mut index = built.index;
-        if segment.events().is_some() || segment.first.until(segment.unindexed().end) != index.len() {
+        let unindexed_len = segment.first.until(segment.unindexed().end);
+        if segment.events().is_some() || unindexed_len != index.len() {
             return;
         }
+
         if let Some(later) = &segment.events {
             index.append(later);
         }

@@ -67,7 +67,9 @@ impl Column {
     pub(super) fn find<'a>(&'a self, text: &[u8], fetched: FromFile<'a>) -> Option<List<'a>> {
         match self {
             Self::Growing(column) => {
-                column.get(column.find(hash(column.seed, text), text)? as usize).map(|(_, list)| list)
+                let id = column.find(hash(column.seed, text), text)?;
+                let (_, list) = column.get(id as usize)?;
+                Some(list)
             }
             Self::Packed(column) => column.find(text, fetched),
         }
@@ -85,10 +87,12 @@ impl Column {
             };
             hashed.push((column, hash));
         }
+
         let mut touched = 0;
         for (column, hash) in &hashed {
             touched ^= column.first_byte_of_bucket(*hash);
         }
+
         let entries: Vec<&[u8]> =
             hashed.iter().filter_map(|(column, hash)| column.candidates(*hash, None)).collect();
         for entries in entries {
@@ -107,7 +111,7 @@ impl Column {
                     let (text, earlier) = column.get(id)?;
                     Some((text, Joined { earlier, later: List::EMPTY, shift: events }))
                 };
-                Arc::new(PackedColumn::new((column.seed, events), &hashes, get))
+                Arc::new(PackedColumn::new(column.seed, events, &hashes, get))
             }
             Self::Packed(column) if column.events == events => Arc::clone(column),
             // Events without tags have followed, and the bytes of an entry depend on the number of events.
@@ -127,6 +131,7 @@ fn join(earlier: &PackedColumn, later: &Column, positions: Range<usize>) -> Arc<
             texts.push(text);
         }
     });
+
     let mut hashes = large::with_capacity(texts.len());
     hashes.extend(texts.iter().map(|text| hash(earlier.seed, text)));
     let get = |id: usize| {
@@ -135,7 +140,7 @@ fn join(earlier: &PackedColumn, later: &Column, positions: Range<usize>) -> Arc<
         let later = later.find(text, None).unwrap_or(List::EMPTY);
         Some((text, Joined { earlier, later, shift: positions.start }))
     };
-    Arc::new(PackedColumn::new((earlier.seed, positions.end), &hashes, get))
+    Arc::new(PackedColumn::new(earlier.seed, positions.end, &hashes, get))
 }
 
 /// A column to which events can be added quickly.
@@ -165,9 +170,10 @@ struct Entry {
 enum Positions {
     /// Adjacent events need no allocation. Most texts are in one event, or in all.
     Run(Range<u32>),
-    /// So many of these positions. A segment has only a few events of most entities.
+    /// A count, and an array that begins with that many positions. Most entities have only a few events in a
+    /// segment.
     Few(u8, [u32; 7]),
-    /// The last position, and all of them. Reading the last one from the list would wait for the memory.
+    /// A copy of the last position, and the list of all. The copy saves a cache miss in `push`.
     Scattered(u32, Vec<u32>),
 }
 
@@ -180,7 +186,10 @@ impl Positions {
             Self::Run(run) => *self = Self::Scattered(at, run.chain([at]).collect()),
             Self::Few(len, few) if few.get(usize::from(*len) - 1) >= Some(&at) => {}
             Self::Few(len, few) => match few.get_mut(usize::from(*len)) {
-                Some(next) => (*len, *next) = (*len + 1, at),
+                Some(next) => {
+                    *len += 1;
+                    *next = at;
+                }
                 None => *self = Self::Scattered(at, few.iter().copied().chain([at]).collect()),
             },
             Self::Scattered(last, _) if *last >= at => {}
@@ -198,20 +207,30 @@ impl Growing {
     }
 
     fn push(&mut self, text: &[u8], at: usize) {
-        let (ending, at) = (ending(text), number(at));
-        let is_it = |(other, id): &&(u64, u32)| *other == ending && self.has_start(*id, text);
-        let id = match self.recent.get(self.slot(ending)).filter(is_it) {
-            Some((_, id)) => *id,
-            None => {
-                let (id, slots) = (self.insert(text, at), (self.entries.len() * 8).next_power_of_two());
-                // A new slot has to be right too.
-                self.recent.resize(slots.min(RECENT_MAX), (ending, id));
-                let slot = self.slot(ending);
-                self.recent.get_mut(slot).into_iter().for_each(|recent| *recent = (ending, id));
+        let ending = ending(text);
+        let at = number(at);
+        let id = match self.recent.get(self.slot(ending)) {
+            Some(&(recent_ending, id)) if recent_ending == ending && self.has_start(id, text) => id,
+            _ => {
+                let id = self.insert(text, at);
+                self.note_recent(ending, id);
                 id
             }
         };
-        self.entries.get_mut(id as usize).into_iter().for_each(|entry| entry.positions.push(at));
+        if let Some(entry) = self.entries.get_mut(id as usize) {
+            entry.positions.push(at);
+        }
+    }
+
+    /// Puts a text into its slot of `recent`, which grows with the number of texts.
+    fn note_recent(&mut self, ending: u64, id: u32) {
+        let slots = (self.entries.len() * 8).next_power_of_two();
+        // Every slot must have the true ending of its text, so the new slots get this text too.
+        self.recent.resize(slots.min(RECENT_MAX), (ending, id));
+        let slot = self.slot(ending);
+        if let Some(recent) = self.recent.get_mut(slot) {
+            *recent = (ending, id);
+        }
     }
 
     /// Adds all events of `later`. Its first event gets the position `first`.
@@ -235,11 +254,14 @@ impl Growing {
         if let Some(id) = self.find(hash, new) {
             return id;
         }
-        let (id, text) = (number(self.entries.len()), self.bytes.len()..self.bytes.len() + new.len());
+
+        let id = number(self.entries.len());
+        let text = self.bytes.len()..self.bytes.len() + new.len();
         large::reserve(&mut self.bytes, new.len());
         large::reserve(&mut self.entries, 1);
         self.bytes.extend_from_slice(new);
         self.entries.push(Entry { text, hash, positions: Positions::Run(at..at) });
+
         let entries = &self.entries;
         self.by_hash.resize_with(TABLES, HashTable::new);
         let table = self.by_hash.get_mut(table_of(hash)).expect("all tables exist");
@@ -257,11 +279,13 @@ impl Growing {
 
     /// Works like `has_text` if the endings are equal. Most texts then need no call to compare memory.
     fn has_start(&self, id: u32, text: &[u8]) -> bool {
-        let known = self.entries.get(id as usize).and_then(|entry| self.bytes.get(entry.text.clone()));
-        known.is_some_and(|known| match text.len() {
+        let Some(entry) = self.entries.get(id as usize) else { return false };
+        let Some(known) = self.bytes.get(entry.text.clone()) else { return false };
+        match text.len() {
+            // The first eight bytes and the ending cover the whole text.
             len @ ..=16 => known.len() == len && known.first_chunk::<8>() == text.first_chunk(),
             _ => known == text,
-        })
+        }
     }
 
     fn get(&self, id: usize) -> Option<(&[u8], List<'_>)> {

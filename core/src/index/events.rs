@@ -57,8 +57,8 @@ pub(crate) struct EventIndex {
 pub(super) fn digest_of(frame: &[u8], offset: u64) -> u64 {
     // The checksum ends the header.
     let checksum = frame.get(..EventFraming::FRAME_LEN_MIN).and_then(<[u8]>::last_chunk);
-    let both =
-        checksum.map_or(0, |checksum| u64::from(u32::from_le_bytes(*checksum))) ^ offset.rotate_left(32);
+    let checksum = checksum.map_or(0, |checksum| u32::from_le_bytes(*checksum));
+    let both = u64::from(checksum) ^ offset.rotate_left(32);
     let mixed = (both ^ both >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed ^ mixed >> 29
 }
@@ -90,7 +90,9 @@ impl EventIndex {
         self.digest = self.digest.wrapping_add(self.last_digest);
         let tags = EventFraming::tags(frame);
         if !tags.is_empty() {
-            tags.iter().for_each(|tag| self.tags.push(tag.as_bytes(), self.offsets.len()));
+            for tag in tags {
+                self.tags.push(tag.as_bytes(), self.offsets.len());
+            }
         }
         self.push(Place { seq: event.seq, offset }, event.source, event.event_type, event.domain);
         self.note_age(event.timestamp, event.seq);
@@ -139,20 +141,26 @@ impl EventIndex {
             "joined indexes are adjacent"
         );
         let positions = self.offsets.len()..self.offsets.len() + later.offsets.len();
-        later.offsets.iter().for_each(|offset| self.offsets.push(offset));
+        for offset in later.offsets.iter() {
+            self.offsets.push(offset);
+        }
         self.digest = self.digest.wrapping_add(later.digest);
-        self.last_digest = if later.len() > 0 { later.last_digest } else { self.last_digest };
+        if later.len() > 0 {
+            self.last_digest = later.last_digest;
+        }
         self.sources.append(&later.sources, positions.clone());
         self.event_types.append(&later.event_types, positions.clone());
         self.domains.append(&later.domains, positions.clone());
         self.tags.append(&later.tags, positions);
         self.has_lost |= later.has_lost;
+
         // An entry also stands for slightly newer events. So keep it, even if it is close to the last one.
         let newest = self.age_times.last().map(u64::cast_signed);
-        later
-            .ages()
-            .filter(|(at, _)| Some(at.as_millis()) > newest)
-            .for_each(|(at, seq)| self.push_age(at, seq));
+        for (at, seq) in later.ages() {
+            if Some(at.as_millis()) > newest {
+                self.push_age(at, seq);
+            }
+        }
         self.earliest = self.earliest.into_iter().chain(later.earliest).min();
     }
 
@@ -241,7 +249,10 @@ impl EventIndex {
 
     /// Returns the first range of events in `from..to` that are only placeholders for lost events.
     pub(crate) fn lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
-        let lost = self.has_lost.then(|| self.event_types.find(LOST_TYPE.as_bytes(), None))??;
+        if !self.has_lost {
+            return None;
+        }
+        let lost = self.event_types.find(LOST_TYPE.as_bytes(), None)?;
         let range = self.range(from, to);
         let lost = lost.within(&range);
         // The positions in a side file may be out of order.
@@ -278,12 +289,16 @@ impl EventIndex {
         // An event less than `AGE_STRIDE_MS` newer than the last entry has no entry of its own. So skip an
         // entry only if it is at least that much earlier than `times.start`.
         let is_earlier = |at: u64| at.cast_signed().saturating_add(AGE_STRIDE_MS) <= times.start.as_millis();
-        let (mut low, mut high) = (0, self.age_times.len());
+        let mut low = 0;
+        let mut high = self.age_times.len();
         while low < high {
             let middle = low.midpoint(high);
             if self.age_times.get(middle).is_some_and(is_earlier) { low = middle + 1 } else { high = middle }
         }
-        (self.earliest? < times.end).then_some(Seq::new(self.age_events.get(low)?))
+        if self.earliest? >= times.end {
+            return None;
+        }
+        self.age_events.get(low).map(Seq::new)
     }
 
     /// Returns the bytes from the event at a position to the next one. The last event reaches up to `end`. Returns
@@ -329,7 +344,12 @@ fn narrow<'a, 't>(
     match found.len_max() {
         0 => return None,
         len if len >= range.len() => {}
-        _ => *item = Some(if let Some(item) = item.take() { item.and(found) } else { found }),
+        _ => {
+            *item = match item.take() {
+                Some(earlier) => Some(earlier.and(found)),
+                None => Some(found),
+            };
+        }
     }
     Some(())
 }
@@ -354,7 +374,8 @@ impl View<EventFraming> {
     /// [`Verify::Quick`](crate::Verify::Quick), the view has only the index of the newest events.
     #[must_use]
     pub fn count_matches(&self, filter: &Filter, from: Seq, to: Seq) -> u64 {
-        let (from, to) = (from.max(self.first()), to.min(self.written_end()));
+        let from = from.max(self.first());
+        let to = to.min(self.written_end());
         if filter.is_all() || from >= to {
             return from.until(to);
         }
@@ -386,13 +407,14 @@ impl View<EventFraming> {
     /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
     #[must_use]
     pub fn first_lost(&self, from: Seq, to: Seq) -> Option<Range<Seq>> {
-        let (from, to) = (from.max(self.first()), to.min(self.written_end()));
-        self.pieces(from, to).find_map(|piece| piece.index.lost(from, to)).inspect(|lost| {
-            debug_assert!(
-                from <= lost.start && lost.start < lost.end && lost.end <= to,
-                "a loss is in the range"
-            );
-        })
+        let from = from.max(self.first());
+        let to = to.min(self.written_end());
+        let lost = self.pieces(from, to).find_map(|piece| piece.index.lost(from, to))?;
+        debug_assert!(
+            from <= lost.start && lost.start < lost.end && lost.end <= to,
+            "a loss is in the range"
+        );
+        Some(lost)
     }
 
     /// Works like [`first_lost`](Self::first_lost), but returns the last range.
@@ -420,15 +442,18 @@ impl View<EventFraming> {
         if self.trimmed() < self.first() && latest_missing.is_none_or(|latest| latest >= oldest) {
             return self.first();
         }
+
         // The index stores a timestamp only if it is larger than all earlier ones. After an event from the
         // future, the ages of the next events are therefore unknown.
         let mut unknown = None;
         for (_, events) in self.indexes(self.first(), self.written_end()) {
             for (at, seq) in events.ages() {
-                match at {
-                    at if at > now => _ = unknown.get_or_insert(seq),
-                    at if at >= oldest => return unknown.unwrap_or(seq).max(self.first()),
-                    _ => unknown = None,
+                if at > now {
+                    unknown = unknown.or(Some(seq));
+                } else if at >= oldest {
+                    return unknown.unwrap_or(seq).max(self.first());
+                } else {
+                    unknown = None;
                 }
             }
         }
@@ -444,7 +469,8 @@ impl View<EventFraming> {
     /// Panics if the view has no index of events [in memory](crate::Verify::Quick).
     #[must_use]
     pub fn first_between(&self, from: Seq, to: Seq, times: &Range<Timestamp>) -> Option<Range<Seq>> {
-        let (from, to) = (from.max(self.first()), to.min(self.written_end()));
+        let from = from.max(self.first());
+        let to = to.min(self.written_end());
         self.indexes(from, to).find_map(|(segment, events)| {
             let first = events.first_between(times)?.max(from);
             let end = segment.end().min(to);
@@ -452,8 +478,8 @@ impl View<EventFraming> {
         })
     }
 
-    /// Loads the memory that a search in `from..to` will need first. The processor waits for many of these loads at
-    /// once, and for those of the search only one after the other.
+    /// Brings the bytes that a search in `from..to` needs first into the processor's cache. Here, many cache
+    /// misses overlap. The search itself would wait for them one after the other.
     pub(crate) fn prefetch(&self, wanted: Wanted<'_>, from: Seq, to: Seq) {
         for (filter, tags) in wanted.items() {
             let Some(text) = tags.first().map(|tag| &**tag).or_else(|| filter.sources().next()) else {
@@ -481,7 +507,7 @@ impl View<EventFraming> {
         self.overlapping(from, to).filter_map(move |segment| {
             // A scan that starts inside a segment has not indexed the events before its start.
             let is_covered = segment.unindexed().end <= from.max(self.first).max(segment.first);
-            let events = segment.events.as_deref().filter(|_| is_covered);
+            let events = if is_covered { segment.events.as_deref() } else { None };
             assert!(events.is_some(), "the view has no index of events");
             Some((segment, events?))
         })

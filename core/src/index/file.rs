@@ -121,6 +121,7 @@ impl Head {
             len = len.checked_add(fields.count()?)?;
             *tier = start..len;
         }
+
         let blocks = Blocks { stamp, len };
         blocks.verify(&(0..HEAD_LEN), file)?;
         let last_offset = fields.number()?;
@@ -188,6 +189,7 @@ impl IndexFile {
         if head.has_lost || stated_len as u64 != file_len {
             return None;
         }
+
         let content = head.blocks.verify(&head.opening(), start)?;
         let mut tiers = head.tiers.clone().map(Section::File);
         *Tier::Batches.of(tiers.each_mut()) = Section::Memory(content.slice(HEAD_LEN..));

@@ -20,7 +20,7 @@ pub type Identify = fn(&[u8]) -> Option<Identity>;
 
 /// An identity, and the position of its event in the segment. The position is big-endian, so that entries
 /// sort as bytes.
-type Entry = [u8; ENTRY_LEN];
+type IdentityEntry = [u8; ENTRY_LEN];
 
 const ENTRY_LEN: usize = 20;
 const CHECKSUM_LEN: usize = 4;
@@ -47,7 +47,8 @@ impl IdentityHead {
     /// Reads the beginning of a file of `len` bytes. Returns `None` unless it has the identities of `events`.
     #[must_use]
     pub fn decode(bytes: &[u8], len: u64, events: Fingerprint) -> Option<Self> {
-        let entries = u32::try_from(bytes.get(Self::LEN - 8..)?.try_get_u64_le().ok()?).ok()?;
+        let stated = bytes.get(Self::LEN - 8..)?.try_get_u64_le().ok()?;
+        let entries = u32::try_from(stated).ok()?;
         let head = Self { events, entries: entries as usize };
         let is_possible = u64::from(entries) <= events.first.until(events.end);
         (is_possible && bytes.starts_with(&head.encode()) && len == head.file_len()).then_some(head)
@@ -97,7 +98,7 @@ fn part(identity: &[u8], count: usize) -> usize {
 }
 
 /// Returns the first event from `from` on that has this identity, among sorted entries.
-fn search(entries: &[Entry], identity: &Identity, events: Fingerprint, from: Seq) -> Option<Seq> {
+fn search(entries: &[IdentityEntry], identity: &Identity, events: Fingerprint, from: Seq) -> Option<Seq> {
     let start = entries.partition_point(|entry| entry.first_chunk() < Some(identity));
     let positions =
         entries.get(start..)?.iter().map_while(|entry| entry.strip_prefix(identity)?.first_chunk());
@@ -115,24 +116,29 @@ pub struct IdentityFilter {
 }
 
 impl IdentityFilter {
-    fn new(head: IdentityHead, entries: &[Entry]) -> Self {
+    fn new(head: IdentityHead, entries: &[IdentityEntry]) -> Self {
         debug_assert!(entries.is_sorted(), "a search needs sorted entries");
         debug_assert!(
             entries.len() as u64 <= head.events.first.until(head.events.end),
             "an event has one identity"
         );
+
         let mut bytes = Vec::with_capacity(head.filter_end());
         bytes.extend(head.encode());
         for bucket in 0..head.buckets() {
             let end = entries.partition_point(|entry| part(entry, head.buckets()) <= bucket);
             bytes.put_u32_le(u32::try_from(end).unwrap_or(u32::MAX));
         }
+
         bytes.resize(head.filter_end() - CHECKSUM_LEN, 0);
-        for (at, bit) in
-            entries.iter().filter_map(|entry| entry.first_chunk()).flat_map(|it| Self::bits(head, it))
-        {
-            bytes.get_mut(at).into_iter().for_each(|byte| *byte |= bit);
+        for identity in entries.iter().filter_map(|entry| entry.first_chunk()) {
+            for (at, bit) in Self::bits(head, identity) {
+                if let Some(byte) = bytes.get_mut(at) {
+                    *byte |= bit;
+                }
+            }
         }
+
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         Self { head, bytes }
     }
@@ -169,7 +175,8 @@ impl IdentityFilter {
             let end = self.bytes.get(IdentityHead::LEN + 4 * bucket..).and_then(<[u8]>::first_chunk);
             end.map_or(0, |end| u32::from_le_bytes(*end) as usize).min(self.head.entries)
         };
-        bucket.checked_sub(1).map_or(0, end)..end(bucket)
+        let start = bucket.checked_sub(1).map_or(0, end);
+        start..end(bucket)
     }
 
     /// Returns the offset and the length of the bytes that [`find`](Self::find) needs.
@@ -185,9 +192,15 @@ impl IdentityFilter {
     #[must_use]
     pub fn find(&self, identity: &Identity, bytes: &[u8], from: Seq) -> Option<Option<Seq>> {
         let (entries, checksum) = bytes.split_last_chunk()?;
-        let is_valid = bytes.len() == self.bucket(identity).1
-            && *checksum == self.head.checksum(part(identity, self.head.buckets()), entries);
-        is_valid.then(|| search(entries.as_chunks().0, identity, self.head.events, from))
+        let (_, len) = self.bucket(identity);
+        let bucket = part(identity, self.head.buckets());
+        let is_valid = bytes.len() == len && *checksum == self.head.checksum(bucket, entries);
+        if !is_valid {
+            return None;
+        }
+
+        let (entries, _) = entries.as_chunks();
+        Some(search(entries, identity, self.head.events, from))
     }
 }
 
@@ -195,7 +208,7 @@ impl IdentityFilter {
 #[derive(Debug)]
 pub struct IdentityTable {
     filter: IdentityFilter,
-    entries: Vec<Entry>,
+    entries: Vec<IdentityEntry>,
     /// Whether these are the identities of the very events that the head names.
     is_whole: bool,
     has_skipped: bool,
@@ -223,13 +236,16 @@ impl IdentityTable {
     /// Returns the length of the file, and its parts. Returns `None` if an event could not be read, because the
     /// file would still lack that event after a repair of the segment.
     pub fn encode(&self) -> Option<(u64, impl Iterator<Item = Vec<u8>>)> {
+        if !self.is_whole {
+            return None;
+        }
         let head = self.filter.head;
+        let filter = core::iter::once_with(|| self.filter.bytes.clone());
         let buckets = (0..head.buckets()).map(move |bucket| {
             let entries = self.entries.get(self.filter.entries_of(bucket)).unwrap_or_default().as_flattened();
             [entries, &head.checksum(bucket, entries)].concat()
         });
-        self.is_whole
-            .then(|| (head.file_len(), core::iter::once_with(|| self.filter.bytes.clone()).chain(buckets)))
+        Some((head.file_len(), filter.chain(buckets)))
     }
 }
 
@@ -243,11 +259,12 @@ pub struct IdentityBuilder {
     /// The digest of the events that were read.
     digest: u64,
     has_skipped: bool,
-    entries: Vec<Entry>,
+    entries: Vec<IdentityEntry>,
 }
 
 impl IdentityBuilder {
-    /// Starts to read `events`, which are the first ones of an indexed `segment`. A removed one has none.
+    /// Starts to read `events`, which are the first ones of an indexed `segment`. Pass `None` for a removed
+    /// segment, of which nothing is read.
     #[must_use]
     pub fn new(segment: Option<SegmentView>, events: Fingerprint, identify: Identify) -> Self {
         let next = if segment.is_some() { events.first } else { events.end };
@@ -267,9 +284,12 @@ impl IdentityBuilder {
     /// Returns the bytes to pass to [`handle_read`](Self::handle_read). `None` if all events are read.
     #[must_use]
     pub fn next_read(&self) -> Option<ReadRequest> {
-        let [offset, first_end, end] =
-            [self.next, self.next.next(), self.events.end].map(|seq| self.segment.end_before(seq));
-        let end = end.min(first_end.max(offset.saturating_add(ReadRequest::LEN_MAX as u64)));
+        let offset = self.segment.end_before(self.next);
+        let first_end = self.segment.end_before(self.next.next());
+        let last_end = self.segment.end_before(self.events.end);
+        // The read covers its first event, even if that is longer than the usual limit.
+        let end_max = first_end.max(offset.saturating_add(ReadRequest::LEN_MAX as u64));
+        let end = last_end.min(end_max);
         let len = usize::try_from(end.saturating_sub(offset)).ok()?;
         (self.next < self.events.end).then_some(ReadRequest { segment: self.segment.id, offset, len })
     }
@@ -286,6 +306,7 @@ impl IdentityBuilder {
             Err(failure) if failure.shortage().is_none() => &[],
             Err(failure) => return Err(ReadError::Failed { segment, offset, expected: self.next, failure }),
         };
+
         let mut start = offset;
         while self.next < self.events.end {
             let end = self.segment.end_before(self.next.next());
@@ -294,7 +315,8 @@ impl IdentityBuilder {
             }
             let at = usize::try_from(start.saturating_sub(offset)).unwrap_or(usize::MAX);
             self.add(bytes.get(at..).unwrap_or_default(), start);
-            (self.next, start) = (self.next.next(), end);
+            self.next = self.next.next();
+            start = end;
         }
         Ok(())
     }
@@ -321,15 +343,14 @@ impl IdentityBuilder {
     /// Returns the identities of the events that were read.
     #[must_use]
     pub fn finish(mut self) -> IdentityTable {
-        // The first comparison is one of two numbers, which is faster than one of bytes.
+        // Compare the first eight bytes as a number first, which is faster than comparing all bytes.
         self.entries.sort_unstable_by(|one, other| {
             part(one, usize::MAX).cmp(&part(other, usize::MAX)).then_with(|| one.cmp(other))
         });
         self.entries.shrink_to_fit();
-        let filter = IdentityFilter::new(
-            IdentityHead { events: self.events, entries: self.entries.len() },
-            &self.entries,
-        );
+
+        let head = IdentityHead { events: self.events, entries: self.entries.len() };
+        let filter = IdentityFilter::new(head, &self.entries);
         IdentityTable {
             filter,
             entries: self.entries,

@@ -24,8 +24,8 @@ pub struct TierLoad {
 }
 
 impl TierLoad {
-    /// A journal loads one tier whenever its searches have made this many reads, which take about as long. So a short
-    /// program loads nothing, and a long one soon has what it may keep.
+    /// A journal loads one more tier each time its searches have made this many reads. These reads take about as
+    /// long as the load. So a short program loads nothing, and a long one soon fills the memory that it may use.
     pub const AFTER_READS: u64 = 512;
 
     /// Returns the bytes of the index file to pass to [`handle_read`](Self::handle_read).
@@ -98,8 +98,11 @@ impl<F: Framing> View<F> {
 
     /// Drops the indexes in memory that a file can replace.
     ///
-    /// A condition is searched in a copy of the sealed segments, and later checked against the newer events under the
-    /// journal's lock, where no file can be read. So the indexes of those events stay while such a copy exists.
+    /// The index of a segment stays while a copy of the sealed segments lacks some of its events:
+    ///
+    /// 1. A condition is searched in that copy, without the journal's lock.
+    /// 2. Meanwhile, a newer segment is sealed and gets its index file.
+    /// 3. The condition is checked against the newer events under the lock, where no file can be read.
     fn release_indexes(&mut self) {
         let copies = self.copies.iter().filter_map(Weak::upgrade);
         let needed_from = copies.map(|copy| copy.written_end).min().unwrap_or(self.written_end);

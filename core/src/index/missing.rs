@@ -36,12 +36,13 @@ pub(crate) fn covers(ranges: &[Range<Seq>], events: &Range<Seq>) -> bool {
     candidate.is_some_and(|range| range.start <= events.start && events.end <= range.end)
 }
 
-/// Fails if a range has one of the numbers from which the newest events were lost.
+/// Fails if a range contains one of the `reused` numbers. At each of them, the newest events were lost, and new
+/// events have taken their numbers.
 pub(crate) fn check_reused(reused: impl Iterator<Item = Seq>, range: &Range<Seq>) -> Result<(), ReadError> {
-    reused
-        .filter(|from| range.contains(from))
-        .min()
-        .map_or(Ok(()), |from| Err(ReadError::Unaccepted { from }))
+    match reused.filter(|from| range.contains(from)).min() {
+        Some(from) => Err(ReadError::Unaccepted { from }),
+        None => Ok(()),
+    }
 }
 
 impl<F: Framing> View<F> {
@@ -76,10 +77,13 @@ impl View<EventFraming> {
     /// Returns the trimmed or lost events that are nearest to one end of a range. The view needs an index.
     pub(crate) fn absence(&self, range: Range<Seq>, end: SelectionEnd, trims: Trims) -> Option<Absence> {
         let Range { start: from, end: to } = range;
-        let trimmed = self.check_retained(from).err().filter(|_| from < to).map(|error| Absence {
-            events: from..self.first.min(to),
-            error: (trims == Trims::Reported).then_some(error),
-        });
+        let trimmed = match self.check_retained(from) {
+            Err(error) if from < to => Some(Absence {
+                events: from..self.first.min(to),
+                error: (trims == Trims::Reported).then_some(error),
+            }),
+            _ => None,
+        };
         let lost = |events: Range<Seq>| {
             let error = ReadError::Lost { from: events.start, to: events.end.previous() };
             Absence { error: (!self.is_accepted(&events)).then_some(error), events }
@@ -94,7 +98,7 @@ impl View<EventFraming> {
     pub(crate) fn unknown(&self, range: Range<Seq>) -> impl Iterator<Item = Range<Seq>> {
         let next = move |from| self.absence(from..range.end, SelectionEnd::Oldest, Trims::Reported);
         let all = core::iter::successors(next(range.start), move |absence| next(absence.events.end));
-        all.filter_map(|absence| absence.error.map(|_| absence.events))
+        all.filter(|absence| absence.error.is_some()).map(|absence| absence.events)
     }
 
     /// Whether a written event in a range matches or may have matched, or only an index file could rule that out.
@@ -115,12 +119,12 @@ impl View<EventFraming> {
     #[must_use]
     pub fn all_lost(&self) -> Vec<Range<Seq>> {
         let mut all: Vec<Range<Seq>> = Vec::new();
-        while let Some(lost) =
-            self.first_lost(all.last().map_or(self.first, |last| last.end), self.written_end)
-        {
-            match all.last_mut().filter(|last| last.end == lost.start) {
-                Some(last) => last.end = lost.end,
-                None => all.push(lost),
+        let mut from = self.first;
+        while let Some(lost) = self.first_lost(from, self.written_end) {
+            from = lost.end;
+            match all.last_mut() {
+                Some(last) if last.end == lost.start => last.end = lost.end,
+                _ => all.push(lost),
             }
         }
         all

@@ -162,7 +162,7 @@ impl<F: Framing> View<F> {
 
     /// Returns the oldest segment, unless it is the only one.
     pub(crate) fn oldest_sealed(&self) -> Option<&SegmentView> {
-        self.segments.front().filter(|_| self.segments.len() > 1)
+        if self.segments.len() > 1 { self.segments.front() } else { None }
     }
 
     pub(crate) fn push(&mut self, segment: SegmentView) {
@@ -173,7 +173,7 @@ impl<F: Framing> View<F> {
 
     pub(crate) fn pop_oldest(&mut self) {
         debug_assert!(
-            self.oldest_sealed().is_some_and(|it| it.end <= self.first),
+            self.oldest_sealed().is_some_and(|oldest| oldest.end <= self.first),
             "retained records stay in the view"
         );
         self.sealed = None;
@@ -199,6 +199,7 @@ impl<F: Framing> View<F> {
             end = last.unindexed().end;
             segments.push_back(SegmentView { end, events: None, ..last.clone() });
         }
+
         let copy = Arc::new(Self { segments, ..Self::empty(end) }.with_trimmed());
         self.copies.retain(|copy| copy.strong_count() > 0);
         self.copies.push(Arc::downgrade(&copy));
@@ -226,7 +227,8 @@ impl<F: Framing> View<F> {
 
     pub(crate) fn set_first(&mut self, first: Seq) {
         assert!(first >= self.first, "the start of the journal never moves back");
-        (self.first, self.trimmed) = (first, first);
+        self.first = first;
+        self.trimmed = first;
     }
 
     /// The number before which all records were trimmed. Those from it to [`first`](Self::first) are missing.
@@ -248,21 +250,22 @@ impl<F: Framing> View<F> {
     /// Sets the number before which all records were trimmed. Only durable records can have been trimmed.
     pub(crate) fn set_trimmed(&mut self, trimmed: Seq) {
         assert!(trimmed <= self.written_end, "only existing records are trimmed");
-        (self.trimmed, self.first, self.durable_end) = (
-            trimmed,
-            self.segments.front().map_or(self.first, SegmentView::first).max(trimmed),
-            self.durable_end.max(trimmed),
-        );
+        let oldest = self.segments.front().map_or(self.first, SegmentView::first);
+        self.trimmed = trimmed;
+        self.first = oldest.max(trimmed);
+        self.durable_end = self.durable_end.max(trimmed);
     }
 
     /// Returns the size in bytes of the records from `seq` on. Without an index, it counts whole segments.
     #[doc(hidden)]
     #[must_use]
     pub fn bytes_since(&self, seq: Seq) -> u64 {
-        let later = self.segments.iter().filter(|segment| segment.end > seq);
-        later
-            .map(|segment| segment.bytes - segment.event_at(seq).filter(|_| seq > segment.first).unwrap_or(0))
-            .sum()
+        let mut bytes = 0;
+        for segment in self.segments.iter().filter(|segment| segment.end > seq) {
+            let start = if seq > segment.first { segment.event_at(seq).unwrap_or(0) } else { 0 };
+            bytes += segment.bytes - start;
+        }
+        bytes
     }
 
     /// Returns the oldest retained record that fits into `bytes` together with all later ones.
@@ -274,7 +277,8 @@ impl<F: Framing> View<F> {
 
     /// Returns the oldest retained record that `fits`. All later ones must fit too.
     pub(crate) fn first_that(&self, fits: impl Fn(Seq) -> bool) -> Seq {
-        let (mut low, mut high) = (self.first.get(), self.written_end.get());
+        let mut low = self.first.get();
+        let mut high = self.written_end.get();
         while low < high {
             let middle = low + (high - low) / 2;
             if fits(Seq::new(middle)) { high = middle } else { low = middle + 1 }
@@ -397,7 +401,10 @@ impl SegmentView {
 
     /// Returns the number and offset of the last record at or before `seq` whose offset is known.
     pub(crate) fn seek(&self, seq: Seq) -> Option<(Seq, u64)> {
-        self.event_at(seq).map(|offset| (seq, offset)).or_else(|| self.index.seek(seq))
+        match self.event_at(seq) {
+            Some(offset) => Some((seq, offset)),
+            None => self.index.seek(seq),
+        }
     }
 
     /// Returns the offset of an event. `None` if events are not indexed.
@@ -408,7 +415,7 @@ impl SegmentView {
 
     /// The index of the events, if there is a complete one in memory.
     pub(crate) fn events(&self) -> Option<&EventIndex> {
-        self.events.as_deref().filter(|_| self.unindexed().is_empty())
+        if self.unindexed().is_empty() { self.events.as_deref() } else { None }
     }
 
     /// Adds the events in `frames` to the index, if there is one. `frames` contains verified records and
@@ -434,7 +441,9 @@ impl SegmentView {
     /// Sets the exclusive end of the records, and the size of the segment in bytes.
     pub(crate) fn extend(&mut self, end: Seq, bytes: u64) {
         debug_assert!(end >= self.end && bytes >= self.bytes, "a segment only grows");
-        self.events.iter().for_each(|events| events.assert_continues_with(end));
+        if let Some(events) = &self.events {
+            events.assert_continues_with(end);
+        }
         self.end = end;
         self.bytes = bytes;
     }

@@ -96,29 +96,37 @@ struct Line {
 }
 
 impl Line {
-    /// Returns the line with this rise that no number is below.
+    const ZERO: Self = Self { base: 0, rise: 0, start: 0, width: 0 };
+
+    /// Returns the highest line with this rise that lies at or below all numbers.
     fn below(numbers: &[u64], rise: u64) -> Self {
-        let mut line = Self { base: 0, rise, start: 0, width: 0 };
+        let slope = Self { rise, ..Self::ZERO };
         let first = numbers.first().copied().unwrap_or(0);
-        let distances = numbers
-            .iter()
-            .enumerate()
-            .map(|(at, number)| number.wrapping_sub(first).wrapping_sub(line.height(at)).cast_signed());
-        let (low, high) = distances.fold((0, 0), |(low, high), next| (next.min(low), next.max(high)));
-        let width = u8::try_from(u64::BITS - high.abs_diff(low).leading_zeros()).unwrap_or(u8::MAX);
-        (line.base, line.width) =
-            (first.wrapping_add_signed(low), if width > WIDTH_MAX { 64 } else { width });
-        line
+        let mut low: i64 = 0;
+        let mut high: i64 = 0;
+        for (at, number) in numbers.iter().enumerate() {
+            let distance = number.wrapping_sub(first).wrapping_sub(slope.height(at)).cast_signed();
+            low = low.min(distance);
+            high = high.max(distance);
+        }
+
+        let needed = u8::try_from(u64::BITS - high.abs_diff(low).leading_zeros()).unwrap_or(u8::MAX);
+        let width = if needed > WIDTH_MAX { 64 } else { needed };
+        Self { base: first.wrapping_add_signed(low), width, ..slope }
     }
 
+    /// Returns a flat line, or a rising one if the distances from it take fewer bits.
     fn fit(numbers: &[u64]) -> Self {
         let flat = Self::below(numbers, 0);
-        let (Some(first), Some(last), 1..) = (numbers.first(), numbers.last(), flat.width) else {
+        if flat.width == 0 {
             return flat;
-        };
-        let rise =
-            last.saturating_sub(*first).saturating_mul(BLOCK as u64) / (numbers.len() as u64 - 1).max(1);
-        Some(Self::below(numbers, rise)).filter(|rising| rising.width < flat.width).unwrap_or(flat)
+        }
+        let (Some(first), Some(last)) = (numbers.first(), numbers.last()) else { return flat };
+
+        let steps = (numbers.len() as u64 - 1).max(1);
+        let rise = last.saturating_sub(*first).saturating_mul(BLOCK as u64) / steps;
+        let rising = Self::below(numbers, rise);
+        if rising.width < flat.width { rising } else { flat }
     }
 
     const fn height(self, at: usize) -> u64 {
@@ -134,7 +142,8 @@ impl Line {
         let start = (self.start as usize).saturating_add(bit / 8);
         let word = bits.get(start, 8, fetched).and_then(<[u8]>::first_chunk);
         let mask = u64::MAX.checked_shr(64u32.saturating_sub(self.width.into())).unwrap_or(0);
-        self.height(at).wrapping_add(word.map_or(0, |word| u64::from_le_bytes(*word) >> (bit % 8) & mask))
+        let distance = word.map_or(0, |word| (u64::from_le_bytes(*word) >> (bit % 8)) & mask);
+        self.height(at).wrapping_add(distance)
     }
 
     fn write(self, numbers: &[u64], lines: &mut Vec<u8>, bits: &mut Vec<u8>) {
@@ -143,15 +152,22 @@ impl Line {
         // The offset cannot overflow: the numbers of a segment with 4 GiB of distances would not fit in memory.
         lines.put_u32_le(u32::try_from(bits.len()).unwrap_or(u32::MAX));
         lines.put_u8(self.width);
-        let (mut waiting, mut count) = (0u128, 0u8);
-        for (at, number) in numbers.iter().enumerate().filter(|_| self.width > 0) {
+        if self.width == 0 {
+            return;
+        }
+
+        // The lowest `count` bits of `waiting` are not written yet.
+        let mut waiting = 0u128;
+        let mut count = 0u8;
+        for (at, number) in numbers.iter().enumerate() {
             let distance = u128::from(number.wrapping_sub(self.height(at)));
             debug_assert_eq!(distance >> self.width, 0, "each distance fits its bits");
             waiting |= distance << count;
             count += self.width;
             if count >= 64 {
-                bits.extend_from_slice(waiting.to_le_bytes().split_at(8).0);
-                (waiting, count) = (waiting >> 64, count - 64);
+                bits.extend_from_slice(&waiting.to_le_bytes()[..8]);
+                waiting >>= 64;
+                count -= 64;
             }
         }
         bits.extend(waiting.to_le_bytes().into_iter().take(count.div_ceil(8).into()));
@@ -160,8 +176,10 @@ impl Line {
 
 impl Packed {
     pub(super) fn new(mut numbers: impl Iterator<Item = u64>) -> Self {
-        let (mut len, mut lines, mut bits, mut block) =
-            (0, Vec::new(), Vec::new(), Vec::with_capacity(BLOCK));
+        let mut len = 0;
+        let mut lines = Vec::new();
+        let mut bits = Vec::new();
+        let mut block = Vec::with_capacity(BLOCK);
         loop {
             block.clear();
             block.extend(numbers.by_ref().take(BLOCK));
@@ -171,7 +189,10 @@ impl Packed {
             Line::fit(&block).write(&block, &mut lines, &mut bits);
             len += block.len();
         }
-        bits.resize(if bits.is_empty() { 0 } else { bits.len() + 7 }, 0);
+
+        if !bits.is_empty() {
+            bits.resize(bits.len() + 7, 0);
+        }
         Self { len, lines: lines.into(), bits: bits.into() }
     }
 
@@ -185,18 +206,24 @@ impl Packed {
 
     /// Iterates over the numbers of a range that is in one block.
     pub(super) fn part(&self, range: Range<usize>) -> impl Iterator<Item = u64> {
-        let line = self.line(range.start, None);
-        let (line, end) =
-            (line.unwrap_or(Line { base: 0, rise: 0, start: 0, width: 0 }), range.end.min(self.len));
+        let line = self.line(range.start, None).unwrap_or(Line::ZERO);
+        let end = range.end.min(self.len);
         (range.start..end).map(move |at| line.number(&self.bits, at % BLOCK, None))
     }
 
     fn line(&self, at: usize, fetched: FromFile<'_>) -> Option<Line> {
         let bytes: &[u8; LINE_LEN] =
             self.lines.get(at / BLOCK * LINE_LEN, LINE_LEN, fetched)?.first_chunk()?;
+        if at >= self.len {
+            return None;
+        }
+
         let mut fields = &bytes[..];
-        let (base, rise) = (fields.get_u64_le(), fields.get_u64_le());
-        (at < self.len).then(|| Line { base, rise, start: fields.get_u32_le(), width: fields.get_u8() })
+        let base = fields.get_u64_le();
+        let rise = fields.get_u64_le();
+        let start = fields.get_u32_le();
+        let width = fields.get_u8();
+        Some(Line { base, rise, start, width })
     }
 
     pub(super) fn encode(&self, tier: Tier, out: &mut Parts) {
@@ -207,8 +234,10 @@ impl Packed {
 
     pub(super) fn decode(tier: Tier, fields: &mut Fields) -> Option<Self> {
         let len = fields.count()?;
-        let lines = fields.section_of_known_len(tier, len.div_ceil(BLOCK).checked_mul(LINE_LEN)?)?;
-        Some(Self { len, lines, bits: fields.section(tier)? })
+        let lines_len = len.div_ceil(BLOCK).checked_mul(LINE_LEN)?;
+        let lines = fields.section_of_known_len(tier, lines_len)?;
+        let bits = fields.section(tier)?;
+        Some(Self { len, lines, bits })
     }
 }
 

@@ -1,7 +1,7 @@
 //! A [`Column`](super::column::Column) that no longer grows. Its bytes are the same in memory and in a file.
 //!
-//! A load asks every segment for its texts, and waits mostly for the memory. So one look at a bucket rules out
-//! nearly every absent text, and a rare text has its positions next to it.
+//! Loading an entity looks up its texts in every segment, and spends most of its time on cache misses. To keep
+//! these few, one look at a bucket rules out nearly every absent text, and a rare text has its positions next to it.
 
 use alloc::vec::Vec;
 
@@ -39,7 +39,8 @@ pub(super) struct PackedColumn {
 impl PackedColumn {
     /// `get` returns the text that has the hash at an index of `hashes`, and its events.
     pub(super) fn new<'a>(
-        (seed, events): (u64, usize),
+        seed: u64,
+        events: usize,
         hashes: &[u64],
         get: impl Fn(usize) -> Option<(&'a [u8], Joined<'a>)>,
     ) -> Self {
@@ -49,7 +50,8 @@ impl PackedColumn {
         let mut positions = Vec::new();
         let mut start = 0;
         for end in ends {
-            let ids = sorted.get(core::mem::replace(&mut start, end)..end).unwrap_or_default();
+            let ids = sorted.get(start..end).unwrap_or_default();
+            start = end;
             let own_hashes = ids.iter().filter_map(|id| hashes.get(*id as usize));
             buckets.put_u64_le(own_hashes.fold(0, |all, hash| all | bits(*hash)));
             buckets.put_u64_le(entries.len() as u64);
@@ -59,8 +61,14 @@ impl PackedColumn {
                 put_list(&list, events, &mut entries, &mut positions);
             }
         }
-        let [buckets, entries] = [buckets, entries].map(Section::from);
-        Self { seed, events, buckets, entries, positions: Packed::new(positions.into_iter().map(u64::from)) }
+
+        Self {
+            seed,
+            events,
+            buckets: buckets.into(),
+            entries: entries.into(),
+            positions: Packed::new(positions.into_iter().map(u64::from)),
+        }
     }
 
     /// Returns the events that have a text.
@@ -85,7 +93,7 @@ impl PackedColumn {
         self.buckets.get(self.bucket_at(hash), 1, None).and_then(<[u8]>::first).copied().unwrap_or(0)
     }
 
-    /// Returns the entries among which a text with this hash is. `None` if the column certainly lacks it.
+    /// Returns the entries that may contain a text with this hash. `None` if the column certainly lacks it.
     pub(super) fn candidates<'a>(&'a self, hash: u64, fetched: FromFile<'a>) -> Option<&'a [u8]> {
         let field = |at: usize| self.buckets.get(at, 8, fetched)?.try_get_u64_le().ok();
         let first_entry = |bucket: usize| usize::try_from(field(bucket + 8)?).ok();
@@ -110,17 +118,21 @@ impl PackedColumn {
             len => len.into(),
         };
         let text = rest.split_off(..len.into())?;
+
         let list = match rest.try_get_u8().ok()? {
             0 => List::new(Stored::Run, 0..self.events),
             LONG => {
                 let start = usize::try_from(rest.try_get_u64_le().ok()?).ok()?;
-                let end = start.checked_add(rest.try_get_u32_le().ok()? as usize)?;
+                let count = rest.try_get_u32_le().ok()?;
+                let end = start.checked_add(count as usize)?;
                 let end = end.min(self.positions.len()).max(start);
                 List::new(Stored::Packed(&self.positions, fetched), start..end)
             }
             count => {
-                let (count, width) = (usize::from(count), width(self.events));
-                List::new(Stored::Inline(rest.split_off(..count * width)?, width), 0..count)
+                let count = usize::from(count);
+                let width = width(self.events);
+                let bytes = rest.split_off(..count * width)?;
+                List::new(Stored::Inline(bytes, width), 0..count)
             }
         };
         Some((text, list))
@@ -145,7 +157,7 @@ fn put_text(text: &[u8], entries: &mut Vec<u8>) {
     let short = u8::try_from(text.len()).unwrap_or(LONG);
     entries.put_u8(short);
     if short == LONG {
-        // A frame has the length of the text in as many bytes.
+        // The length fits, because a frame stores it in two bytes too.
         entries.put_u16_le(u16::try_from(text.len()).unwrap_or(u16::MAX));
     }
     entries.put_slice(text);
@@ -156,7 +168,9 @@ fn put_list(list: &Joined<'_>, events: usize, entries: &mut Vec<u8>, positions: 
         _ if list.len() == events => entries.put_u8(0),
         Ok(count @ 1..=INLINE_MAX) => {
             entries.put_u8(count);
-            list.iter().for_each(|at| entries.put_uint_le(at as u64, width(events)));
+            for at in list.iter() {
+                entries.put_uint_le(at as u64, width(events));
+            }
         }
         _ => {
             entries.put_u8(LONG);
@@ -187,10 +201,23 @@ fn sort_into_buckets(hashes: &[u64]) -> (Vec<usize>, Vec<u32>) {
     let buckets = hashes.len().div_ceil(BUCKET_TEXTS);
     let mut next = large::zeros(buckets);
     let mut sorted = large::zeros(hashes.len());
+
+    // Count the texts of each bucket.
     for hash in hashes {
-        next.get_mut(bucket(*hash, buckets)).into_iter().for_each(|count| *count += 1);
+        if let Some(count) = next.get_mut(bucket(*hash, buckets)) {
+            *count += 1;
+        }
     }
-    next.iter_mut().fold(0, |start: usize, count| start + core::mem::replace(count, start));
+
+    // Replace each count with the start of its bucket.
+    let mut start: usize = 0;
+    for slot in &mut next {
+        let count = *slot;
+        *slot = start;
+        start += count;
+    }
+
+    // Fill the buckets. This moves each start to the end of its bucket.
     for (id, hash) in hashes.iter().enumerate() {
         let Some(at) = next.get_mut(bucket(*hash, buckets)) else { continue };
         if let Some(place) = sorted.get_mut(*at) {
@@ -198,6 +225,7 @@ fn sort_into_buckets(hashes: &[u64]) -> (Vec<usize>, Vec<u32>) {
         }
         *at += 1;
     }
+
     let bucket_of = |id: &u32| hashes.get(*id as usize).map(|hash| bucket(*hash, buckets));
     debug_assert!(sorted.is_sorted_by_key(bucket_of), "each text is in its bucket");
     (next, sorted)

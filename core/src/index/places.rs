@@ -61,7 +61,8 @@ impl ReadSpan {
         let mut allowed = cost(start, end);
         for (event, offset, event_end) in events {
             allowed += cost(offset, event_end);
-            if end.max(event_end) - start.min(offset) > allowed.min(self.bytes_max) {
+            let read_len = end.max(event_end) - start.min(offset);
+            if read_len > allowed.min(self.bytes_max) {
                 break;
             }
             last = event;
@@ -73,16 +74,21 @@ impl ReadSpan {
 impl SegmentView {
     /// Returns the lowest known offset at which all records before `seq` have ended.
     pub(crate) fn end_before(&self, seq: Seq) -> u64 {
+        if let Some(events) = &self.events
+            && let Some(offset) = events.end_before(seq)
+        {
+            return offset;
+        }
         let points = &self.index.points;
-        let point = || points.get(points.partition_point(|(at, _)| *at < seq)).map(|(_, offset)| *offset);
-        self.events.as_ref().and_then(|events| events.end_before(seq)).or_else(point).unwrap_or(self.bytes)
+        let next = points.partition_point(|(at, _)| *at < seq);
+        points.get(next).map_or(self.bytes, |(_, offset)| *offset)
     }
 }
 
 impl<F: Framing> View<F> {
     /// Returns the frames of a commit. If events are indexed, they begin with the event `seq`.
     pub(crate) fn tail_frames(&self, commit: &TailCommit, seq: Seq) -> Bytes {
-        let start = (seq > commit.first).then(|| self.position_in(commit, seq)).flatten();
+        let start = if seq > commit.first { self.position_in(commit, seq) } else { None };
         commit.frames.slice(start.unwrap_or(0)..)
     }
 
@@ -93,7 +99,8 @@ impl<F: Framing> View<F> {
         let Bounds::Len(len) = F::bounds(&commit.frames) else { return None };
         // A commit can begin with one mark.
         let mark = if F::decode(commit.frames.get(..len)?).is_some() { 0 } else { len };
-        Some(mark + usize::try_from(distance).ok()?).filter(|position| *position < commit.frames.len())
+        let position = mark + usize::try_from(distance).ok()?;
+        (position < commit.frames.len()).then_some(position)
     }
 }
 
@@ -107,7 +114,7 @@ impl View<EventFraming> {
         self.matches(query.into(), from, to).map(|found| found.seq)
     }
 
-    /// Returns the part of a range that a short search covers, from its start or else from its end.
+    /// Returns the part of a range that a short search covers: its end if `is_back`, and otherwise its start.
     pub(crate) fn short_search(&self, wanted: Wanted<'_>, range: Range<Seq>, is_back: bool) -> Range<Seq> {
         let Range { start: from, end: to } = range;
         let steps = |(_, events): (_, &EventIndex)| events.steps_max(wanted, from, to) as u64;
@@ -128,7 +135,8 @@ impl View<EventFraming> {
         from: Seq,
         to: Seq,
     ) -> impl DoubleEndedIterator<Item = Extent<'a>> {
-        let (from, to) = (from.max(self.first), to.min(self.written_end));
+        let from = from.max(self.first);
+        let to = to.min(self.written_end);
         self.indexes(from, to).flat_map(move |(segment, events)| {
             let matches = events.matches(wanted, from, to);
             matches.map(move |place| {
@@ -157,8 +165,9 @@ impl View<EventFraming> {
         let limit = self.segment_of(first).map_or(limit, |segment| segment.end.min(limit));
         let matches = self.matches(wanted, first, limit).map(|found| (found.seq, found.offset, found.end()));
         let end = span.last_of(matches).unwrap_or(first).next();
-        self.matches(wanted, end, self.batch_end(end).min(limit))
-            .next_back()
-            .map_or(end, |last| last.seq.next())
+
+        let batch_end = self.batch_end(end).min(limit);
+        let last_in_batch = self.matches(wanted, end, batch_end).next_back();
+        last_in_batch.map_or(end, |last| last.seq.next())
     }
 }

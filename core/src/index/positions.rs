@@ -6,6 +6,7 @@ use core::ops::Range;
 
 use super::numbers::Packed;
 use super::sections::FromFile;
+use crate::SelectionEnd;
 
 /// Where the positions of a [`List`] are.
 #[derive(Clone, Copy)]
@@ -55,6 +56,22 @@ impl<'a> List<'a> {
         self.left.end -= count_while(self.len(), |n| self.get(self.left.end - 1 - n) >= end);
     }
 
+    /// Returns the position that is nearest to one end of `range`, and drops those beyond that end.
+    fn find(&mut self, range: Range<usize>, end: SelectionEnd) -> Option<usize> {
+        let at = match end {
+            SelectionEnd::Oldest => {
+                self.drop_before(range.start);
+                self.left.clone().next()?
+            }
+            SelectionEnd::Newest => {
+                self.drop_from(range.end);
+                self.left.clone().next_back()?
+            }
+        };
+        let found = self.get(at);
+        range.contains(&found).then_some(found)
+    }
+
     pub(super) fn within(mut self, range: &Range<usize>) -> Self {
         self.drop_before(range.start);
         self.drop_from(range.end);
@@ -89,12 +106,14 @@ impl Joined<'_> {
     }
 }
 
-/// Returns for how many of the numbers `0..len` the test holds, if these come first. The cost grows with the
-/// logarithm of the result, because most searches end nearby.
+/// Counts the numbers of `0..len` for which the test holds. They must all precede those for which it fails. The
+/// search widens from 0, because most results are small. So its cost grows with the logarithm of the result.
 fn count_while(len: usize, holds: impl Fn(usize) -> bool) -> usize {
-    let (mut low, mut high) = (0, 0);
+    let mut low = 0;
+    let mut high = 0;
     while high < len && holds(high) {
-        (low, high) = (high + 1, high.saturating_mul(4).saturating_add(1).min(len));
+        low = high + 1;
+        high = high.saturating_mul(4).saturating_add(1).min(len);
     }
     while low < high {
         let middle = low.midpoint(high);
@@ -148,39 +167,52 @@ impl Set<'_> {
         }
     }
 
-    /// Returns the first event in `range`, or the last one if `is_back`.
-    pub(super) fn find(&mut self, mut range: Range<usize>, is_back: bool) -> Option<usize> {
+    /// Returns the event that is nearest to one end of `range`.
+    fn find(&mut self, range: Range<usize>, end: SelectionEnd) -> Option<usize> {
         match self {
-            Self::List(list) => {
-                let at = if is_back {
-                    list.drop_from(range.end);
-                    list.left.clone().next_back()
-                } else {
-                    list.drop_before(range.start);
-                    list.left.clone().next()
-                };
-                Some(list.get(at?)).filter(|found| range.contains(found))
-            }
-            Self::Any(sets) => sets.iter_mut().fold(None, |nearest, set| {
-                let Some(found) = set.find(range.clone(), is_back) else { return nearest };
-                range = if is_back { found + 1..range.end } else { range.start..found };
-                Some(found)
-            }),
-            // Each set in turn skips to the candidate of the one before it, until all have the same one.
-            Self::All(sets) => {
-                let (mut candidate, mut agreeing) = (None, 0);
-                for turn in (0..sets.len()).cycle() {
-                    let found = sets.get_mut(turn)?.find(range.clone(), is_back)?;
-                    debug_assert!(range.contains(&found), "an intersection never searches backwards");
-                    agreeing = if candidate.replace(found) == Some(found) { agreeing + 1 } else { 1 };
-                    if agreeing == sets.len() {
-                        break;
-                    }
-                    range = if is_back { range.start..found + 1 } else { found..range.end };
-                }
-                candidate
+            Self::List(list) => list.find(range, end),
+            Self::Any(sets) => Self::find_in_any(sets, range, end),
+            Self::All(sets) => Self::find_in_all(sets, range, end),
+        }
+    }
+
+    /// Searches a union. Each set is searched only for an event that is nearer than the nearest one so far.
+    fn find_in_any(sets: &mut [Self], mut range: Range<usize>, end: SelectionEnd) -> Option<usize> {
+        let mut nearest = None;
+        for set in sets {
+            let Some(found) = set.find(range.clone(), end) else { continue };
+            nearest = Some(found);
+            match end {
+                SelectionEnd::Oldest => range.end = found,
+                SelectionEnd::Newest => range.start = found + 1,
             }
         }
+        nearest
+    }
+
+    /// Searches an intersection. Each set in turn skips to the candidate of the one before it, until all have the
+    /// same one.
+    fn find_in_all(sets: &mut [Self], mut range: Range<usize>, end: SelectionEnd) -> Option<usize> {
+        let mut candidate = None;
+        let mut agreeing = 0;
+        for turn in (0..sets.len()).cycle() {
+            let found = sets.get_mut(turn)?.find(range.clone(), end)?;
+            debug_assert!(range.contains(&found), "an intersection never searches backwards");
+            if candidate == Some(found) {
+                agreeing += 1;
+            } else {
+                candidate = Some(found);
+                agreeing = 1;
+            }
+            if agreeing == sets.len() {
+                break;
+            }
+            match end {
+                SelectionEnd::Oldest => range.start = found,
+                SelectionEnd::Newest => range.end = found + 1,
+            }
+        }
+        candidate
     }
 }
 
@@ -195,12 +227,16 @@ impl Iterator for Matches<'_> {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
-        self.set.find(self.range.clone(), false).inspect(|found| self.range.start = found + 1)
+        let found = self.set.find(self.range.clone(), SelectionEnd::Oldest)?;
+        self.range.start = found + 1;
+        Some(found)
     }
 }
 
 impl DoubleEndedIterator for Matches<'_> {
     fn next_back(&mut self) -> Option<usize> {
-        self.set.find(self.range.clone(), true).inspect(|found| self.range.end = *found)
+        let found = self.set.find(self.range.clone(), SelectionEnd::Newest)?;
+        self.range.end = found;
+        Some(found)
     }
 }

@@ -114,7 +114,7 @@ impl IndexedPrefix {
         // The mark that proves the event may have been written later.
         let end = self.segment.bytes.saturating_add(F::MARK_LEN as u64);
         let len = usize::try_from(end.saturating_sub(self.last_offset)).unwrap_or(usize::MAX);
-        // A file can state any length.
+        // Limit the read, because an invalid index file can state any length.
         let len = len.min(PAYLOAD_BYTES_MAX + ReadRequest::LEN_MAX);
         ReadRequest { segment: self.segment(), offset: self.last_offset, len }
     }
@@ -123,9 +123,9 @@ impl IndexedPrefix {
     /// recovery will remove them.
     #[must_use]
     pub fn is_proven_by<F: Framing>(&self, bytes: &[u8]) -> bool {
-        let version = F::stated_version(bytes).and_then(|version| u8::try_from(version).ok());
-        let end = version.and_then(|version| self.check::<F>(F::layout(version), bytes));
-        end.is_some_and(|end| end.is_proven)
+        let Some(stated) = F::stated_version(bytes) else { return false };
+        let Ok(version) = u8::try_from(stated) else { return false };
+        self.check::<F>(F::layout(version), bytes).is_some_and(|end| end.is_proven)
     }
 
     /// Whether the index can belong to a file with this length and this salt, whose frames begin at `records_at`.
@@ -147,6 +147,7 @@ impl IndexedPrefix {
         if !is_same || F::continues(bytes) {
             return None;
         }
+
         let offset = self.last_offset.checked_add(len as u64)?;
         let mut end = PrefixEnd { next: self.end, offset, layout, is_proven: self.is_scanned, latest: None };
         // A long commit ends with a mark that does not prove it yet.

@@ -34,7 +34,7 @@ pub(crate) struct Hit<'a> {
 }
 
 /// The index of some adjacent events of a segment.
-pub(super) struct Piece<'a> {
+pub(super) struct IndexPiece<'a> {
     segment: &'a SegmentView,
     events: Range<Seq>,
     pub(super) index: &'a EventIndex,
@@ -83,7 +83,7 @@ impl Search {
 
     fn run_in<'a>(
         &mut self,
-        piece: &Piece<'a>,
+        piece: &IndexPiece<'a>,
         wanted: Wanted<'_>,
         left: &mut Range<Seq>,
         end: SelectionEnd,
@@ -94,6 +94,7 @@ impl Search {
             self.file = file;
             self.excerpts.clear();
         }
+
         let fetched = Fetched::new(&self.excerpts);
         let piece_bytes = piece.file.map_or(piece.segment.bytes, |file| file.body.segment.bytes);
         let mut matches = piece.index.search(wanted, left.start, left.end, Some(&fetched));
@@ -109,6 +110,7 @@ impl Search {
             end.pass(left, seq..seq.next());
             take(Hit { seq, segment: piece.segment, bytes })?;
         };
+
         assert!(file.is_some(), "an index in memory is complete and valid");
         self.obstacle = Some(obstacle);
         ControlFlow::Break(())
@@ -165,20 +167,20 @@ impl View<EventFraming> {
     }
 
     /// Iterates over the indexes that have events of `from..to`.
-    pub(super) fn pieces(&self, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = Piece<'_>> {
+    pub(super) fn pieces(&self, from: Seq, to: Seq) -> impl DoubleEndedIterator<Item = IndexPiece<'_>> {
         self.overlapping(from, to).flat_map(move |segment| {
             let border = segment.unindexed().end;
             let mut in_file = None;
             if border > from.max(self.first).max(segment.first) {
                 let file = segment.file.as_deref().expect("the view has no index of events");
                 let events = segment.first..border;
-                in_file = Some(Piece { segment, events, index: &file.body.events, file: Some(file) });
+                in_file = Some(IndexPiece { segment, events, index: &file.body.events, file: Some(file) });
             }
             let mut in_memory = None;
             if border < to.min(segment.end) {
                 let events = border..segment.end;
                 in_memory =
-                    segment.events.as_deref().map(|index| Piece { segment, events, index, file: None });
+                    segment.events.as_deref().map(|index| IndexPiece { segment, events, index, file: None });
             }
             in_file.into_iter().chain(in_memory)
         })

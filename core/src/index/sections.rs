@@ -164,7 +164,7 @@ impl Parts {
     }
 }
 
-/// The rest of what [`Parts`] has collected.
+/// The numbers and sections of a file that are not decoded yet, in the order in which [`Parts`] collected them.
 pub(super) struct Fields {
     pub(super) numbers: Bytes,
     /// `None` in version 2, which has each section between the numbers.

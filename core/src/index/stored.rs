@@ -69,7 +69,8 @@ impl Fingerprint {
     /// Returns the events before `end`, if there are any. Their digest is no longer right.
     #[must_use]
     pub fn before(self, end: Seq) -> Option<Self> {
-        Some(Self { end: self.end.min(end), ..self }).filter(|events| events.first < events.end)
+        let end = self.end.min(end);
+        (self.first < end).then_some(Self { end, ..self })
     }
 }
 
@@ -78,7 +79,8 @@ impl Body {
         self.events.fingerprint(self.segment.first)
     }
 
-    /// Whether this is the index of a segment that has an index already.
+    /// Whether this index describes exactly the events of a segment. `false` if the segment has no index to
+    /// compare with.
     pub(super) fn describes_all_of(&self, segment: &SegmentView) -> bool {
         Some(self.segment) == segment.described() && Some(self.fingerprint()) == segment.fingerprint()
     }

@@ -12,17 +12,15 @@ use crate::{EventFraming, Framing as _, LOST_TYPE, Seq, Timestamp};
 
 impl EventIndex {
     pub(crate) fn packed(&self) -> Self {
-        let [offsets, age_times, age_events] = self.numbers().map(Numbers::Packed);
+        let offsets = Numbers::Packed(self.offsets.packed());
+        let age_times = Numbers::Packed(self.age_times.packed());
+        let age_events = Numbers::Packed(self.age_events.packed());
         let [sources, event_types, domains, tags] = self.columns().map(Column::Packed);
         Self { offsets, sources, event_types, domains, tags, age_times, age_events, ..*self }
     }
 
     pub(in crate::index) const fn is_packed(&self) -> bool {
         matches!(self.offsets, Numbers::Packed(_))
-    }
-
-    fn numbers(&self) -> [Packed; 3] {
-        [&self.offsets, &self.age_times, &self.age_events].map(Numbers::packed)
     }
 
     fn columns(&self) -> [Arc<PackedColumn>; 4] {
@@ -54,32 +52,41 @@ impl EventIndex {
 
     pub(in crate::index) fn encode(&self, out: &mut Parts) {
         let earliest = self.earliest.map_or(0, |earliest| earliest.as_millis().cast_unsigned());
-        [self.digest, self.last_digest, earliest].into_iter().for_each(|number| out.number(number));
+        out.number(self.digest);
+        out.number(self.last_digest);
+        out.number(earliest);
         self.offsets.packed().encode(Tier::Offsets, out);
         self.age_times.packed().encode(Tier::Lists, out);
         self.age_events.packed().encode(Tier::Lists, out);
-        self.columns().iter().for_each(|column| column.encode(out));
+        for column in &self.columns() {
+            column.encode(out);
+        }
     }
 
     /// Reads the index of a segment that begins with `first`.
     pub(in crate::index) fn decode(fields: &mut Fields, first: Seq) -> Option<Self> {
-        let (digest, last_digest) = (fields.number()?, fields.number()?);
+        let digest = fields.number()?;
+        let last_digest = fields.number()?;
         let earliest = Some(Timestamp::from_millis(fields.number()?.cast_signed()));
         let offsets = Packed::decode(Tier::Offsets, fields)?;
         let mut numbers = || Packed::decode(Tier::Lists, fields).map(Numbers::Packed);
-        let (age_times, age_events) = (numbers()?, numbers()?);
+        let age_times = numbers()?;
+        let age_events = numbers()?;
+
         let mut column = || PackedColumn::decode(fields, offsets.len()).map(Arc::new);
-        let columns = [column()?, column()?, column()?, column()?];
-        let has_lost = columns[1].find(LOST_TYPE.as_bytes(), None).is_some();
-        let ([sources, event_types, domains, tags], offsets) =
-            (columns.map(Column::Packed), Numbers::Packed(offsets));
+        let sources = column()?;
+        let event_types = column()?;
+        let domains = column()?;
+        let tags = column()?;
+        let has_lost = event_types.find(LOST_TYPE.as_bytes(), None).is_some();
+
         Some(Self {
             first,
-            offsets,
-            sources,
-            event_types,
-            domains,
-            tags,
+            offsets: Numbers::Packed(offsets),
+            sources: Column::Packed(sources),
+            event_types: Column::Packed(event_types),
+            domains: Column::Packed(domains),
+            tags: Column::Packed(tags),
             age_times,
             age_events,
             earliest,
@@ -90,10 +97,16 @@ impl EventIndex {
     }
 }
 
+/// Whether the offsets ascend, leave room for a frame each, and fit into a segment of `bytes`.
 fn are_possible(offsets: &Packed, bytes: u64) -> bool {
-    let after = |end: u64, offset: u64| {
-        if offset < end { u64::MAX } else { offset.saturating_add(EventFraming::FRAME_LEN_MIN as u64) }
-    };
-    let end = blocks(0..offsets.len()).fold(0, |end, block| offsets.part(block).fold(end, after));
+    let mut end = 0;
+    for block in blocks(0..offsets.len()) {
+        for offset in offsets.part(block) {
+            if offset < end {
+                return false;
+            }
+            end = offset.saturating_add(EventFraming::FRAME_LEN_MIN as u64);
+        }
+    }
     0 < end && end <= bytes && bytes < super::UNREADABLE
 }
