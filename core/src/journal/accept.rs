@@ -101,7 +101,8 @@ impl<F: Framing> Journal<F> {
         if self.nodes > 0 { Err(DraftError::LocalWrite) } else { Ok(()) }
     }
 
-    /// Returns the length of a program's records that the journal can take now or later.
+    /// Checks that a program may append these records, and returns the length of their frames. Does not check
+    /// whether the queue has room for them.
     fn admit<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<usize, AppendError> {
         self.check_local_write()?;
         self.admit_from_any_writer(drafts)
@@ -119,20 +120,31 @@ impl<F: Framing> Journal<F> {
 
     fn measure<'a>(&self, drafts: impl Drafts<'a, F>) -> Result<usize, DraftError> {
         let max = self.config.payload_bytes_max.min(PAYLOAD_BYTES_MAX);
-        let add = |len: usize, draft| F::measure_tagged(draft, max).map(|one| len.saturating_add(one));
-        let len = drafts.clone().try_fold(0, add)?;
-        let is_version_1 = self.config.version == 1;
-        match drafts.len() {
-            0 => Err(DraftError::EmptyBatch),
-            _ if is_version_1 && needed_version::<F>(drafts) == TAGS_VERSION => {
-                Err(DraftError::TagsInVersion1)
-            }
-            1 => Ok(len),
-            _ if is_version_1 || F::VERSION_MAX < BATCH_VERSION => Err(DraftError::BatchInVersion1),
-            // A bus has room for the longest payload, and so for every batch.
-            _ if len > max => Err(DraftError::BatchTooLong { len, max }),
-            _ => Ok(len),
+        let mut len: usize = 0;
+        for draft in drafts.clone() {
+            len = len.saturating_add(F::measure_tagged(draft, max)?);
         }
+
+        let count = drafts.len();
+        if count == 0 {
+            return Err(DraftError::EmptyBatch);
+        }
+        let is_version_1 = self.config.version == 1;
+        if is_version_1 && needed_version::<F>(drafts) == TAGS_VERSION {
+            return Err(DraftError::TagsInVersion1);
+        }
+        if count == 1 {
+            return Ok(len);
+        }
+
+        if is_version_1 || F::VERSION_MAX < BATCH_VERSION {
+            return Err(DraftError::BatchInVersion1);
+        }
+        // A bus has room for the longest payload. With the same limit, it has room for every batch too.
+        if len > max {
+            return Err(DraftError::BatchTooLong { len, max });
+        }
+        Ok(len)
     }
 
     fn accept<'a>(
@@ -144,16 +156,17 @@ impl<F: Framing> Journal<F> {
         let end = self.next.get().checked_add(drafts.len() as u64).ok_or(AppendError::SequenceExhausted)?;
         // Records larger than the limit are accepted if nothing else is pending. Otherwise they could never
         // be appended.
-        let (pending, max) = (self.queue.pending(), self.config.pending_bytes_max);
+        let pending = self.queue.pending();
+        let max = self.config.pending_bytes_max;
         if pending > 0 && pending.saturating_add(len) > max {
             return Err(AppendError::Full { pending, max });
         }
+
         let version = needed_version::<F>(drafts.clone());
         if version > self.layout.version {
             self.layout = F::layout(version);
         }
-        let commit =
-            self.queue.push::<F>(self.layout, (self.next, now), drafts, len, self.commit_bytes_max());
+        let commit = self.queue.push::<F>(self.layout, self.next, now, drafts, len, self.commit_bytes_max());
         self.next = Seq::new(end);
         self.timers.activity();
         Ok(Accepted { seq: self.next.previous(), commit })
@@ -201,6 +214,7 @@ impl Journal<EventFraming> {
             Ok(()) => self.unwritten_conflict(condition)?,
         };
         let Some((seq, commit)) = conflict else { return Ok(self.accept(now, drafts, len)?) };
+
         // Readers see the event only when it is durable. Until then, each retry would fail in the same way.
         self.sync_after = self.sync_after.max(Some(commit));
         Err(ConditionError::Pending { seq, commit })
@@ -210,8 +224,12 @@ impl Journal<EventFraming> {
     /// weak sync policy, that event is acknowledged, so a decision must see it.
     #[doc(hidden)]
     pub fn sync_matches(&mut self, query: &Query) -> Option<CommitId> {
-        let (from, end) = (self.view.durable_end(), self.view.written_end());
-        if from == end || self.view.is_indexed() && self.view.matching(query, from, end).next().is_none() {
+        let from = self.view.durable_end();
+        let end = self.view.written_end();
+        if from == end {
+            return None;
+        }
+        if self.view.is_indexed() && self.view.matching(query, from, end).next().is_none() {
             return None;
         }
         self.sync_after = self.sync_after.max(Some(self.written_commit));
@@ -237,7 +255,10 @@ impl Journal<EventFraming> {
     /// Returns an event that contradicts the condition, but is not written yet and so not in the index.
     fn unwritten_conflict(&mut self, condition: &Condition) -> Result<Option<(Seq, CommitId)>, Unmet> {
         self.index_unwritten();
-        let first = self.unwritten_matches(condition.query().into(), Seq::ZERO).next().transpose();
-        Ok(first.map_err(|through| Unmet::Unknown { through })?.map(|(seq, _)| (seq, self.commit_of(seq))))
+        match self.unwritten_matches(condition.query().into(), Seq::ZERO).next() {
+            None => Ok(None),
+            Some(Ok((seq, _))) => Ok(Some((seq, self.commit_of(seq)))),
+            Some(Err(lost)) => Err(Unmet::Unknown { through: lost }),
+        }
     }
 }

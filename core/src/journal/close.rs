@@ -14,7 +14,9 @@ impl<F: Framing> Journal<F> {
         if self.removals_remain() || self.is_preallocating() {
             return;
         }
-        let (end, first) = (self.view.written_end(), self.view.trimmed());
+
+        let end = self.view.written_end();
+        let first = self.view.trimmed();
         if self.has_unsynced_records() {
             self.start_sync();
         } else if self.active.layout.has_marks()
@@ -72,8 +74,7 @@ impl<F: Framing> Journal<F> {
         assert!(mark.durable_end <= self.view.durable_end(), "a mark proves only durable records");
         let mut data = BytesMut::with_capacity(F::MARK_LEN);
         super::push_mark::<F>(self.active.layout, mark, self.latest(), &mut data);
-        let (segment, offset) = (self.active.id, self.active.end);
-        self.emit(Effect::Write { segment, offset, data: data.freeze() })
+        self.emit(Effect::Write { segment: self.active.id, offset: self.active.end, data: data.freeze() })
     }
 
     pub(super) fn handle_idle_mark(&mut self, mark: Mark, result: Result<(), IoFailure>) {

@@ -5,16 +5,16 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::segments::{NewSegment, Preallocation, Room, in_proportion, marks_len};
+use super::segments::{CommitTimes, Destination, NewSegment, Preallocation, Room, in_proportion, marks_len};
 use super::{Journal, Output};
 use crate::index::TailCommit;
-use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy, Timestamp};
+use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy};
 
 /// The number of zeros that the journal preallocates in one step. The steps are small for two reasons. A
 /// commit that would overlap a running step waits for it, and each sync also flushes the new zeros.
 const PREALLOCATE_STEP: u64 = 4 * 1024 * 1024;
-/// Zeros save the same time in each sync, but every byte is written twice. They do not pay off for commits of this
-/// average size.
+/// Preallocation does not pay off if commits average this size or more. It saves a fixed time in each sync,
+/// but its cost grows with the commit, because every byte is written twice.
 const LARGE_COMMIT: u64 = 128 * 1024;
 
 impl<F: Framing> Journal<F> {
@@ -70,7 +70,7 @@ impl<F: Framing> Journal<F> {
             Phase::Marking(_, mark) => self.handle_idle_mark(mark, result),
             Phase::Sealing(_, step) => self.handle_seal(step, result),
             Phase::Creating(_, segment) => self.handle_create(segment, result),
-            Phase::RollingBack { synced, unwritten, .. } => self.handle_rollback(synced, unwritten, result),
+            Phase::RollingBack { step, unwritten, .. } => self.handle_rollback(step, unwritten, result),
             Phase::ClosingMark(_, mark) => self.handle_closing_mark(mark, result),
             Phase::Closing(_, step) => self.handle_close(step, result),
         }
@@ -95,6 +95,7 @@ impl<F: Framing> Journal<F> {
         if let Some(last) = self.view.last_mut() {
             last.mark_durable();
         }
+
         let is_requested = self.sync_after.take_if(|commit| *commit <= self.written_commit).is_some();
         if end > self.view.durable_end() || is_requested {
             self.view.set_durable_end(end);
@@ -144,9 +145,9 @@ impl<F: Framing> Journal<F> {
     fn advance_queue(&mut self) {
         let Some(next) = self.queue.front() else { return };
         let bytes = next.records::<F>().len() as u64;
-        let rotates = self.needs_new_segment(bytes);
-        match self.room_for(bytes, rotates) {
-            Room::Enough if rotates => return self.start_seal(),
+        let destination = self.destination(bytes);
+        match self.room_for(bytes, destination) {
+            Room::Enough if destination == Destination::NewSegment => return self.start_seal(),
             Room::Enough => {}
             Room::AfterRemoval => return,
             Room::None if self.trim_needs_new_segment() => return self.start_seal(),
@@ -165,18 +166,29 @@ impl<F: Framing> Journal<F> {
     fn start_commit(&mut self) {
         let Some(mut gathered) = self.queue.take() else { return };
         let record_bytes = gathered.records::<F>().len();
-        let (durable_end, first) = (self.view.durable_end(), self.view.trimmed());
+
+        let durable_end = self.view.durable_end();
+        let first = self.view.trimmed();
         let before = self.latest();
         self.latest = self.latest.max(gathered.latest);
-        let times = [before, self.latest()];
-        let (last_mark, start) = self.active.add_marks::<F>(durable_end, first, times, &mut gathered.frames);
+        let times = CommitTimes { before, after: self.latest() };
+        let marks = self.active.add_marks::<F>(durable_end, first, times, &mut gathered.frames);
         assert_eq!(gathered.layout.version, self.active.layout.version, "a segment has one version");
+
         let frames = gathered.frames.freeze();
         let id = self.write_commit(frames.clone());
-        let (commit, first, end) = (gathered.id, gathered.first, gathered.end);
-        let (points, batches) = (gathered.points, gathered.batches);
-        let in_flight =
-            InFlight { commit, first, end, frames, start, record_bytes, points, batches, last_mark, times };
+        let in_flight = InFlight {
+            commit: gathered.id,
+            first: gathered.first,
+            end: gathered.end,
+            frames,
+            start: marks.records_at,
+            record_bytes,
+            points: gathered.points,
+            batches: gathered.batches,
+            last_mark: marks.last_mark,
+            times,
+        };
         self.phase = Phase::Writing(id, in_flight);
     }
 
@@ -184,10 +196,13 @@ impl<F: Framing> Journal<F> {
     /// This then creates the file again with the commit as its contents, because a created file is never
     /// torn. A torn beginning could look like a file of another program.
     fn write_commit(&mut self, data: Bytes) -> EffectId {
-        let (segment, offset, len) = (self.active.id, self.active.end, data.len() as u64);
+        let segment = self.active.id;
+        let offset = self.active.end;
+        let len = data.len() as u64;
         if offset == 0 {
             return self.emit(Effect::Create { segment, head: data, file_len: len });
         }
+
         self.usual_commit = self.usual_commit - self.usual_commit / 8 + len / 8;
         self.commits_until_zeros = self.commits_until_zeros.saturating_sub(1);
         if self.profits_from_zeros() {
@@ -203,23 +218,28 @@ impl<F: Framing> Journal<F> {
         self.active.extent = self.active.extent.max(self.active.end);
         self.active.last_mark = commit.last_mark;
         self.active.unsynced = true;
+
         if let Some(last) = self.view.last_mut() {
             for (seq, at) in &commit.points {
                 last.note_record(*seq, offset + (commit.start + at) as u64);
             }
             for batch in &commit.batches {
-                (batch.start.get() + 1..batch.end.get()).for_each(|seq| last.note_linked(Seq::new(seq)));
+                for seq in batch.start.get() + 1..batch.end.get() {
+                    last.note_linked(Seq::new(seq));
+                }
             }
             last.note_events::<F>(&commit.frames, offset);
             last.extend(commit.end, self.active.end);
         }
-        self.view.set_written_end(commit.end);
-        let (first, end, frames) = (commit.first, commit.end, commit.frames);
-        self.view.keep_in_tail(TailCommit { first, end, frames });
-        self.queue.settle(commit.record_bytes, commit.end);
+        let end = commit.end;
+        self.view.set_written_end(end);
+        self.view.keep_in_tail(TailCommit { first: commit.first, end, frames: commit.frames });
+
+        self.queue.settle(commit.record_bytes, end);
         self.written_commit = commit.commit;
         self.rotation_refused = false;
         self.timers.activity();
+
         match self.config.sync {
             SyncPolicy::Always => self.start_sync(),
             SyncPolicy::Interval { .. } | SyncPolicy::Never => {
@@ -247,15 +267,16 @@ impl<F: Framing> Journal<F> {
     /// write.
     fn start_preallocation(&mut self, end: u64) {
         let sealed = self.sealed_bytes();
-        let step =
-            in_proportion(self.config.preallocate_bytes.min(PREALLOCATE_STEP), sealed.saturating_add(end));
+        let step_max = self.config.preallocate_bytes.min(PREALLOCATE_STEP);
+        let step = in_proportion(step_max, sealed.saturating_add(end));
         let from = self.active.extent.max(end);
         let room = self.room(sealed);
         let to = from.saturating_add(step).min(self.config.segment_bytes).min(room);
-        let enough = from - end >= step / 2;
-        if self.active.preallocation != Preallocation::Idle || enough || to <= from {
+        let has_enough_zeros = from - end >= step / 2;
+        if self.active.preallocation != Preallocation::Idle || has_enough_zeros || to <= from {
             return;
         }
+
         let id = self.emit(Effect::Preallocate { segment: self.active.id, from, to });
         self.active.preallocation = Preallocation::Running { id, from, to };
     }
@@ -278,7 +299,7 @@ pub(super) struct InFlight {
     /// The mark at the end of `frames`, if there is one.
     pub(super) last_mark: Option<Mark>,
     /// The times for the marks before and after the records.
-    pub(super) times: [Timestamp; 2],
+    pub(super) times: CommitTimes,
 }
 
 impl InFlight {
@@ -293,6 +314,13 @@ pub(super) struct Unwritten {
     pub(super) commit: InFlight,
     /// Whether preallocated zeros took the space. If so, they are truncated and the commit is written again.
     pub(super) is_retried: bool,
+}
+
+/// The steps that remove the bytes of an [`Unwritten`] commit from the file.
+#[derive(Clone, Copy)]
+pub(super) enum RollbackStep {
+    Truncate,
+    Sync,
 }
 
 /// The steps that truncate a file to its exact length and make the new length durable.
@@ -330,9 +358,8 @@ pub(super) enum Phase {
     Creating(EffectId, NewSegment),
     /// A commit ran out of space. Its truncation starts when the running preallocation ends.
     RollbackPending(Unwritten),
-    /// A commit ran out of space. The file is being truncated or, if `synced`, the truncation is being
-    /// synced.
-    RollingBack { id: EffectId, synced: bool, unwritten: Unwritten },
+    /// A commit ran out of space. The file is being truncated, or the truncation is being synced.
+    RollingBack { id: EffectId, step: RollbackStep, unwritten: Unwritten },
     /// The write of the closing mark.
     ClosingMark(EffectId, Mark),
     /// A step of truncating the last segment to its exact length.

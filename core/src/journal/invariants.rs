@@ -71,8 +71,10 @@ impl<F: Framing> Journal<F> {
     }
 
     fn assert_commits(&self) {
-        let (mut end, mut id) = (self.view.written_end(), self.written_commit);
+        let mut end = self.view.written_end();
+        let mut id = self.written_commit;
         assert_eq!(self.queue.pending() > 0, end < self.next, "exactly the unwritten records are pending");
+
         let in_flight = match &self.phase {
             Phase::Writing(_, commit) => Some(commit),
             Phase::RollbackPending(unwritten) | Phase::RollingBack { unwritten, .. } => {
@@ -82,8 +84,10 @@ impl<F: Framing> Journal<F> {
         };
         if let Some(commit) = in_flight {
             assert!(commit.first == end && commit.commit > id, "commits are written in order");
-            (end, id) = (commit.end, commit.commit);
+            end = commit.end;
+            id = commit.commit;
         }
+
         match self.queue.front() {
             Some(next) => assert!(next.first == end && next.id > id, "commits wait in order"),
             None => assert_eq!(self.next, end, "no number is skipped"),

@@ -97,10 +97,11 @@ impl<F: Framing> Journal<F> {
     ) -> Self {
         view.set_tail_bytes_max(config.tail_bytes_max);
         view.set_durable_end(view.written_end());
+
         let wanted = F::layout(config.version);
-        let keeps =
-            view.last().is_none_or(crate::SegmentView::is_empty) || active.layout.serves(wanted.version);
-        let layout = if keeps { active.layout } else { wanted };
+        let is_empty = view.last().is_none_or(crate::SegmentView::is_empty);
+        let keeps_layout = is_empty || active.layout.serves(wanted.version);
+        let layout = if keeps_layout { active.layout } else { wanted };
         Self {
             layout,
             commits_until_zeros: segments::commits_until_zeros(&config, &active),
@@ -171,7 +172,7 @@ impl<F: Framing> Journal<F> {
         if self.poison.is_some() || matches!(self.phase, Phase::Closed) {
             return None;
         }
-        let mark = self.wants_idle_mark().then(|| self.timers.mark_due(self.config.idle_mark_ms)).flatten();
+        let mark = if self.wants_idle_mark() { self.timers.mark_due(self.config.idle_mark_ms) } else { None };
         let sync = match self.config.sync {
             SyncPolicy::Interval { ms } if self.has_unsynced_records() => Some(self.timers.sync_due(ms)),
             _ => None,
@@ -257,8 +258,9 @@ impl<F: Framing> Journal<F> {
     /// their end.
     #[must_use]
     pub fn backup_plan(&self) -> BackupPlan {
-        let segments = self.view.segments().map(|s| (s.id(), s.durable_bytes())).collect();
-        let (first, end) = (self.view.trimmed(), self.view.durable_end());
+        let segments = self.view.segments().map(|segment| (segment.id(), segment.durable_bytes())).collect();
+        let first = self.view.trimmed();
+        let end = self.view.durable_end();
         let mark = self
             .view
             .last()

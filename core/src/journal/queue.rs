@@ -70,7 +70,8 @@ impl Queue {
 
     /// Iterates over the commits that have a record from `from` on.
     pub(super) fn iter_from(&self, from: Seq) -> impl Iterator<Item = &PendingCommit> {
-        self.commits.range(self.commits.partition_point(|commit| commit.end <= from)..)
+        let start = self.commits.partition_point(|commit| commit.end <= from);
+        self.commits.range(start..)
     }
 
     /// Encodes an atomic batch of `len` bytes into the last commit. Starts a new commit if the last one would
@@ -78,7 +79,8 @@ impl Queue {
     pub(super) fn push<'a, F: Framing>(
         &mut self,
         layout: Layout,
-        (seq, now): (Seq, Timestamp),
+        seq: Seq,
+        now: Timestamp,
         drafts: impl Drafts<'a, F>,
         len: usize,
         bytes_max: usize,
@@ -101,17 +103,19 @@ impl Queue {
                 latest: None,
             });
         }
+
         let Some(open) = self.commits.back_mut() else { return self.last_id };
         debug_assert_eq!(open.end, seq, "the records of a commit have no gap");
         let count = drafts.len();
-        for (index, draft) in drafts.enumerate() {
+        for (index, (draft, tags)) in drafts.enumerate() {
             let at = open.records::<F>().len();
             if open.points.last().is_none_or(|(_, last)| at - last >= POINT_STRIDE) {
                 open.points.push((open.end, at));
             }
-            F::encode_linked((layout, Links::at(index, count)), open.end, now, draft, &mut open.frames);
+            let links = Links::at(index, count);
+            F::encode_linked((layout, links), open.end, now, (draft, tags), &mut open.frames);
             open.end = open.end.next();
-            open.latest = open.latest.max(Some(F::time(draft.0, now)));
+            open.latest = open.latest.max(Some(F::time(draft, now)));
             self.pending += open.records::<F>().len() - at;
         }
         if count > 1 {
@@ -131,7 +135,9 @@ impl Queue {
     pub(super) fn settle(&mut self, record_bytes: usize, end: Seq) {
         debug_assert!(record_bytes <= self.pending, "a commit is pending until it is written");
         self.pending = self.pending.saturating_sub(record_bytes);
-        self.index.take_if(|index| index.is_half_written(end));
+        if self.index.as_ref().is_some_and(|index| index.is_half_written(end)) {
+            self.index = None;
+        }
     }
 
     /// Discards all waiting records.

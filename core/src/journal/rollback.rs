@@ -7,7 +7,7 @@
 
 use bytes::BytesMut;
 
-use super::commit::{InFlight, Phase, Rollback, Unwritten};
+use super::commit::{InFlight, Phase, Rollback, RollbackStep, Unwritten};
 use super::queue::mark_room;
 use super::segments::Preallocation;
 use super::{Journal, Output};
@@ -18,8 +18,11 @@ impl<F: Framing> Journal<F> {
     /// append. After the opening and after a rollback, a receipt may exist for the next numbers.
     #[doc(hidden)]
     pub fn take_reuse_pause(&mut self) -> Option<core::time::Duration> {
-        (self.paused_after.replace(self.rollbacks) != Some(self.rollbacks))
-            .then_some(crate::receipt::REUSE_PAUSE)
+        if self.paused_after == Some(self.rollbacks) {
+            return None;
+        }
+        self.paused_after = Some(self.rollbacks);
+        Some(crate::receipt::REUSE_PAUSE)
     }
 
     /// Truncates the file to its last valid frame.
@@ -27,7 +30,7 @@ impl<F: Framing> Journal<F> {
         match core::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::RollbackPending(unwritten) => {
                 let id = self.emit(Effect::Truncate { segment: self.active.id, len: self.active.end });
-                self.phase = Phase::RollingBack { id, synced: false, unwritten };
+                self.phase = Phase::RollingBack { id, step: RollbackStep::Truncate, unwritten };
             }
             other => self.phase = other,
         }
@@ -37,18 +40,20 @@ impl<F: Framing> Journal<F> {
     /// file is unknown.
     pub(super) fn handle_rollback(
         &mut self,
-        synced: bool,
+        step: RollbackStep,
         unwritten: Unwritten,
         result: Result<(), IoFailure>,
     ) {
-        match (result, synced) {
-            (Err(failure), _) => self.stop(self.active.id, failure),
-            (Ok(()), false) => {
+        if let Err(failure) = result {
+            return self.stop(self.active.id, failure);
+        }
+        match step {
+            RollbackStep::Truncate => {
                 self.active.extent = self.active.end;
                 let id = self.emit(Effect::Sync { segment: self.active.id });
-                self.phase = Phase::RollingBack { id, synced: true, unwritten };
+                self.phase = Phase::RollingBack { id, step: RollbackStep::Sync, unwritten };
             }
-            (Ok(()), true) => {
+            RollbackStep::Sync => {
                 self.synced(self.view.written_end());
                 if unwritten.is_retried {
                     self.write_again(unwritten.commit);
@@ -64,18 +69,21 @@ impl<F: Framing> Journal<F> {
     fn write_again(&mut self, mut commit: InFlight) {
         self.renew_marks(&mut commit);
         self.active.preallocation = Preallocation::Disabled;
-        let (segment, offset, data) = (self.active.id, self.active.end, commit.frames.clone());
-        let id = self.emit(Effect::Write { segment, offset, data });
+        let data = commit.frames.clone();
+        let id = self.emit(Effect::Write { segment: self.active.id, offset: self.active.end, data });
         self.phase = Phase::Writing(id, commit);
     }
 
-    /// The sync of the truncation may have made earlier commits durable, and the marks of this one must prove that.
+    /// Replaces the marks of a commit that is written again. The sync of the truncation may have made earlier
+    /// commits durable, and the new marks must prove that.
     fn renew_marks(&self, commit: &mut InFlight) {
         let mut frames = BytesMut::zeroed(mark_room::<F>(self.active.layout));
         frames.extend_from_slice(commit.records());
-        let (durable_end, first) = (self.view.durable_end(), self.view.trimmed());
-        (commit.last_mark, commit.start) =
-            self.active.add_marks::<F>(durable_end, first, commit.times, &mut frames);
+        let durable_end = self.view.durable_end();
+        let first = self.view.trimmed();
+        let marks = self.active.add_marks::<F>(durable_end, first, commit.times, &mut frames);
+        commit.last_mark = marks.last_mark;
+        commit.start = marks.records_at;
         commit.frames = frames.freeze();
     }
 
@@ -93,7 +101,9 @@ impl<F: Framing> Journal<F> {
         let commit = self.queue.last_id().max(rollback.commit);
         self.queue.clear();
         self.next = rollback.first;
-        // If the first atomic batch or the first tag got no segment, the journal stays readable for older releases.
+
+        // The first atomic batch or tag raises the format version. If no segment of that version was created
+        // yet, return to the earlier one, so that older releases can still read the journal.
         if self.layout.has_batches() && self.layout.version > self.active.layout.version {
             let keeps = self.active.layout.serves(self.config.version);
             self.layout = if keeps { self.active.layout } else { F::layout(self.config.version) };
@@ -103,6 +113,7 @@ impl<F: Framing> Journal<F> {
         }
         assert_eq!(self.next, self.view.written_end(), "a rollback reuses exactly the unwritten numbers");
         assert!(rollback.commit > self.written_commit, "a written commit is never rolled back");
+
         // A requested sync now covers only written commits, because the others were rolled back.
         self.sync_after = self.sync_after.map(|after| after.min(self.written_commit));
         self.rollbacks += 1;

@@ -4,19 +4,20 @@
 
 use super::Journal;
 use super::commit::{AfterTruncateStep, Phase, TruncateStep};
-use super::segments::{NewSegment, Room, in_proportion, marks_len};
+use super::segments::{Destination, NewSegment, Room, in_proportion, marks_len};
 use crate::index::SegmentView;
 use crate::{Effect, Framing, IoFailure, Layout, Seq, Shortage};
 
 impl<F: Framing> Journal<F> {
-    /// Whether a commit with this many bytes of records needs a new segment. An empty segment is replaced
-    /// only by one of another version.
-    pub(super) fn needs_new_segment(&self, record_bytes: u64) -> bool {
-        let Some(last) = self.view.last() else { return false };
+    /// Returns the segment for a commit with this many bytes of records. An empty segment is replaced only by
+    /// one of another version.
+    pub(super) fn destination(&self, record_bytes: u64) -> Destination {
+        let Some(last) = self.view.last() else { return Destination::ActiveSegment };
         let marks = marks_len::<F>(self.active.layout);
         let end = self.active.end.saturating_add(record_bytes).saturating_add(marks);
-        let full = end > self.config.segment_bytes;
-        !last.is_empty() && full || self.active.layout.version != self.next_layout().version
+        let is_full = !last.is_empty() && end > self.config.segment_bytes;
+        let changes_version = self.active.layout.version != self.next_layout().version;
+        if is_full || changes_version { Destination::NewSegment } else { Destination::ActiveSegment }
     }
 
     /// Whether the last segment contains only trimmed records, so that it can be removed after a rotation.
@@ -30,7 +31,7 @@ impl<F: Framing> Journal<F> {
 
     /// Rotates a segment that contains only trimmed records, unless a running removal will make room first.
     pub(super) fn advance_trim(&mut self) {
-        match self.room_for(0, true) {
+        match self.room_for(0, Destination::NewSegment) {
             Room::Enough | Room::None => self.start_seal(),
             Room::AfterRemoval => {}
         }
@@ -85,7 +86,8 @@ impl<F: Framing> Journal<F> {
             }
             TruncateStep::Truncate => {
                 self.active.extent = self.active.end;
-                AfterTruncateStep::Next(self.emit(Effect::Sync { segment }), TruncateStep::SyncAgain)
+                let id = self.emit(Effect::Sync { segment });
+                AfterTruncateStep::Next(id, TruncateStep::SyncAgain)
             }
             TruncateStep::SyncAgain => AfterTruncateStep::Truncated,
         }
@@ -109,11 +111,15 @@ impl<F: Framing> Journal<F> {
 
     fn start_create(&mut self) {
         let salt = self.new_salt();
-        let (first, logical_first) = (self.view.written_end(), self.view.trimmed());
+        let first = self.view.written_end();
+        let logical_first = self.view.trimmed();
         let bytes = self.view.bytes();
-        // A segment always gets the zeros of a new journal, because the subscriptions of a bus use them on a full disk.
+        // Even if zeros do not pay off, the segment gets as many as a new journal, because the subscriptions
+        // of a bus use them on a full disk.
         let counted = if self.profits_from_zeros() { bytes } else { 0 };
-        let (layout, room) = (self.next_layout(), in_proportion(self.room(bytes), counted));
+        let layout = self.next_layout();
+        let room = in_proportion(self.room(bytes), counted);
+
         let segment =
             NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, self.latest(), room);
         let id = self.emit(segment.create());

@@ -105,6 +105,7 @@ impl NewSegment {
         if let Some(mark) = &mark {
             push_mark::<F>(layout, mark, latest, &mut head);
         }
+
         // A version 1 event file has neither a header nor a mark. Zeros would then be its first bytes, where
         // the magic number belongs.
         let preallocated = config.preallocate_bytes.min(config.segment_bytes).min(len_max);
@@ -138,6 +139,23 @@ impl NewSegment {
     }
 }
 
+/// The times that the marks of a commit state.
+#[derive(Clone, Copy)]
+pub(super) struct CommitTimes {
+    /// A time that no event before the commit exceeds.
+    pub(super) before: Timestamp,
+    /// A time that the events of the commit do not exceed either.
+    pub(super) after: Timestamp,
+}
+
+/// The result of [`Active::add_marks`].
+pub(super) struct AddedMarks {
+    /// The position of the first record in the frames.
+    pub(super) records_at: usize,
+    /// The mark after the records, if there is one.
+    pub(super) last_mark: Option<Mark>,
+}
+
 impl Active {
     /// Returns a mark for the end of the segment, with this durable end and this start of the journal.
     pub(crate) const fn mark(&self, durable_end: Seq, first: Seq) -> Mark {
@@ -152,39 +170,36 @@ impl Active {
     /// Adds marks to a commit's frames, which begin with room for one mark. If the segment already ends with
     /// the same mark, that room is removed. A commit that crosses a page boundary also gets a mark at its
     /// end. Otherwise, one lost page could contain both the records and their proof.
-    ///
-    /// `latest` contains two upper limits for the times of events. The first covers all events before the
-    /// commit, and the second also covers the events of the commit.
-    ///
-    /// Returns the mark at the end, if there is one, and the position of the first record.
-    pub(crate) fn add_marks<F: Framing>(
+    pub(super) fn add_marks<F: Framing>(
         &self,
         durable_end: Seq,
         first: Seq,
-        latest: [Timestamp; 2],
+        times: CommitTimes,
         frames: &mut BytesMut,
-    ) -> (Option<Mark>, usize) {
+    ) -> AddedMarks {
         if !self.layout.has_marks() {
-            return (None, 0);
+            return AddedMarks { records_at: 0, last_mark: None };
         }
-        let [before, after] = latest;
+
         let mark = self.mark(durable_end, first);
-        let start = if self.states(durable_end, first) {
+        let records_at = if self.states(durable_end, first) {
             let _room = frames.split_to(F::MARK_LEN);
             0
         } else {
             if let Some(room) = frames.get_mut(..F::MARK_LEN) {
-                F::encode_mark_in(self.layout, &mark, before, room);
+                F::encode_mark_in(self.layout, &mark, times.before, room);
             }
             F::MARK_LEN
         };
+
         let end = self.end + frames.len() as u64;
-        if self.end / PAGE_BYTES == end.saturating_sub(1) / PAGE_BYTES {
-            return (None, start);
+        let is_in_one_page = self.end / PAGE_BYTES == end.saturating_sub(1) / PAGE_BYTES;
+        if is_in_one_page {
+            return AddedMarks { records_at, last_mark: None };
         }
         let again = Mark { offset: end, ..mark };
-        push_mark::<F>(self.layout, &again, after, frames);
-        (Some(again), start)
+        push_mark::<F>(self.layout, &again, times.after, frames);
+        AddedMarks { records_at, last_mark: Some(again) }
     }
 }
 
@@ -196,6 +211,13 @@ pub(crate) fn push_mark<F: Framing>(layout: Layout, mark: &Mark, latest: Timesta
     if let Some(room) = out.get_mut(at..) {
         F::encode_mark_in(layout, mark, latest, room);
     }
+}
+
+/// The segment to which a commit is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    ActiveSegment,
+    NewSegment,
 }
 
 /// Whether a write fits within `segments_bytes_max`.
@@ -223,17 +245,18 @@ impl<F: Framing> Journal<F> {
         self.active.end.saturating_add(F::MARK_LEN as u64) <= self.room(self.sealed_bytes())
     }
 
-    /// Whether a commit with this many bytes of records fits, in a new segment if `rotates`. There must also
+    /// Whether a commit with this many bytes of records fits into its destination. There must also
     /// be room for one more mark, which proves the commit if no other commit follows.
-    pub(super) fn room_for(&self, record_bytes: u64, rotates: bool) -> Room {
+    pub(super) fn room_for(&self, record_bytes: u64, destination: Destination) -> Room {
         let bytes = self.commit_len(record_bytes);
-        let (others, file) = if rotates {
-            (self.view.bytes(), bytes.saturating_add(head_len::<F>()))
-        } else {
-            (self.sealed_bytes(), self.active.end.saturating_add(bytes))
-        };
         // Preallocated zeros stay within the limit too, so they need no check.
-        if file <= self.room(others) {
+        let fits = match destination {
+            Destination::NewSegment => bytes.saturating_add(head_len::<F>()) <= self.room(self.view.bytes()),
+            Destination::ActiveSegment => {
+                self.active.end.saturating_add(bytes) <= self.room(self.sealed_bytes())
+            }
+        };
+        if fits {
             return Room::Enough;
         }
         if self.removals_remain() { Room::AfterRemoval } else { Room::None }
@@ -242,20 +265,24 @@ impl<F: Framing> Journal<F> {
     /// Whether a commit does not fit and no running removal could make room, so that only a trim can help.
     #[must_use]
     pub fn needs_trim(&self) -> bool {
-        let Some(next) = self.queue.front().filter(|_| self.phase.is_idle() && self.poison.is_none()) else {
+        if !self.phase.is_idle() || self.poison.is_some() {
             return false;
-        };
+        }
+        let Some(next) = self.queue.front() else { return false };
         let bytes = next.records::<F>().len() as u64;
-        self.room_for(bytes, self.needs_new_segment(bytes)) == Room::None && !self.trim_needs_new_segment()
+        self.room_for(bytes, self.destination(bytes)) == Room::None && !self.trim_needs_new_segment()
     }
 
     /// Returns the size in bytes of a new segment for the commit that [waits for a trim](Self::needs_trim),
     /// or 0 if none waits.
     #[must_use]
     pub fn bytes_needed(&self) -> u64 {
-        let next = self.queue.front().filter(|_| self.needs_trim());
-        let bytes = next.map(|next| next.records::<F>().len() as u64);
-        bytes.map_or(0, |bytes| self.commit_len(bytes).saturating_add(head_len::<F>()))
+        let Some(next) = self.queue.front() else { return 0 };
+        if !self.needs_trim() {
+            return 0;
+        }
+        let bytes = next.records::<F>().len() as u64;
+        self.commit_len(bytes).saturating_add(head_len::<F>())
     }
 
     /// Bytes of a commit with its marks, and with the later mark that proves it.

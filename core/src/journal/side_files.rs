@@ -50,8 +50,8 @@ impl<F: Framing> Journal<F> {
         self.view.segments().rev().skip(1).find(|segment| segment.is_unpacked())
     }
 
-    /// Whether these are all events of a sealed segment of more than `above` bytes, and no write of the file of
-    /// their identities has failed.
+    /// Whether the file of identities may be written for these events. They must be all events of a sealed
+    /// segment of more than `above` bytes, and no earlier write of that file may have failed.
     pub fn may_write_identities(&mut self, events: Fingerprint, above: u64) -> bool {
         self.view.sealed_mut(events.segment()).is_some_and(|segment| {
             segment.fingerprint() == Some(events)
@@ -60,22 +60,35 @@ impl<F: Framing> Journal<F> {
         })
     }
 
-    /// Replaces the index of a segment with the same one in its packed form. Returns whether it has.
+    /// Replaces the index of a segment with the same one in its packed form. Returns `false` if the segment is
+    /// gone, or if `packed` does not describe it.
     pub fn take_packed(&mut self, packed: StoredIndex) -> bool {
-        let segment = self.view.segment_mut(packed.fingerprint().segment());
-        segment
-            .filter(|segment| packed.equals(segment))
-            .map(|segment| segment.replace_index(packed))
-            .is_some()
+        let Some(segment) = self.view.segment_mut(packed.fingerprint().segment()) else { return false };
+        if !packed.equals(segment) {
+            return false;
+        }
+        segment.replace_index(packed);
+        true
     }
 
     /// Reserves the room for a side file of a segment, in place of any earlier one. Returns whether the
     /// file may exist. After a failed write, a length of 0 releases the room and prevents another attempt.
     pub fn reserve_side_file(&mut self, segment: SegmentId, kind: SideFile, len: u64) -> bool {
-        let last = match &self.phase {
+        let reserved = self.reserved_for_last_segment();
+        let earlier = self.view.segment_mut(segment).and_then(|segment| segment.side_file(kind)).unwrap_or(0);
+        let fits = len <= earlier || reserved.saturating_add(len - earlier) <= self.room(self.sealed_bytes());
+        if !fits {
+            return false;
+        }
+        self.view.note_side_file(segment, kind, len)
+    }
+
+    /// The bytes that the last segment may need, and that no side file may take.
+    fn reserved_for_last_segment(&self) -> u64 {
+        let promised = match &self.phase {
             // The next segment was promised its room.
             Phase::Sealing(..) | Phase::Creating(..) => u64::MAX,
-            // So was this commit, which may be written again with other marks.
+            // This commit was promised its room too. It may be written again with other marks.
             Phase::Writing(_, commit)
             | Phase::RollbackPending(Unwritten { commit, .. })
             | Phase::RollingBack { unwritten: Unwritten { commit, .. }, .. } => {
@@ -84,9 +97,6 @@ impl<F: Framing> Journal<F> {
             // A mark may still have to prove the last commit.
             _ => self.active.end.saturating_add(F::MARK_LEN as u64),
         };
-        let last = last.max(self.active.extent).max(self.config.segment_bytes);
-        let earlier = self.view.segment_mut(segment).and_then(|segment| segment.side_file(kind)).unwrap_or(0);
-        let fits = len <= earlier || last.saturating_add(len - earlier) <= self.room(self.sealed_bytes());
-        fits && self.view.note_side_file(segment, kind, len)
+        promised.max(self.active.extent).max(self.config.segment_bytes)
     }
 }

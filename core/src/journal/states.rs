@@ -23,7 +23,8 @@ impl Journal<EventFraming> {
     pub fn check_state(&self, seen: Seen, history: &History) -> Result<Option<Seen>, ReadError> {
         let view = &self.view;
         let from = history.first_after(seen.start, view.durable_end().previous())?;
-        // As for a condition, even a later start does not help, because no state can contain these events.
+        // Check the whole journal for lost files, as a condition does. A later start does not help, because
+        // no state can contain their events.
         view.check_files(Seq::ZERO..OPEN_END, Trims::Reported)?;
         view.check_retained(from)?;
         Ok(self.after_rollbacks(seen))
@@ -50,11 +51,12 @@ impl Journal<EventFraming> {
     /// Whether all events that a state may lack are in memory.
     #[must_use]
     pub fn is_recent(&self, seen: Seen) -> bool {
-        let is_in_memory = |seen: Seen| {
-            let is_in_tail = seen.end >= self.view.written_end() || self.view.tail().has(seen.end);
-            is_in_tail && !self.view.needs_index_file(seen.end)
-        };
-        self.view.is_indexed() && self.after_rollbacks(seen).is_some_and(is_in_memory)
+        if !self.view.is_indexed() {
+            return false;
+        }
+        let Some(seen) = self.after_rollbacks(seen) else { return false };
+        let is_in_tail = seen.end >= self.view.written_end() || self.view.tail().has(seen.end);
+        is_in_tail && !self.view.needs_index_file(seen.end)
     }
 
     /// Selects the written events before `end` that a [checked](Self::check_state) state lacks.
@@ -75,7 +77,8 @@ impl Journal<EventFraming> {
                 return None;
             }
             for seq in self.view.matching(query, seen.end, written_end) {
-                frames.push(Bytes::copy_from_slice(&self.view.frame_in_memory(seq)?));
+                let frame = self.view.frame_in_memory(seq)?;
+                frames.push(Bytes::copy_from_slice(&frame));
                 seen.matched_end = seq.next();
             }
         }
@@ -114,7 +117,10 @@ impl Journal<EventFraming> {
         let is_current = |(query, seen): (&Query, Seen)| {
             self.after_rollbacks(seen).is_some_and(|seen| !self.may_match(query.into(), seen.end))
         };
-        states.all(is_current).then(|| self.append_tagged(now, drafts)).transpose()
+        if !states.all(is_current) {
+            return Ok(None);
+        }
+        self.append_tagged(now, drafts).map(Some)
     }
 
     /// Returns when the events of a state will be acknowledged. With `is_saved`, they must be durable under any sync
@@ -127,23 +133,30 @@ impl Journal<EventFraming> {
         if is_saved {
             self.sync_after = self.sync_after.max(commit);
         }
+
         let end = end.min(self.view.durable_end()).max(matched_end);
         Some(Confirmation { commit, position: history.position_before(end, self.view.origin()) })
     }
 
     /// Lets a caller take turns for each entity of a query that has changed after the event `after`.
     pub fn add_contested(&self, caller: &mut Caller, query: &Query, after: Seq) {
-        let contested = Wanted::from(query).each().filter(|item| self.may_match(*item, after.next()));
-        contested.for_each(|item| caller.add_items(item));
+        for item in Wanted::from(query).each() {
+            if self.may_match(item, after.next()) {
+                caller.add_items(item);
+            }
+        }
     }
 
-    /// A rollback discards only unwritten events. So a state without such events stays valid up to the written ones.
+    /// Updates a state for the rollbacks since it was computed. Returns `None` if they may have discarded one of
+    /// its events. A rollback discards only unwritten events, so a state that contained none of those stays valid
+    /// up to its written end.
     fn after_rollbacks(&self, mut seen: Seen) -> Option<Seen> {
         if seen.rollbacks != self.rollbacks {
             if seen.matched_end > seen.written_end {
                 return None;
             }
-            (seen.end, seen.rollbacks) = (seen.written_end, self.rollbacks);
+            seen.end = seen.written_end;
+            seen.rollbacks = self.rollbacks;
         }
         Some(Seen { end: seen.end.max(self.view.origin()), ..seen })
     }

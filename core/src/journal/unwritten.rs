@@ -28,14 +28,15 @@ pub(super) struct UnwrittenIndex {
 }
 
 impl UnwrittenIndex {
-    /// Whether at least half of the events are written. Indexing the others again then costs no more than these did.
+    /// Whether at least half of the events are written. The index is dropped then. Building it again for
+    /// the rest costs no more than indexing the written events did.
     pub(super) fn is_half_written(&self, written_end: Seq) -> bool {
         self.events.start.until(written_end) >= written_end.until(self.events.end)
     }
 }
 
 /// A commit that is not written yet.
-struct Commit<'a> {
+struct UnwrittenCommit<'a> {
     id: CommitId,
     events: Range<Seq>,
     /// The frames, beginning with the first event.
@@ -44,7 +45,7 @@ struct Commit<'a> {
 
 /// An unwritten event.
 struct Encoded<'a> {
-    /// The position of the frame in [`Commit::frames`].
+    /// The position of the frame in [`UnwrittenCommit::frames`].
     offset: usize,
     frame: &'a [u8],
 }
@@ -59,6 +60,7 @@ impl Journal<EventFraming> {
         if from.until(self.next) <= unindexed_max {
             return;
         }
+
         let known = self.last_indexed();
         let mut unwritten = self.queue.index.take().unwrap_or_else(|| {
             Box::new(UnwrittenIndex { events: first..first, index: EventIndex::new(self.config.salt_seed) })
@@ -94,7 +96,9 @@ impl Journal<EventFraming> {
     ) -> impl DoubleEndedIterator<Item = Match<'a>> {
         let from = from.max(self.view.written_end());
         let places =
-            self.queue.index.iter().flat_map(move |it| it.index.matches_or_lost(wanted, from, it.events.end));
+            self.queue.index.iter().flat_map(move |unwritten| {
+                unwritten.index.matches_or_lost(wanted, from, unwritten.events.end)
+            });
         places.filter_map(move |place| {
             let commit = self.unwritten_commits(place.seq).next()?;
             let rest = commit.frames.get(usize::try_from(place.offset).ok()?..)?;
@@ -110,12 +114,14 @@ impl Journal<EventFraming> {
 
     /// The first unwritten event that is not indexed.
     fn indexed_end(&self) -> Seq {
-        self.queue.index.as_ref().map_or(self.view.written_end(), |it| it.events.end)
+        self.queue.index.as_ref().map_or(self.view.written_end(), |unwritten| unwritten.events.end)
     }
 
     fn last_indexed(&self) -> Option<Place> {
         let seq = self.indexed_end().previous();
-        Some(Place { seq, offset: self.queue.index.as_ref()?.index.offset(seq)? })
+        let unwritten = self.queue.index.as_ref()?;
+        let offset = unwritten.index.offset(seq)?;
+        Some(Place { seq, offset })
     }
 
     /// Iterates over the unwritten events from `from` on. The walk through the first commit begins at `known`, if
@@ -141,7 +147,7 @@ impl Journal<EventFraming> {
     }
 
     /// Iterates over the commits that have an event from `from` on.
-    fn unwritten_commits(&self, from: Seq) -> impl Iterator<Item = Commit<'_>> {
+    fn unwritten_commits(&self, from: Seq) -> impl Iterator<Item = UnwrittenCommit<'_>> {
         let in_flight = match &self.phase {
             Phase::Writing(_, commit) => Some(commit),
             // The commit may be written again.
@@ -150,15 +156,15 @@ impl Journal<EventFraming> {
             }
             _ => None,
         };
-        let in_flight = in_flight.filter(|it| it.end > from).map(|it| Commit {
-            id: it.commit,
-            events: it.first..it.end,
-            frames: it.records(),
+        let in_flight = in_flight.filter(|commit| commit.end > from).map(|commit| UnwrittenCommit {
+            id: commit.commit,
+            events: commit.first..commit.end,
+            frames: commit.records(),
         });
-        let queued = self.queue.iter_from(from).map(|it| Commit {
-            id: it.id,
-            events: it.first..it.end,
-            frames: it.records::<EventFraming>(),
+        let queued = self.queue.iter_from(from).map(|commit| UnwrittenCommit {
+            id: commit.id,
+            events: commit.first..commit.end,
+            frames: commit.records::<EventFraming>(),
         });
         in_flight.into_iter().chain(queued)
     }
