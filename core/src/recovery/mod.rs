@@ -21,7 +21,7 @@ mod steps;
 use alloc::boxed::Box;
 
 use scan::LastSegment;
-use steps::Stage;
+use steps::RecoveryStage;
 
 use crate::config::Salts;
 use crate::index::SegmentView;
@@ -110,7 +110,7 @@ pub enum RecoveryError {
 pub struct Recovery<F: Framing> {
     config: Config,
     salts: Salts,
-    stage: Stage<F>,
+    stage: RecoveryStage<F>,
 }
 
 impl<F: Framing> Recovery<F> {
@@ -122,7 +122,7 @@ impl<F: Framing> Recovery<F> {
     pub fn start(config: Config, listing: Listing) -> RecoveryStep<F> {
         config.assert_valid();
         let salts = Salts::new(config.salt_seed);
-        let recovery = Self { config, salts, stage: Stage::Directory(listing) };
+        let recovery = Self { config, salts, stage: RecoveryStage::Directory(listing) };
         RecoveryStep::Perform(Effect::SyncDirectory, Box::new(recovery))
     }
 
@@ -130,7 +130,7 @@ impl<F: Framing> Recovery<F> {
     pub(crate) fn after_scan(config: Config, tag: u32, view: View<F>, report: Report) -> RecoveryStep<F> {
         assert!(!matches!(report.verdict, Verdict::Refused(_)), "a refused journal is not repaired");
         let salts = Salts::new(config.salt_seed).with_tag(tag);
-        Box::new(Self { config, salts, stage: Stage::Taken }).begin_repair(view, report)
+        Box::new(Self { config, salts, stage: RecoveryStage::Taken }).begin_repair(view, report)
     }
 
     /// Continues with the result of the last effect.
@@ -139,14 +139,14 @@ impl<F: Framing> Recovery<F> {
     /// Returns a [`RecoveryError`] if the scan refuses the journal or a step fails. A refusal has changed no
     /// file.
     pub fn resume(mut self: Box<Self>, answer: Answer<'_>) -> Result<RecoveryStep<F>, RecoveryError> {
-        match core::mem::replace(&mut self.stage, Stage::Taken) {
-            Stage::Taken => Ok(RecoveryStep::Perform(Effect::SyncDirectory, self)),
-            Stage::Directory(listing) => self.directory_synced(listing, answer),
-            Stage::Scanning(scan) => self.scanned(scan, answer),
-            Stage::Repairing(plan, step) => self.repaired(plan, step, answer),
-            Stage::Rewriting(plan, rewrite) => self.rewritten(plan, rewrite, answer),
-            Stage::Marking(plan, step) => self.marked(plan, step, answer),
-            Stage::Creating(plan, segment) => self.created(plan, segment, answer),
+        match core::mem::replace(&mut self.stage, RecoveryStage::Taken) {
+            RecoveryStage::Taken => Ok(RecoveryStep::Perform(Effect::SyncDirectory, self)),
+            RecoveryStage::Directory(listing) => self.directory_synced(listing, answer),
+            RecoveryStage::Scanning(scan) => self.scanned(scan, answer),
+            RecoveryStage::Repairing(plan, step) => self.repaired(plan, step, answer),
+            RecoveryStage::Rewriting(plan, rewrite) => self.rewritten(plan, rewrite, answer),
+            RecoveryStage::Marking(plan, step) => self.marked(plan, step, answer),
+            RecoveryStage::Creating(plan, segment) => self.created(plan, segment, answer),
         }
     }
 }
@@ -204,9 +204,11 @@ impl<F: Framing> Plan<F> {
                 );
             }
             Effect::Truncate { segment, len } => {
-                let valid =
-                    self.report.segments.iter().rfind(|it| it.diagnosis != Some(Diagnosis::UnfinishedCreate));
-                assert_eq!(valid.map(|it| (it.id, it.bytes)), Some((segment, len)), "all valid frames stay");
+                let mut scanned = self.report.segments.iter();
+                let last_valid =
+                    scanned.rfind(|report| report.diagnosis != Some(Diagnosis::UnfinishedCreate));
+                let valid_end = last_valid.map(|report| (report.id, report.bytes));
+                assert_eq!(valid_end, Some((segment, len)), "all valid frames stay");
                 assert!(
                     self.report.last.is_some_and(|last| last.proven_bytes <= len),
                     "all proven bytes stay"
@@ -228,8 +230,6 @@ impl<F: Framing> Plan<F> {
     /// Returns the step after `done` and its effect.
     pub(super) fn repair_after(&self, done: RepairStep) -> Option<(RepairStep, Effect)> {
         let tail = self.torn_tail();
-        let torn = tail.filter(|tail| tail.diagnosis == Diagnosis::UnfinishedCreate).map(|tail| tail.segment);
-        let longer = self.last().filter(|(view, last)| last.file_bytes > view.bytes());
         match done {
             RepairStep::Open => Some((RepairStep::RemoveTemporaries, Effect::RemoveTemporaries)),
             RepairStep::RemoveTemporaries => match tail.filter(|tail| tail.bytes > 0) {
@@ -240,15 +240,24 @@ impl<F: Framing> Plan<F> {
             },
             // A segment that was never completely created is removed if there is another segment to continue
             // with.
-            RepairStep::SetAside => match torn.filter(|_| self.view.last().is_some()) {
-                Some(segment) => Some((RepairStep::RemoveTorn, Effect::Remove { segment, keep: false })),
-                None => self.repair_after(RepairStep::RemoveTorn),
+            RepairStep::SetAside => match tail {
+                Some(TornTail { segment, diagnosis: Diagnosis::UnfinishedCreate, .. })
+                    if self.view.last().is_some() =>
+                {
+                    Some((RepairStep::RemoveTorn, Effect::Remove { segment, keep: false }))
+                }
+                _ => self.repair_after(RepairStep::RemoveTorn),
             },
-            RepairStep::RemoveTorn => longer.map(|(view, _)| {
-                (RepairStep::Truncate, Effect::Truncate { segment: view.id(), len: view.bytes() })
-            }),
+            RepairStep::RemoveTorn => {
+                let (view, last) = self.last()?;
+                if last.file_bytes <= view.bytes() {
+                    return None;
+                }
+                Some((RepairStep::Truncate, Effect::Truncate { segment: view.id(), len: view.bytes() }))
+            }
             RepairStep::Truncate => {
-                self.view.last().map(|view| (RepairStep::Sync, Effect::Sync { segment: view.id() }))
+                let segment = self.view.last()?.id();
+                Some((RepairStep::Sync, Effect::Sync { segment }))
             }
             RepairStep::Sync => None,
         }

@@ -18,7 +18,7 @@ type StepResult<F> = Result<RecoveryStep<F>, RecoveryError>;
 
 /// The step that a recovery waits for.
 #[derive(Debug)]
-pub(super) enum Stage<F: Framing> {
+pub(super) enum RecoveryStage<F: Framing> {
     /// A placeholder while a step is being handled.
     Taken,
     /// The sync of the directory.
@@ -36,15 +36,17 @@ impl<F: Framing> Recovery<F> {
         listing: Listing,
         answer: Answer<'_>,
     ) -> StepResult<F> {
-        let (oldest, first_seq) =
-            (listing.files().first().copied(), self.config.first_seq.unwrap_or(F::FIRST_SEQ));
+        let oldest = listing.files().first().copied();
+        let first_seq = self.config.first_seq.unwrap_or(F::FIRST_SEQ);
         let first = oldest.map_or(SegmentId(first_seq), |file| file.id);
         check_done(answer, "sync the directory of", first)?;
+
         let options = ScanOptions::for_recovery(&self.config);
         if oldest.is_none() {
             // A new journal starts with the configured sequence number.
-            let (view, report) = (View::empty(first_seq), Report::empty(first_seq));
-            self.stage = Stage::Taken;
+            let view = View::empty(first_seq);
+            let report = Report::empty(first_seq);
+            self.stage = RecoveryStage::Taken;
             return Ok(self.begin_repair(view, report));
         }
         self.scan_step(Scan::start(listing, options))
@@ -62,7 +64,7 @@ impl<F: Framing> Recovery<F> {
     fn scan_step(mut self: Box<Self>, step: ScanStep<F>) -> StepResult<F> {
         match step {
             ScanStep::Read(request, scan) => {
-                self.stage = Stage::Scanning(scan);
+                self.stage = RecoveryStage::Scanning(scan);
                 Ok(RecoveryStep::Perform(Effect::Read(request), self))
             }
             ScanStep::Done(view, report) => match report.verdict {
@@ -75,7 +77,7 @@ impl<F: Framing> Recovery<F> {
     pub(super) fn begin_repair(mut self: Box<Self>, view: View<F>, report: Report) -> RecoveryStep<F> {
         let plan = Box::new(Plan { view, report });
         let (step, effect) = plan.first_repair();
-        self.stage = Stage::Repairing(plan, step);
+        self.stage = RecoveryStage::Repairing(plan, step);
         RecoveryStep::Perform(effect, self)
     }
 
@@ -103,11 +105,12 @@ impl<F: Framing> Recovery<F> {
             (RepairStep::Truncate, answer) => check_done(answer, "truncate", segment)?,
             (RepairStep::Sync, answer) => check_done(answer, "sync", segment)?,
         }
+
         match plan.repair_after(step) {
             Some((next, effect)) => {
                 assert!(step < next, "the steps of a repair keep their order");
                 plan.assert_harmless(&effect);
-                self.stage = Stage::Repairing(plan, next);
+                self.stage = RecoveryStage::Repairing(plan, next);
                 Ok(RecoveryStep::Perform(effect, self))
             }
             None => {
@@ -119,16 +122,18 @@ impl<F: Framing> Recovery<F> {
 
     fn begin_rewrite(mut self: Box<Self>, mut plan: Box<Plan<F>>) -> StepResult<F> {
         let Some((view, last)) = plan.last() else { return self.create(plan) };
-        let is_other = !view.layout().serves(self.config.version);
-        if view.is_empty() && is_other && !self.marks_would_be_missed(&plan.view) {
+        let has_other_version = !view.layout().serves(self.config.version);
+        if view.is_empty() && has_other_version && !self.marks_would_be_missed(&plan.view) {
             // The segment has no records, so a segment of the configured version replaces it.
             return self.create(plan);
         }
-        let (from, end) = (last.proven_bytes, view.bytes());
+
+        let from = last.proven_bytes;
+        let end = view.bytes();
         let mut rewrite = Rewrite::new(view.id(), view.layout(), from, end);
         plan.report.repair.rewritten = end.saturating_sub(from);
         let effect = rewrite.next();
-        self.stage = Stage::Rewriting(plan, rewrite);
+        self.stage = RecoveryStage::Rewriting(plan, rewrite);
         Ok(RecoveryStep::Perform(effect, self))
     }
 
@@ -159,7 +164,7 @@ impl<F: Framing> Recovery<F> {
                 return self.begin_mark(plan);
             }
         };
-        self.stage = Stage::Rewriting(plan, rewrite);
+        self.stage = RecoveryStage::Rewriting(plan, rewrite);
         Ok(RecoveryStep::Perform(effect, self))
     }
 
@@ -172,21 +177,21 @@ impl<F: Framing> Recovery<F> {
     }
 
     fn begin_mark(mut self: Box<Self>, plan: Box<Plan<F>>) -> StepResult<F> {
-        let Some((segment, layout, offset, LastSegment { salt, last_mark, .. })) =
-            plan.last().map(|(view, last)| (view.id(), view.layout(), view.bytes(), *last))
-        else {
-            return self.create(plan);
-        };
-        let (durable_end, first) = (plan.report.end, plan.view.trimmed());
+        let Some((view, last)) = plan.last() else { return self.create(plan) };
+        let LastSegment { salt, last_mark, .. } = *last;
         let Some(salt) = salt else { return self.finish(plan, last_mark) };
-        let mark = Mark { durable_end, salt, offset, first };
+
+        let segment = view.id();
+        let offset = view.bytes();
+        let mark = Mark { durable_end: plan.report.end, salt, offset, first: plan.view.trimmed() };
         let has_room = plan.view.bytes().saturating_add(F::MARK_LEN as u64) <= self.config.segments_bytes_max;
         if last_mark.is_some_and(|last| last.states_same(&mark)) || !has_room {
             return self.finish(plan, last_mark);
         }
+
         let mut data = BytesMut::with_capacity(F::MARK_LEN);
-        push_mark::<F>(layout, &mark, self.latest(&plan), &mut data);
-        self.stage = Stage::Marking(plan, Marking::Write(mark));
+        push_mark::<F>(view.layout(), &mark, self.latest(&plan), &mut data);
+        self.stage = RecoveryStage::Marking(plan, Marking::Write(mark));
         Ok(RecoveryStep::Perform(Effect::Write { segment, offset, data: data.freeze() }, self))
     }
 
@@ -196,9 +201,10 @@ impl<F: Framing> Recovery<F> {
         step: Marking,
         answer: Answer<'_>,
     ) -> StepResult<F> {
-        let Some((segment, len)) = plan.view.last().map(|last| (last.id(), last.bytes())) else {
-            return self.create(plan);
-        };
+        let Some(last) = plan.view.last() else { return self.create(plan) };
+        let segment = last.id();
+        let len = last.bytes();
+
         let (step, effect) = match (step, answer) {
             (Marking::Write(_), Answer::Failed(failure)) if failure.is_no_space() => {
                 (Marking::Truncate, Effect::Truncate { segment, len })
@@ -224,7 +230,7 @@ impl<F: Framing> Recovery<F> {
                 return self.finish(plan, last_mark);
             }
         };
-        self.stage = Stage::Marking(plan, step);
+        self.stage = RecoveryStage::Marking(plan, step);
         Ok(RecoveryStep::Perform(effect, self))
     }
 
@@ -236,14 +242,17 @@ impl<F: Framing> Recovery<F> {
     /// Creates the first segment, or replaces an empty segment of the same name.
     fn create(mut self: Box<Self>, plan: Box<Plan<F>>) -> StepResult<F> {
         assert!(plan.view.last().is_none_or(SegmentView::is_empty), "only an empty segment is replaced");
-        let (first, logical_first) = (plan.report.end, plan.view.trimmed());
+        let first = plan.report.end;
+        let logical_first = plan.view.trimmed();
         let layout = F::layout(self.config.version);
         let room = self.config.segments_bytes_max.saturating_sub(plan.view.bytes());
         let room = in_proportion(room, plan.view.bytes());
-        let (salt, latest) = (self.salts.next(), self.latest(&plan));
+        let salt = self.salts.next();
+        let latest = self.latest(&plan);
         let segment = NewSegment::new::<F>(&self.config, layout, salt, first, logical_first, latest, room);
+
         let effect = segment.create();
-        self.stage = Stage::Creating(plan, segment);
+        self.stage = RecoveryStage::Creating(plan, segment);
         Ok(RecoveryStep::Perform(effect, self))
     }
 
@@ -382,6 +391,7 @@ impl Rewrite {
                 }
             }
         }
+
         let whole = bytes.get(..at).unwrap_or_default();
         if whole.is_empty() {
             return Ok(self.next());

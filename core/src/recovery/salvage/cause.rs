@@ -99,12 +99,16 @@ impl InvalidBytes<'_> {
     /// Returns the likely cause.
     #[must_use]
     pub fn cause(&self) -> Cause {
-        match () {
-            () if self.is_foreign && !is_zero(self.bytes) => Cause::ForeignFile,
-            () if self.is_unproven_tail => Cause::TornWrite,
-            () if self.has_zero_block() => Cause::ZeroedBlock,
-            () if self.range.cut_short => Cause::TruncatedFile,
-            () => Cause::Overwritten,
+        if self.is_foreign && !is_zero(self.bytes) {
+            Cause::ForeignFile
+        } else if self.is_unproven_tail {
+            Cause::TornWrite
+        } else if self.has_zero_block() {
+            Cause::ZeroedBlock
+        } else if self.range.cut_short {
+            Cause::TruncatedFile
+        } else {
+            Cause::Overwritten
         }
     }
 
@@ -141,10 +145,17 @@ pub fn wrong_header<F: Framing>(head: &[u8], first: Seq, has_marks: bool) -> Opt
         F::encode_header(*version, first, &mut header);
         header
     });
-    let header = headers
-        .min_by_key(|header| header.iter().zip(head).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>())?;
-    let mut wrong = header.iter().zip(head).map(|(a, b)| a ^ b).zip(0..).filter(|(bits, _)| *bits != 0);
+    let header =
+        headers.min_by_key(|header| differing_bits(header, head).map(u8::count_ones).sum::<u32>())?;
+
+    let mut wrong = differing_bits(&header, head).zip(0..).filter(|(bits, _)| *bits != 0);
     let (bits, offset) = wrong.next()?;
     let is_single = bits.count_ones() == 1 && wrong.next().is_none();
-    Some((offset, is_single.then(|| u8::try_from(bits.trailing_zeros()).unwrap_or_default())))
+    let bit = is_single.then(|| u8::try_from(bits.trailing_zeros()).unwrap_or_default());
+    Some((offset, bit))
+}
+
+/// Returns, for each offset, the bits in which the bytes differ.
+fn differing_bits(wanted: &[u8], found: &[u8]) -> impl Iterator<Item = u8> {
+    wanted.iter().zip(found).map(|(wanted, found)| wanted ^ found)
 }

@@ -107,10 +107,10 @@ pub struct SegmentSalvage<F: Framing> {
     expected: Seq,
     /// The number of invalid bytes since the last valid record. It limits how many records can be missing.
     skipped: u64,
-    stage: Stage,
+    stage: SalvageStage,
     /// The total length in bytes of the frames whose checksums the current search found to be wrong.
     checked: u64,
-    /// The same for the frames of all searches whose numbers are not near the expected one.
+    /// Like `checked`, for frames whose numbers are far from the expected one. It adds up over all searches.
     checked_far: u64,
     /// The records in the rest of the file. Empty until the numbers jump.
     runs: Runs,
@@ -124,7 +124,7 @@ pub struct SegmentSalvage<F: Framing> {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Stage {
+enum SalvageStage {
     /// Read the frame at `position`.
     Frame,
     /// Correct the invalid frame at `position`.
@@ -151,14 +151,14 @@ struct Invalid {
 }
 
 /// The result of reading the frame at an offset.
-enum Found {
+enum FoundFrame {
     Record { len: usize, seq: Seq, layout: Layout },
     Mark { len: usize, mark: Mark },
     Invalid { len: Option<usize>, cut_short: bool },
 }
 
 /// The result of [`SegmentSalvage::advance`]: a [`SalvageStep`] without borrowed bytes.
-enum Progress {
+enum SalvageProgress {
     Continue,
     Record { offset: u64, len: usize },
     Corrected(CorrectedBit),
@@ -180,7 +180,7 @@ impl<F: Framing> SegmentSalvage<F> {
             position: F::HEADER_LEN as u64,
             expected: first,
             skipped: 0,
-            stage: Stage::Frame,
+            stage: SalvageStage::Frame,
             checked: 0,
             checked_far: 0,
             runs: Runs::default(),
@@ -201,12 +201,12 @@ impl<F: Framing> SegmentSalvage<F> {
         }
         loop {
             match self.advance(bytes) {
-                Ok(Progress::Continue) => {}
+                Ok(SalvageProgress::Continue) => {}
                 Err(request) => {
                     self.request = request;
                     return SalvageStep::Read(request);
                 }
-                Ok(Progress::Record { offset, len }) => {
+                Ok(SalvageProgress::Record { offset, len }) => {
                     let start = usize::try_from(offset - self.request.offset).unwrap_or(usize::MAX);
                     let frame = bytes.get(start..).and_then(|rest| rest.get(..len));
                     // The frame was valid before, so it can be decoded.
@@ -215,9 +215,9 @@ impl<F: Framing> SegmentSalvage<F> {
                         None => SalvageStep::End(self.end()),
                     };
                 }
-                Ok(Progress::Corrected(corrected)) => return SalvageStep::Corrected(corrected),
-                Ok(Progress::Invalid(range)) => return SalvageStep::Invalid(range),
-                Ok(Progress::End) => return SalvageStep::End(self.end()),
+                Ok(SalvageProgress::Corrected(corrected)) => return SalvageStep::Corrected(corrected),
+                Ok(SalvageProgress::Invalid(range)) => return SalvageStep::Invalid(range),
+                Ok(SalvageProgress::End) => return SalvageStep::End(self.end()),
             }
         }
     }
@@ -250,42 +250,47 @@ impl<F: Framing> SegmentSalvage<F> {
         SalvagedSegment { end: self.expected.max(self.found.end), ..self.found }
     }
 
-    fn advance(&mut self, bytes: &mut [u8]) -> Result<Progress, ReadRequest> {
+    fn advance(&mut self, bytes: &mut [u8]) -> Result<SalvageProgress, ReadRequest> {
         match self.stage {
-            Stage::Frame => self.read_frame(bytes),
-            Stage::Correct(invalid) => self.correct(bytes, invalid),
-            Stage::NextFrame(invalid) => self.check_next_frame(bytes, invalid),
-            Stage::Search { at, invalid } => self.search(bytes, at, invalid),
-            Stage::Survey { at, back, invalid } => self.survey(bytes, at, back, invalid),
-            Stage::Count { at, to, end, invalid } => self.count(bytes, at..to, end, invalid),
+            SalvageStage::Frame => self.read_frame(bytes),
+            SalvageStage::Correct(invalid) => self.correct(bytes, invalid),
+            SalvageStage::NextFrame(invalid) => self.check_next_frame(bytes, invalid),
+            SalvageStage::Search { at, invalid } => self.search(bytes, at, invalid),
+            SalvageStage::Survey { at, back, invalid } => self.survey(bytes, at, back, invalid),
+            SalvageStage::Count { at, to, end, invalid } => self.count(bytes, at..to, end, invalid),
         }
     }
 
-    fn read_frame(&mut self, bytes: &[u8]) -> Result<Progress, ReadRequest> {
+    fn read_frame(&mut self, bytes: &[u8]) -> Result<SalvageProgress, ReadRequest> {
         let offset = self.position;
         if offset >= self.file.len {
-            return Ok(Progress::End);
+            return Ok(SalvageProgress::End);
         }
         let found = self.frame_at(bytes, offset)?;
         if !self.fits(&found, offset, self.skipped) {
             let invalid = Invalid { len: None, cut_short: false, is_zero: false };
             self.stage = match found {
-                Found::Record { .. } | Found::Mark { .. } => Stage::Search { at: offset, invalid },
-                Found::Invalid { len, cut_short } => Stage::Correct(Invalid { len, cut_short, ..invalid }),
+                FoundFrame::Record { .. } | FoundFrame::Mark { .. } => {
+                    SalvageStage::Search { at: offset, invalid }
+                }
+                FoundFrame::Invalid { len, cut_short } => {
+                    SalvageStage::Correct(Invalid { len, cut_short, ..invalid })
+                }
             };
-            return Ok(Progress::Continue);
+            return Ok(SalvageProgress::Continue);
         }
+
         match found {
-            Found::Record { len, seq, layout } => {
+            FoundFrame::Record { len, seq, layout } => {
                 self.position += len as u64;
                 debug_assert!(self.position <= self.file.len, "a salvaged record is inside its file");
                 self.skipped = 0;
                 self.layout = Some(layout);
                 self.expected = seq.next();
                 self.found.records += 1;
-                Ok(Progress::Record { offset, len })
+                Ok(SalvageProgress::Record { offset, len })
             }
-            Found::Mark { len, mark } => {
+            FoundFrame::Mark { len, mark } => {
                 let frame = self.window(bytes, offset, len)?;
                 self.layout = self.layout.or(Some(stated_layout::<F>(frame)));
                 self.position += len as u64;
@@ -296,13 +301,13 @@ impl<F: Framing> SegmentSalvage<F> {
                 self.proven_end = self.proven_end.max(mark.durable_end);
                 self.found.marks += 1;
                 self.found.journal_first = mark.first;
-                Ok(Progress::Continue)
+                Ok(SalvageProgress::Continue)
             }
-            Found::Invalid { .. } => Ok(Progress::End),
+            FoundFrame::Invalid { .. } => Ok(SalvageProgress::End),
         }
     }
 
-    fn correct(&mut self, bytes: &mut [u8], mut invalid: Invalid) -> Result<Progress, ReadRequest> {
+    fn correct(&mut self, bytes: &mut [u8], mut invalid: Invalid) -> Result<SalvageProgress, ReadRequest> {
         let position = self.position;
         let len = self.window(bytes, position, CORRECTED_LEN_MAX)?.len().min(CORRECTED_LEN_MAX);
         let start = usize::try_from(position - self.request.offset).unwrap_or(usize::MAX);
@@ -311,10 +316,11 @@ impl<F: Framing> SegmentSalvage<F> {
         // If the frame states a higher number than expected, its first bytes are probably corrupt. Its length
         // is then probably wrong too, so the file may not end inside the frame.
         invalid.cut_short &= F::stated_seq(frame).is_none_or(|seq| seq <= self.expected);
-        self.stage = Stage::NextFrame(invalid);
+        self.stage = SalvageStage::NextFrame(invalid);
         if invalid.is_zero {
-            return Ok(Progress::Continue);
+            return Ok(SalvageProgress::Continue);
         }
+
         let mut seq = None;
         let layout = self.layout.unwrap_or_else(|| stated_layout::<F>(frame));
         // `read_frame` must accept the corrected frame. Otherwise, it could be corrected again without end.
@@ -329,17 +335,20 @@ impl<F: Framing> SegmentSalvage<F> {
             }
             Frame::Foreign | Frame::Corrupt => false,
         });
-        let Some(bit) = corrected else { return Ok(Progress::Continue) };
-        self.stage = Stage::Frame;
+        let Some(bit) = corrected else { return Ok(SalvageProgress::Continue) };
+
+        self.stage = SalvageStage::Frame;
         let offset = position + (bit / 8) as u64;
         let bit = u8::try_from(bit % 8).unwrap_or_default();
-        Ok(Progress::Corrected(CorrectedBit { offset, bit, seq }))
+        Ok(SalvageProgress::Corrected(CorrectedBit { offset, bit, seq }))
     }
 
     /// Continues after the invalid frame if its length leads to the next frame.
-    fn check_next_frame(&mut self, bytes: &[u8], invalid: Invalid) -> Result<Progress, ReadRequest> {
-        let len = invalid.len.filter(|_| !invalid.is_zero);
-        if let Some(len) = len.map(|len| len as u64) {
+    fn check_next_frame(&mut self, bytes: &[u8], invalid: Invalid) -> Result<SalvageProgress, ReadRequest> {
+        if !invalid.is_zero
+            && let Some(len) = invalid.len
+        {
+            let len = len as u64;
             let at = self.position + len;
             let is_right = if at == self.file.len {
                 self.may_be_last_frame(bytes)?
@@ -348,16 +357,17 @@ impl<F: Framing> SegmentSalvage<F> {
             };
             if is_right {
                 let end = match self.frame_at(bytes, at)? {
-                    Found::Record { seq, .. } => seq,
+                    FoundFrame::Record { seq, .. } => seq,
                     _ => Seq::new(u64::MAX),
                 };
-                self.stage = Stage::Count { at: self.position + 1, to: at, end, invalid };
-                return Ok(Progress::Continue);
+                self.stage = SalvageStage::Count { at: self.position + 1, to: at, end, invalid };
+                return Ok(SalvageProgress::Continue);
             }
         }
+
         let invalid = Invalid { is_zero: true, ..invalid };
-        self.stage = Stage::Search { at: self.position, invalid };
-        Ok(Progress::Continue)
+        self.stage = SalvageStage::Search { at: self.position, invalid };
+        Ok(SalvageProgress::Continue)
     }
 
     /// Whether the next frame begins `len` bytes after the invalid one.
@@ -366,9 +376,9 @@ impl<F: Framing> SegmentSalvage<F> {
         let found = self.frame_at(bytes, at)?;
         // One frame contains at most one record, so at most one number may be missing.
         let continues = match &found {
-            Found::Record { seq, .. } => *seq <= self.expected.next(),
-            Found::Mark { mark, .. } => mark.durable_end <= self.expected.next(),
-            Found::Invalid { .. } => false,
+            FoundFrame::Record { seq, .. } => *seq <= self.expected.next(),
+            FoundFrame::Mark { mark, .. } => mark.durable_end <= self.expected.next(),
+            FoundFrame::Invalid { .. } => false,
         };
         Ok(continues && self.fits(&found, at, self.skipped + len))
     }
@@ -384,11 +394,12 @@ impl<F: Framing> SegmentSalvage<F> {
             return Ok(true);
         }
         let found = self.frame_at(bytes, at)?;
-        Ok(!(matches!(found, Found::Mark { .. })
-            && self.fits(&found, at, self.skipped + (at - self.position))))
+        let skipped = self.skipped + (at - self.position);
+        let ends_with_mark = matches!(found, FoundFrame::Mark { .. }) && self.fits(&found, at, skipped);
+        Ok(!ends_with_mark)
     }
 
-    fn skip_to(&mut self, to: u64, invalid: Invalid) -> Progress {
+    fn skip_to(&mut self, to: u64, invalid: Invalid) -> SalvageProgress {
         // Another program may have shortened the file.
         let to = to.max(self.position);
         let range = InvalidRange {
@@ -400,8 +411,9 @@ impl<F: Framing> SegmentSalvage<F> {
         };
         self.skipped += to - self.position;
         self.position = to;
-        (self.stage, self.checked) = (Stage::Frame, 0);
-        Progress::Invalid(range)
+        self.stage = SalvageStage::Frame;
+        self.checked = 0;
+        SalvageProgress::Invalid(range)
     }
 
     /// Whether the skipped bytes are long enough for the records from `expected` up to, but not including,
@@ -411,11 +423,11 @@ impl<F: Framing> SegmentSalvage<F> {
     }
 
     /// Whether a valid frame at `at` belongs there, `skipped` bytes after the last valid frame.
-    fn fits(&self, found: &Found, at: u64, skipped: u64) -> bool {
+    fn fits(&self, found: &FoundFrame, at: u64, skipped: u64) -> bool {
         match found {
-            Found::Record { seq, .. } => self.record_fits(*seq, skipped),
-            Found::Mark { mark, .. } => self.mark_fits(mark, at, skipped),
-            Found::Invalid { .. } => false,
+            FoundFrame::Record { seq, .. } => self.record_fits(*seq, skipped),
+            FoundFrame::Mark { mark, .. } => self.mark_fits(mark, at, skipped),
+            FoundFrame::Invalid { .. } => false,
         }
     }
 
@@ -431,7 +443,7 @@ impl<F: Framing> SegmentSalvage<F> {
             && (skipped == 0 || self.next.is_none_or(|next| mark.durable_end <= next))
     }
 
-    fn frame_at(&self, bytes: &[u8], at: u64) -> Result<Found, ReadRequest> {
+    fn frame_at(&self, bytes: &[u8], at: u64) -> Result<FoundFrame, ReadRequest> {
         let mut need = F::FRAME_LEN_MIN;
         loop {
             let rest = self.window(bytes, at, need)?;
@@ -441,12 +453,14 @@ impl<F: Framing> SegmentSalvage<F> {
                     need = more;
                     continue;
                 }
-                Front::Incomplete { .. } => Found::Invalid { len: None, cut_short: true },
-                Front::Unreadable => Found::Invalid { len: None, cut_short: false },
+                Front::Incomplete { .. } => FoundFrame::Invalid { len: None, cut_short: true },
+                Front::Unreadable => FoundFrame::Invalid { len: None, cut_short: false },
                 Front::Whole { len, frame } => match frame {
-                    Frame::Record(record, layout) => Found::Record { len, seq: F::seq(record), layout },
-                    Frame::Mark(mark) => Found::Mark { len, mark },
-                    Frame::Foreign | Frame::Corrupt => Found::Invalid { len: Some(len), cut_short: false },
+                    Frame::Record(record, layout) => FoundFrame::Record { len, seq: F::seq(record), layout },
+                    Frame::Mark(mark) => FoundFrame::Mark { len, mark },
+                    Frame::Foreign | Frame::Corrupt => {
+                        FoundFrame::Invalid { len: Some(len), cut_short: false }
+                    }
                 },
             });
         }
@@ -470,10 +484,14 @@ impl<F: Framing> SegmentSalvage<F> {
 /// Returns the layout that a frame states. Opaque records state no version, and the newest one reads those of
 /// all others.
 fn stated_layout<F: Framing>(frame: &[u8]) -> Layout {
-    let Some(stated) = F::stated_version(frame).filter(|_| F::HEADER_LEN == 0) else {
+    if F::HEADER_LEN > 0 {
         return F::layout(F::VERSION_MAX);
-    };
-    F::layout(u8::try_from(stated).ok().filter(|version| (1..=F::VERSION_MAX).contains(version)).unwrap_or(2))
+    }
+    let Some(stated) = F::stated_version(frame) else { return F::layout(F::VERSION_MAX) };
+    match u8::try_from(stated) {
+        Ok(version) if (1..=F::VERSION_MAX).contains(&version) => F::layout(version),
+        _ => F::layout(2),
+    }
 }
 
 fn is_zero(bytes: &[u8]) -> bool {

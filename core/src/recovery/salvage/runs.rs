@@ -28,16 +28,21 @@ pub(super) struct Runs {
 
 impl Runs {
     pub(super) fn add_record(&mut self, bytes: Range<u64>, seq: Seq) {
-        let continues = |run: &&mut Run| run.bytes.end == bytes.start && run.numbers.end == seq;
-        if let Some(run) = self.runs.last_mut().filter(continues) {
-            (run.bytes.end, run.numbers.end) = (bytes.end, seq.next());
+        if let Some(run) = self.runs.last_mut()
+            && run.bytes.end == bytes.start
+            && run.numbers.end == seq
+        {
+            run.bytes.end = bytes.end;
+            run.numbers.end = seq.next();
         } else if self.runs.len() < RUNS_MAX {
             self.runs.push(Run { bytes, numbers: seq..seq.next(), has_own_mark: false });
         }
     }
 
     pub(super) fn add_mark(&mut self, bytes: Range<u64>, is_own: bool) {
-        if let Some(run) = self.runs.last_mut().filter(|run| run.bytes.end == bytes.start) {
+        if let Some(run) = self.runs.last_mut()
+            && run.bytes.end == bytes.start
+        {
             run.bytes.end = bytes.end;
             run.has_own_mark |= is_own;
         }

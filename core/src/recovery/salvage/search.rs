@@ -2,7 +2,7 @@
 
 use core::ops::Range;
 
-use super::{Found, Invalid, Progress, SegmentSalvage, Stage, is_zero};
+use super::{FoundFrame, Invalid, SalvageProgress, SalvageStage, SegmentSalvage, is_zero};
 use crate::config::PAYLOAD_BYTES_MAX;
 use crate::{Bounds, Framing, Layout, Mark, ReadRequest, Seq};
 
@@ -31,36 +31,36 @@ impl<F: Framing> SegmentSalvage<F> {
         bytes: &[u8],
         at: u64,
         mut invalid: Invalid,
-    ) -> Result<Progress, ReadRequest> {
+    ) -> Result<SalvageProgress, ReadRequest> {
         if at >= self.file.len {
             return Ok(self.skip_to(self.file.len, invalid));
         }
+
         invalid.is_zero = invalid.is_zero && is_zero(self.window(bytes, at, F::FRAME_LEN_MIN)?);
         let (found, next) = self.probe(bytes, at)?;
         let fits = at > self.position
             && found.as_ref().is_some_and(|found| self.fits(found, at, self.skipped_at(at)));
         match found {
-            Some(Found::Record { seq, layout, .. }) => {
+            Some(FoundFrame::Record { seq, layout, .. }) => {
                 let jumps = !fits && seq > self.expected && seq <= Seq::LAST && self.may_end_at(seq.next());
                 if jumps && !self.runs.is_complete {
-                    self.stage = Stage::Survey { at, back: at, invalid };
-                    return Ok(Progress::Continue);
+                    self.stage = SalvageStage::Survey { at, back: at, invalid };
+                    return Ok(SalvageProgress::Continue);
                 }
-                if (fits || jumps && self.is_confirmed(at, layout, invalid))
-                    && (seq == self.expected || !self.runs.is_misplaced(at, seq, self.expected))
-                {
+                let may_follow = fits || (jumps && self.is_confirmed(at, layout, invalid));
+                if may_follow && (seq == self.expected || !self.runs.is_misplaced(at, seq, self.expected)) {
                     let skipped = self.skip_to(at, invalid);
                     self.expected = seq;
                     return Ok(skipped);
                 }
                 self.left_out += 1;
             }
-            Some(Found::Mark { .. }) if fits => return Ok(self.skip_to(at, invalid)),
-            Some(Found::Mark { mark, .. }) => self.note_moved(&mark, at),
+            Some(FoundFrame::Mark { .. }) if fits => return Ok(self.skip_to(at, invalid)),
+            Some(FoundFrame::Mark { mark, .. }) => self.note_moved(&mark, at),
             _ => {}
         }
-        self.stage = Stage::Search { at: next, invalid };
-        Ok(Progress::Continue)
+        self.stage = SalvageStage::Search { at: next, invalid };
+        Ok(SalvageProgress::Continue)
     }
 
     /// Adds the frame at `at` to the runs.
@@ -70,20 +70,22 @@ impl<F: Framing> SegmentSalvage<F> {
         at: u64,
         back: u64,
         invalid: Invalid,
-    ) -> Result<Progress, ReadRequest> {
+    ) -> Result<SalvageProgress, ReadRequest> {
         if at >= self.file.len {
-            (self.runs.is_complete, self.checked, self.checked_far) = (true, 0, 0);
-            self.stage = Stage::Search { at: back, invalid };
-            return Ok(Progress::Continue);
+            self.runs.is_complete = true;
+            self.checked = 0;
+            self.checked_far = 0;
+            self.stage = SalvageStage::Search { at: back, invalid };
+            return Ok(SalvageProgress::Continue);
         }
         let (found, next) = self.probe(bytes, at)?;
         match found {
-            Some(Found::Record { seq, .. }) => self.runs.add_record(at..next, seq),
-            Some(Found::Mark { mark, .. }) => self.runs.add_mark(at..next, self.salt == Some(mark.salt)),
+            Some(FoundFrame::Record { seq, .. }) => self.runs.add_record(at..next, seq),
+            Some(FoundFrame::Mark { mark, .. }) => self.runs.add_mark(at..next, self.salt == Some(mark.salt)),
             _ => {}
         }
-        self.stage = Stage::Survey { at: next, back, invalid };
-        Ok(Progress::Continue)
+        self.stage = SalvageStage::Survey { at: next, back, invalid };
+        Ok(SalvageProgress::Continue)
     }
 
     /// Counts the records in the `rest` of a frame that is skipped by its length. Either they are a part of
@@ -94,21 +96,21 @@ impl<F: Framing> SegmentSalvage<F> {
         rest: Range<u64>,
         end: Seq,
         invalid: Invalid,
-    ) -> Result<Progress, ReadRequest> {
+    ) -> Result<SalvageProgress, ReadRequest> {
         let to = rest.end.min(self.file.len);
         if rest.start >= to {
             return Ok(self.skip_to(to, invalid));
         }
         let (found, at) = self.probe(bytes, rest.start)?;
-        if matches!(found, Some(Found::Record { seq, .. }) if (self.expected..end).contains(&seq)) {
+        if matches!(found, Some(FoundFrame::Record { seq, .. }) if (self.expected..end).contains(&seq)) {
             self.left_out += 1;
         }
-        self.stage = Stage::Count { at, to, end, invalid };
-        Ok(Progress::Continue)
+        self.stage = SalvageStage::Count { at, to, end, invalid };
+        Ok(SalvageProgress::Continue)
     }
 
     /// Returns the valid frame at `at`, if there is one, and the next offset at which a frame may begin.
-    fn probe(&mut self, bytes: &[u8], at: u64) -> Result<(Option<Found>, u64), ReadRequest> {
+    fn probe(&mut self, bytes: &[u8], at: u64) -> Result<(Option<FoundFrame>, u64), ReadRequest> {
         let rest = self.window(bytes, at, F::FRAME_LEN_MIN)?;
         let Some(last_start) = rest.len().checked_sub(F::FRAME_LEN_MIN) else {
             return Ok((None, self.file.len));
@@ -121,10 +123,11 @@ impl<F: Framing> SegmentSalvage<F> {
         if start > 0 {
             return Ok((None, at + start as u64));
         }
+
         let found = self.frame_at(bytes, at)?;
         Ok(match found {
-            Found::Record { len, .. } | Found::Mark { len, .. } => (Some(found), at + len as u64),
-            Found::Invalid { len, .. } => {
+            FoundFrame::Record { len, .. } | FoundFrame::Mark { len, .. } => (Some(found), at + len as u64),
+            FoundFrame::Invalid { len, .. } => {
                 let checked =
                     if self.states_near(rest, at) { &mut self.checked } else { &mut self.checked_far };
                 *checked = checked.saturating_add(len.unwrap_or(0) as u64);
@@ -142,8 +145,8 @@ impl<F: Framing> SegmentSalvage<F> {
         } else {
             (self.checked_far, at)
         };
-        checked.saturating_add(len as u64)
-            <= skipped.saturating_mul(CHECKED_PER_SKIPPED).saturating_add(CHECKED_MIN)
+        let checked_max = skipped.saturating_mul(CHECKED_PER_SKIPPED).saturating_add(CHECKED_MIN);
+        checked.saturating_add(len as u64) <= checked_max
     }
 
     fn states_near(&self, bytes: &[u8], at: u64) -> bool {
@@ -157,7 +160,10 @@ impl<F: Framing> SegmentSalvage<F> {
 
     /// Whether the segment may have contained all records before `end`.
     fn may_end_at(&self, end: Seq) -> bool {
-        self.next.map_or(self.expected.until(end) <= JUMP_MAX, |next| end <= next)
+        match self.next {
+            Some(next) => end <= next,
+            None => self.expected.until(end) <= JUMP_MAX,
+        }
     }
 
     /// Whether the frames after the record at `at` confirm that the numbers jump there.
@@ -176,8 +182,8 @@ impl<F: Framing> SegmentSalvage<F> {
         has_number && !may_be_payload
     }
 
-    /// Notes a mark of this segment that removed or repeated bytes have moved. It still proves that records
-    /// existed, and the marks after it have moved equally far.
+    /// Notes a mark of this segment that is at the wrong offset, because earlier bytes were removed or repeated.
+    /// It still proves that records existed, and the marks after it have moved equally far.
     fn note_moved(&mut self, mark: &Mark, at: u64) {
         if self.salt.is_some() && mark.may_belong_to(self.salt) && self.may_end_at(mark.durable_end) {
             self.shift = mark.offset.wrapping_sub(at);

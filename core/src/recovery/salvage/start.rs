@@ -10,7 +10,10 @@ use crate::{Bounds, Frame, Framing, Mark, Seq};
 /// the file. `None` if the frame is invalid or longer than `head`.
 #[must_use]
 pub fn proven_first<F: Framing>(head: &[u8]) -> Option<Seq> {
-    let frames = head.get(F::HEADER_LEN..).filter(|_| head.starts_with(&F::MAGIC))?;
+    if !head.starts_with(&F::MAGIC) {
+        return None;
+    }
+    let frames = head.get(F::HEADER_LEN..)?;
     match front::<F>(stated_layout::<F>(frames), frames) {
         Front::Whole { frame: Frame::Mark(mark), .. } if mark.offset == F::HEADER_LEN as u64 => {
             Some(mark.durable_end)
@@ -26,7 +29,10 @@ pub fn proven_first<F: Framing>(head: &[u8]) -> Option<Seq> {
 #[must_use]
 pub fn newer_version<F: Framing>(head: &[u8]) -> Option<u16> {
     let is_proven = head.starts_with(&F::MAGIC) && F::proves_version(head);
-    F::stated_version(head).filter(|version| is_proven && *version > F::VERSION_MAX.into())
+    if !is_proven {
+        return None;
+    }
+    F::stated_version(head).filter(|version| *version > F::VERSION_MAX.into())
 }
 
 /// The number of version 1 events that are asked for the first number of their file.
@@ -45,19 +51,36 @@ pub fn first_of_version_1<F: Framing>(
     named: Option<Seq>,
     adjoins: &mut dyn FnMut(Seq, Seq) -> bool,
 ) -> Option<Seq> {
-    let stated = proven_first::<F>(bytes).filter(|_| !stated_layout::<F>(bytes).has_marks())?;
-    let mut implied: Vec<Seq> = named.into_iter().collect();
-    let (mut rest, mut count) = (bytes, 0);
-    while count < WITNESSES_MAX
-        && let (Bounds::Len(len), Some(seq)) = (F::bounds(rest), F::stated_seq(rest))
-    {
-        implied.extend(seq.get().checked_sub(count).map(Seq::new));
-        (rest, count) = (rest.get(len..).unwrap_or_default(), count + 1);
+    let stated = proven_first::<F>(bytes)?;
+    if stated_layout::<F>(bytes).has_marks() {
+        return None;
     }
+
+    let mut implied: Vec<Seq> = named.into_iter().collect();
+    let mut rest = bytes;
+    let mut count = 0;
+    while count < WITNESSES_MAX
+        && let Bounds::Len(len) = F::bounds(rest)
+        && let Some(seq) = F::stated_seq(rest)
+    {
+        if let Some(first) = seq.get().checked_sub(count) {
+            implied.push(Seq::new(first));
+        }
+        rest = rest.get(len..).unwrap_or_default();
+        count += 1;
+    }
+
     let is_confirmed = |first: &Seq| implied.iter().filter(|other| *other == first).count() > 1;
-    let fits = |first: &Seq| adjoins(*first, Seq::new(first.get().saturating_add(count)));
-    let confirmed = implied.iter().copied().find(is_confirmed);
-    confirmed.or_else(|| named.into_iter().chain([stated]).find(fits)).or(named).or(Some(stated))
+    if let Some(confirmed) = implied.iter().copied().find(is_confirmed) {
+        return Some(confirmed);
+    }
+    for first in named.into_iter().chain([stated]) {
+        let end = Seq::new(first.get().saturating_add(count));
+        if adjoins(first, end) {
+            return Some(first);
+        }
+    }
+    Some(named.unwrap_or(stated))
 }
 
 /// The maximum number of possible frames that are checked, because crafted payloads can contain many.
@@ -78,27 +101,32 @@ pub fn first_despite_name<F: Framing>(bytes: &[u8], named: Option<Seq>) -> Optio
     if named.is_some_and(|named| (lowest..=mark.durable_end).contains(&named)) {
         return None;
     }
+
     let possible = (F::HEADER_LEN..bytes.len()).filter_map(|at| {
         let rest = bytes.get(at..).filter(|rest| matches!(F::bounds(rest), Bounds::Len(_)))?;
         let seq = F::stated_seq(rest).filter(|seq| *seq >= lowest)?;
         (mark.durable_end.until(seq) <= records_before(at as u64)).then_some(rest)
     });
-    let mut records =
-        possible.take(CHECKED_MAX).filter_map(|rest| match front::<F>(stated_layout::<F>(rest), rest) {
-            Front::Whole { frame: Frame::Record(record, layout), .. } if layout.has_marks() => {
-                Some(F::seq(record))
-            }
-            _ => None,
-        });
-    records.next().or(Some(mark.durable_end))
+    for rest in possible.take(CHECKED_MAX) {
+        let found = front::<F>(stated_layout::<F>(rest), rest);
+        if let Front::Whole { frame: Frame::Record(record, layout), .. } = found
+            && layout.has_marks()
+        {
+            return Some(F::seq(record));
+        }
+    }
+    Some(mark.durable_end)
 }
 
 /// Returns the first valid mark that states its own offset.
 fn first_mark<F: Framing>(bytes: &[u8]) -> Option<Mark> {
-    let mut marks = bytes.windows(F::MARK_LEN).zip(0..).filter_map(|(window, at)| {
-        let mark = F::parse_mark(window).filter(|mark| mark.offset == at)?;
-        let frame = front::<F>(F::layout(2), window);
-        matches!(frame, Front::Whole { frame: Frame::Mark(_), .. }).then_some(mark)
-    });
-    marks.next()
+    for (window, at) in bytes.windows(F::MARK_LEN).zip(0..) {
+        if let Some(mark) = F::parse_mark(window)
+            && mark.offset == at
+            && let Front::Whole { frame: Frame::Mark(_), .. } = front::<F>(F::layout(2), window)
+        {
+            return Some(mark);
+        }
+    }
+    None
 }

@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 use core::marker::PhantomData;
 
 use super::carry::Carry;
-use super::segment::{Head, MarkTimes, SegmentWalk, Walked, head_len, read_head};
+use super::segment::{MarkTimes, SegmentHead, SegmentWalk, Walked, head_len, read_head};
 use super::{Scan, ScanOptions};
 use crate::files::Naming;
 use crate::{Framing, ReadRequest, SegmentFile};
@@ -49,13 +49,15 @@ impl<F: Framing> Ahead<F> {
             self.carry = Some(carry);
             return;
         };
+
         if self.walk.is_none()
             && let Some(held) = bytes.get(..head_len::<F>())
-            && let Ok(Head::Valid(head)) = read_head::<F>(held, self.file.id, Naming::Numbered, None)
+            && let Ok(SegmentHead::Valid(head)) = read_head::<F>(held, self.file.id, Naming::Numbered, None)
         {
             let walk = SegmentWalk::new(self.file, head, self.options.index_events, MarkTimes::default());
             self.walk = Some(Box::new(walk));
         }
+
         let Some(walk) = &mut self.walk else { return };
         match walk.walk::<F>(&bytes, carry.offset) {
             Walked::Needs { offset, need } => {
@@ -85,6 +87,8 @@ impl<F: Framing> Scan<F> {
 
     /// Takes a check. The scan then skips its frames, so it does not return their records.
     pub fn add_ahead(&mut self, ahead: Ahead<F>) {
-        self.checked.extend(ahead.walk.map(|walk| (ahead.file.id, walk)));
+        if let Some(walk) = ahead.walk {
+            self.checked.insert(ahead.file.id, walk);
+        }
     }
 }

@@ -17,7 +17,8 @@ pub(super) enum BatchEnd {
 /// Verifies the batch with which `bytes` begin. Its first record must be `first`, and the file has `left`
 /// bytes from there.
 pub(super) fn batch_end<F: Framing>(layout: Layout, first: Seq, bytes: &[u8], left: u64) -> BatchEnd {
-    let (mut at, mut expected) = (0, first);
+    let mut at = 0;
+    let mut expected = first;
     loop {
         let rest = bytes.get(at..).unwrap_or_default();
         let bad = BadFrame { offset: at as u64, len: None, cut_short: false, checksum_right: false };
@@ -29,6 +30,7 @@ pub(super) fn batch_end<F: Framing>(layout: Layout, first: Seq, bytes: &[u8], le
             }
             Front::Incomplete { need } => return BatchEnd::Needs(next_read(at, need, left)),
         };
+
         let links = F::links(rest);
         let belongs = matches!(frame, Frame::Record(record, _) if F::seq(record) == expected)
             && expected <= Seq::LAST
@@ -38,7 +40,9 @@ pub(super) fn batch_end<F: Framing>(layout: Layout, first: Seq, bytes: &[u8], le
             let checksum_right = !matches!(frame, Frame::Corrupt);
             return BatchEnd::Bad(BadFrame { len: Some(len as u64), checksum_right, ..bad });
         }
-        (at, expected) = (at + len, expected.next());
+
+        at += len;
+        expected = expected.next();
         if !links.next {
             return BatchEnd::Whole(at);
         }

@@ -61,19 +61,21 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn new(bad: BadFrame, criteria: ProofCriteria, file_bytes: u64, block_bytes: u64) -> Self {
+        let block_bytes = block_bytes.max(1);
+        let needs_tail = !criteria.layout.has_marks() && !bad.checksum_right;
+        let unmarked = needs_tail.then(|| Box::new(UnmarkedTail::new(criteria, bad.offset, block_bytes)));
         Self {
             bad,
             criteria,
             file_bytes,
-            block_bytes: block_bytes.max(1),
+            block_bytes,
             zeros_to: bad.offset,
             marks_to: bad.offset,
             last_non_zero: None,
             first_zero_block: None,
             block_is_zero: true,
             proof: None,
-            unmarked: (!criteria.layout.has_marks() && !bad.checksum_right)
-                .then(|| Box::new(UnmarkedTail::new(criteria, bad.offset, block_bytes.max(1)))),
+            unmarked,
         }
     }
 
@@ -101,7 +103,9 @@ impl Search {
             self.search_marks::<F>(piece, base);
         }
         // Zeros after other bytes can be the end of a valid record.
-        if let Some(tail) = self.unmarked.as_mut().filter(|_| self.last_non_zero.is_some()) {
+        if self.last_non_zero.is_some()
+            && let Some(tail) = &mut self.unmarked
+        {
             tail.feed(piece, base);
         }
     }

@@ -5,7 +5,7 @@ use alloc::boxed::Box;
 use super::evidence::{BadFrame, Search};
 use super::segment::SegmentWalk;
 use super::verdict::{Action, Diagnosis, Evidence, judge};
-use super::{Proof, Refusal, Scan, ScanStep, SegmentReport, Stage, TornTail, Verdict};
+use super::{Proof, Refusal, Scan, ScanStage, ScanStep, SegmentReport, TornTail, Verdict};
 use crate::{Framing, ReadRequest, SegmentFile};
 
 impl<F: Framing> Scan<F> {
@@ -26,7 +26,7 @@ impl<F: Framing> Scan<F> {
         }
         match search.next_offset() {
             Some(offset) => {
-                self.stage = Stage::Search(walk, search);
+                self.stage = ScanStage::Search(walk, search);
                 self.request_read(offset, ReadRequest::LEN_MAX)
             }
             None => self.judge_search(walk, &search),
@@ -39,12 +39,16 @@ impl<F: Framing> Scan<F> {
         let meets_successor = next.is_some_and(|next| next.id.0 == expected);
         let mut evidence = search.evidence::<F>(next.is_none(), meets_successor);
         evidence.proven_beyond |= evidence.last && search.is_proven_by_records::<F>();
-        // In an atomic batch, the valid records before the invalid frame share its fate. Zeros are then a
-        // missing record, and no clean end.
-        let (segment, offset) = (search.segment(), walk.position());
+        // If the invalid frame is inside an atomic batch, the whole batch is invalid, and `offset` is its
+        // beginning. Zeros then mean that a record is missing, so they are not a clean end.
+        let segment = search.segment();
+        let offset = walk.position();
         evidence.rest_zero &= offset == search.bad.offset;
+
         let (diagnosis, action) = judge(&evidence, self.options.policy);
-        if let (Some(mark), false) = (search.proof(), walk.proof_criteria().layout.has_marks()) {
+        if let Some(mark) = search.proof()
+            && !walk.proof_criteria().layout.has_marks()
+        {
             self.add_segment(walk, Some(diagnosis));
             return self.stop(Refusal::MarkInVersion1 { segment, offset: mark.offset });
         }
@@ -52,10 +56,10 @@ impl<F: Framing> Scan<F> {
             Action::CleanEnd => self.end_of_segment(walk, Some(diagnosis)),
             Action::Truncate => {
                 assert!(next.is_none() && search.proof().is_none(), "nothing proves a torn tail durable");
-                let bytes = search.bytes_with_content();
+                let content = search.bytes_with_content();
                 self.has_long_tail =
-                    !search.bad.cut_short && bytes > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
-                let bytes = search.bad.offset - offset + bytes;
+                    !search.bad.cut_short && content > search.bad.len.unwrap_or(0) + F::MARK_LEN as u64;
+                let bytes = search.bad.offset - offset + content;
                 self.add_segment(walk, Some(diagnosis));
                 self.finish(Verdict::TornTail(TornTail {
                     segment,
@@ -67,7 +71,7 @@ impl<F: Framing> Scan<F> {
             }
             Action::Refuse => {
                 self.add_segment(walk, Some(diagnosis));
-                let proof = search.proof().filter(|_| diagnosis == Diagnosis::ProvenDurable);
+                let proof = if diagnosis == Diagnosis::ProvenDurable { search.proof() } else { None };
                 self.stop(Refusal::Corrupt { segment, offset, expected, diagnosis, proof })
             }
         }
@@ -95,6 +99,7 @@ impl<F: Framing> Scan<F> {
             proof: Proof::Nothing,
             diagnosis: Some(diagnosis),
         });
+
         if action == Action::Truncate {
             assert!(last && evidence.short, "only the last segment can be unfinished");
             let content = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1);

@@ -26,7 +26,7 @@ use evidence::Search;
 pub(crate) use report::LastSegment;
 pub use report::{Proof, Refusal, Repair, Report, SegmentReport, TornTail, Verdict};
 use sealed::END_LEN;
-use segment::{Head, MarkTimes, SegmentWalk, Walked, head_len, read_head};
+use segment::{MarkTimes, SegmentHead, SegmentWalk, ValidHead, Walked, head_len, read_head};
 pub use start::StartPoint;
 use verdict::{Diagnosis, Evidence};
 
@@ -136,7 +136,7 @@ pub struct Scan<F: Framing> {
     naming: Naming,
     /// The position of the current file in `files`.
     at: usize,
-    stage: Stage,
+    stage: ScanStage,
     /// The outstanding read.
     request: ReadRequest,
     segments: Vec<SegmentReport>,
@@ -162,7 +162,7 @@ pub struct Scan<F: Framing> {
 
 /// The purpose of the outstanding read.
 #[derive(Debug)]
-enum Stage {
+enum ScanStage {
     /// The beginning of a file: its header, its first mark and the frames after them.
     Head,
     /// The last record of a segment, or of its stored index. The records before it are not verified.
@@ -178,14 +178,15 @@ impl<F: Framing> Scan<F> {
     /// Starts to read the files of a journal. A journal without files is sound and empty.
     #[must_use]
     pub fn start(listing: Listing, options: ScanOptions) -> ScanStep<F> {
-        let (files, naming) = (listing.files(), listing.naming());
+        let files = listing.files();
+        let naming = listing.naming();
         let start = files.first().map_or(Seq::ZERO, |file| file.id.0);
         let scan = Box::new(Self {
             options,
             files,
             naming,
             at: 0,
-            stage: Stage::Head,
+            stage: ScanStage::Head,
             request: ReadRequest { segment: Listing::BARE, offset: 0, len: 0 },
             segments: Vec::new(),
             last: None,
@@ -219,7 +220,8 @@ impl<F: Framing> Scan<F> {
         };
         match Self::start(listing, options) {
             ScanStep::Read(request, mut scan) => {
-                (scan.start, scan.undone) = (Some(start), start.undone);
+                scan.start = Some(start);
+                scan.undone = start.undone;
                 ScanStep::Read(request, scan)
             }
             done @ ScanStep::Done(..) => done,
@@ -261,17 +263,17 @@ impl<F: Framing> Scan<F> {
                 return self.shorten_file(request.offset + bytes.len() as u64);
             }
             Err(failure) => {
-                let (segment, offset) = (request.segment, request.offset);
+                let ReadRequest { segment, offset, .. } = request;
                 return self.stop_inside_segment(Refusal::Unreadable { segment, offset, failure });
             }
         };
-        match core::mem::replace(&mut self.stage, Stage::Head) {
-            Stage::Head => self.read_head(bytes, verified),
-            Stage::End(walk) if self.needs_index() => self.check_prefix(walk, bytes, request.offset),
-            Stage::End(walk) => self.check_end(walk, bytes, request.offset),
-            Stage::Frames(walk) => self.walk(walk, bytes, request.offset, verified),
-            Stage::Carry(walk, carry) => self.gather(walk, carry, bytes, verified),
-            Stage::Search(walk, search) => self.search(walk, search, Some(bytes)),
+        match core::mem::replace(&mut self.stage, ScanStage::Head) {
+            ScanStage::Head => self.read_head(bytes, verified),
+            ScanStage::End(walk) if self.needs_index() => self.check_prefix(walk, bytes, request.offset),
+            ScanStage::End(walk) => self.check_end(walk, bytes, request.offset),
+            ScanStage::Frames(walk) => self.walk(walk, bytes, request.offset, verified),
+            ScanStage::Carry(walk, carry) => self.gather(walk, carry, bytes, verified),
+            ScanStage::Search(walk, search) => self.search(walk, search, Some(bytes)),
         }
     }
 
@@ -280,22 +282,24 @@ impl<F: Framing> Scan<F> {
     fn shorten_file(mut self: Box<Self>, len: u64) -> ScanStep<F> {
         let segment = self.request.segment;
         let can_be_sealed = self.options.has_writer && self.at + 1 == self.files.len();
-        let is_verified = match &self.stage {
-            Stage::Head => false,
-            Stage::End(walk) | Stage::Frames(walk) | Stage::Carry(walk, _) | Stage::Search(walk, _) => {
-                len < walk.position()
-            }
+        let has_lost_frames = match &self.stage {
+            ScanStage::Head => false,
+            ScanStage::End(walk)
+            | ScanStage::Frames(walk)
+            | ScanStage::Carry(walk, _)
+            | ScanStage::Search(walk, _) => len < walk.position(),
         };
-        let Some(file) = self.files.get_mut(self.at).filter(|_| can_be_sealed && !is_verified) else {
-            return self.stop_inside_segment(Refusal::Shrank { segment, len });
-        };
-        file.len = len;
-        match core::mem::replace(&mut self.stage, Stage::Head) {
-            Stage::Head => self.begin_file(),
-            Stage::End(mut walk)
-            | Stage::Frames(mut walk)
-            | Stage::Carry(mut walk, _)
-            | Stage::Search(mut walk, _) => {
+        match self.files.get_mut(self.at) {
+            Some(file) if can_be_sealed && !has_lost_frames => file.len = len,
+            _ => return self.stop_inside_segment(Refusal::Shrank { segment, len }),
+        }
+
+        match core::mem::replace(&mut self.stage, ScanStage::Head) {
+            ScanStage::Head => self.begin_file(),
+            ScanStage::End(mut walk)
+            | ScanStage::Frames(mut walk)
+            | ScanStage::Carry(mut walk, _)
+            | ScanStage::Search(mut walk, _) => {
                 walk.shorten(len);
                 let position = walk.position();
                 self.walk(walk, &[], position, &mut VerifiedFrames::default())
@@ -305,9 +309,12 @@ impl<F: Framing> Scan<F> {
 
     /// Stops inside a segment and keeps the valid records before the failure.
     fn stop_inside_segment(mut self: Box<Self>, refusal: Refusal) -> ScanStep<F> {
-        match core::mem::replace(&mut self.stage, Stage::Head) {
-            Stage::Head => {}
-            Stage::End(walk) | Stage::Frames(walk) | Stage::Carry(walk, _) | Stage::Search(walk, _) => {
+        match core::mem::replace(&mut self.stage, ScanStage::Head) {
+            ScanStage::Head => {}
+            ScanStage::End(walk)
+            | ScanStage::Frames(walk)
+            | ScanStage::Carry(walk, _)
+            | ScanStage::Search(walk, _) => {
                 self.add_segment(walk, None);
             }
         }
@@ -319,7 +326,7 @@ impl<F: Framing> Scan<F> {
             None => self.finish(Verdict::Sound),
             Some(file) if file.len == 0 => self.read_head(&[], &mut VerifiedFrames::default()),
             Some(file) => {
-                self.stage = Stage::Head;
+                self.stage = ScanStage::Head;
                 let is_known = self.is_skipped(self.at) || self.checked.contains_key(&file.id);
                 // The first read is requested before the caller can add the stored indexes.
                 let len = if is_known || self.options.verify == Verify::Quick {
@@ -332,49 +339,67 @@ impl<F: Framing> Scan<F> {
         }
     }
 
-    fn read_head(mut self: Box<Self>, bytes: &[u8], verified: &mut VerifiedFrames) -> ScanStep<F> {
+    fn read_head(self: Box<Self>, bytes: &[u8], verified: &mut VerifiedFrames) -> ScanStep<F> {
         let Some(file) = self.files.get(self.at).copied() else { return self.finish(Verdict::Sound) };
         let held = bytes.get(..head_len::<F>()).unwrap_or(bytes);
         let before = self.view.last().map(SegmentView::layout);
         match read_head::<F>(held, file.id, self.naming, before) {
             Err(refusal) => self.stop(refusal),
-            Ok(Head::Short { version }) => {
+            Ok(SegmentHead::Short { version }) => {
                 let evidence = Evidence { short: true, ..Evidence::default() };
                 self.judge_head(file, version, file.len, evidence, bytes)
             }
-            Ok(Head::Invalid { version, offset }) => {
+            Ok(SegmentHead::Invalid { version, offset }) => {
                 let evidence = Evidence { head_invalid: true, ..Evidence::default() };
                 self.judge_head(file, version, offset, evidence, bytes)
             }
-            Ok(Head::Valid(head)) => {
-                let first = head.first;
-                if self.at == 0 {
-                    (self.first, self.end) = (first, first);
-                    self.proven_end = first;
-                    self.view = View::empty(first);
-                }
-                if let Some(mut walk) = self.checked.remove(&file.id) {
-                    walk.times = self.times.and(walk.times);
-                    let position = walk.position();
-                    return self.walk(*walk, &[], position, &mut VerifiedFrames::default());
-                }
-                let index_seed = self.options.index_events;
-                let mut walk = SegmentWalk::new(file, head, index_seed, self.times);
-                // The files may have changed since the point was found.
-                let fits = |start: &StartPoint| start.segment == file.id && start.next >= first;
-                if let Some(start) = self.start.take().filter(|start| start.offset > 0 && fits(start)) {
-                    let offset = start.offset.max(head.records_at);
-                    (self.first, self.end, self.proven_end) = (start.next, start.next, start.next);
-                    walk.skip_to(start.next, offset);
-                    self.stage = Stage::Frames(walk);
-                    return self.request_read(offset, ReadRequest::LEN_MAX);
-                }
-                if self.is_skipped(self.at) && head.layout.has_marks() {
-                    return self.skip_records(walk);
-                }
-                self.walk(walk, bytes, 0, verified)
-            }
+            Ok(SegmentHead::Valid(head)) => self.begin_frames(file, head, bytes, verified),
         }
+    }
+
+    /// Continues after a valid head, at the first frame that must be verified. `bytes` begin at offset 0.
+    fn begin_frames(
+        mut self: Box<Self>,
+        file: SegmentFile,
+        head: ValidHead,
+        bytes: &[u8],
+        verified: &mut VerifiedFrames,
+    ) -> ScanStep<F> {
+        let first = head.first;
+        if self.at == 0 {
+            self.first = first;
+            self.end = first;
+            self.proven_end = first;
+            self.view = View::empty(first);
+        }
+
+        if let Some(mut walk) = self.checked.remove(&file.id) {
+            walk.times = self.times.and(walk.times);
+            let position = walk.position();
+            return self.walk(*walk, &[], position, &mut VerifiedFrames::default());
+        }
+
+        let index_seed = self.options.index_events;
+        let mut walk = SegmentWalk::new(file, head, index_seed, self.times);
+        // The files may have changed since the point was found.
+        if let Some(start) = self.start.take()
+            && start.offset > 0
+            && start.segment == file.id
+            && start.next >= first
+        {
+            let offset = start.offset.max(head.records_at);
+            self.first = start.next;
+            self.end = start.next;
+            self.proven_end = start.next;
+            walk.skip_to(start.next, offset);
+            self.stage = ScanStage::Frames(walk);
+            return self.request_read(offset, ReadRequest::LEN_MAX);
+        }
+
+        if self.is_skipped(self.at) && head.layout.has_marks() {
+            return self.skip_records(walk);
+        }
+        self.walk(walk, bytes, 0, verified)
     }
 
     fn walk(
@@ -384,11 +409,13 @@ impl<F: Framing> Scan<F> {
         base: u64,
         verified: &mut VerifiedFrames,
     ) -> ScanStep<F> {
-        let (start, first) = (walk.position(), walk.expected());
+        let start = walk.position();
+        let first = walk.expected();
         let walked = walk.walk::<F>(bytes, base);
-        let [start, end] =
-            [start, walk.position()].map(|at| usize::try_from(at - base).unwrap_or(usize::MAX));
-        *verified = VerifiedFrames { frames: start..end, first, end: walk.expected(), gathered: None };
+        let in_piece = |offset: u64| usize::try_from(offset - base).unwrap_or(usize::MAX);
+        let frames = in_piece(start)..in_piece(walk.position());
+        *verified = VerifiedFrames { frames, first, end: walk.expected(), gathered: None };
+
         match walked {
             Walked::Needs { offset, need } => self.read_more(walk, Carry::new(offset, need, bytes, base)),
             Walked::End => self.end_of_segment(walk, None),
@@ -402,7 +429,7 @@ impl<F: Framing> Scan<F> {
 
     fn read_more(mut self: Box<Self>, walk: SegmentWalk, carry: Carry) -> ScanStep<F> {
         let offset = carry.end();
-        self.stage = Stage::Carry(walk, carry);
+        self.stage = ScanStage::Carry(walk, carry);
         self.request_read(offset, ReadRequest::LEN_MAX)
     }
 
@@ -440,10 +467,15 @@ impl<F: Framing> Scan<F> {
         let has_successor = self.at + 1 < self.files.len();
         self.end = walk.expected();
         self.proven_end = if has_successor { self.end } else { walk.proven_end() };
-        self.first =
-            self.first.max(walk.stated_first().filter(|first| *first > self.undone).unwrap_or(Seq::ZERO));
+        if let Some(stated) = walk.stated_first()
+            && stated > self.undone
+        {
+            self.first = self.first.max(stated);
+        }
         self.latest = self.latest.max(walk.latest());
-        (self.stated_first, self.times) = (self.stated_first.max(walk.stated_first()), walk.times);
+        self.stated_first = self.stated_first.max(walk.stated_first());
+        self.times = walk.times;
+
         self.last = Some(walk.last_segment());
         self.segments.push(walk.report(has_successor, diagnosis));
         self.view.push(walk.into_view(has_successor));
@@ -487,6 +519,7 @@ impl<F: Framing> Scan<F> {
         if let Verdict::TornTail(tail) = verdict {
             assert_eq!(tail.first_lost, end, "a torn tail begins after the valid records");
         }
+
         view.set_first(first);
         view.set_written_end(end);
         view.set_durable_end(proven_end);

@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::evidence::ProofCriteria;
 use super::segment::SegmentWalk;
-use super::{Scan, ScanStep, Stage, VerifiedFrames};
+use super::{Scan, ScanStage, ScanStep, VerifiedFrames};
 use crate::framing::Frame;
 use crate::index::IndexedPrefix;
 use crate::{Bounds, Framing, Layout, ReadRequest, SegmentId, Seq, Verify};
@@ -68,7 +68,7 @@ impl<F: Framing> Scan<F> {
         match self.stored.get(&segment) {
             Some(prefix) if prefix.can_fit(file_len, salt, walk.position()) => {
                 let ReadRequest { offset, len, .. } = prefix.last_read::<F>();
-                self.stage = Stage::End(walk);
+                self.stage = ScanStage::End(walk);
                 self.request_read(offset, len)
             }
             _ => self.read_all(walk),
@@ -98,7 +98,7 @@ impl<F: Framing> Scan<F> {
     fn read_end(mut self: Box<Self>, walk: SegmentWalk, len: usize) -> ScanStep<F> {
         let start = self.file().map_or(0, |file| file.len.saturating_sub(len as u64));
         let start = start.max(walk.position());
-        self.stage = Stage::End(walk);
+        self.stage = ScanStage::End(walk);
         self.request_read(start, len)
     }
 
@@ -119,7 +119,7 @@ impl<F: Framing> Scan<F> {
 
     fn read_all(mut self: Box<Self>, walk: SegmentWalk) -> ScanStep<F> {
         let start = walk.position();
-        self.stage = Stage::Frames(walk);
+        self.stage = ScanStage::Frames(walk);
         self.request_read(start, ReadRequest::LEN_MAX)
     }
 }

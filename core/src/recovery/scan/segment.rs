@@ -74,7 +74,8 @@ impl MarkTimes {
     /// Adds the times of a segment that was checked without those before it.
     pub(super) fn and(mut self, later: Self) -> Self {
         self.note_mark(later.lowest_stated);
-        let (events, understated) = (self.events.max(later.events), self.understated.max(later.understated));
+        let events = self.events.max(later.events);
+        let understated = self.understated.max(later.understated);
         Self { events, understated, ..self }
     }
 }
@@ -88,7 +89,8 @@ impl SegmentWalk {
     ) -> Self {
         let ValidHead { layout, first, mark, latest, records_at } = head;
         let mut view = SegmentView::new(file.id, layout, first, records_at);
-        (view.salt, view.latest_before) = (mark.map(|mark| mark.salt), latest);
+        view.salt = mark.map(|mark| mark.salt);
+        view.latest_before = latest;
         times.note_mark(latest);
         Self {
             file,
@@ -117,7 +119,7 @@ impl SegmentWalk {
             let rest = bytes.get(skip..).unwrap_or_default();
             match front::<F>(self.view.layout(), rest) {
                 Front::Incomplete { need } => return self.incomplete(need),
-                Front::Unreadable => return self.bad(None, false),
+                Front::Unreadable => return self.corrupt(None),
                 Front::Whole { frame: Frame::Record(..), .. } if F::links(rest) != Links::NONE => {
                     if let Some(stop) = self.accept_batch::<F>(rest) {
                         return stop;
@@ -141,7 +143,9 @@ impl SegmentWalk {
         self.view.set_layout(layout);
         self.view.note_unread(next);
         self.view.note_record(self.expected, self.position);
-        (self.expected, self.position, self.records_end) = (next, self.file.len, self.file.len);
+        self.expected = next;
+        self.position = self.file.len;
+        self.records_end = self.file.len;
     }
 
     /// Accepts the events of a stored index without reading them.
@@ -162,7 +166,9 @@ impl SegmentWalk {
     pub(super) fn skip_to(&mut self, next: Seq, offset: u64) {
         self.view.note_unread(next);
         self.view.note_record(next, offset);
-        (self.expected, self.position, self.records_end) = (next, offset, offset);
+        self.expected = next;
+        self.position = offset;
+        self.records_end = offset;
     }
 
     pub(super) const fn shorten(&mut self, len: u64) {
@@ -251,12 +257,15 @@ impl SegmentWalk {
 
     /// Accepts the atomic batch with which `bytes` begin, but only if all its records are valid.
     fn accept_batch<F: Framing>(&mut self, bytes: &[u8]) -> Option<Walked> {
-        let (layout, offset, first) = (self.view.layout(), self.position, self.expected);
+        let layout = self.view.layout();
+        let offset = self.position;
+        let first = self.expected;
         let len = match batch_end::<F>(layout, first, bytes, self.file.len - offset) {
             BatchEnd::Whole(len) => len,
             BatchEnd::Needs(need) => return Some(Walked::Needs { offset, need }),
             BatchEnd::Bad(bad) => return Some(Walked::Bad(BadFrame { offset: offset + bad.offset, ..bad })),
         };
+
         for (_, frame, record) in records_in::<F>(bytes.get(..len).unwrap_or_default()) {
             if self.expected > first {
                 self.view.note_linked(self.expected);
@@ -273,7 +282,7 @@ impl SegmentWalk {
         match frame {
             Frame::Record(record, layout) => {
                 if F::seq(*record) != self.expected || self.expected > Seq::LAST {
-                    return Some(self.bad(Some(len), true));
+                    return Some(self.misplaced(len));
                 }
                 self.view.set_layout(*layout);
                 self.view.note_record(self.expected, self.position);
@@ -296,14 +305,14 @@ impl SegmentWalk {
                 }))
             }
             Frame::Mark(mark) => self.accept_mark(len, mark),
-            Frame::Foreign => Some(self.bad(Some(len), true)),
-            Frame::Corrupt => Some(self.bad(Some(len), false)),
+            Frame::Foreign => Some(self.misplaced(len)),
+            Frame::Corrupt => Some(self.corrupt(Some(len))),
         }
     }
 
     fn accept_mark(&mut self, len: usize, mark: &Mark) -> Option<Walked> {
         if !mark.fits(self.salt, self.position, self.expected) {
-            return Some(self.bad(Some(len), true));
+            return Some(self.misplaced(len));
         }
         if self.newest_mark.is_none_or(|newest| mark.durable_end > newest.durable_end) {
             self.proven_bytes = self.end_of_records_before(mark.durable_end);
@@ -323,8 +332,12 @@ impl SegmentWalk {
         if end == self.expected {
             return self.records_end;
         }
-        let exact = self.events.as_ref().and_then(|events| events.offset(end));
-        exact.or_else(|| self.view.seek(end).map(|(_, offset)| offset)).unwrap_or(0)
+        if let Some(events) = &self.events
+            && let Some(exact) = events.offset(end)
+        {
+            return exact;
+        }
+        self.view.seek(end).map_or(0, |(_, offset)| offset)
     }
 
     fn incomplete(&self, need: usize) -> Walked {
@@ -336,18 +349,21 @@ impl SegmentWalk {
         Walked::Bad(BadFrame { offset: self.position, len: None, cut_short: true, checksum_right: false })
     }
 
-    fn bad(&self, len: Option<usize>, checksum_right: bool) -> Walked {
-        Walked::Bad(BadFrame {
-            offset: self.position,
-            len: len.map(|len| len as u64),
-            cut_short: false,
-            checksum_right,
-        })
+    /// Reports that the next frame has a wrong checksum. `len` is `None` if even its length is invalid.
+    fn corrupt(&self, len: Option<usize>) -> Walked {
+        let len = len.map(|len| len as u64);
+        Walked::Bad(BadFrame { offset: self.position, len, cut_short: false, checksum_right: false })
+    }
+
+    /// Reports that the next frame has a correct checksum, but does not belong here.
+    fn misplaced(&self, len: usize) -> Walked {
+        let len = Some(len as u64);
+        Walked::Bad(BadFrame { offset: self.position, len, cut_short: false, checksum_right: true })
     }
 }
 
 /// The result of checking the beginning of a file.
-pub(super) enum Head {
+pub(super) enum SegmentHead {
     /// The file is shorter than its header and first mark.
     Short {
         /// The format version, or 0 if the file is too short for it.
@@ -380,8 +396,8 @@ pub(super) struct ValidHead {
 }
 
 impl ValidHead {
-    const fn without_mark(layout: Layout, first: Seq, records_at: u64) -> Head {
-        Head::Valid(Self { layout, first, mark: None, latest: None, records_at })
+    const fn without_mark(layout: Layout, first: Seq, records_at: u64) -> SegmentHead {
+        SegmentHead::Valid(Self { layout, first, mark: None, latest: None, records_at })
     }
 }
 
@@ -397,7 +413,7 @@ pub(super) fn read_head<F: Framing>(
     id: SegmentId,
     naming: Naming,
     before: Option<Layout>,
-) -> Result<Head, Refusal> {
+) -> Result<SegmentHead, Refusal> {
     let magic_len = held.len().min(F::MAGIC.len());
     if !F::MAGIC.starts_with(held.get(..magic_len).unwrap_or_default()) {
         return Err(Refusal::Magic { segment: id, expected: F::LABEL });
@@ -408,7 +424,8 @@ pub(super) fn read_head<F: Framing>(
         let first = if naming == Naming::Numbered { id.0 } else { Seq::ZERO };
         return Ok(ValidHead::without_mark(F::layout(1), first, 0));
     }
-    let Some(stated) = F::stated_version(held) else { return Ok(Head::Short { version: 0 }) };
+
+    let Some(stated) = F::stated_version(held) else { return Ok(SegmentHead::Short { version: 0 }) };
     let version = u8::try_from(stated).ok().filter(|version| (1..=F::VERSION_MAX).contains(version));
     let version = version.ok_or(Refusal::UnsupportedVersion { segment: id, version: stated })?;
     let layout = F::layout(version);
@@ -417,11 +434,12 @@ pub(super) fn read_head<F: Framing>(
         Naming::Bare => F::stated_first(held).unwrap_or_default(),
     };
     check_header::<F>(held, version, id, first)?;
+
     if layout.has_marks() {
         return first_mark::<F>(held, layout, id, first, naming);
     }
     if held.len() < F::HEADER_LEN {
-        return Ok(Head::Short { version });
+        return Ok(SegmentHead::Short { version });
     }
     Ok(ValidHead::without_mark(layout, first, F::HEADER_LEN as u64))
 }
@@ -443,21 +461,24 @@ fn first_mark<F: Framing>(
     id: SegmentId,
     first: Seq,
     naming: Naming,
-) -> Result<Head, Refusal> {
+) -> Result<SegmentHead, Refusal> {
     let version = layout.version;
-    let Some(bytes) = held.get(F::HEADER_LEN..head_len::<F>()) else { return Ok(Head::Short { version }) };
+    let Some(bytes) = held.get(F::HEADER_LEN..head_len::<F>()) else {
+        return Ok(SegmentHead::Short { version });
+    };
     let offset = F::HEADER_LEN as u64;
     let Front::Whole { frame: Frame::Mark(mark), .. } = front::<F>(layout, bytes) else {
-        return Ok(Head::Invalid { version, offset });
+        return Ok(SegmentHead::Invalid { version, offset });
     };
     if F::HEADER_LEN == 0 && naming == Naming::Numbered && mark.durable_end != first {
         return Err(Refusal::HeaderMismatch { segment: id, offset });
     }
     if mark.durable_end != first || !mark.fits(Some(mark.salt), offset, first) {
-        return Ok(Head::Invalid { version, offset });
+        return Ok(SegmentHead::Invalid { version, offset });
     }
+
     // If no event precedes the first mark, the mark states the time of its creation instead.
-    let latest = F::latest_before(bytes).filter(|_| first > F::FIRST_SEQ);
+    let latest = if first > F::FIRST_SEQ { F::latest_before(bytes) } else { None };
     let records_at = head_len::<F>() as u64;
-    Ok(Head::Valid(ValidHead { layout, first, mark: Some(mark), latest, records_at }))
+    Ok(SegmentHead::Valid(ValidHead { layout, first, mark: Some(mark), latest, records_at }))
 }

@@ -8,7 +8,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::segment::{Head, ValidHead, head_len, read_head};
+use super::segment::{SegmentHead, ValidHead, head_len, read_head};
 use crate::directory::{Manifest, confirmed_trim};
 use crate::files::Naming;
 use crate::framing::{Frame, Front, front, possible_marks};
@@ -30,6 +30,15 @@ pub struct StartPoint {
     pub(super) undone: Seq,
 }
 
+/// How far a search trusts the start of the journal that the marks state.
+#[derive(Clone, Copy)]
+struct TrimTrust {
+    /// Marks that state this start or an earlier one do not count.
+    undone: Seq,
+    /// The trim that a manifest confirms. With `None`, the marks need no confirmation.
+    stored: Option<Seq>,
+}
+
 impl StartPoint {
     /// Finds the last place in a journal that no needed record precedes. The needed records are those that
     /// are retained, not before `from`, and not before the time `since`. The times of events need not ascend,
@@ -44,7 +53,8 @@ impl StartPoint {
         since: Option<Timestamp>,
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
-        Self::search::<F>(listing, (from, since), (Seq::ZERO, None), read)
+        let trust = TrimTrust { undone: Seq::ZERO, stored: None };
+        Self::search::<F>(listing, from, since, trust, read)
     }
 
     /// Works like [`find`](Self::find), but trusts the marks only as far as the manifest confirms them.
@@ -52,57 +62,72 @@ impl StartPoint {
     pub fn find_with<F: Framing>(
         manifest: Option<&Manifest>,
         listing: &Listing,
-        (from, since): (Seq, Option<Timestamp>),
+        needed: (Seq, Option<Timestamp>),
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
+        let (from, since) = needed;
         let (Some(manifest), Listing::Segments(files)) = (manifest, listing) else {
-            return Self::search::<F>(listing, (from, None), (Seq::ZERO, Some(Seq::ZERO)), read);
+            let trust = TrimTrust { undone: Seq::ZERO, stored: Some(Seq::ZERO) };
+            return Self::search::<F>(listing, from, None, trust, read);
         };
+
         let since = since.filter(|since| manifest.marks_find(*since));
         if files.iter().any(|file| file.id.0 < manifest.oldest) {
-            return Self::search::<F>(listing, (from, since), (Seq::LAST, None), read);
+            let trust = TrimTrust { undone: Seq::LAST, stored: None };
+            return Self::search::<F>(listing, from, since, trust, read);
         }
+
         let has_newest = files.iter().any(|file| Some(file.id) == manifest.newest);
         let stored = if has_newest { manifest.trimmed } else { Seq::ZERO };
-        Self::search::<F>(listing, (from.max(stored), since), (manifest.undone, Some(stored)), read)
+        let trust = TrimTrust { undone: manifest.undone, stored: Some(stored) };
+        Self::search::<F>(listing, from.max(stored), since, trust, read)
     }
 
-    /// `stored` is the trim that a manifest confirms. With `None`, the marks need no confirmation.
     fn search<F: Framing>(
         listing: &Listing,
-        (from, since): (Seq, Option<Timestamp>),
-        (undone, stored): (Seq, Option<Seq>),
+        from: Seq,
+        since: Option<Timestamp>,
+        trust: TrimTrust,
         read: impl FnMut(ReadRequest) -> Result<Bytes, IoFailure>,
     ) -> Self {
+        let TrimTrust { undone, stored } = trust;
         let Listing::Segments(files) = listing else {
             return Self { segment: Listing::BARE, offset: 0, next: Seq::ZERO, from, undone };
         };
         let mut files: Vec<_> = files.clone();
         files.sort_by_key(|file| file.id);
         let mut search = MarkSearch::<F, _> { read, row: None, piece: None, framing: PhantomData };
+
         // The newest mark states where the journal starts. The records before that place were trimmed. After a
         // crash, the last file can be empty, so try the file before it too.
         let newest = files.iter().rev().take(2).find_map(|file| search.last_mark(*file, |_| Some(true)));
-        let stated =
-            newest.map(|newest| newest.mark.first).filter(|first| *first > undone).unwrap_or_default();
+        let stated = match newest {
+            Some(newest) if newest.mark.first > undone => newest.mark.first,
+            _ => Seq::ZERO,
+        };
         let starts: Vec<_> = files.iter().map(|file| file.id.0).collect();
         let first = stored.map_or(stated, |stored| confirmed_trim(stated, stored, &starts));
         let undone = if first < stated { stated } else { undone };
         let from = files.first().map_or(from, |oldest| oldest.id.0.max(first).max(from));
-        let is_early = |next: Option<Seq>, latest: Option<Timestamp>| {
-            next.is_some_and(|next| next <= from)
-                || since.zip(latest).is_some_and(|(since, latest)| latest < since)
+
+        // A place is early if the records before it are not needed, by their numbers or by their times.
+        // Find the last early file, and then the last early mark in it.
+        let is_too_old = |latest: Option<Timestamp>| match (latest, since) {
+            (Some(latest), Some(since)) => latest < since,
+            _ => false,
         };
         let early = files.partition_point(|file| {
-            is_early(Some(file.id.0), None)
-                || search.head(*file).is_some_and(|head| is_early(None, head.latest))
+            file.id.0 <= from || search.head(*file).is_some_and(|head| is_too_old(head.latest))
         });
         let Some(file) = files.get(early.saturating_sub(1)).copied() else {
             return Self { segment: SegmentId(from), offset: 0, next: from, from, undone };
         };
-        let place = search.last_mark(file, |found| Some(is_early(Some(found.next?), found.latest)));
-        let (offset, next) =
-            place.map_or((0, file.id.0), |found| (found.mark.offset, found.next.unwrap_or(file.id.0)));
+        let place = search.last_mark(file, |found| {
+            let next = found.next?;
+            Some(next <= from || is_too_old(found.latest))
+        });
+        let offset = place.map_or(0, |found| found.mark.offset);
+        let next = place.and_then(|found| found.next).unwrap_or(file.id.0);
         Self { segment: file.id, offset, next, from, undone }
     }
 
@@ -132,7 +157,7 @@ struct MarkRow {
 }
 
 /// Bytes of a segment.
-struct Piece {
+struct SegmentPiece {
     segment: SegmentId,
     offset: u64,
     bytes: Bytes,
@@ -144,7 +169,7 @@ struct MarkSearch<F, R> {
     /// The marks that were followed last. Without this, each mark of a row would read all later ones again.
     row: Option<MarkRow>,
     /// The piece that was read last. It often has the next mark or record too.
-    piece: Option<Piece>,
+    piece: Option<SegmentPiece>,
     framing: PhantomData<F>,
 }
 
@@ -159,36 +184,41 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
     ) -> Option<FoundMark> {
         let head = self.head(file)?;
         let first = head.mark?;
-        let (mut low, mut high) = (first.offset, file.len);
+        let mut low = first.offset;
+        let mut high = file.len;
         while high - low > PIECE as u64 {
             let middle = low + (high - low) / 2;
-            match self.next_mark(file, head, middle..high, &is_early) {
-                Some((found, true)) => low = found.mark.offset,
-                _ => high = middle,
+            match self.next_mark_if_early(file, head, middle..high, &is_early) {
+                Some(found) => low = found.mark.offset,
+                None => high = middle,
             }
         }
+
         let mut last = None;
-        while let Some((found, true)) = self.next_mark(file, head, low..high, &is_early) {
+        while let Some(found) = self.next_mark_if_early(file, head, low..high, &is_early) {
             low = found.mark.offset + 1;
             last = Some(found);
         }
         last
     }
 
-    /// Returns the first mark that begins in `range` and is known to be early or not, and whether it is.
-    fn next_mark(
+    /// Finds the first mark that begins in `range` and that `is_early` can judge. Returns it if it is early.
+    fn next_mark_if_early(
         &mut self,
         file: SegmentFile,
         head: ValidHead,
         range: Range<u64>,
         is_early: impl Fn(&FoundMark) -> Option<bool>,
-    ) -> Option<(FoundMark, bool)> {
+    ) -> Option<FoundMark> {
         let mut at = range.start;
         while at < range.end {
             let bytes = self.read_on(file, at, F::MARK_LEN)?;
             let found = possible_marks::<F>(&bytes).find_map(|(position, window)| {
                 let offset = at + position as u64;
-                let mark = F::parse_mark(window).filter(|_| offset < range.end)?;
+                if offset >= range.end {
+                    return None;
+                }
+                let mark = F::parse_mark(window)?;
                 let is_own = mark.offset == offset && head.mark.is_some_and(|first| first.salt == mark.salt);
                 let is_valid = is_own && matches!(F::check(head.layout, window), Frame::Mark(_));
                 is_valid.then(|| (mark, F::latest_before(window)))
@@ -200,12 +230,17 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
                 let next = next.filter(|next| *next >= mark.durable_end.max(head.first));
                 let found = FoundMark { mark, latest, next };
                 if let Some(is_early) = is_early(&found) {
-                    return Some((found, is_early));
+                    return is_early.then_some(found);
                 }
                 at = mark.offset + 1;
                 continue;
             }
-            at += (bytes.len() + 1).checked_sub(F::MARK_LEN).filter(|read| *read > 0)? as u64;
+
+            if bytes.len() < F::MARK_LEN {
+                return None;
+            }
+            // Continue at the first offset where a mark would not have been complete.
+            at += (bytes.len() + 1 - F::MARK_LEN) as u64;
         }
         None
     }
@@ -215,8 +250,9 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
         let mut offset = start;
         let mut len = F::MARK_LEN;
         let next = loop {
-            if let Some(row) =
-                self.row.as_mut().filter(|row| row.segment == file.id && row.offsets.contains(&offset))
+            if let Some(row) = &mut self.row
+                && row.segment == file.id
+                && row.offsets.contains(&offset)
             {
                 row.offsets.start = row.offsets.start.min(start);
                 return row.next;
@@ -237,7 +273,7 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
     fn head(&mut self, file: SegmentFile) -> Option<ValidHead> {
         let bytes = self.read(file, 0, head_len::<F>())?;
         match read_head::<F>(&bytes, file.id, Naming::Numbered, None) {
-            Ok(Head::Valid(head)) => Some(head),
+            Ok(SegmentHead::Valid(head)) => Some(head),
             _ => None,
         }
     }
@@ -251,10 +287,11 @@ impl<F: Framing, R: FnMut(ReadRequest) -> Result<Bytes, IoFailure>> MarkSearch<F
         {
             return Some(piece.bytes.slice(skip..));
         }
-        // The caller can then reuse its buffer.
+
+        // Drop the old piece before the read, so that the caller can reuse its buffer.
         self.piece = None;
         let bytes = self.read(file, offset, need.max(PIECE))?;
-        self.piece = Some(Piece { segment: file.id, offset, bytes: bytes.clone() });
+        self.piece = Some(SegmentPiece { segment: file.id, offset, bytes: bytes.clone() });
         Some(bytes)
     }
 

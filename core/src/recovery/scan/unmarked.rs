@@ -17,10 +17,21 @@ const HELD_MAX: usize = 2 * PAYLOAD_BYTES_MAX + (1 << 20);
 const CHECKED_MAX: usize = 4 * HELD_MAX;
 /// The most places at which the invalid frame is assumed to end.
 const ENDS_MAX: usize = 4;
-/// The length fields of a frame: their distance from the end of its prefix, and their width. An opaque record
-/// has only the first.
-const LENGTH_FIELDS: [(usize, usize); 3] = [(4, 4), (6, 2), (8, 2)];
+/// The length fields of a frame. An opaque record has only the first.
+const LENGTH_FIELDS: [LengthField; 3] = [
+    LengthField { distance: 4, width: 4 },
+    LengthField { distance: 6, width: 2 },
+    LengthField { distance: 8, width: 2 },
+];
 const CHECKSUM_LEN: usize = 4;
+
+/// The place of a length in the prefix of a frame.
+#[derive(Clone, Copy)]
+struct LengthField {
+    /// The bytes from the beginning of the field to the end of the prefix.
+    distance: usize,
+    width: usize,
+}
 
 /// The bytes of a version 1 file from its first invalid frame on. All positions count from this frame.
 #[derive(Debug)]
@@ -54,6 +65,7 @@ impl UnmarkedTail {
         if self.number::<F>(&self.bytes).is_some() || records.peek().is_none() {
             return false;
         }
+
         let successors = records.filter(|(_, seq)| *seq == self.criteria.expected.next());
         let mut frames = successors.take(ENDS_MAX).filter_map(|(end, _)| self.bytes.get(..end));
         !self.may_be_torn::<F>() || frames.any(|frame| self.was_changed::<F>(frame))
@@ -91,8 +103,10 @@ impl UnmarkedTail {
         let len = self.stated_len::<F>().unwrap_or(F::FRAME_LEN_MIN - CHECKSUM_LEN);
         let unwritten = (0..len).find(|at| self.may_be_unwritten(*at));
         let Some(written) = unwritten.and_then(|at| self.bytes.get(..at)) else { return false };
+
         let agrees = |at, wanted: &[u8]| written.iter().skip(at).zip(wanted).all(|(a, b)| a == b);
-        (F::HEADER_LEN > 0 || agrees(0, &F::MAGIC) && agrees(F::MAGIC.len(), &[1]))
+        let begins_right = F::HEADER_LEN > 0 || (agrees(0, &F::MAGIC) && agrees(F::MAGIC.len(), &[1]));
+        begins_right
             && bounds_in::<F>(self.criteria.layout, written) != Bounds::Unreadable
             && agrees(F::PREFIX_LEN, &self.criteria.expected.get().to_le_bytes())
     }
@@ -116,19 +130,21 @@ impl UnmarkedTail {
         let layouts =
             [Checksum::IsoHdlc, Checksum::Castagnoli].map(|checksum| Layout { version: 1, checksum });
         let covered = layouts.into_iter().filter_map(|layout| F::flipped_bit(layout, frame));
+
         // The checksum does not cover the texts of an event, but a NUL or invalid UTF-8 shows the place.
-        let texts = frame.get(F::FRAME_LEN_MIN..).filter(|_| F::HEADER_LEN == 0).unwrap_or_default();
+        let texts = if F::HEADER_LEN == 0 { frame.get(F::FRAME_LEN_MIN..).unwrap_or_default() } else { &[] };
         let valid = texts.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let at = F::FRAME_LEN_MIN + valid.find('\0').unwrap_or(valid.len());
-        let mut bits =
-            covered.chain((at - 4) * 8..(at + 4) * 8).filter(|bit| !self.may_be_unwritten(bit / 8));
+        let near_invalid_text = (at - 4) * 8..(at + 4) * 8;
+
+        let mut bits = covered.chain(near_invalid_text).filter(|bit| !self.may_be_unwritten(bit / 8));
         bits.any(|bit| {
             flipped(frame, bit).is_some_and(|frame| self.number::<F>(&frame) == Some(self.criteria.expected))
         })
     }
 
-    /// Whether another length or one other bit in the fields makes the frame valid, and no such repair
-    /// changes only bytes that may be unwritten.
+    /// Whether written bytes have changed in the fields of `frame`. A repair is another length or one flipped bit
+    /// that makes the frame valid. There must be a repair, and each one must change a byte that was certainly written.
     fn has_changed_prefix<F: Framing>(&self, frame: &[u8]) -> bool {
         let Some(fields) = frame.get(..F::FRAME_LEN_MIN - CHECKSUM_LEN) else { return false };
         let lengths = LENGTH_FIELDS.iter().filter_map(|field| with_len::<F>(fields, *field, frame.len()));
@@ -139,11 +155,12 @@ impl UnmarkedTail {
                 && F::stated_seq(repaired) == Some(self.criteria.expected)
                 && self.number::<F>(&[repaired, rest].concat()).is_some()
         };
+        let changes_written_byte = |repaired: Vec<u8>| {
+            (0..fields.len()).any(|at| fields.get(at) != repaired.get(at) && !self.may_be_unwritten(at))
+        };
+
         let mut repairs = lengths.chain(flips).filter(is_repair).peekable();
-        repairs.peek().is_some()
-            && repairs.all(|repaired| {
-                (0..fields.len()).any(|at| fields.get(at) != repaired.get(at) && !self.may_be_unwritten(at))
-            })
+        repairs.peek().is_some() && repairs.all(changes_written_byte)
     }
 
     /// Whether the bytes from `at` to the end of their block are zero or missing.
@@ -159,8 +176,10 @@ impl UnmarkedTail {
 }
 
 /// Returns the fields of a frame, with one of its [`LENGTH_FIELDS`] set so that the frame has `len` bytes.
-fn with_len<F: Framing>(fields: &[u8], (distance, width): (usize, usize), len: usize) -> Option<Vec<u8>> {
-    let (mut fields, at) = (fields.to_vec(), F::PREFIX_LEN.checked_sub(distance)?);
+fn with_len<F: Framing>(fields: &[u8], field: LengthField, len: usize) -> Option<Vec<u8>> {
+    let LengthField { distance, width } = field;
+    let mut fields = fields.to_vec();
+    let at = F::PREFIX_LEN.checked_sub(distance)?;
     fields.get_mut(at..at + width)?.fill(0);
     let Bounds::Len(others) = F::bounds(&fields) else { return None };
     let value = len.checked_sub(others)?.to_le_bytes();

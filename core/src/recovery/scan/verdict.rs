@@ -195,6 +195,7 @@ pub const VERDICTS: [Rule; 8] = [
         meaning: "an invalid frame that no mark proves to have been durable",
     },
 ];
+
 /// Returns the first matching row and its action.
 #[must_use]
 pub fn judge(evidence: &Evidence, policy: RecoveryPolicy) -> (Diagnosis, Action) {

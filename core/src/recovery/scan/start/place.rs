@@ -2,11 +2,11 @@
 
 use super::StartPoint;
 use crate::files::Naming;
-use crate::recovery::scan::segment::{Head, read_head};
+use crate::recovery::scan::segment::{SegmentHead, read_head};
 use crate::{Framing, Layout, SegmentId, Seq};
 
 impl StartPoint {
-    /// Returns the place of a frame, whose record or next record is `next`.
+    /// Returns the place of a frame. `next` is the first record at or after it.
     pub(crate) fn at(segment: SegmentId, offset: u64, next: Seq) -> Self {
         Self { segment, offset, next, from: next, undone: Seq::ZERO }
     }
@@ -25,7 +25,7 @@ impl Layout {
         segment: SegmentId,
         naming: Naming,
     ) -> Option<(Self, Option<u64>, Seq, u64)> {
-        let Ok(Head::Valid(head)) = read_head::<F>(head, segment, naming, None) else { return None };
+        let Ok(SegmentHead::Valid(head)) = read_head::<F>(head, segment, naming, None) else { return None };
         Some((head.layout, head.mark.map(|mark| mark.salt), head.first, head.records_at))
     }
 }
