@@ -5,7 +5,7 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::segments::{CommitTimes, Destination, NewSegment, Preallocation, Room, in_proportion, marks_len};
+use super::segments::{CommitTarget, CommitTimes, NewSegment, Preallocation, Room, in_proportion, marks_len};
 use super::{Journal, Output};
 use crate::index::TailCommit;
 use crate::{CommitId, Effect, EffectId, Framing, IoFailure, Mark, Seq, Shortage, SyncPolicy};
@@ -145,9 +145,9 @@ impl<F: Framing> Journal<F> {
     fn advance_queue(&mut self) {
         let Some(next) = self.queue.front() else { return };
         let bytes = next.records::<F>().len() as u64;
-        let destination = self.destination(bytes);
-        match self.room_for(bytes, destination) {
-            Room::Enough if destination == Destination::NewSegment => return self.start_seal(),
+        let target = self.commit_target(bytes);
+        match self.room_for(bytes, target) {
+            Room::Enough if target == CommitTarget::NewSegment => return self.start_seal(),
             Room::Enough => {}
             Room::AfterRemoval => return,
             Room::None if self.trim_needs_new_segment() => return self.start_seal(),

@@ -4,20 +4,20 @@
 
 use super::Journal;
 use super::commit::{AfterTruncateStep, Phase, TruncateStep};
-use super::segments::{Destination, NewSegment, Room, in_proportion, marks_len};
+use super::segments::{CommitTarget, NewSegment, Room, in_proportion, marks_len};
 use crate::index::SegmentView;
 use crate::{Effect, Framing, IoFailure, Layout, Seq, Shortage};
 
 impl<F: Framing> Journal<F> {
     /// Returns the segment for a commit with this many bytes of records. An empty segment is replaced only by
     /// one of another version.
-    pub(super) fn destination(&self, record_bytes: u64) -> Destination {
-        let Some(last) = self.view.last() else { return Destination::ActiveSegment };
+    pub(super) fn commit_target(&self, record_bytes: u64) -> CommitTarget {
+        let Some(last) = self.view.last() else { return CommitTarget::ActiveSegment };
         let marks = marks_len::<F>(self.active.layout);
         let end = self.active.end.saturating_add(record_bytes).saturating_add(marks);
         let is_full = !last.is_empty() && end > self.config.segment_bytes;
         let changes_version = self.active.layout.version != self.next_layout().version;
-        if is_full || changes_version { Destination::NewSegment } else { Destination::ActiveSegment }
+        if is_full || changes_version { CommitTarget::NewSegment } else { CommitTarget::ActiveSegment }
     }
 
     /// Whether the last segment contains only trimmed records, so that it can be removed after a rotation.
@@ -31,7 +31,7 @@ impl<F: Framing> Journal<F> {
 
     /// Rotates a segment that contains only trimmed records, unless a running removal will make room first.
     pub(super) fn advance_trim(&mut self) {
-        match self.room_for(0, Destination::NewSegment) {
+        match self.room_for(0, CommitTarget::NewSegment) {
             Room::Enough | Room::None => self.start_seal(),
             Room::AfterRemoval => {}
         }

@@ -215,7 +215,7 @@ pub(crate) fn push_mark<F: Framing>(layout: Layout, mark: &Mark, latest: Timesta
 
 /// The segment to which a commit is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
+pub(super) enum CommitTarget {
     ActiveSegment,
     NewSegment,
 }
@@ -245,14 +245,14 @@ impl<F: Framing> Journal<F> {
         self.active.end.saturating_add(F::MARK_LEN as u64) <= self.room(self.sealed_bytes())
     }
 
-    /// Whether a commit with this many bytes of records fits into its destination. There must also
+    /// Whether a commit with this many bytes of records fits into its target. There must also
     /// be room for one more mark, which proves the commit if no other commit follows.
-    pub(super) fn room_for(&self, record_bytes: u64, destination: Destination) -> Room {
+    pub(super) fn room_for(&self, record_bytes: u64, target: CommitTarget) -> Room {
         let bytes = self.commit_len(record_bytes);
         // Preallocated zeros stay within the limit too, so they need no check.
-        let fits = match destination {
-            Destination::NewSegment => bytes.saturating_add(head_len::<F>()) <= self.room(self.view.bytes()),
-            Destination::ActiveSegment => {
+        let fits = match target {
+            CommitTarget::NewSegment => bytes.saturating_add(head_len::<F>()) <= self.room(self.view.bytes()),
+            CommitTarget::ActiveSegment => {
                 self.active.end.saturating_add(bytes) <= self.room(self.sealed_bytes())
             }
         };
@@ -270,7 +270,7 @@ impl<F: Framing> Journal<F> {
         }
         let Some(next) = self.queue.front() else { return false };
         let bytes = next.records::<F>().len() as u64;
-        self.room_for(bytes, self.destination(bytes)) == Room::None && !self.trim_needs_new_segment()
+        self.room_for(bytes, self.commit_target(bytes)) == Room::None && !self.trim_needs_new_segment()
     }
 
     /// Returns the size in bytes of a new segment for the commit that [waits for a trim](Self::needs_trim),
