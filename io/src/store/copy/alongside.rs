@@ -28,12 +28,29 @@ struct Match {
     differs: u64,
 }
 
+/// A file of the original (`ours`), and the backup's segment with the same name (`theirs`).
 struct Pair {
     name: String,
     ours: DiskFile,
     theirs: Option<DiskFile>,
-    /// The offset and the equal bytes of the last read. A scan asks again for a frame that a read has cut.
-    last: Mutex<(u64, Vec<u8>)>,
+    last: Mutex<LastRead>,
+}
+
+/// The bytes of the last read that both files have. If a read ends inside a frame, the scan requests that frame
+/// again, and gets its start from here.
+#[derive(Default)]
+struct LastRead {
+    offset: u64,
+    equal: Vec<u8>,
+}
+
+impl LastRead {
+    /// Returns the known bytes from this offset of the file on, if there are any.
+    fn bytes_from(&self, offset: u64) -> Option<&[u8]> {
+        let skip = offset.checked_sub(self.offset)?;
+        let skip = usize::try_from(skip).ok()?;
+        self.equal.get(skip..).filter(|known| !known.is_empty())
+    }
 }
 
 impl Alongside {
@@ -41,7 +58,7 @@ impl Alongside {
         Self { from, to, matches: Mutex::default() }
     }
 
-    /// Returns the number of bytes at the start of the backup's file that equal all that was read there.
+    /// Returns the number of bytes at the start of the backup's file that matched in every read.
     pub(super) fn equal_bytes(&self, name: &str) -> u64 {
         self.matches.locked().get(name).map_or(0, |found| found.compared.min(found.differs))
     }
@@ -50,13 +67,16 @@ impl Alongside {
     fn compare(&self, pair: &Pair, offset: u64, ours: &[u8], theirs: &mut Vec<u8>) {
         let mut matches = self.matches.locked();
         let found = matches.entry(pair.name.clone()).or_insert(Match { compared: 0, differs: u64::MAX });
+
         let wanted = usize::try_from(found.differs.saturating_sub(offset)).unwrap_or(usize::MAX);
         theirs.resize(ours.len().min(wanted), 0);
         let read = pair.theirs.as_ref().and_then(|file| read_full(&*self.to, file, offset, theirs).ok());
         theirs.truncate(read.unwrap_or(0));
         if !ours.starts_with(theirs) {
-            theirs.truncate(ours.iter().zip(&*theirs).take_while(|(ours, theirs)| ours == theirs).count());
+            let equal_len = ours.iter().zip(&*theirs).take_while(|(ours, theirs)| ours == theirs).count();
+            theirs.truncate(equal_len);
         }
+
         let end = offset + theirs.len() as u64;
         if theirs.len() < ours.len() {
             found.differs = found.differs.min(end);
@@ -75,7 +95,7 @@ impl DiskLayer for Alongside {
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
         let ours = self.from.open(name, access)?;
         let is_segment = matches!(FileKind::of(name), FileKind::Segment { .. });
-        let theirs = is_segment.then(|| self.to.open(name, Access::Read).ok()).flatten();
+        let theirs = if is_segment { self.to.open(name, Access::Read).ok() } else { None };
         Ok(DiskFile::new(Pair { name: name.into(), ours, theirs, last: Mutex::default() }))
     }
 
@@ -89,14 +109,14 @@ impl DiskLayer for Alongside {
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let pair = file.get::<Pair>();
-        let (start, equal) = &mut *pair.last.locked();
-        let skip = offset.checked_sub(*start).and_then(|skip| usize::try_from(skip).ok());
-        if let Some(mut known) = skip.and_then(|skip| equal.get(skip..)).filter(|known| !known.is_empty()) {
+        let mut last = pair.last.locked();
+        if let Some(mut known) = last.bytes_from(offset) {
             return io::Read::read(&mut known, buffer);
         }
+
         let read = self.from.read_at(&pair.ours, offset, buffer)?;
-        *start = offset;
-        self.compare(pair, offset, &buffer[..read], equal);
+        last.offset = offset;
+        self.compare(pair, offset, &buffer[..read], &mut last.equal);
         Ok(read)
     }
 }

@@ -1,39 +1,41 @@
-//! Backups: consistent copies of journals, even while this or another process writes them.
+//! Backups and restores: consistent copies of journals, even while this or another process writes them.
 //!
 //! An open journal writes marks, which state the records that are durable. A manual copy of its files can
 //! contain a mark without these records. Opening such a copy fails, because it looks corrupt. A backup copies
 //! only bytes that no longer change, and verifies every frame. At the end of the copy, it writes a new mark.
+//!
+//! A restore is the same kind of copy, from a backup to a new directory. In both cases, the directory that is
+//! read is called the original. [`CopyRequest::run`] takes these steps:
+//!
+//! 1. **Prepare** the [`Destination`]. Finish an interrupted switch, and mark an empty directory as incomplete.
+//! 2. **[Scan](super::scan)** the original, and compare it with the earlier backup in the destination. If another
+//!    process may write several journals of events, first find their ends at one [`moment`].
+//! 3. **[Plan](super::plan)** which bytes of each journal belong to the copy. Refuse a corrupt original.
+//! 4. **[Stage](super::stage)** the files that the destination lacks: write them under temporary names.
+//! 5. **[Read back](super::read_back)** the destination as it will be, and check that it would open.
+//! 6. **Switch** to the new files: store the list of all renames and removals, and then perform it. After a
+//!    crash, the stored list lets the next program finish the work.
+//!
+//! Steps 2 to 5 are one [attempt](super::attempt), which does not change the earlier backup. The copy takes no
+//! lock on the original, so a writer can make an attempt fail. The attempt is then repeated.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use strandline_core::copy::{Clocks, CopyPlan, NotRetained, Switch, blocking_fault, end_of, source_faults};
-use strandline_core::directory::{Fault, SUBSCRIPTIONS, Survey, judge_parts, tie};
-use strandline_core::{
-    Framing, JournalName, Refusal, ScanOptions, Seq, Timestamp, Verdict, Verify, names, newer_version,
-};
+use strandline_core::copy::Clocks;
+use strandline_core::directory::Fault;
+use strandline_core::{JournalName, Seq, Timestamp, Verify};
 
 use crate::disk::Disk;
-use crate::disk::whole_file::read_whole;
-use crate::store::copy::alongside::Alongside;
-use crate::store::copy::destination::Destination;
-use crate::store::copy::early_end;
+use crate::store::copy::attempt::{CopyAttempt, StagedCopy};
+use crate::store::copy::destination::{AfterFailure, Destination};
 use crate::store::copy::error::BackupError;
-use crate::store::copy::held::Held;
-use crate::store::copy::moment::{self, Ends};
-use crate::store::copy::quick::already_copied;
-use crate::store::copy::read_back::{Written, verify};
-use crate::store::copy::stage::Stage;
-use crate::store::files::listing::listed_once;
-use crate::store::inspect::InspectError;
+use crate::store::copy::held::HeldSegments;
+use crate::store::copy::moment;
 use crate::store::inspect::as_opened::as_opened;
 use crate::store::inspect::reread::{ATTEMPTS_MAX, reread};
-use crate::store::inspect::survey::{Scanned, is_backup, known_journals, survey, survey_all};
-use crate::store::inspect::{Inspection, PAUSE, Skipped, TRIES, open_directory};
-
-const NO_MOMENT: &str = "the journals have no common moment, because they were trimmed or rolled back meanwhile, or keep getting events whose times are not from this machine's clock";
-
-type Surveyed = Vec<(Survey, Option<Scanned>)>;
+use crate::store::inspect::survey::known_journals;
+use crate::store::inspect::{PAUSE, TRIES, open_directory};
 
 /// The result of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,9 +142,14 @@ pub struct CopyOutcome {
 }
 
 impl CopyOutcome {
+    /// Logs the faults and the notes, and returns the copied journals.
     pub(crate) fn logged(self) -> Vec<JournalBackup> {
-        self.faults.iter().for_each(|fault| tracing::error!("{fault}"));
-        self.notes.iter().for_each(|note| tracing::warn!("{note}"));
+        for fault in &self.faults {
+            tracing::error!("{fault}");
+        }
+        for note in &self.notes {
+            tracing::warn!("{note}");
+        }
         self.journals
     }
 }
@@ -172,13 +179,17 @@ impl CopyRequest {
         layer: &dyn Fn(Arc<dyn Disk>) -> Arc<dyn Disk>,
     ) -> Result<CopyOutcome, BackupError> {
         let disk = layer(Arc::new(open_directory(from)?));
-        if known_journals(&*as_opened(Arc::clone(&disk))?)?.is_empty() {
+        let original = as_opened(Arc::clone(&disk))?;
+        if known_journals(&*original)?.is_empty() {
             return Err(BackupError::NoJournal { path: from.to_path_buf() });
         }
-        let opened = Destination::open(to, Some(from.to_path_buf()));
-        let to =
-            if self.kind == CopyKind::Backup { opened } else { opened.map_err(|error| error.or_exists(to)) };
-        self.run(&disk, &to?.through(layer))
+
+        let destination = match Destination::open(to, Some(from.to_path_buf())) {
+            Ok(destination) => destination,
+            Err(error) if self.is_backup() => return Err(error),
+            Err(error) => return Err(error.or_exists(to)),
+        };
+        self.run(&disk, &destination.through(layer))
     }
 
     /// Copies the journals, verifies the result as a whole, and then switches to it.
@@ -187,266 +198,93 @@ impl CopyRequest {
     /// Returns a [`BackupError`] if the copy would lose records or not open. An earlier backup is then
     /// unchanged.
     pub fn run(&self, from: &Arc<dyn Disk>, to: &Destination) -> Result<CopyOutcome, BackupError> {
-        let (found, is_restore) = (to.begin()?, self.kind != CopyKind::Backup);
-        if let Some(journal) = found.journals.first().filter(|_| is_restore && !found.was_interrupted) {
+        let prepared = to.begin()?;
+        // A restore replaces only the journals that an interrupted copy has left.
+        let may_replace = self.is_backup() || prepared.was_interrupted;
+        if !may_replace && let Some(journal) = prepared.journals.first() {
             return Err(BackupError::Exists { path: to.path.clone(), journal: journal.clone() });
         }
-        let mut attempts = 0;
-        let staged = reread(&**from, || {
-            attempts += 1;
-            if attempts > 1 && self.waits_for_writer {
-                std::thread::sleep(PAUSE);
-            }
-            // Open files cost descriptors and keep trimmed bytes on disk, so the first attempt holds none.
-            let from = if attempts > 1 { Arc::new(Held::new(Arc::clone(from))) } else { Arc::clone(from) };
-            match self.stage(&from, to, &found.journals) {
-                Err(error)
-                    if attempts >= TRIES
-                        && matches!(&error, BackupError::Unsound { why, .. } if why == NO_MOMENT) =>
-                {
-                    Ok(Err(error))
-                }
-                Err(error) if error.may_pass() => Err(error),
-                staged => Ok(staged),
-            }
-        });
-        let staged = staged.unwrap_or_else(|error| {
-            Err(if attempts == ATTEMPTS_MAX { error.or_overtaken(&to.path) } else { error })
-        });
-        let commit =
-            |(switch, outcome)| to.staging().commit(&switch).map(|()| outcome).map_err(BackupError::Name);
-        staged.and_then(commit).inspect_err(|_| to.abandon(&found, is_restore))
+
+        let copied = self.stage_and_switch(from, to, &prepared.journals);
+        if copied.is_err() {
+            let after = if self.is_backup() { AfterFailure::Unmark } else { AfterFailure::StayRefused };
+            to.abandon(&prepared, after);
+        }
+        copied
     }
 
-    fn stage(
+    /// Takes steps 2 to 6. `earlier` are the journals that the destination already has.
+    fn stage_and_switch(
         &self,
         from: &Arc<dyn Disk>,
         to: &Destination,
         earlier: &[JournalName],
-    ) -> Result<(Switch, CopyOutcome), BackupError> {
-        to.staging().clear().map_err(to.failed())?;
-        let from = as_opened(Arc::clone(from))?;
-        let mut names = self.open_journals.clone().map_or_else(|| known_journals(&*from), Ok)?;
-        if names.is_empty() {
-            return Err(BackupError::NoJournal { path: from.location().unwrap_or_default() });
-        }
-        if let Some(journal) =
-            earlier.iter().find(|name| self.open_journals.is_none() && !names.contains(name))
-        {
-            return Err(BackupError::OtherJournal { path: to.path.clone(), journal: journal.clone() });
-        }
-        let until = if let CopyKind::Restore(until) = self.kind { until } else { None };
-        let scanned = Arc::new(Alongside::new(Arc::clone(&from), Arc::clone(&to.disk)));
-        let opaque = self.is_live().then(|| moment::opaque_ends(&from, &names, self));
-        let skipped = if self.is_quick() { already_copied(&from, &to.disk, &names) } else { Skipped::new() };
-        let (surveyed, ends) =
-            self.scan(&from, &(Arc::clone(&scanned) as Arc<dyn Disk>), &mut names, &skipped)?;
-        let may_cut = until.is_some() || ends.as_ref().is_some_and(|ends| !ends.is_empty());
-        let (surveys, mut scans): (Vec<_>, Vec<_>) = surveyed.into_iter().unzip();
-        let mut stage = Stage {
-            to,
-            earlier: listed_once(&to.disk),
-            from: listed_once(&from),
-            scanned: &scanned,
-            is_quick: self.is_quick(),
-            skipped,
-            switch: Switch::default(),
-            notes: opaque.map(|ends| moment::opaque_notes(&from, &names, &ends, self)).unwrap_or_default(),
-        };
-        let (all, mut plans): (Vec<_>, _) = (surveys.iter().collect(), Vec::new());
-        for (survey, scan) in surveys.iter().zip(&scans) {
-            let cut = ends.as_ref().and_then(|ends| ends.get(&survey.name).copied());
-            let plan = |scan| self.plan_scanned((survey, scan), &all, (until, cut), &mut stage.notes);
-            plans.push(scan.as_ref().map(plan).transpose()?);
-        }
-        let faults = [source_faults(&all, until), judge_parts(&all, is_backup(&*from))].concat();
-        if let Some(fault) = blocking_fault(&faults, &all) {
-            return Err(fault.clone().into());
-        }
-        let ends =
-            ends.ok_or_else(|| BackupError::Unsound { path: to.path.clone(), why: NO_MOMENT.into() })?;
-        stage.notes.extend(early_end::notes(self, &all, &scans, &ends));
-        self.tie((&surveys, &mut plans), earlier, &stage)?;
-
-        let (mut written, mut journals) = (Vec::new(), Vec::new());
-        for ((source, scan), plan) in surveys.into_iter().zip(&mut scans).zip(plans) {
-            let (Some(scan), Some(mut plan)) = (scan, plan) else { continue };
-            let (report, current) = match scan {
-                Scanned::Records(scan) => stage.add((&source, scan), &mut plan)?,
-                Scanned::Events(scan) => stage.add((&source, scan), &mut plan)?,
-            };
-            journals.insert(0, JournalBackup { journal: source.name.clone(), report });
-            // A copy can end before the original, whose survey then does not describe it.
-            let is_whole = !may_cut || plan.is_fulfilled_by(&source);
-            written.push(Written { source, plan, current: if is_whole { current } else { 0 } });
-        }
-        if let Some(source) =
-            to.source.as_ref().filter(|_| self.kind == CopyKind::Backup && !stage.has_same_path())
-        {
-            stage.write(names::SOURCE, source)?;
-        }
-        to.complete(&mut stage.switch, &names)?;
-        verify(to, &stage.switch, written, &stage.skipped)?;
-        Ok((stage.switch, CopyOutcome { journals, faults, notes: stage.notes }))
+    ) -> Result<CopyOutcome, BackupError> {
+        let attempt = CopyAttempt { request: self, to, earlier };
+        let staged = self.stage_with_retries(from, &attempt)?;
+        to.staging().commit(&staged.switch).map_err(BackupError::Name)?;
+        Ok(staged.outcome)
     }
 
-    /// Ties the journals of a backup together, unless this copy updates only some of them.
-    fn tie(
+    /// Repeats the attempt while a writer of the original may be the cause of its failure. For example:
+    ///
+    /// 1. The attempt lists a segment.
+    /// 2. The writer trims the journal, and removes the segment.
+    /// 3. The attempt cannot open the segment.
+    ///
+    /// So each further attempt opens the oldest segments as soon as it lists them. The first attempt does not,
+    /// because open files cost descriptors and keep trimmed bytes on disk.
+    fn stage_with_retries(
         &self,
-        (surveys, plans): (&[Survey], &mut [Option<CopyPlan>]),
-        earlier: &[JournalName],
-        stage: &Stage<'_>,
-    ) -> Result<(), BackupError> {
-        let mut others = earlier.iter().filter(|name| surveys.iter().all(|it| it.name != **name)).peekable();
-        if self.kind == CopyKind::Backup && others.peek().is_none() {
-            let planned = surveys.iter().zip(plans);
-            tie(&mut Vec::from_iter(
-                planned.filter_map(|(it, plan)| Some((&it.name, &mut plan.as_mut()?.manifest))),
-            ));
+        from: &Arc<dyn Disk>,
+        attempt: &CopyAttempt<'_>,
+    ) -> Result<StagedCopy, BackupError> {
+        let mut attempts = 0;
+        // The closure returns `Err` to request another attempt, and wraps a final result in `Ok`.
+        let last = reread(&**from, || {
+            attempts += 1;
+            let mut from = Arc::clone(from);
+            if attempts > 1 {
+                if self.waits_for_writer {
+                    std::thread::sleep(PAUSE);
+                }
+                from = Arc::new(HeldSegments::new(from));
+            }
+
+            match attempt.run(&from) {
+                // The search for a moment has many rounds of its own, so it gets only a few attempts.
+                Err(error) if error.is_no_moment() && attempts >= TRIES => Ok(Err(error)),
+                Err(error) if error.may_be_transient() => Err(error),
+                final_result => Ok(final_result),
+            }
+        });
+
+        match last {
+            Ok(final_result) => final_result,
+            Err(error) if attempts == ATTEMPTS_MAX => Err(error.or_overtaken(&attempt.to.path)),
+            Err(error) => Err(error),
         }
-        stage.untie(others)
+    }
+
+    pub(super) fn is_backup(&self) -> bool {
+        self.kind == CopyKind::Backup
     }
 
     /// Whether this is a backup of a directory that another process may be writing.
-    fn is_live(&self) -> bool {
-        self.kind == CopyKind::Backup && self.open_journals.is_none()
+    pub(super) fn may_have_other_writer(&self) -> bool {
+        self.is_backup() && self.open_journals.is_none()
     }
 
+    /// Whether this is a backup that compares only the ends of the sealed segments that it already has.
     pub(super) fn is_quick(&self) -> bool {
-        self.kind == CopyKind::Backup && self.verify != Verify::All
+        self.is_backup() && self.verify != Verify::All
     }
 
-    const fn tries(&self) -> usize {
-        if self.waits_for_writer && self.open_journals.is_none() { TRIES } else { 1 }
-    }
-
-    /// Scans the journals through `scanned`, and returns where to cut them. That is `None` if a backup has no proven
-    /// moment. `names` become the journals of that moment.
-    fn scan(
-        &self,
-        from: &Arc<dyn Disk>,
-        scanned: &Arc<dyn Disk>,
-        names: &mut Vec<JournalName>,
-        skipped: &Skipped,
-    ) -> Result<(Surveyed, Option<Ends>), BackupError> {
-        let scan = |names: &[JournalName], may_cut: bool| {
-            // The seed only protects the speed of the index, and changes no result.
-            let index_events = may_cut.then(crate::clock::random_seed);
-            let options = ScanOptions { index_events, ..ScanOptions::default() };
-            survey_all(scanned, names, options, self.tries(), skipped)
-        };
-        let is_live = self.is_live();
-        let once = listed_once(from);
-        let events = Vec::from_iter(
-            names.iter().filter(|name| is_live && names.len() > 1 && moment::has_events(&once, name)),
-        );
-        if events.len() < 2 {
-            let all = scan(names, !matches!(self.kind, CopyKind::Backup | CopyKind::Restore(None)))?;
-            let ends = if let CopyKind::RestoreBefore(time) = self.kind {
-                ends_at(&all, time)?
-            } else {
-                Ends::new()
-            };
-            // The scanned events could have their causes in a new journal.
-            return Ok((all, (!is_live || known_journals(&**from)? == *names).then_some(ends)));
-        }
-        // The subscriptions of a bus must not be ahead of its events.
-        let early = names.iter().find(|name| name.as_str() == SUBSCRIPTIONS && !events.contains(name));
-        let early =
-            early.map(|name| survey(scanned, name, ScanOptions::default(), self.tries())).transpose()?;
-        let Some(mut found) = moment::find(from, self) else {
-            return Ok((scan(names, false)?, None));
-        };
-        names.clone_from(&found.names);
-        let mut all = scan(names, true)?;
-        all.iter_mut()
-            .filter(|(it, _)| it.name.as_str() == SUBSCRIPTIONS)
-            .zip(early)
-            .for_each(|(late, early)| *late = early);
-        let has_end = |(it, scan): &(Survey, _)| match (scan, found.ends.get(&it.name)) {
-            (Some(Scanned::Events(scan)), Some(end)) => {
-                (scan.view.first()..=scan.view.written_end().max(Seq::new(1))).contains(end)
-            }
-            _ => true,
-        };
-        let holds = all.iter().all(has_end) && found.still_holds();
-        Ok((all, holds.then_some(found.ends)))
-    }
-
-    fn plan_scanned(
-        &self,
-        (survey, scanned): (&Survey, &Scanned),
-        all: &[&Survey],
-        (until, cut): (Option<Seq>, Option<Seq>),
-        notes: &mut Vec<String>,
-    ) -> Result<CopyPlan, BackupError> {
-        let (name, end) = (&survey.name, end_of(&survey.name, all, until));
-        let is_whole = end != until || cut.is_none() && matches!(self.kind, CopyKind::RestoreBefore(_));
-        if is_whole && name.as_str() != SUBSCRIPTIONS {
-            notes.push(format!(
-                "the journal {name} is restored whole; if it has snapshots or positions of later events, build it again"
-            ));
-        }
-        let source = match scanned {
-            Scanned::Records(source) => return self.plan(survey, source, all, (None, None)),
-            Scanned::Events(source) => source,
-        };
-        let plan = self.plan(survey, source, all, (end, cut))?;
-        if let Some(end) = end.filter(|end| source.view.batch_start(*end) < *end) {
-            let (last, first) = (end.previous(), plan.parts.end);
-            notes.push(format!(
-                "event {last} is inside an atomic batch, so the copy ends before event {first}"
-            ));
-        }
-        Ok(plan)
-    }
-
-    fn plan<F: Framing>(
-        &self,
-        survey: &Survey,
-        source: &Inspection<F>,
-        all: &[&Survey],
-        (until, cut): (Option<Seq>, Option<Seq>),
-    ) -> Result<CopyPlan, BackupError> {
-        let cut_short = source.report.segments.iter().find(|segment| segment.bytes < segment.file_bytes);
-        let is_newer = |segment| {
-            let head = read_whole(&*source.disk, &survey.name.segment_file(segment), F::MARK_LEN as u64);
-            head.is_ok_and(|head| newer_version::<F>(&head.unwrap_or_default()).is_some())
-        };
-        let plan = if cut.is_some() { CopyPlan::of_part } else { CopyPlan::new };
-        match (&source.report.verdict, cut_short.filter(|_| self.open_journals.is_some())) {
-            (&Verdict::Refused(Refusal::Unreadable { segment, failure, .. }), _) => {
-                Err(BackupError::Copy { segment, failure })
-            }
-            (&Verdict::Refused(Refusal::Corrupt { segment, offset, .. }), _) => {
-                Err(BackupError::Corrupt { segment, offset })
-            }
-            (&Verdict::Refused(Refusal::UnsupportedVersion { segment, version }), _) if is_newer(segment) => {
-                let file = survey.name.segment_file(segment);
-                Err(InspectError::UnknownVersion { file, version }.into())
-            }
-            (_, Some(segment)) => Err(BackupError::Corrupt { segment: segment.id, offset: segment.bytes }),
-            (Verdict::Refused(refusal), _) => {
-                Err(BackupError::Corrupt { segment: refusal.segment(), offset: 0 })
-            }
-            _ => plan((survey, &source.view, &source.report), all, until.or(cut))
-                .map_err(|NotRetained { end, first }| BackupError::NotRetained { end, first }),
+    /// The event before which a restore is to end.
+    pub(super) const fn until(&self) -> Option<Seq> {
+        match self.kind {
+            CopyKind::Restore(until) => until,
+            CopyKind::Backup | CopyKind::RestoreBefore(_) => None,
         }
     }
-}
-
-fn ends_at(all: &Surveyed, time: Timestamp) -> Result<Ends, BackupError> {
-    let mut ends = Ends::new();
-    for (survey, scan) in all {
-        if let Some(Scanned::Events(scan)) = scan {
-            ends.insert(survey.name.clone(), moment::end_at(&survey.name, scan, time)?);
-        }
-    }
-    // A damaged journal has a better explanation.
-    if ends.values().all(|end| end.get() <= 1) && all.iter().all(|(survey, _)| survey.extent.is_some()) {
-        return Err(BackupError::NoCut {
-            why: "no event is older than this time; choose a later one".into(),
-        });
-    }
-    Ok(ends)
 }

@@ -17,26 +17,34 @@ use crate::store::inspect::salvage::{Salvaged, read_segment};
 use crate::store::inspect::step::ReadStep;
 
 /// Whether `to` has a readable file with the same name, which consists of the first `len` bytes of this one.
-pub(super) fn is_equal((from, name, len): (&dyn Disk, &str, u64), to: &dyn Disk) -> Result<bool, IoFailure> {
-    let copy = to.open(name, Access::Read).ok().filter(|copy| to.len(copy).is_ok_and(|found| found == len));
-    let Some(copy) = copy else { return Ok(false) };
+pub(super) fn is_equal(from: &dyn Disk, name: &str, len: u64, to: &dyn Disk) -> Result<bool, IoFailure> {
+    let Ok(copy) = to.open(name, Access::Read) else { return Ok(false) };
+    if to.len(&copy).ok() != Some(len) {
+        return Ok(false);
+    }
+
     let file = &from.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
-    Ok(FileRange { disk: from, file, offset: 0, len }.is_in(to, &copy)?.unwrap_or(false))
+    let original = FileRange { disk: from, file, offset: 0, len };
+    let compared = original.is_in(to, &copy)?;
+    Ok(compared.unwrap_or(false))
 }
 
 /// Returns the salt of a segment, if its first mark is readable and valid.
 pub(super) fn salt_of<F: Framing>(disk: &dyn Disk, name: &str) -> Option<u64> {
-    head_salt::<F>(&read_whole(disk, name, (F::HEADER_LEN + F::MARK_LEN) as u64).ok()??)
+    let head = read_whole(disk, name, (F::HEADER_LEN + F::MARK_LEN) as u64).ok()??;
+    head_salt::<F>(&head)
 }
 
 /// Recognises a backup's file by its ends, if its first `equal` bytes are those of the journal.
 pub(super) fn recognise<F: Framing>(
     plan: &CopyPlan,
-    (to, name): (&dyn Disk, &str),
+    to: &dyn Disk,
+    name: &str,
     file: SegmentFile,
     equal: u64,
 ) -> Option<EarlierFile> {
-    let (open, mut tail) = (to.open(name, Access::Read).ok()?, vec![0; F::MARK_LEN]);
+    let open = to.open(name, Access::Read).ok()?;
+    let mut tail = vec![0; F::MARK_LEN];
     let read = read_full(to, &open, file.len.saturating_sub(F::MARK_LEN as u64), &mut tail).ok()?;
     plan.recognise::<F>(ComparedFile { file, equal, salt: salt_of::<F>(to, name), tail: &tail[..read] })
 }
@@ -45,14 +53,18 @@ pub(super) fn recognise<F: Framing>(
 /// the first number of the backup's next file. The view of `source` must include the trimmed records.
 pub(super) fn compare_records<F: Copied>(
     source: &Inspection<F>,
-    (to, name): (&dyn Disk, &str),
+    to: &dyn Disk,
+    name: &str,
     file: SegmentFile,
     next: Option<Seq>,
 ) -> Result<EarlierFile, BackupError> {
     let reader = source.reader(file.id.0.max(source.view.first()), ReadUpTo::Written);
     let mut ours = Fingerprints { reader, known: VecDeque::new() };
-    let (mut has_equal, mut has_different, mut has_unknown) = (false, false, false);
-    let (found, search) = read_segment::<F, BackupError>((to, name), file, next, |found, frame| {
+
+    let mut has_equal = false;
+    let mut has_different = false;
+    let mut has_unknown = false;
+    let (found, search) = read_segment::<F, BackupError>(to, name, file, next, |found, frame| {
         has_unknown |= match &found {
             Salvaged::Unreadable { .. } => true,
             Salvaged::Invalid(range) => !range.is_zero,
@@ -70,8 +82,18 @@ pub(super) fn compare_records<F: Copied>(
         }
         Ok(())
     })?;
-    let (id, salt, has_unknown) = (file.id, salt_of::<F>(to, name), has_unknown || search.left_out() > 0);
-    Ok(EarlierFile { id, salt, end: found.end, is_current: false, has_equal, has_different, has_unknown })
+
+    let salt = salt_of::<F>(to, name);
+    has_unknown |= search.left_out() > 0;
+    Ok(EarlierFile {
+        id: file.id,
+        salt,
+        end: found.end,
+        is_current: false,
+        has_equal,
+        has_different,
+        has_unknown,
+    })
 }
 
 /// The fingerprints of a journal's records, in order.

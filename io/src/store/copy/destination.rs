@@ -31,13 +31,22 @@ pub struct Destination {
 }
 
 /// The state in which a copy finds its destination.
-pub(super) struct Found {
+pub(super) struct PreparedDestination {
     /// The journals that have segments.
     pub(super) journals: Vec<JournalName>,
     /// Whether an earlier copy was interrupted while it renamed its files.
     pub(super) was_interrupted: bool,
     /// Whether this copy has marked the directory as incomplete.
     has_marked: bool,
+}
+
+/// The state in which a failed copy leaves a directory that it has marked as incomplete.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AfterFailure {
+    /// The marker is removed.
+    Unmark,
+    /// The marker stays, so that a program cannot mistake the directory for an empty journal.
+    StayRefused,
 }
 
 impl Destination {
@@ -52,14 +61,19 @@ impl Destination {
             let source = io::Error::new(io::ErrorKind::InvalidInput, DirectoryError::Address { address });
             return Err(BackupError::Destination { path, source });
         }
+
         let failed = |source| BackupError::Destination { path: path.to_path_buf(), source };
         let source = source.and_then(|source| std::fs::canonicalize(source).ok());
         // The new directory may be missing, so this resolves the part of its path that exists.
         let absolute: PathBuf = std::path::absolute(path).map_err(failed)?.components().collect();
         let existing = absolute.ancestors().find_map(|parent| std::fs::canonicalize(parent).ok());
-        if source.as_ref().zip(existing).is_some_and(|(source, existing)| existing.starts_with(source)) {
+        if let Some(source) = &source
+            && let Some(existing) = existing
+            && existing.starts_with(source)
+        {
             return Err(BackupError::Itself { path: path.to_path_buf() });
         }
+
         let is_new = absolute.symlink_metadata().is_err() && create_marked(&absolute).is_ok();
         // This also makes the name of the directory durable, and reports why it cannot be created.
         let disk = StdDisk::create(path).map_err(failed)?;
@@ -93,23 +107,26 @@ impl Destination {
     }
 
     /// Completes an interrupted switch, and marks a directory without journals as incomplete.
-    pub(super) fn begin(&self) -> Result<Found, BackupError> {
-        self.prepare(finish_switch(&*self.disk)?)
+    pub(super) fn begin(&self) -> Result<PreparedDestination, BackupError> {
+        let has_switched = finish_switch(&*self.disk)?;
+        let mut prepared = self.prepare()?;
+        prepared.was_interrupted |= has_switched;
+        Ok(prepared)
     }
 
     /// Works like [`begin`](Self::begin), but `was_interrupted` states that the journals are a new copy that
     /// no program has used. They stay until the next switch, and so does the proof that they are unused.
-    pub(super) fn begin_again(&self) -> Result<Found, BackupError> {
+    pub(super) fn begin_again(&self) -> Result<PreparedDestination, BackupError> {
         let entries = entries(&*self.disk).map_err(self.failed())?;
         let files = entries.iter().map(|entry| &*entry.name);
         let Some(switch) = pending_switch(&*self.disk)?.filter(|switch| switch.may_be_repeated(files)) else {
-            return Ok(Found { was_interrupted: false, ..self.begin()? });
+            return Ok(PreparedDestination { was_interrupted: false, ..self.begin()? });
         };
         finish_unused(&*self.disk, &switch).map_err(self.failed())?;
-        self.prepare(true)
+        Ok(PreparedDestination { was_interrupted: true, ..self.prepare()? })
     }
 
-    fn prepare(&self, has_switched: bool) -> Result<Found, BackupError> {
+    fn prepare(&self) -> Result<PreparedDestination, BackupError> {
         self.disk.sweep();
         let entries = entries(&*self.disk).map_err(self.failed())?;
         let has = |name: &str| entries.iter().any(|entry| entry.name == name);
@@ -117,17 +134,19 @@ impl Destination {
         if has(&unnumbered_file(&journal)) {
             return Err(BackupError::Exists { path: self.path.clone(), journal });
         }
+
         let journals = journals_in(&entries);
         let marks = journals.is_empty() && !has(names::FILLING);
         if marks {
             self.disk.create(names::FILLING).map_err(failed(IoOperation::Open)).map_err(self.failed())?;
         }
+
         // This also keeps a power loss from bringing back a finished switch, which would rename the new
         // files.
         sync_directory(&*self.disk).map_err(self.failed())?;
-        Ok(Found {
+        Ok(PreparedDestination {
             journals,
-            was_interrupted: has_switched || has(names::INTERRUPTED),
+            was_interrupted: has(names::INTERRUPTED),
             has_marked: marks || self.is_new,
         })
     }
@@ -136,19 +155,21 @@ impl Destination {
     pub(super) fn complete(&self, switch: &mut Switch, journals: &[JournalName]) -> Result<(), BackupError> {
         for entry in entries(&*self.disk).map_err(self.failed())? {
             let file = FileName::of(&entry.name);
-            if journals.iter().any(|journal| file.is_temporary_of(journal)) && file.is_copied()
-                || [names::FILLING, names::INTERRUPTED].contains(&&*entry.name)
-            {
+            let is_temporary =
+                journals.iter().any(|journal| file.is_temporary_of(journal)) && file.is_copied();
+            let is_marker = [names::FILLING, names::INTERRUPTED].contains(&entry.name.as_str());
+            if is_temporary || is_marker {
                 switch.add(entry.name, None);
             }
         }
         self.staging().add_to(switch).map_err(self.failed())
     }
 
-    /// Removes the files of a failed copy. With `stays_refused`, a program cannot mistake the directory for
-    /// an empty journal. Failures are ignored, because the caller already has the error that led here.
-    pub(super) fn abandon(&self, found: &Found, stays_refused: bool) {
-        if self.staging().clear().is_ok() && found.has_marked && !stays_refused {
+    /// Removes the files of a failed copy. Failures are ignored, because the caller already has the error that
+    /// led here.
+    pub(super) fn abandon(&self, prepared: &PreparedDestination, after: AfterFailure) {
+        let cleared = self.staging().clear();
+        if cleared.is_ok() && prepared.has_marked && after == AfterFailure::Unmark {
             let _ = self.disk.remove(names::FILLING);
         }
     }

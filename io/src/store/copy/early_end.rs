@@ -21,11 +21,14 @@ pub(super) fn notes(
         Some(Scanned::Events(scan)) => Some((*survey, scan)),
         _ => None,
     }));
+
     // A backup does not store its own time, so only a later event proves that it reaches a time.
     let has_later = |survey: &Survey, scan: &Inspection<EventFraming>| {
         cuts.get(&survey.name).is_some_and(|cut| *cut < scan.view.written_end())
     };
-    let all_reach_time = is_one_moment(surveys) && journals.iter().any(|(it, scan)| has_later(it, scan));
+    let all_reach_time =
+        is_one_moment(surveys) && journals.iter().any(|(survey, scan)| has_later(survey, scan));
+
     let mut notes = Vec::new();
     for (survey, scan) in journals {
         let requested = match request.kind {
@@ -38,6 +41,7 @@ pub(super) fn notes(
             }
             _ => continue,
         };
+
         let last = scan.view.written_end().get().saturating_sub(1);
         let end = match last_time(scan) {
             Some(time) => format!("ends with event {last} at {},", (request.format_time)(time)),

@@ -12,6 +12,8 @@ use crate::poisoned::Poisoned;
 use crate::store::files::listing::{ListingError, journals};
 use crate::store::inspect::InspectError;
 
+const NO_MOMENT: &str = "the journals have no common moment, because they were trimmed or rolled back meanwhile, or keep getting events whose times are not from this machine's clock";
+
 /// The error of a backup. A failed backup removes its temporary files.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -189,6 +191,15 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// Returns the error of a backup that has found no common [moment](super::moment).
+    pub(super) fn no_moment(path: &Path) -> Self {
+        Self::Unsound { path: path.to_path_buf(), why: NO_MOMENT.into() }
+    }
+
+    pub(super) fn is_no_moment(&self) -> bool {
+        matches!(self, Self::Unsound { why, .. } if why == NO_MOMENT)
+    }
+
     /// Returns [`Overtaken`](Self::Overtaken) instead if a listed file of the original was gone.
     pub(super) fn or_overtaken(self, path: &Path) -> Self {
         match self {
@@ -202,7 +213,7 @@ impl BackupError {
     }
 
     /// Whether a writer of the original can cause this error, so that another attempt may succeed.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(super) fn may_be_transient(&self) -> bool {
         match self {
             Self::Copy { failure, .. } => matches!(failure.cause, IoCause::NotFound | IoCause::EndOfFile),
             Self::Source(_) | Self::Corrupt { .. } | Self::Incomplete(_) | Self::Unsound { .. } => true,
@@ -215,7 +226,11 @@ impl BackupError {
     #[doc(hidden)]
     #[must_use]
     pub fn or_exists(self, path: &Path) -> Self {
-        let journal = StdDisk::open(path).ok().and_then(|disk| journals(&disk).ok()?.into_iter().next());
-        journal.map_or(self, |journal| Self::Exists { path: path.to_path_buf(), journal })
+        let Ok(disk) = StdDisk::open(path) else { return self };
+        let Ok(existing) = journals(&disk) else { return self };
+        match existing.into_iter().next() {
+            Some(journal) => Self::Exists { path: path.to_path_buf(), journal },
+            None => self,
+        }
     }
 }

@@ -17,33 +17,40 @@ const OLDEST_MAX: usize = 64;
 const HELD_MAX: usize = 160;
 
 /// A directory for reading, whose listed segments stay readable after their removal.
-pub(super) struct Held {
+pub(super) struct HeldSegments {
     disk: Arc<dyn Disk>,
     files: Mutex<BTreeMap<String, Arc<DiskFile>>>,
 }
 
-impl Held {
+impl HeldSegments {
     pub(super) fn new(disk: Arc<dyn Disk>) -> Self {
         Self { disk, files: Mutex::default() }
     }
 }
 
-impl DiskLayer for Held {
+impl DiskLayer for HeldSegments {
     fn below(&self) -> &dyn Disk {
         &*self.disk
     }
 
     fn list(&self) -> io::Result<Vec<Entry>> {
-        let (mut entries, mut counts, mut files) = (self.disk.list()?, BTreeMap::new(), self.files.locked());
+        let mut entries = self.disk.list()?;
+        let mut counts = BTreeMap::new();
+        let mut files = self.files.locked();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
+
         for Entry { name, .. } in entries.iter().filter(|entry| entry.is_file) {
             let FileName::Segment(journal, _) = FileName::of(name) else { continue };
-            let count = counts.entry(journal).and_modify(|count| *count += 1).or_insert(1);
+            let count = counts.entry(journal).or_insert(0);
+            *count += 1;
             if *count > OLDEST_MAX || files.len() == HELD_MAX || files.contains_key(name) {
                 continue;
             }
             match if_found(self.disk.open(name, Access::Read)) {
-                Ok(file) => files.extend(file.map(|file| (name.clone(), Arc::new(file)))),
+                Ok(Some(file)) => {
+                    files.insert(name.clone(), Arc::new(file));
+                }
+                Ok(None) => {}
                 // The process may have no descriptor left, and the copy and the writer need some.
                 Err(_) => {
                     files.clear();
@@ -55,16 +62,15 @@ impl DiskLayer for Held {
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
-        // The name comes first, because a writer may have replaced the file.
-        let file = self.disk.open(name, access).map(Arc::new).or_else(|error| {
-            self.files
-                .locked()
-                .get(name)
-                .filter(|_| error.kind() == ErrorKind::NotFound)
-                .cloned()
-                .ok_or(error)
-        });
-        file.map(DiskFile::new)
+        // A held file is only the fallback, because a writer may have replaced it with a newer one.
+        let file = match self.disk.open(name, access) {
+            Ok(file) => Arc::new(file),
+            Err(error) => match self.files.locked().get(name) {
+                Some(held) if error.kind() == ErrorKind::NotFound => Arc::clone(held),
+                _ => return Err(error),
+            },
+        };
+        Ok(DiskFile::new(file))
     }
 
     fn len(&self, file: &DiskFile) -> io::Result<u64> {
@@ -88,7 +94,7 @@ mod tests {
     #[test]
     fn only_a_limited_number_of_the_oldest_segments_stays_readable() {
         let disk: Arc<dyn Disk> = Arc::new(InMemory::default());
-        let (held, name) = (Held::new(Arc::clone(&disk)), |n| format!("a-{n:020}.seg"));
+        let (held, name) = (HeldSegments::new(Arc::clone(&disk)), |n| format!("a-{n:020}.seg"));
         for first in [0, 100, 200, 300] {
             (first..first + 100).for_each(|n| drop(disk.create(&name(n)).unwrap()));
             assert_eq!(Disk::list(&held).unwrap().len(), 100);

@@ -1,210 +1,242 @@
-//! Reads the journals of events for a [`Moment`], or for a restore up to a time.
+//! Finds the ends that several journals of events had at one moment, while their writer continues.
+//!
+//! A backup that just copied one journal after the other could have an effect without its cause:
+//!
+//! 1. The backup reads the journal `orders`.
+//! 2. The program appends an order, and then its invoice to the journal `invoices`.
+//! 3. The backup reads `invoices`. The copy has the invoice, but not the order.
+//!
+//! No order of reading helps, because journals can refer to each other in any direction. So [`find`] cuts all
+//! journals at the same time, by the timestamps of their events:
+//!
+//! 1. It puts a [`Follower`] at the end of each journal. The copy will have all events up to there.
+//! 2. It chooses the next millisecond as the moment, and waits for it.
+//! 3. It lists the journals again, and reads each one up to its first event of that millisecond or later. The
+//!    copy ends before that event. The causes of all earlier events were written before this step began, so
+//!    none of them is missed.
+//! 4. The core's [`Moment`] decides whether these ends can be trusted. They can if step 3 found no new event, or
+//!    if the clock was not set back and the times of the new events fit it. If not, another round begins at step 2.
+//!
+//! The caller then scans the journals, and finally checks that the moment [still holds](CommonMoment::still_holds).
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use strandline_core::copy::{Clocks, Cut, Moment};
-use strandline_core::directory::{SUBSCRIPTIONS, partners};
 use strandline_core::{
-    EventFraming, Framing, FramingKind, JournalName, ReadUpTo, RecordFraming, Report, Scan, ScanOptions,
-    ScanStep, Seq, StartPoint, Timestamp, Verify,
+    EventFraming, Framing, FramingKind, JournalName, ReadUpTo, Report, Scan, ScanOptions, Seq, StartPoint,
+    Timestamp, Verify,
 };
 
 use crate::disk::Disk;
 use crate::store::copy::backup::CopyRequest;
-use crate::store::copy::error::BackupError;
 use crate::store::files::listing::listed_once;
 use crate::store::inspect::follower::Follower;
 use crate::store::inspect::segment_reader::{SegmentReader, Target};
 use crate::store::inspect::step::ReadStep;
 use crate::store::inspect::survey::{kind_of, known_journals};
-use crate::store::inspect::{Inspection, inspect_within, list};
+use crate::store::inspect::{inspect_within, list};
 
-/// The search gives up after about this many readings of a journal.
-const READINGS_MAX: usize = 1_000;
-/// One reading gives up after this many reads.
-const READS_MAX: usize = 64;
+/// The number of rounds that a search may take, however many journals there are.
+const BASE_ROUNDS: usize = 3;
+/// The number of further rounds. It is divided by the number of journals, because each round reads them all.
+const SHARED_ROUNDS: usize = 1_000;
+/// The most batches that one round reads from one journal.
+const BATCHES_MAX: usize = 64;
+/// The wait for the moment ends after this many checks, in case the clock stands still or was set back.
+const CLOCK_CHECKS_MAX: usize = 20;
+const CLOCK_PAUSE: Duration = Duration::from_micros(200);
+/// The timeout with which a follower returns only the events that are already written.
+const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
 
 /// The exclusive end of each journal that is cut.
 pub(super) type Ends = BTreeMap<JournalName, Seq>;
 
-pub(super) fn clocks() -> Clocks {
-    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-    Clocks { monotonic: micros(ORIGIN.elapsed()), wall: UNIX_EPOCH.elapsed().map_or(0, micros) }
-}
+type Followers = BTreeMap<JournalName, Follower<EventFraming>>;
 
 /// The journals of a directory at one moment. It includes all events that were written before the search.
-#[derive(Default)]
-pub(super) struct Found {
+pub(super) struct CommonMoment {
+    /// All journals, including those of opaque records.
     pub(super) names: Vec<JournalName>,
+    /// The end of each journal of events.
     pub(super) ends: Ends,
-    followers: BTreeMap<JournalName, Follower<EventFraming>>,
+    followers: Followers,
 }
 
-impl Found {
-    /// Whether no rollback has replaced any of the events since.
+impl CommonMoment {
+    /// Whether the journals still have the events that the search has read. This detects the following race:
+    ///
+    /// 1. The search reads an event that is written, but not durable.
+    /// 2. The disk is full, so the writer rolls the event back. A later event gets the same number.
+    /// 3. The caller's scan reads that later event, which does not belong to the moment.
+    ///
+    /// A follower fails if an event that it has returned was replaced.
     pub(super) fn still_holds(&mut self) -> bool {
-        self.followers.values_mut().all(|follower| follower.next_batch(Some(Duration::ZERO)).is_ok())
+        self.followers.values_mut().all(|follower| follower.next_batch(NO_WAIT).is_ok())
     }
 }
 
-/// Whether a journal has events. Only opaque records can be the subscriptions of a bus or part of a session.
-pub(super) fn has_events(disk: &Arc<dyn Disk>, name: &JournalName) -> bool {
-    kind_of(disk, name) != Ok(FramingKind::Record)
-}
+/// Searches for a common moment. Returns `None` if no round proves one, or if a journal cannot be read. In the
+/// second case, the caller's own scan reports the cause.
+pub(super) fn find(disk: &Arc<dyn Disk>, request: &CopyRequest) -> Option<CommonMoment> {
+    let now = request.clocks;
+    // All unread events were written after this time, so the clock must not have been set back since.
+    let mut unread_since = now();
+    let mut followers = follow_from_ends(disk, request)?;
 
-/// Scans enough of a journal to find its end. A quick update starts at the last commit.
-fn scan_end<F: Framing>(disk: &Arc<dyn Disk>, name: &JournalName, request: &CopyRequest) -> Option<Report> {
-    let target = Target::Journal(name.clone());
-    let options = ScanOptions { verify: Verify::Tail, ..ScanOptions::default() };
-    if !request.is_quick() {
-        return Some(inspect_within::<F>(Arc::clone(disk), target, options, 1).ok()?.report);
-    }
-    let (listing, _) = list(&**disk, &target).ok()?;
-    let mut files = SegmentReader::new(Arc::clone(disk), target);
-    let start = StartPoint::find::<F>(&listing, Seq::LAST, None, |read| files.read(read));
-    let mut step = Scan::<F>::start_at(listing, options, start);
-    loop {
-        match step {
-            ScanStep::Read(read, scan) => step = scan.resume(files.peek(read)),
-            ScanStep::Done(_, report) => return Some(*report),
-        }
-    }
-}
+    let rounds = BASE_ROUNDS + SHARED_ROUNDS / followers.len().max(1);
+    for _ in 0..rounds {
+        let moment = Moment::new(unread_since, now());
+        wait_for(&moment, request);
 
-/// The ends of some journals. An end is `None` if it could not be read.
-pub(super) type OpaqueEnds = BTreeMap<JournalName, Option<Seq>>;
-
-/// Returns the ends of the journals that neither times nor an order of reading keep consistent with all others.
-pub(super) fn opaque_ends(disk: &Arc<dyn Disk>, names: &[JournalName], request: &CopyRequest) -> OpaqueEnds {
-    let once = listed_once(disk);
-    // Subscriptions are read first, and may be behind any journal.
-    let is_ordered = |name: &JournalName| {
-        name.as_str() == SUBSCRIPTIONS
-            || names.iter().all(|other| other == name || partners(name).any(|it| it == *other))
-    };
-    let end = |name: &JournalName| {
-        let report = scan_end::<RecordFraming>(&once, name, request);
-        (name.clone(), report.map(|report| report.end))
-    };
-    names.iter().filter(|name| !is_ordered(name) && !has_events(&once, name)).map(end).collect()
-}
-
-/// Warns about the journals that may have changed since [`opaque_ends`] returned `before`.
-pub(super) fn opaque_notes(
-    disk: &Arc<dyn Disk>,
-    names: &[JournalName],
-    before: &OpaqueEnds,
-    request: &CopyRequest,
-) -> Vec<String> {
-    let changed =
-        opaque_ends(disk, names, request).into_iter().filter(|(name, end)| before.get(name) != Some(end));
-    Vec::from_iter(changed.map(|(name, _)| format!(
-        "the journal {name} was written during the backup, and its records have no times, so its copy can be ahead of the other journals or behind them; if they refer to each other, pause the writer and repeat the backup"
-    )))
-}
-
-/// Returns `None` if no moment is proven. That includes damaged journals, which the caller's own scan reports.
-pub(super) fn find(disk: &Arc<dyn Disk>, request: &CopyRequest) -> Option<Found> {
-    let follow = |name: &JournalName, from| {
-        Follower::on(Arc::clone(disk), Target::Journal(name.clone()), from, ReadUpTo::Written).ok().map(
-            |mut follower| {
-                follower.pass_losses();
-                follower
-            },
-        )
-    };
-    let mut followers = BTreeMap::new();
-    let (now, mut began) = (request.clocks, (request.clocks)());
-    let once = listed_once(disk);
-    for name in known_journals(&*once).ok()?.iter().filter(|name| has_events(&once, name)) {
-        let report = scan_end::<EventFraming>(&once, name, request)?;
-        // The follower notices a rollback of the events that it has read itself.
-        let follower = followers.entry(name.clone()).or_insert(follow(name, report.proven_end)?);
-        while follower.next_seq() < report.end {
-            let ReadStep::Records(_) = follower.next_batch(Some(Duration::ZERO)).ok()? else { break };
-        }
-    }
-    for _ in 0..3 + READINGS_MAX / followers.len().max(1) {
-        let moment = Moment::new(began, now());
-        for _ in (0..20).take_while(|_| !moment.has_come(now())).filter(|_| request.waits_for_writer) {
-            std::thread::sleep(Duration::from_micros(200));
-        }
-        let listed = now();
+        let listed_at = now();
         let names = known_journals(&**disk).ok()?;
-        for name in &names {
-            if let Entry::Vacant(new) = followers.entry(name.clone())
-                && has_events(disk, name)
-            {
-                new.insert(follow(name, Seq::ZERO)?);
-            }
+        follow_new_journals(disk, &names, &mut followers)?;
+        let mut readings = Vec::new();
+        for follower in followers.values_mut() {
+            readings.push(read_up_to(follower, moment.time())?);
         }
-        let cuts = followers
-            .values_mut()
-            .map(|follower| read_on(follower, moment.time()))
-            .collect::<Option<Vec<_>>>()?;
-        if cuts.iter().all(|(_, reached)| *reached != Reached::Neither)
-            && moment.is_proven(cuts.iter().map(|(cut, _)| cut), (listed, now()))
-        {
-            let ends = followers.keys().cloned().zip(cuts.iter().map(|(cut, _)| cut.end())).collect();
-            return Some(Found { names, ends, followers });
+
+        let has_all_cuts = readings.iter().all(|reading| reading.reached != Reached::Neither);
+        let cuts = readings.iter().map(|reading| &reading.cut);
+        if has_all_cuts && moment.is_proven(cuts.clone(), (listed_at, now())) {
+            let ends = followers.keys().cloned().zip(cuts.map(Cut::end)).collect();
+            return Some(CommonMoment { names, ends, followers });
         }
-        // An unread event could have its time from before a step of the clock.
-        if cuts.iter().all(|(_, reached)| *reached == Reached::End) {
-            began = listed;
+
+        // The next round may ignore an earlier step of the clock only if no event from before it is unread.
+        if readings.iter().all(|reading| reading.reached == Reached::EndOfJournal) {
+            unread_since = listed_at;
         }
     }
     None
 }
 
+/// Returns a follower at the end of each journal of events.
+fn follow_from_ends(disk: &Arc<dyn Disk>, request: &CopyRequest) -> Option<Followers> {
+    let listed = listed_once(disk);
+    let mut followers = Followers::new();
+    for name in known_journals(&*listed).ok()? {
+        if !has_events(&listed, &name) {
+            continue;
+        }
+        let report = scan_end::<EventFraming>(&listed, &name, request)?;
+
+        // A follower notices the rollback of an event only if it has read that event. So it starts before the
+        // events that are not proven durable.
+        let mut follower = follow(disk, &name, report.proven_end)?;
+        while follower.next_seq() < report.end {
+            let step = follower.next_batch(NO_WAIT).ok()?;
+            if !matches!(step, ReadStep::Records(_)) {
+                break;
+            }
+        }
+        followers.insert(name, follower);
+    }
+    Some(followers)
+}
+
+/// Adds a follower at the start of each journal of events that was created during the search.
+fn follow_new_journals(disk: &Arc<dyn Disk>, names: &[JournalName], followers: &mut Followers) -> Option<()> {
+    for name in names {
+        if !followers.contains_key(name) && has_events(disk, name) {
+            let follower = follow(disk, name, Seq::ZERO)?;
+            followers.insert(name.clone(), follower);
+        }
+    }
+    Some(())
+}
+
+fn follow(disk: &Arc<dyn Disk>, name: &JournalName, from: Seq) -> Option<Follower<EventFraming>> {
+    let target = Target::Journal(name.clone());
+    let mut follower = Follower::on(Arc::clone(disk), target, from, ReadUpTo::Written).ok()?;
+    // The backup reports lost files after its scan.
+    follower.pass_losses();
+    Some(follower)
+}
+
+/// Waits briefly until the clock reaches the moment. If it does not, the core trusts no new event of this round.
+fn wait_for(moment: &Moment, request: &CopyRequest) {
+    for _ in 0..CLOCK_CHECKS_MAX {
+        let now = (request.clocks)();
+        if moment.has_come(now) {
+            return;
+        }
+        if request.waits_for_writer {
+            std::thread::sleep(CLOCK_PAUSE);
+        }
+    }
+}
+
+/// The result of one round for one journal.
+struct JournalReading {
+    /// The end of the events before the moment, and the times that were read.
+    cut: Cut,
+    reached: Reached,
+}
+
 /// The place at which a reading has stopped.
 #[derive(PartialEq, Eq)]
 enum Reached {
-    End,
-    Cut,
+    /// The journal has no further event.
+    EndOfJournal,
+    /// An event is not before the moment. Unread events may follow it.
+    LaterEvent,
+    /// The reading has stopped too early to find the cut, for example at a trim or after [`BATCHES_MAX`].
     Neither,
 }
 
-fn read_on(follower: &mut Follower<EventFraming>, time: Timestamp) -> Option<(Cut, Reached)> {
-    let mut cut = Cut::new(time, follower.next_seq().max(EventFraming::FIRST_SEQ));
-    for _ in 0..READS_MAX {
-        match follower.next_batch(Some(Duration::ZERO)).ok()? {
-            ReadStep::Records(batch) if batch.records().all(|event| cut.add(event.seq, event.timestamp)) => {}
-            ReadStep::Records(_) => return Some((cut, Reached::Cut)),
-            ReadStep::TimedOut => return Some((cut, Reached::End)),
+/// Reads a journal up to its first event of this time or later. Returns `None` if the follower fails.
+fn read_up_to(follower: &mut Follower<EventFraming>, time: Timestamp) -> Option<JournalReading> {
+    let first_unread = follower.next_seq().max(EventFraming::FIRST_SEQ);
+    let mut cut = Cut::new(time, first_unread);
+    for _ in 0..BATCHES_MAX {
+        let batch = match follower.next_batch(NO_WAIT).ok()? {
+            ReadStep::Records(batch) => batch,
+            ReadStep::TimedOut => return Some(JournalReading { cut, reached: Reached::EndOfJournal }),
             _ => break,
+        };
+        for event in batch.records() {
+            let is_before_time = cut.add(event.seq, event.timestamp);
+            if !is_before_time {
+                return Some(JournalReading { cut, reached: Reached::LaterEvent });
+            }
         }
     }
-    Some((cut, Reached::Neither))
+    Some(JournalReading { cut, reached: Reached::Neither })
 }
 
-/// Returns the end of an indexed journal at a time.
-pub(super) fn end_at(
+/// Whether this is a journal of events, and not of opaque records. An unreadable journal counts as one of events.
+pub(super) fn has_events(disk: &Arc<dyn Disk>, name: &JournalName) -> bool {
+    kind_of(disk, name) != Ok(FramingKind::Record)
+}
+
+/// Scans enough of a journal to find its end. A quick update starts at the last commit.
+pub(super) fn scan_end<F: Framing>(
+    disk: &Arc<dyn Disk>,
     name: &JournalName,
-    source: &Inspection<EventFraming>,
-    time: Timestamp,
-) -> Result<Seq, BackupError> {
-    let (first, end) = (source.view.first(), source.view.written_end());
-    let from = source
-        .view
-        .first_between(first, end, &(time..Timestamp::from_millis(i64::MAX)))
-        .map_or(end, |it| it.start);
-    let (mut reader, mut cut) = (source.reader(from, ReadUpTo::Written), Cut::new(time, from));
-    let refusal = |why| BackupError::NoCut { why: format!("the journal {name} {why}") };
-    while let ReadStep::Records(batch) =
-        reader.next_batch().map_err(|error| refusal(format!("cannot be read: {error}")))?
-        && batch.records().all(|event| cut.add(event.seq, event.timestamp))
-    {}
-    if cut.end() == first
-        && first > EventFraming::FIRST_SEQ
-        && source.report.latest.is_none_or(|latest| latest >= time)
-    {
-        return Err(refusal("has trimmed events, and none that is older; choose a later time".into()));
+    request: &CopyRequest,
+) -> Option<Report> {
+    let target = Target::Journal(name.clone());
+    let options = ScanOptions { verify: Verify::Tail, ..ScanOptions::default() };
+    if !request.is_quick() {
+        let inspection = inspect_within::<F>(Arc::clone(disk), target, options, 1).ok()?;
+        return Some(inspection.report);
     }
-    Ok(cut.end())
+
+    let (listing, _) = list(&**disk, &target).ok()?;
+    let mut files = SegmentReader::new(Arc::clone(disk), target);
+    let start = StartPoint::find::<F>(&listing, Seq::LAST, None, |read| files.read(read));
+    let (_, report) = files.run_scan(Scan::<F>::start_at(listing, options, start));
+    Some(report)
+}
+
+/// Reads the clocks of this machine.
+pub(super) fn clocks() -> Clocks {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
+    Clocks { monotonic: micros(ORIGIN.elapsed()), wall: UNIX_EPOCH.elapsed().map_or(0, micros) }
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub(super) struct Written {
     pub(super) source: Survey,
     pub(super) plan: CopyPlan,
     /// The number of oldest segments that the backup already had.
-    pub(super) current: usize,
+    pub(super) unchanged_segments: usize,
 }
 
 /// A directory that does not list some of its files.
@@ -54,10 +54,12 @@ pub(super) fn verify(
     let names: Vec<_> = written.iter().map(|journal| journal.source.name.clone()).collect();
     let mut proven = Vec::new();
     for (name, journal) in names.iter().zip(&written) {
-        let files = journal.plan.proven_files(&glance(&copy.disk, name)?, journal.current);
+        let listed = glance(&copy.disk, name)?;
+        let files = journal.plan.proven_files(&listed, journal.unchanged_segments);
         copy.files.extend(files.iter().map(|file| name.segment_file(file.id)));
         proven.push(files);
     }
+
     let copy: Arc<dyn Disk> = Arc::new(copy);
     let mut all = survey_all(&listed_once(&copy), &names, ScanOptions::default(), 1, skipped)?;
     for ((Written { source, plan, .. }, proven), (survey, _)) in written.into_iter().zip(proven).zip(&mut all)
@@ -68,6 +70,11 @@ pub(super) fn verify(
             return Err(BackupError::Unsound { path: to.path.clone(), why });
         }
     }
+
     let surveys: Vec<_> = all.iter().map(|(survey, _)| survey).collect();
-    blocking_fault(&judge(&surveys), &surveys).map_or(Ok(()), |fault| Err(fault.clone().into()))
+    let faults = judge(&surveys);
+    if let Some(fault) = blocking_fault(&faults, &surveys) {
+        return Err(fault.clone().into());
+    }
+    Ok(())
 }

@@ -17,7 +17,7 @@ use crate::disk::Disk;
 use crate::disk::std_disk::StdDisk;
 use crate::disk::whole_file::replace_whole;
 use crate::store::copy::compare::salt_of;
-use crate::store::copy::destination::Destination;
+use crate::store::copy::destination::{AfterFailure, Destination};
 use crate::store::copy::error::BackupError;
 use crate::store::copy::stage::{copy_file, kept_files};
 use crate::store::files::listing::entries;
@@ -83,13 +83,16 @@ impl SalvageSource {
                 files => files?,
             };
             let has_manifest = manifest_of(&*disk, &name).is_some();
-            if files.files.iter().all(|file| file.len == 0 || has_manifest && !file.has_magic) {
+            let hides_framing = |file: &SalvageFile| file.len == 0 || (has_manifest && !file.has_magic);
+            if files.files.iter().all(hides_framing) {
                 files.kind = kind_of(&disk, &name)?;
             }
             journals.push((name, files));
         }
-        let source = Self { disk, journals, keeps_partial: false, ends: None };
-        Ok(Self { ends: source.ends(|_, files| Some(files.files.last()?.clone())), ..source })
+
+        let mut source = Self { disk, journals, keeps_partial: false, ends: None };
+        source.ends = source.ends(|_, journal| journal.files.last().cloned());
+        Ok(source)
     }
 
     /// Returns the newest file of each journal, and the end of its records. `None` if a writer has the directory.
@@ -98,6 +101,10 @@ impl SalvageSource {
         newest: impl Fn(&JournalName, &JournalSalvage) -> Option<SalvageFile>,
     ) -> Option<Vec<(String, Seq)>> {
         let is_locked = |path| StdDisk::open(path).and_then(|disk| disk.is_locked()).unwrap_or(false);
+        if self.disk.location().is_some_and(is_locked) {
+            return None;
+        }
+
         let end = |(name, files): &(JournalName, JournalSalvage)| {
             let file = newest(name, files)?;
             let found = match files.kind() {
@@ -106,22 +113,26 @@ impl SalvageSource {
             };
             Some((file.name, found.ok()?.end))
         };
-        (!self.disk.location().is_some_and(is_locked)).then(|| self.journals.iter().filter_map(end).collect())
+        Some(self.journals.iter().filter_map(end).collect())
     }
 
     /// Returns what a finished [`copy`](Self::copy) lacks although it has all valid records that it has found.
     #[must_use]
     pub fn missing(&self) -> Vec<Missing> {
         let is_copied = |fault: &Fault| self.journals.iter().any(|(name, _)| *name == fault.journal);
-        let faults = faults_of(&self.disk)
-            .into_iter()
-            .flatten()
-            .filter(|fault| fault.outlasts_salvage(is_copied(fault)));
-        let now = self.ends(|name, _| JournalSalvage::new(Arc::clone(&self.disk), name).ok()?.files.pop());
-        faults
-            .map(Missing::Fault)
-            .chain((now.is_none() || now != self.ends).then_some(Missing::Later))
-            .collect()
+        let mut faults = faults_of(&self.disk).unwrap_or_default();
+        faults.retain(|fault| fault.outlasts_salvage(is_copied(fault)));
+        let mut missing: Vec<_> = faults.into_iter().map(Missing::Fault).collect();
+
+        let ends_now = self.ends(|name, _| {
+            let mut journal = JournalSalvage::new(Arc::clone(&self.disk), name).ok()?;
+            journal.files.pop()
+        });
+        let has_writer = ends_now.is_none();
+        if has_writer || ends_now != self.ends {
+            missing.push(Missing::Later);
+        }
+        missing
     }
 
     /// Sets whether the valid records of an incomplete atomic batch are copied too. No record of the copy is
@@ -149,12 +160,17 @@ impl SalvageSource {
             found.was_interrupted
                 && self.journals.iter().any(|(name, _)| name == journal)
                 && survey(&earlier, journal, ScanOptions::default(), 1)
-                    .is_ok_and(|(it, _)| it.ends_as_stated())
+                    .is_ok_and(|(survey, _)| survey.ends_as_stated())
         };
         if let Some(journal) = found.journals.iter().find(|journal| !is_replaced(*journal)).cloned() {
             return Err(BackupError::Exists { path: to.path.clone(), journal });
         }
-        self.fill(to, config, notes).inspect_err(|_| to.abandon(&found, true))
+
+        let filled = self.fill(to, config, notes);
+        if filled.is_err() {
+            to.abandon(&found, AfterFailure::StayRefused);
+        }
+        filled
     }
 
     fn fill(&self, to: &Destination, config: &Config, notes: Notes<'_>) -> Result<Vec<Fault>, BackupError> {
@@ -163,21 +179,26 @@ impl SalvageSource {
         for (name, files) in &self.journals {
             match files.kind() {
                 FramingKind::Record => {
-                    Writer::<RecordFraming>::new((name, files), to, config, notes)?
-                        .run(self.keeps_partial)?;
+                    let writer = SalvageWriter::<RecordFraming>::new(name, files, to, config, notes)?;
+                    writer.run(self.keeps_partial)?;
                 }
                 FramingKind::Event => {
-                    Writer::<EventFraming>::new((name, files), to, config, notes)?.run(self.keeps_partial)?;
+                    let writer = SalvageWriter::<EventFraming>::new(name, files, to, config, notes)?;
+                    writer.run(self.keeps_partial)?;
                 }
             }
         }
-        let (mut faults, mut switch) = (faults_of(&staging)?, Switch::default());
+
+        let mut faults = faults_of(&staging)?;
         // The caller may have left out a journal on purpose, unless the source has lost it too.
         let mut left_out = known_journals(&*self.disk)?;
         left_out.retain(|known| self.journals.iter().all(|(name, _)| name != known));
         faults.retain(|fault| !left_out.contains(&fault.journal));
+
+        let mut switch = Switch::default();
         to.complete(&mut switch, &[])?;
-        switch.replace_unused(entries(&*to.disk).map_err(to.failed())?.iter().map(|entry| &*entry.name));
+        let existing = entries(&*to.disk).map_err(to.failed())?;
+        switch.replace_unused(existing.iter().map(|entry| &*entry.name));
         to.staging().commit(&switch).map_err(BackupError::Name)?;
         Ok(faults)
     }
@@ -186,21 +207,24 @@ impl SalvageSource {
 /// Returns the surveys of the journals `input` and `state`, if they belong to a session.
 fn session_in(disk: &Arc<dyn Disk>) -> Result<Vec<Survey>, InspectError> {
     let read = |name| survey(disk, &JournalName::own(name), ScanOptions::default(), 1);
-    let ((input, Some(Scanned::Records(commands))), (state, _)) = (read(INPUT)?, read(STATE)?) else {
+    let (input, input_scan) = read(INPUT)?;
+    let (state, _) = read(STATE)?;
+    let Some(Scanned::Records(commands)) = input_scan else {
         return Ok(Vec::new());
     };
     if state.references.is_some() {
         return Ok(vec![input, state]);
     }
+
     let Ok(ReadStep::Records(batch)) = commands.reader(Seq::ZERO, ReadUpTo::Written).next_batch() else {
         return Ok(Vec::new());
     };
     let has_setup = batch.records().next().is_some_and(|record| Setup::decode(record.payload).is_ok());
-    Ok(has_setup.then_some(input).into_iter().collect())
+    Ok(if has_setup { vec![input] } else { Vec::new() })
 }
 
 /// The salvage of one journal.
-struct Writer<'a, F: Copied> {
+struct SalvageWriter<'a, F: Copied> {
     name: &'a JournalName,
     source: &'a JournalSalvage,
     to: &'a Destination,
@@ -219,9 +243,10 @@ struct Writer<'a, F: Copied> {
     changed: u64,
 }
 
-impl<'a, F: Copied> Writer<'a, F> {
+impl<'a, F: Copied> SalvageWriter<'a, F> {
     fn new(
-        (name, source): (&'a JournalName, &'a JournalSalvage),
+        name: &'a JournalName,
+        source: &'a JournalSalvage,
         to: &'a Destination,
         config: &'a Config,
         notes: Notes<'a>,
@@ -234,9 +259,12 @@ impl<'a, F: Copied> Writer<'a, F> {
         let named = |file: &SalvageFile| file.named_first.filter(|named| *named == file.first());
         let oldest = source.files().iter().find_map(named).map(|oldest| oldest.max(F::FIRST_SEQ));
         let kept = kept_files(&*source.disk, name)?;
-        let accounts =
-            Salvage::new(manifest_of(&*source.disk, name), &salts, &session.iter().collect::<Vec<_>>())
-                .with_names(name, oldest, !kept.is_empty());
+        let manifest = manifest_of(&*source.disk, name);
+        let accounts = Salvage::new(manifest, &salts, &Vec::from_iter(&session)).with_names(
+            name,
+            oldest,
+            !kept.is_empty(),
+        );
         Ok(Self {
             name,
             source,
@@ -254,13 +282,35 @@ impl<'a, F: Copied> Writer<'a, F> {
     }
 
     fn run(mut self, keeps_partial: bool) -> Result<(), BackupError> {
-        let (source, to) = (self.source, self.to);
+        self.copy_records(keeps_partial)?;
+
+        let mut summary = self.accounts.summary();
+        summary.corrected = self.corrected;
+        summary.changed = self.changed;
+        self.close_journal(&summary)?;
+
+        if let Some((file, range)) = self.tail
+            && range.expected == summary.range.end
+        {
+            (self.notes)(self.name, SalvageNote::Tail(file, range.to - range.from));
+        }
+        self.copy_kept()?;
+        (self.notes)(self.name, SalvageNote::Done(&summary));
+        Ok(())
+    }
+
+    /// Appends the valid records of all files to the new journal, with placeholders for lost ones.
+    fn copy_records(&mut self, keeps_partial: bool) -> Result<(), BackupError> {
+        let source = self.source;
         for (index, file) in source.files().iter().enumerate() {
             let next = source.files().get(index + 1).map(SalvageFile::first);
-            if !self.accounts.begin_file(file.first(), salt_of::<F>(&*source.disk, &file.name), next) {
+            let salt = salt_of::<F>(&*source.disk, &file.name);
+            let is_own = self.accounts.begin_file(file.first(), salt, next);
+            if !is_own {
                 (self.notes)(self.name, SalvageNote::Foreign(&file.name));
                 continue;
             }
+
             let mut batches = WholeBatches::new(file.first());
             let (mut found, search) = source.read_frames::<F, _>(file, |found, frame| match found {
                 Salvaged::Record(record) if keeps_partial => self.take(&[(record, F::tags(frame))]),
@@ -270,6 +320,7 @@ impl<'a, F: Copied> Writer<'a, F> {
                     Ok(())
                 }
             })?;
+
             for partial in batches.finish(&mut found, search.proven_end()) {
                 (self.notes)(self.name, SalvageNote::Partial(partial));
             }
@@ -278,37 +329,37 @@ impl<'a, F: Copied> Writer<'a, F> {
                 (self.notes)(self.name, SalvageNote::Invalid(&file.name));
             }
         }
-        let placeholders = self.accounts.end_files().map_err(|error| self.impossible(error))?;
-        (0..placeholders).try_for_each(|_| self.append(&[(F::lost(self.time), Tags::NONE)]))?;
 
-        let mut summary = self.accounts.summary();
-        (summary.corrected, summary.changed) = (self.corrected, self.changed);
+        let placeholders = self.accounts.end_files().map_err(|error| self.impossible(error))?;
+        for _ in 0..placeholders {
+            self.append(&[(F::lost(self.time), Tags::NONE)])?;
+        }
+        Ok(())
+    }
+
+    /// Syncs, trims and closes the new journal, and writes its final manifest.
+    fn close_journal(&mut self, summary: &SalvageSummary) -> Result<(), BackupError> {
+        let to = self.to;
         let journal = self.journal()?;
         journal.core.request_sync();
         journal.drain().map_err(|poison| to.failed()(poison.failure))?;
         journal.core.trim_to(summary.range.start);
         journal.close().map_err(|poison| to.failed()(poison.failure))?;
         assert_eq!(journal.core.view().durable_end(), summary.range.end, "each record keeps its number");
+
         journal.performer.note(|_| {}).map_err(to.failed())?;
         let written = journal.performer.stored_manifest().unwrap_or_default();
         // Windows does not replace an open file.
         journal.performer.release_manifest();
         let manifest = self.accounts.manifest::<F>(&written).encode_file();
-        replace_whole(&to.staging(), &Manifest::file_name(self.name), &manifest).map_err(to.failed())?;
-
-        if let Some((file, range)) = self.tail.filter(|(_, range)| range.expected == summary.range.end) {
-            (self.notes)(self.name, SalvageNote::Tail(file, range.to - range.from));
-        }
-        self.copy_kept()?;
-        (self.notes)(self.name, SalvageNote::Done(&summary));
-        Ok(())
+        replace_whole(&to.staging(), &Manifest::file_name(self.name), &manifest).map_err(to.failed())
     }
 
     fn copy_kept(&mut self) -> Result<(), BackupError> {
         let disk = &self.source.disk;
         for (&segment, &len) in &self.kept {
             let kept = FileName::Kept(self.name.clone(), segment).to_string();
-            copy_file((&**disk, &kept, len), &[], &self.to.staging())
+            copy_file(&**disk, &kept, len, &[], &self.to.staging())
                 .map_err(|failure| BackupError::Copy { segment, failure })?;
             let found =
                 inspect_at_rest::<F>(Arc::clone(disk), Target::File(kept.clone()), ScanOptions::default());
@@ -326,25 +377,32 @@ impl<'a, F: Copied> Writer<'a, F> {
             self.tail = None;
             let take = self.accounts.take::<F>(*record, *tags).map_err(|error| self.impossible(error))?;
             let time = F::as_event(record).map(|event| event.timestamp);
-            (0..take.placeholders)
-                .try_for_each(|_| self.append(&[(F::lost(self.time.or(time)), Tags::NONE)]))?;
+            for _ in 0..take.placeholders {
+                let placeholder = F::lost(self.time.or(time));
+                self.append(&[(placeholder, Tags::NONE)])?;
+            }
             if take.is_copied {
                 self.time = time;
                 copied.push((*record, *tags));
             }
         }
+
         if copied.len() > 1 {
             let drafts: Vec<_> = copied.iter().map(|(record, tags)| (F::draft(*record), *tags)).collect();
             if self.journal()?.core.check_tagged(drafts.iter().copied()).is_ok() {
                 return self.append(&drafts);
             }
         }
-        copied.into_iter().try_for_each(|(record, tags)| {
+
+        for (record, tags) in copied {
             let (appended, change) = F::copy(record, tags, |draft, tags| self.append(&[(draft, tags)]));
-            self.changed += u64::from(change.is_some());
-            change.inspect(|change| (self.notes)(self.name, SalvageNote::Changed(change)));
-            appended
-        })
+            if let Some(change) = &change {
+                self.changed += 1;
+                (self.notes)(self.name, SalvageNote::Changed(change));
+            }
+            appended?;
+        }
+        Ok(())
     }
 
     fn note(&mut self, file: &'a str, found: &Salvaged<'_, F>) {
@@ -362,7 +420,8 @@ impl<'a, F: Copied> Writer<'a, F> {
     }
 
     fn append<'r>(&mut self, drafts: &[(F::Draft<'r>, Tags<'r>)]) -> Result<(), BackupError> {
-        let (config, to) = (self.config, self.to);
+        let config = self.config;
+        let to = self.to;
         let journal = self.journal()?;
         let appended = journal.core.append_tagged(config.opened_at, drafts.iter().copied());
         if journal.core.pending_bytes() >= config.commit_bytes_max {
@@ -375,8 +434,8 @@ impl<'a, F: Copied> Writer<'a, F> {
     fn journal(&mut self) -> Result<&mut Opened<F>, BackupError> {
         if self.journal.is_none() {
             let largest = self.source.files().iter().map(|file| file.len).max().unwrap_or_default();
-            let (staging, config): (Arc<dyn Disk>, _) =
-                (Arc::new(self.to.staging()), self.accounts.config(self.config, largest));
+            let staging: Arc<dyn Disk> = Arc::new(self.to.staging());
+            let config = self.accounts.config(self.config, largest);
             let opened = open_journal(&staging, self.name, config, Intent::default());
             self.journal = Some(opened.map_err(|error| self.impossible(error))?);
         }

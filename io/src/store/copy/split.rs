@@ -35,7 +35,11 @@ pub(crate) fn split_segments(
         // The first new segment has the name of the old one, and so replaces it. Windows does not replace an
         // open file.
         journal.performer.close_files();
-        staged.and_then(|()| staging.commit(&switch)).inspect_err(|_| _ = staging.clear())?;
+        let switched = staged.and_then(|()| staging.commit(&switch));
+        if let Err(failure) = switched {
+            let _ = staging.clear();
+            return Err(failure);
+        }
     }
     if !splits.is_empty() {
         journal.performer.release_manifest();
@@ -43,8 +47,8 @@ pub(crate) fn split_segments(
     Ok(())
 }
 
-/// Splits the segment of a bus that contains the event `first` there, if it is much larger than `segment_bytes` of
-/// `config`. A trim up to `first` then frees the space of all its events.
+/// Splits a segment of a bus at the event `first`, if the segment is much larger than `segment_bytes` of `config`.
+/// A trim up to `first` then frees the space of all trimmed events.
 ///
 /// # Errors
 /// Returns an [`OpenError`] if the journal is refused or the disk fails. It then still has all its events.
@@ -54,16 +58,18 @@ pub fn split_at(disk: &Arc<dyn Disk>, config: &Config, first: Seq) -> Result<(),
     let open =
         || open_journal::<EventFraming>(disk, &name, config.clone(), Intent::new(Accepts::Lasting, true));
     let mut journal = open()?;
+
     let mut splits = Split::plan(journal.core.view(), config.segment_bytes, first);
     // A journal that keeps its trimmed segments frees no space, and its archive has them whole.
     let frees = journal.performer.stored_manifest().is_none_or(|manifest| !manifest.keeps_old);
     splits.retain(|split| frees && split.pieces.iter().any(|piece| piece.end == first));
+
     let not_split = step_failed(&name, "split", SegmentId(first));
     if !splits.is_empty() {
         split_segments(&journal, &splits, config.salt_seed).map_err(not_split)?;
         journal = open()?;
     } else if first == journal.core.view().written_end() {
-        // The newest segment goes only once there is another one.
+        // A trim can remove the newest segment only after it has created another. Check that there is space.
         let staging = Staging(Arc::clone(disk));
         let tried = create_anew(&staging, &name.segment_file(SegmentId(first)))
             .and_then(|file| write_all(&staging, &file, 0, &[0; 4_096]).map_err(failed(IoOperation::Write)));
@@ -73,11 +79,15 @@ pub fn split_at(disk: &Arc<dyn Disk>, config: &Config, first: Seq) -> Result<(),
 }
 
 fn stage(journal: &Opened<EventFraming>, split: &Split, seed: u64, to: &dyn Disk) -> Result<(), IoFailure> {
-    let (performer, view) = (&journal.performer, journal.core.view().clone().with_trimmed());
+    let performer = &journal.performer;
+    let view = journal.core.view().clone().with_trimmed();
     let name = performer.journal();
-    let mut writer = split.writer(seed, performer.stored_manifest().map_or(0, |manifest| manifest.tag));
+    let tag = performer.stored_manifest().map_or(0, |manifest| manifest.tag);
+    let mut writer = split.writer(seed, tag);
     let Some(first) = split.pieces.first() else { return Ok(()) };
-    let (mut reader, mut batch) = (OfflineReader::of(performer.disk(), name, &view, first.start), None);
+
+    let mut reader = OfflineReader::of(performer.disk(), name, &view, first.start);
+    let mut batch = None;
     for (index, piece) in split.pieces.iter().enumerate() {
         let file = create_anew(to, &name.segment_file(SegmentId(piece.start)))?;
         while writer.piece() == index {

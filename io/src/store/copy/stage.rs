@@ -42,17 +42,27 @@ pub(super) struct Stage<'a> {
     pub(super) notes: Vec<String>,
 }
 
+/// The result of [`Stage::add`].
+pub(super) struct StagedJournal {
+    pub(super) report: BackupReport,
+    /// The number of oldest segments that the backup already had.
+    pub(super) unchanged_segments: usize,
+}
+
 /// Copies the first `len` bytes of a file and then `end` to a durable file with the same name. Returns its
 /// length.
 pub(super) fn copy_file(
-    (from, name, len): (&dyn Disk, &str, u64),
+    from: &dyn Disk,
+    name: &str,
+    len: u64,
     end: &[u8],
     to: &dyn Disk,
 ) -> Result<u64, IoFailure> {
     let copy = create_anew(to, name)?;
     let file = &from.open(name, Access::Read).map_err(failed(IoOperation::Open))?;
     FileRange { disk: from, file, offset: 0, len }.copy_to(to, &copy)?;
-    write_synced(to, &copy, len, end).map(|()| len + end.len() as u64)
+    write_synced(to, &copy, len, end)?;
+    Ok(len + end.len() as u64)
 }
 
 /// Returns the lengths of a journal's trimmed segments that were kept.
@@ -69,22 +79,27 @@ pub(crate) fn kept_files(
 }
 
 impl Stage<'_> {
-    /// Returns the report, and the number of oldest segments that the backup already had.
+    /// Writes the files of a journal that the earlier backup lacks, and adds its outdated files to the switch.
     pub(super) fn add<F: Copied>(
         &mut self,
-        (survey, source): (&Survey, &mut Inspection<F>),
+        survey: &Survey,
+        source: &mut Inspection<F>,
         plan: &mut CopyPlan,
-    ) -> Result<(BackupReport, usize), BackupError> {
+    ) -> Result<StagedJournal, BackupError> {
         source.disk = Arc::clone(&self.from);
         source.view = source.view.clone().with_trimmed();
-        let (name, staging) = (&survey.name, self.to.staging());
+        let name = &survey.name;
+        let staging = self.to.staging();
+
         let earlier = self.read_earlier(name, source, plan)?;
-        let (path, journal) = (self.to.path.clone(), name.clone());
+        let path = self.to.path.clone();
+        let journal = name.clone();
         let update = plan.update(survey, &earlier).map_err(|conflict| match conflict {
             Conflict::OtherHistory => BackupError::Occupied { path, journal },
             Conflict::InUse => BackupError::Original { path },
             Conflict::LastCopy(records) => BackupError::LastCopy { path, journal, records },
         })?;
+
         let parts = &plan.parts;
         let mut report = BackupReport {
             segments: parts.segments.len(),
@@ -93,38 +108,47 @@ impl Stage<'_> {
             removed: update.leaving.len(),
             end: parts.end,
         };
-        let mut current = parts.segments.len();
+        let mut unchanged_segments = parts.segments.len();
         for (index, (segment, len)) in parts.segments.iter().copied().enumerate() {
-            let mark = parts.mark.as_ref().filter(|_| index + 1 == parts.segments.len());
-            let mark = mark.map_or(&[][..], |(_, mark)| mark);
+            let is_last = index + 1 == parts.segments.len();
+            let mark: &[u8] = match &parts.mark {
+                Some((_, mark)) if is_last => mark,
+                _ => &[],
+            };
             report.bytes += len + mark.len() as u64;
+
             let position = earlier.files.binary_search_by_key(&segment, |file| file.id);
-            if !position.is_ok_and(|position| earlier.files[position].is_current) {
-                current = current.min(index);
-                self.skipped.remove(&name.segment_file(segment));
-                let copied = copy_file((&*source.disk, &name.segment_file(segment), len), mark, &staging);
+            let is_unchanged = position.is_ok_and(|position| earlier.files[position].is_current);
+            if !is_unchanged {
+                unchanged_segments = unchanged_segments.min(index);
+                let file_name = name.segment_file(segment);
+                self.skipped.remove(&file_name);
+                let copied = copy_file(&*source.disk, &file_name, len, mark, &staging);
                 report.copied_bytes += copied.map_err(|failure| BackupError::Copy { segment, failure })?;
             }
         }
         self.write(&Manifest::file_name(name), &plan.manifest.encode_file())?;
+
         let mut leaving = update.leaving.into_iter().collect();
         report.copied_bytes += self.add_kept::<F>(&source.disk, name, &mut leaving)?;
         self.add_leaving(name, leaving);
         if let Some(records) = update.rescued {
-            let (first, last) = (records.start, records.end.previous());
+            let first = records.start;
+            let last = records.end.previous();
             self.notes.push(format!(
                 "journal `{name}`: the backup keeps records {first} to {last}, which the original has lost"
             ));
         }
-        Ok((report, current))
+        Ok(StagedJournal { report, unchanged_segments })
     }
 
     /// Lets other journals of the backup stand alone, because this copy updates only a part of it.
     pub(super) fn untie<'a>(&self, others: impl Iterator<Item = &'a JournalName>) -> Result<(), BackupError> {
         for name in others {
             if let Some(Ok(mut manifest)) = read_manifest(&*self.to.disk, name).map_err(self.to.failed())?
-                && manifest.part.take().is_some()
+                && manifest.part.is_some()
             {
+                manifest.part = None;
                 self.write(&Manifest::file_name(name), &manifest.encode_file())?;
             }
         }
@@ -133,17 +157,15 @@ impl Stage<'_> {
 
     pub(super) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         let staging = self.to.staging();
-        create_anew(&staging, name)
-            .and_then(|file| write_synced(&staging, &file, 0, bytes))
-            .map_err(self.to.failed())
+        let file = create_anew(&staging, name).map_err(self.to.failed())?;
+        write_synced(&staging, &file, 0, bytes).map_err(self.to.failed())
     }
 
+    /// Whether the earlier backup has stored the path of this original as its source.
     pub(super) fn has_same_path(&self) -> bool {
-        let known = |source: &Vec<u8>| read_whole(&*self.to.disk, names::SOURCE, source.len() as u64 + 1);
-        self.to
-            .source
-            .as_ref()
-            .is_some_and(|source| known(source).is_ok_and(|known| known.as_ref() == Some(source)))
+        let Some(source) = &self.to.source else { return false };
+        let stored = read_whole(&*self.to.disk, names::SOURCE, source.len() as u64 + 1);
+        matches!(stored, Ok(Some(stored)) if stored == *source)
     }
 
     fn read_earlier<F: Copied>(
@@ -156,12 +178,17 @@ impl Stage<'_> {
         let listed = Survey::new(name.clone(), files_of_backup(to, name)?.listing, None).files;
         let mut files = Vec::new();
         for (index, file) in listed.iter().copied().enumerate() {
-            let (file_name, next) = (name.segment_file(file.id), listed.get(index + 1).map(|next| next.id.0));
+            let file_name = name.segment_file(file.id);
+            let next = listed.get(index + 1).map(|next| next.id.0);
             let is_skipped = self.skipped.contains(&file_name);
             let equal = if is_skipped { file.len } else { self.scanned.equal_bytes(&file_name) };
-            let known = recognise::<F>(plan, (to, &file_name), file, equal);
-            files.push(known.map_or_else(|| compare_records(source, (to, &file_name), file, next), Ok)?);
+            let compared = match recognise::<F>(plan, to, &file_name, file, equal) {
+                Some(known) => known,
+                None => compare_records(source, to, &file_name, file, next)?,
+            };
+            files.push(compared);
         }
+
         let manifest = read_manifest(to, name).map_err(self.to.failed())?.and_then(Result::ok);
         let has_kept = !kept_files(to, name)?.is_empty() || !kept_files(&*source.disk, name)?.is_empty();
         Ok(Earlier { manifest, files, has_same_path: self.has_same_path(), has_kept })
@@ -174,34 +201,39 @@ impl Stage<'_> {
         name: &JournalName,
         leaving: &mut BTreeMap<SegmentId, Fate>,
     ) -> Result<u64, BackupError> {
-        let (to, mut bytes) = (&*self.to.disk, 0);
+        let to = &*self.to.disk;
+        let mut bytes = 0;
         for (id, len) in kept_files(&**from, name)? {
-            let (segment, not_copied) =
-                (name.segment_file(id), |failure| BackupError::Copy { segment: id, failure });
+            let segment = name.segment_file(id);
+            let not_copied = |failure| BackupError::Copy { segment: id, failure };
             let kept = FileName::Kept(name.clone(), id).to_string();
             if !leaving.contains_key(&id) {
                 let is_skipped = self.is_quick && counts_as_equal(&**from, to, name, &kept);
-                if is_skipped || is_equal((&**from, &kept, len), to).map_err(not_copied)? {
+                if is_skipped || is_equal(&**from, &kept, len, to).map_err(not_copied)? {
                     continue;
                 }
             }
+
             let mut source =
                 inspect_at_rest::<F>(Arc::clone(from), Target::File(kept.clone()), ScanOptions::default())?;
             source.view = source.view.with_trimmed();
             let ours = KeptFile { is_sound: source.is_sound(), end: source.report.end };
             let mut copies = Vec::new();
-            for copy in [&kept].into_iter().chain(leaving.contains_key(&id).then_some(&segment)) {
+            // The backup may also have the segment under the name that it had before its trim.
+            let leaving_name = leaving.contains_key(&id).then_some(&segment);
+            for copy in [&kept].into_iter().chain(leaving_name) {
                 match to.open(copy, Access::Read).and_then(|file| to.len(&file)) {
                     Ok(len) => {
-                        copies.push(compare_records(&source, (to, copy), SegmentFile { id, len }, None)?);
+                        copies.push(compare_records(&source, to, copy, SegmentFile { id, len }, None)?);
                     }
                     Err(error) if error.kind() == ErrorKind::NotFound => {}
                     Err(error) => return Err(self.to.failed()(failed(IoOperation::Open)(error))),
                 }
             }
+
             let fate = ours.fate_of(&copies);
             if fate == Fate::Remove {
-                bytes += copy_file((&**from, &kept, len), &[], &self.to.staging()).map_err(not_copied)?;
+                bytes += copy_file(&**from, &kept, len, &[], &self.to.staging()).map_err(not_copied)?;
             }
             leaving.entry(id).and_modify(|planned| *planned = fate);
             if fate != Fate::Remove {
@@ -218,8 +250,8 @@ impl Stage<'_> {
     fn add_leaving(&mut self, name: &JournalName, leaving: BTreeMap<SegmentId, Fate>) {
         for (id, fate) in leaving {
             let file = name.segment_file(id);
-            let [old, unproven] =
-                [FileName::Kept(name.clone(), id), FileName::Unproven(&file)].map(|it| it.to_string());
+            let old = FileName::Kept(name.clone(), id).to_string();
+            let unproven = FileName::Unproven(&file).to_string();
             let to = match fate {
                 Fate::Remove => None,
                 Fate::Archive if matches!(read_whole(&*self.to.disk, &old, 0), Ok(None)) => Some(old),

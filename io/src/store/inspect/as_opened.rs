@@ -32,16 +32,19 @@ pub fn as_opened(mut disk: Arc<dyn Disk>) -> Result<Arc<dyn Disk>, InspectError>
     if let Some(switch) = pending_switch(&*disk)? {
         disk = Arc::new(Switched::new(disk, switch));
     }
+
     let journal = JournalName::own(EVENT_JOURNAL);
     // If the files are unclear, the caller gets the same error when it lists them.
     if !files_to_write::<EventFraming>(&*disk, &journal).is_ok_and(|files| files.has_unnumbered) {
         return Ok(disk);
     }
+
     let file = unnumbered_file(&journal);
     let unreadable =
         |failure| InspectError::Io { path: disk.location().unwrap_or_default().join(&file), failure };
     let head = read_whole(&*disk, &file, 64).map_err(unreadable)?.unwrap_or_default();
-    Ok(Arc::new(NumberedDisk { disk, file, segment: journal.segment_file(adopted_segment(&head)) }))
+    let segment = journal.segment_file(adopted_segment(&head));
+    Ok(Arc::new(NumberedDisk { disk, file, segment }))
 }
 
 /// A directory in which a file of events without a number has the name of a segment. So tools that only read
@@ -75,7 +78,8 @@ impl DiskLayer for NumberedDisk {
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
-        match self.disk.open(if name == self.segment { &self.file } else { name }, access) {
+        let stored_name = if name == self.segment { &self.file } else { name };
+        match self.disk.open(stored_name, access) {
             // A program has opened the journal, and renamed the file.
             Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.open(name, access),
             opened => opened,

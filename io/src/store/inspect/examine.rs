@@ -102,7 +102,8 @@ impl<'a> Examination<'a> {
         let mut problems = Vec::new();
         // Each invalid range, with the number of the first record after it.
         let mut ranges: Vec<(InvalidRange, Option<Seq>)> = Vec::new();
-        let (mut batches, mut ends_open) = (WholeBatches::new(file.first()), false);
+        let mut batches = WholeBatches::new(file.first());
+        let mut ends_open = false;
         let (mut found, search) = self.salvage.read_frames::<F, InspectError>(file, |found, frame| {
             match found {
                 Salvaged::Record(record) => {
@@ -130,15 +131,19 @@ impl<'a> Examination<'a> {
             }
             Ok(())
         })?;
+
         let records_end = found.end;
         let partial = batches.finish(&mut found, search.proven_end());
         // Correcting a bit does not help a record whose batch is lost.
         let is_partial = |seq: Seq| partial.iter().any(|valid| valid.contains(&seq));
-        problems.retain(|it| !matches!(it.evidence, Evidence::Bit(bit) if bit.seq.is_some_and(is_partial)));
+        problems.retain(
+            |problem| !matches!(problem.evidence, Evidence::Bit(bit) if bit.seq.is_some_and(is_partial)),
+        );
         let has_open_batch = ends_open && partial.last().is_some_and(|last| last.end == records_end);
         if has_open_batch && ranges.last().is_none_or(|(_, next)| next.is_some()) {
             ranges.push((missing_at_end(file, records_end), None));
         }
+
         let is_valid = found.records + found.marks > 0;
         if is_valid {
             self.compare_with_previous(file);
@@ -148,15 +153,22 @@ impl<'a> Examination<'a> {
             if self.is_clean_end(file, range) && !has_open_batch {
                 continue;
             }
-            let lost = with_batches(range.expected..next.unwrap_or(found.end).max(range.expected), &partial);
-            let problem = Problem::new(
-                self.cause_of(file, range, found, lost.start)?,
-                file,
-                range.from,
-                Evidence::Invalid(range),
-            );
+            let lost_end = next.unwrap_or(found.end).max(range.expected);
+            let lost = with_batches(range.expected..lost_end, &partial);
+            let cause = self.cause_of(file, range, found, lost.start)?;
+            let problem = Problem::new(cause, file, range.from, Evidence::Invalid(range));
             add_invalid(&mut problems, Problem { lost, ..problem }, range);
         }
+
+        self.add_problems(file, problems);
+        if is_valid {
+            self.before = Some((file, found));
+        }
+        Ok(())
+    }
+
+    /// Adds the problems of a file in order, and notes whether the last one reaches the end of the file.
+    fn add_problems(&mut self, file: &SalvageFile, mut problems: Vec<Problem>) {
         problems.sort_by_key(|problem| problem.offset);
         let reaches_end = |problem: &Problem| match problem.evidence {
             Evidence::Invalid(range) => range.to >= file.len,
@@ -165,17 +177,14 @@ impl<'a> Examination<'a> {
         };
         let reaches_end = problems.last().is_some_and(reaches_end);
         self.problems.append(&mut problems);
-        self.tail = self.problems.len().checked_sub(1).filter(|_| reaches_end);
-        if is_valid {
-            self.before = Some((file, found));
-        }
-        Ok(())
+        self.tail = if reaches_end { Some(self.problems.len() - 1) } else { None };
     }
 
     /// Finds records that are missing or repeated between the previous file and this one.
     fn compare_with_previous(&mut self, file: &'a SalvageFile) {
         let Some((before, found)) = self.before else { return };
-        let (end, next) = (found.end, file.first());
+        let end = found.end;
+        let next = file.first();
         if next < end {
             let evidence = Evidence::Overlap { end };
             self.problems.push(Problem::new(Cause::MisplacedFile, file, 0, evidence));
@@ -209,16 +218,19 @@ impl<'a> Examination<'a> {
             let cause = if is_segment { Cause::MisplacedFile } else { Cause::ForeignFile };
             return Ok(Some(Problem::new(cause, file, 0, Evidence::Name { proven_first })));
         }
+
         let head = self.salvage.bytes(file, 0, F::HEADER_LEN)?;
         let wrong = wrong_header::<F>(&head, file.first(), found.marks > 0);
-        Ok(wrong.filter(|_| found.records + found.marks > 0).map(|(offset, bit)| {
-            let cause = match bit {
-                Some(_) => Cause::FlippedBit,
-                None if head.iter().all(|byte| *byte == 0) => Cause::ZeroedBlock,
-                None => Cause::Overwritten,
-            };
-            Problem::new(cause, file, offset, Evidence::Header { bit })
-        }))
+        let Some((offset, bit)) = wrong else { return Ok(None) };
+        if found.records + found.marks == 0 {
+            return Ok(None);
+        }
+        let cause = match bit {
+            Some(_) => Cause::FlippedBit,
+            None if head.iter().all(|byte| *byte == 0) => Cause::ZeroedBlock,
+            None => Cause::Overwritten,
+        };
+        Ok(Some(Problem::new(cause, file, offset, Evidence::Header { bit })))
     }
 
     /// Whether the bytes are preallocated zeros after the last record of the file.

@@ -154,13 +154,14 @@ impl<F: Framing> Follower<F> {
                 FollowStep::PastEnd(end) => return Ok(ReadStep::PastEnd { end }),
                 FollowStep::CaughtUp => {}
             }
+
             let left = timeout.map_or(Duration::MAX, |timeout| timeout.saturating_sub(started.elapsed()));
             if left.is_zero() {
                 return Ok(ReadStep::TimedOut);
             }
             std::thread::sleep(self.pause.min(left));
-            self.pause =
-                (2 * self.pause).min(if self.torn_tail().is_some() { PAUSE_TORN } else { PAUSE_MAX });
+            let pause_max = if self.torn_tail().is_some() { PAUSE_TORN } else { PAUSE_MAX };
+            self.pause = (2 * self.pause).min(pause_max);
         }
     }
 
@@ -232,7 +233,13 @@ impl FollowedFiles {
 
 impl Files for FollowedFiles {
     fn list(&mut self) -> Option<Listing> {
-        self.try_list().map_err(|error| self.unlisted = Some(error)).ok()
+        match self.try_list() {
+            Ok(listing) => Some(listing),
+            Err(error) => {
+                self.unlisted = Some(error);
+                None
+            }
+        }
     }
 
     fn manifest(&mut self) -> Option<Manifest> {

@@ -79,7 +79,10 @@ impl IndexedInspection {
         let performer = Performer::new(Arc::clone(&self.inspection.disk), self.name.clone());
         std::iter::from_fn(move || {
             let frame = self.next_frame(&mut cursor, end, &performer);
-            frame.inspect_err(|_| cursor.abandon()).transpose()
+            if frame.is_err() {
+                cursor.abandon();
+            }
+            frame.transpose()
         })
     }
 
@@ -101,9 +104,8 @@ impl IndexedInspection {
                     cursor.handle_index(&performer.read_index_blocks(request));
                 }
                 SelectionStep::Index(IndexNeed::Rebuild(bad)) => {
-                    if let Some(mut builder) =
-                        view.rebuilder(bad, self.options.index_events.unwrap_or_default())
-                    {
+                    let seed = self.options.index_events.unwrap_or_default();
+                    if let Some(mut builder) = view.rebuilder(bad, seed) {
                         performer.run_builder(&mut builder)?;
                         view.add_index(builder);
                     }
@@ -174,6 +176,7 @@ fn scan_after(
     if let ([only], Zeros::Skipped) = (files.as_mut_slice(), zeros) {
         only.len = len_with_few_zeros(&mut reader, *only, earlier.known_bytes);
     }
+
     let mut step = Scan::start(Listing::Segments(files), ScanOptions { verify: Verify::Quick, ..options });
     if let ScanStep::Read(_, scan) = &mut step {
         performer.offer_indexes(scan, &earlier.files[1..], options);
@@ -182,6 +185,7 @@ fn scan_after(
         }
     }
     let (later, mut report) = reader.run_scan(step);
+
     let mut view = earlier.join(&later, &mut report)?;
     survey.add_scan(&mut view, &mut report, Verify::Quick);
     Some((view, report))

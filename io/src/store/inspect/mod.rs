@@ -247,15 +247,20 @@ pub(crate) fn detect_on(disk: Arc<dyn Disk>, target: Target) -> Result<Option<Fr
 }
 
 fn detect_once(disk: &Arc<dyn Disk>, target: &Target) -> Result<Option<FramingKind>, InspectError> {
-    let (mut files, mut unreadable) = (SegmentReader::new(Arc::clone(disk), target.clone()), None);
-    for SegmentFile { id: segment, .. } in list(&**disk, target)?.0.files() {
+    let mut files = SegmentReader::new(Arc::clone(disk), target.clone());
+    let mut unreadable = None;
+    let (listing, _) = list(&**disk, target)?;
+    for SegmentFile { id: segment, .. } in listing.files() {
         match files.peek(ReadRequest { segment, offset: 0, len: 4 }).map(FramingKind::detect) {
             Ok(None) => {}
             Ok(found) => return Ok(found),
             Err(failure) => unreadable = unreadable.or(Some(failure)),
         }
     }
-    unreadable.map_or(Ok(None), |failure| Err(InspectError::Io { path: target.path(), failure }))
+    match unreadable {
+        Some(failure) => Err(InspectError::Io { path: target.path(), failure }),
+        None => Ok(None),
+    }
 }
 
 /// The files and the manifest with which a scan begins.
@@ -272,6 +277,7 @@ impl Listed {
         let manifest =
             journal.and_then(|name| read_manifest(disk, name).unwrap_or(Some(Err(ManifestError::Corrupt))));
         let (listing, warnings) = list(disk, target)?;
+
         let mut survey = journal.map(|name| Survey::new(name.clone(), listing.clone(), manifest));
         if let Some(survey) = &mut survey
             && let Some(later) = manifest_of(disk, &survey.name)
@@ -337,6 +343,7 @@ impl Scanner {
             }
             *request = scan.request();
         }
+
         let (mut view, mut report) = self.reader.run_scan(step);
         if let Some(survey) = &mut survey {
             survey.is_backup = survey.manifest.is_none() && survey::is_backup(&*self.disk);
@@ -376,10 +383,10 @@ pub fn list(disk: &dyn Disk, target: &Target) -> Result<(Listing, Vec<ListingWar
     match target {
         Target::Journal(journal) => {
             let files = files_of(disk, journal)?;
-            let exists = !files.listing.files().is_empty();
-            exists
-                .then_some((files.listing, files.warnings))
-                .ok_or_else(|| InspectError::NoJournal(journal.clone()))
+            if files.listing.files().is_empty() {
+                return Err(InspectError::NoJournal(journal.clone()));
+            }
+            Ok((files.listing, files.warnings))
         }
         Target::File(name) => {
             let entries = disk.list().map_err(failed(IoOperation::List)).map_err(ListingError::Io)?;

@@ -25,8 +25,10 @@ pub fn read_subscriptions(
 ) -> Result<Result<Restore, RestoreError>, ReadError> {
     let mut restore = Restore::new();
     while let ReadStep::Records(batch) = reader.next_batch()? {
-        if let Err(error) = batch.records().try_for_each(|it| restore.add_record(it.seq, it.payload)) {
-            return Ok(Err(error));
+        for record in batch.records() {
+            if let Err(error) = restore.add_record(record.seq, record.payload) {
+                return Ok(Err(error));
+            }
         }
     }
     Ok(Ok(restore))

@@ -14,16 +14,22 @@ pub(crate) const ATTEMPTS_MAX: usize = 100;
 /// # Errors
 /// Returns the error of the last attempt.
 pub fn reread<T, E>(disk: &dyn Disk, mut read: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    let (mut unexplained, mut before) = (0, None);
+    let mut unexplained = 0;
+    let mut before = None;
     for _ in 1..ATTEMPTS_MAX {
         let error = match read() {
             Ok(found) => return Ok(found),
             Err(error) => error,
         };
+
         let entries = entries(disk).unwrap_or_default();
         let names = Vec::from_iter(entries.iter().map(|entry| entry.name.clone()));
         let now = (names, Vec::from_iter(manifests(disk, entries)));
-        unexplained += usize::from(before.is_none_or(|before| before == now));
+        // Only a change of the directory since the previous failure shows that a writer may be the cause.
+        let has_changed = before.is_some_and(|before| before != now);
+        if !has_changed {
+            unexplained += 1;
+        }
         if unexplained == TRIES {
             return Err(error);
         }

@@ -108,6 +108,7 @@ impl JournalSalvage {
                 return Err(InspectError::UnknownVersion { file: disk.real_name(&entry.name), version });
             }
         }
+
         let kind = kind_of(&*disk, &heads);
         let mut files: Vec<_> = heads.into_iter().map(|(entry, head)| identify(entry, &head, kind)).collect();
         if kind == FramingKind::Event {
@@ -120,7 +121,10 @@ impl JournalSalvage {
             let named = file.named_first.filter(|named| !proven.contains(named));
             file.found_first = find_first(&*disk, file, kind, named)?;
         }
-        files.iter_mut().for_each(|file| file.name = disk.real_name(&file.name));
+
+        for file in &mut files {
+            file.name = disk.real_name(&file.name);
+        }
         files.sort_by(|a, b| (a.first(), &a.name).cmp(&(b.first(), &b.name)));
         Ok(Self { disk, kind, files })
     }
@@ -158,12 +162,8 @@ impl JournalSalvage {
     ) -> Result<(SalvagedSegment, SegmentSalvage<F>), E> {
         let first = file.first();
         let next = self.files.iter().filter_map(|file| file.proven_first).filter(|next| *next > first).min();
-        read_segment(
-            (&*self.disk, &file.name),
-            SegmentFile { id: SegmentId(first), len: file.len },
-            next,
-            visit,
-        )
+        let segment = SegmentFile { id: SegmentId(first), len: file.len };
+        read_segment(&*self.disk, &file.name, segment, next, visit)
     }
 
     /// Returns at most `len` bytes of a file. Unreadable bytes are zeros.
@@ -177,7 +177,8 @@ impl JournalSalvage {
 
 /// Reads one segment like [`JournalSalvage::read_frames`]. `next` is the first number of the next segment.
 pub(crate) fn read_segment<F: Framing, E: From<InspectError>>(
-    (disk, name): (&dyn Disk, &str),
+    disk: &dyn Disk,
+    name: &str,
     segment: SegmentFile,
     next: Option<Seq>,
     mut visit: impl for<'a> FnMut(Salvaged<'a, F>, &'a [u8]) -> Result<(), E>,
@@ -192,7 +193,7 @@ pub(crate) fn read_segment<F: Framing, E: From<InspectError>>(
                 let known = bytes.failures.len();
                 let n = bytes.read(request.offset, &mut buffer);
                 buffer.truncate(n);
-                for (offset, len, failure) in bytes.failures.iter().skip(known).copied() {
+                for UnreadableRange { offset, len, failure } in bytes.failures.iter().skip(known).copied() {
                     visit(Salvaged::Unreadable { offset, len, failure }, &[])?;
                 }
             }
@@ -211,8 +212,14 @@ pub(crate) fn read_segment<F: Framing, E: From<InspectError>>(
 struct FileBytes<'a> {
     disk: &'a dyn Disk,
     file: DiskFile,
-    /// The offset, length and failure of each unreadable range.
-    failures: Vec<(u64, u64, IoFailure)>,
+    failures: Vec<UnreadableRange>,
+}
+
+#[derive(Clone, Copy)]
+struct UnreadableRange {
+    offset: u64,
+    len: u64,
+    failure: IoFailure,
 }
 
 impl FileBytes<'_> {
@@ -222,6 +229,7 @@ impl FileBytes<'_> {
         if let Ok(n) = read_full(self.disk, &self.file, offset, buffer) {
             return n;
         }
+
         let mut done = 0;
         for block in buffer.chunks_mut(BLOCK_BYTES) {
             let at = offset + done as u64;
@@ -244,9 +252,10 @@ impl FileBytes<'_> {
 
     /// Notes an unreadable range, unless an earlier read has found it.
     fn note_failure(&mut self, offset: u64, len: u64, failure: IoFailure) {
-        let is_known = self.failures.iter().any(|(known, len, _)| (*known..*known + *len).contains(&offset));
+        let is_known =
+            self.failures.iter().any(|known| (known.offset..known.offset + known.len).contains(&offset));
         if !is_known {
-            self.failures.push((offset, len, failure));
+            self.failures.push(UnreadableRange { offset, len, failure });
         }
     }
 }
@@ -304,7 +313,7 @@ fn records<F: Framing>(disk: &dyn Disk, heads: &[(Entry, Vec<u8>)]) -> u64 {
     let count = |(entry, _): &(Entry, Vec<u8>)| {
         let id = SegmentId(identify(entry.clone(), &[], FramingKind::Event).first());
         let segment = SegmentFile { id, len: entry.len };
-        let read = read_segment::<F, InspectError>((disk, &entry.name), segment, None, |_, _| Ok(()));
+        let read = read_segment::<F, InspectError>(disk, &entry.name, segment, None, |_, _| Ok(()));
         read.map_or(0, |(found, _)| found.records)
     };
     heads.iter().map(count).sum()
@@ -332,21 +341,25 @@ fn confirm_firsts(disk: &dyn Disk, files: &mut [SalvageFile]) -> Result<(), Insp
     let others: Vec<_> = files.iter().filter(|file| !is_doubtful(file)).cloned().collect();
     let end_of = |file: &SalvageFile| {
         let segment = SegmentFile { id: SegmentId(file.first()), len: file.len };
-        let read =
-            read_segment::<EventFraming, InspectError>((disk, &file.name), segment, None, |_, _| Ok(()));
+        let read = read_segment::<EventFraming, InspectError>(disk, &file.name, segment, None, |_, _| Ok(()));
         read.ok().map(|(found, _)| found.end)
     };
     let mut adjoins = |first, end| {
         let before = others.iter().filter(|file| file.first() < first).max_by_key(|file| file.first());
         others.iter().any(|file| file.first() == end) || before.and_then(end_of) == Some(first)
     };
+
     for file in files.iter_mut().filter(|file| is_doubtful(file)) {
         let named = file.named_first.filter(|named| !stated.contains(named));
-        match first_of_version_1::<EventFraming>(&searched_bytes(disk, file)?, named, &mut adjoins) {
+        let bytes = searched_bytes(disk, file)?;
+        match first_of_version_1::<EventFraming>(&bytes, named, &mut adjoins) {
             None => {}
             first if first == file.named_first || first == file.proven_first => file.proven_first = first,
             // Both the name and the first event are wrong, so no rename helps.
-            first => (file.proven_first, file.found_first) = (None, first),
+            first => {
+                file.proven_first = None;
+                file.found_first = first;
+            }
         }
     }
     Ok(())
@@ -360,7 +373,8 @@ fn searched_bytes(disk: &dyn Disk, file: &SalvageFile) -> Result<Vec<u8>, Inspec
 /// Reads up to `len` bytes of a file. Unreadable blocks become zeros.
 fn read_bytes(disk: &dyn Disk, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, InspectError> {
     let mut bytes = vec![0; len];
-    let n = FileBytes { disk, file: open(disk, name)?, failures: Vec::new() }.read(offset, &mut bytes);
+    let mut file = FileBytes { disk, file: open(disk, name)?, failures: Vec::new() };
+    let n = file.read(offset, &mut bytes);
     bytes.truncate(n);
     Ok(bytes)
 }

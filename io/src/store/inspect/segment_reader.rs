@@ -56,7 +56,8 @@ impl SegmentReader {
         })
     }
 
-    /// Works like [`read`](Self::read) for a caller that does not keep the bytes. It keeps any buffer.
+    /// Works like [`read`](Self::read) for a caller that does not keep the bytes. The reader reuses the
+    /// buffer, however large it is.
     pub(crate) fn peek(&mut self, request: ReadRequest) -> Result<&[u8], IoFailure> {
         let ReadRequest { segment, offset, len } = request;
         let open = match self.files.find(segment, Access::Read) {
@@ -71,6 +72,7 @@ impl SegmentReader {
                 self.files.insert(OpenFile { segment, access, name, file })
             }
         };
+
         let [last, other] = &mut self.buffers;
         if !last.is_unique() {
             std::mem::swap(last, other);
@@ -79,13 +81,15 @@ impl SegmentReader {
             Ok(buffer) if buffer.len() >= len => buffer,
             _ => BytesMut::zeroed(if len > SHORT_LEN { len.max(ReadRequest::LEN_MAX) } else { len }),
         };
+
         let read = read_full(&*self.disk, &open.file, offset, &mut buffer[..len]);
         *last = buffer.freeze();
-        Ok(&last[..read.map_err(failed(IoOperation::Read))?])
+        let read_len = read.map_err(failed(IoOperation::Read))?;
+        Ok(&last[..read_len])
     }
 
     /// Performs all reads of a scan.
-    pub(super) fn run_scan<F: Framing>(&mut self, mut step: ScanStep<F>) -> (View<F>, Report) {
+    pub(crate) fn run_scan<F: Framing>(&mut self, mut step: ScanStep<F>) -> (View<F>, Report) {
         loop {
             step = match step {
                 ScanStep::Read(request, scan) => scan.resume(self.peek(request)),
@@ -107,6 +111,7 @@ impl SegmentReader {
 
     /// Closes all files and frees the buffers, because the reader may be idle for long.
     pub(crate) fn release(&mut self) {
-        (self.files, self.buffers) = (OpenFiles::new(), Default::default());
+        self.files = OpenFiles::new();
+        self.buffers = Default::default();
     }
 }

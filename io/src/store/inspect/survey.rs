@@ -31,9 +31,12 @@ pub(crate) enum Scanned {
 /// Returns a [`ListingError`] if the directory cannot be listed.
 pub fn known_journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
     let mut names = journals(disk)?;
-    names.extend(
-        manifests(disk, entries(disk)?).filter_map(|(name, manifest)| manifest?.newest.and(Some(name))),
-    );
+    for (name, manifest) in manifests(disk, entries(disk)?) {
+        if manifest.is_some_and(|manifest| manifest.newest.is_some()) {
+            names.push(name);
+        }
+    }
+
     names.sort();
     names.dedup();
     reading_order(&mut names);
@@ -43,15 +46,21 @@ pub fn known_journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError>
 /// Returns the other journals of a directory, if it provably never had this one. In any other case, opening the
 /// journal either finds it or reports what is wrong.
 pub fn others_if_absent(disk: &Arc<dyn Disk>, name: &str) -> Option<Vec<JournalName>> {
-    let name =
-        JournalName::parse(name).ok().filter(|name| matches!(read_manifest(&**disk, name), Ok(None)))?;
+    let name = JournalName::parse(name).ok()?;
+    let has_no_manifest = matches!(read_manifest(&**disk, &name), Ok(None));
+    if !has_no_manifest {
+        return None;
+    }
+
     let others = journals(&**disk).ok()?;
     let is_partner = |other| others.contains(&other) && kind_now(disk, &other) != Ok(FramingKind::Event);
     let is_known = others.contains(&name) || partners(&name).any(is_partner);
-    (!is_known
-        && files_of(&**disk, &name).is_ok()
-        && fault_of_parts(disk, &name, Accepts::Nothing) == Ok(None))
-    .then_some(others)
+    if is_known || files_of(&**disk, &name).is_err() {
+        return None;
+    }
+
+    let is_complete = fault_of_parts(disk, &name, Accepts::Nothing) == Ok(None);
+    is_complete.then_some(others)
 }
 
 /// Returns the framing of a journal, even if its files are empty or missing.
@@ -65,9 +74,15 @@ fn kind_now(disk: &Arc<dyn Disk>, name: &JournalName) -> Result<FramingKind, Ins
         Err(InspectError::NoJournal(_)) => None,
         detected => detected?,
     };
-    let is_usual = name.as_str() == EVENT_JOURNAL || partners(name).next().is_none();
-    let has_events = || manifest_of(&**disk, name).map_or(is_usual, |manifest| manifest.has_events);
-    Ok(detected.unwrap_or_else(|| if has_events() { FramingKind::Event } else { FramingKind::Record }))
+    if let Some(kind) = detected {
+        return Ok(kind);
+    }
+
+    let has_events = match manifest_of(&**disk, name) {
+        Some(manifest) => manifest.has_events,
+        None => name.as_str() == EVENT_JOURNAL || partners(name).next().is_none(),
+    };
+    Ok(if has_events { FramingKind::Event } else { FramingKind::Record })
 }
 
 /// Returns the survey of a journal without reading its segments.
@@ -103,15 +118,18 @@ fn survey_except(
     let once = listed_once(disk);
     let mut listed = glance(&*once, name)?;
     if listed.files.is_empty() {
-        listed.references =
-            References::of(name).filter(|_| listed.manifest().is_some_and(|manifest| !manifest.has_events));
+        let is_opaque = listed.manifest().is_some_and(|manifest| !manifest.has_events);
+        listed.references = if is_opaque { References::of(name) } else { None };
         return Ok((listed, None));
     }
+
     let target = Target::Journal(name.clone());
     if kind_now(&once, name)? == FramingKind::Event {
         let mut inspection = inspect_except(Arc::clone(disk), target, options, tries, skipped)?;
-        return Ok((inspection.survey.take().unwrap_or(listed), Some(Scanned::Events(inspection))));
+        let survey = inspection.survey.take().unwrap_or(listed);
+        return Ok((survey, Some(Scanned::Events(inspection))));
     }
+
     let options = ScanOptions { index_events: None, ..options };
     let mut inspection = inspect_except(Arc::clone(disk), target, options, tries, skipped)?;
     let mut survey = inspection.survey.take().unwrap_or(listed);
@@ -130,12 +148,16 @@ fn references(
         Verdict::Refused(_) => return Ok(None),
         Verdict::Sound | Verdict::TornTail(_) => {}
     }
+
     let mut reader = inspection.reader(inspection.view.first(), ReadUpTo::Written);
     loop {
         match reader.next_batch() {
             Ok(ReadStep::Records(batch)) => {
-                if !batch.records().all(|record| references.add(RecordFraming::seq(record), record.payload)) {
-                    return Ok(None);
+                for record in batch.records() {
+                    let is_added = references.add(RecordFraming::seq(record), record.payload);
+                    if !is_added {
+                        return Ok(None);
+                    }
                 }
             }
             Ok(_) => return Ok(Some(references)),
@@ -153,19 +175,20 @@ pub(crate) fn survey_all(
     tries: usize,
     skipped: &Skipped,
 ) -> Result<Vec<(Survey, Option<Scanned>)>, InspectError> {
-    let mut all = names
-        .iter()
-        .map(|name| survey_except(disk, name, options, tries, skipped))
-        .collect::<Result<Vec<_>, _>>()?;
+    let mut all = Vec::new();
+    for name in names {
+        all.push(survey_except(disk, name, options, tries, skipped)?);
+    }
+
     let referring = all.iter().filter(|(survey, _)| {
         survey.references.is_some() || survey.is_session() || survey.has_subscriptions()
     });
-    let missing: Vec<_> = referring.flat_map(|(survey, _)| partners(&survey.name)).collect();
-    for name in missing
-        .iter()
-        .filter(|name| names.len() > 1 || known_journals(&**disk).is_ok_and(|all| !all.contains(name)))
-    {
-        if all.iter().all(|(survey, _)| survey.name != *name) {
+    let referred_to: Vec<_> = referring.flat_map(|(survey, _)| partners(&survey.name)).collect();
+    for name in &referred_to {
+        // A caller that names a single journal may leave out its existing partners.
+        let is_needed = names.len() > 1 || known_journals(&**disk).is_ok_and(|known| !known.contains(name));
+        let is_surveyed = all.iter().any(|(survey, _)| survey.name == *name);
+        if is_needed && !is_surveyed {
             all.push((glance(&**disk, name)?, None));
         }
     }
@@ -198,6 +221,7 @@ pub fn faults_of(disk: &Arc<dyn Disk>) -> Result<Vec<Fault>, InspectError> {
         let surveys = Vec::from_iter(all.iter().map(|(survey, _)| survey));
         Ok::<_, InspectError>([judge(&surveys), judge_parts(&surveys, is_backup(&**disk))].concat())
     };
+
     let mut faults = reread(&**disk, find)?;
     if !faults.is_empty() {
         let again = reread(&**disk, find)?;
@@ -213,7 +237,7 @@ pub(crate) fn fault_of_parts(
     accepts: Accepts,
 ) -> Result<Option<Fault>, InspectError> {
     let entries = entries(&**disk).map_err(ListingError::from)?;
-    let mut may_be_part = entries.iter().any(|it| it.name == names::SOURCE)
+    let mut may_be_part = entries.iter().any(|entry| entry.name == names::SOURCE)
         || journals_in(&entries).iter().any(|other| other != name);
     for manifest in manifests(&**disk, entries).filter_map(|(_, manifest)| manifest) {
         if manifest.copied_from.is_none() {
@@ -221,17 +245,22 @@ pub(crate) fn fault_of_parts(
         }
         may_be_part |= manifest.part.is_some();
     }
-    let faults = may_be_part.then(|| faults_of(disk)).transpose()?;
-    Ok(faults.into_iter().flatten().find(|fault| fault.stops_first_writer(accepts)))
+    if !may_be_part {
+        return Ok(None);
+    }
+
+    let faults = faults_of(disk)?;
+    Ok(faults.into_iter().find(|fault| fault.stops_first_writer(accepts)))
 }
 
 /// Returns the faults of a journal that was read to its end, if its files do not match its manifest. Otherwise,
 /// it reads no segment.
 pub fn faults_after<F: Framing>(inspection: &Inspection<F>) -> Vec<Fault> {
-    let (disk, Target::Journal(name)) = (&inspection.disk, &inspection.target) else { return Vec::new() };
-    let is_part = |survey: &Survey| survey.manifest().is_some_and(|manifest| manifest.part.is_some());
-    if !glance(&**disk, name).is_ok_and(|survey| is_part(&survey) || survey.may_have_fault(&inspection.view))
-    {
+    let disk = &inspection.disk;
+    let Target::Journal(name) = &inspection.target else { return Vec::new() };
+    let Ok(survey) = glance(&**disk, name) else { return Vec::new() };
+    let is_part = survey.manifest().is_some_and(|manifest| manifest.part.is_some());
+    if !is_part && !survey.may_have_fault(&inspection.view) {
         return Vec::new();
     }
     faults_of(disk).into_iter().flatten().filter(|fault| fault.journal == *name).collect()

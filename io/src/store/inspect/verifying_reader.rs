@@ -95,10 +95,14 @@ impl<F: Framing> VerifyingReader<F> {
             newest: Listing::BARE,
             step: None,
         };
+
         let (listing, warnings) = list(&*reader.disk, &reader.target)?;
         reader.warnings = warnings;
         reader.start_scan(listing);
-        reader.trimmed = reader.trimmed.filter(|_| from.is_some());
+        // A caller that asks for the oldest record has missed none.
+        if from.is_none() {
+            reader.trimmed = None;
+        }
         Ok(reader)
     }
 
@@ -106,7 +110,8 @@ impl<F: Framing> VerifyingReader<F> {
     pub(crate) fn start_whole(disk: Arc<dyn Disk>, target: Target) -> Result<Self, InspectError> {
         let mut reader = Self::start(disk, target, ScanOptions::default(), None, None)?;
         let (listing, _) = list(&*reader.disk, &reader.target)?;
-        (reader.next, reader.step) = (Seq::ZERO, Some(Scan::start(listing, reader.options)));
+        reader.next = Seq::ZERO;
+        reader.step = Some(Scan::start(listing, reader.options));
         Ok(reader)
     }
 
@@ -118,6 +123,7 @@ impl<F: Framing> VerifyingReader<F> {
             if let Target::Journal(name) = &self.target { manifest_of(&*self.disk, name) } else { None };
         let mut read = |request| self.files.read(request);
         let start = StartPoint::find_with::<F>(manifest.as_ref(), &listing, (from, self.since), &mut read);
+
         // Events start with 1, so a reader at 0 has missed no record.
         self.trimmed = (start.from() > self.next.max(F::FIRST_SEQ)).then_some(start.from());
         self.next = start.from().max(self.next);
@@ -142,6 +148,7 @@ impl<F: Framing> VerifyingReader<F> {
                     return ReadStep::Closed;
                 }
             };
+
             let (step, batch) = scan.resume_with_records(self.files.read(request));
             self.step = Some(step);
             let batch = batch.map(|batch| batch.since(self.next)).filter(|batch| !batch.is_empty());
@@ -199,12 +206,14 @@ impl<F: Framing> VerifyingReader<F> {
             Verdict::Refused(refusal) => refusal.segment() >= self.newest,
             _ => true,
         };
-        let in_flight = settle(verdict, if can_change { TRIES } else { 1 }, || {
+        let tries = if can_change { TRIES } else { 1 };
+        let in_flight = settle(verdict, tries, || {
             self.files.close_files();
             let (listing, _) = list(&*self.disk, &self.target)?;
             self.start_scan(listing);
             Ok(self.read_to_end())
         })?;
+
         let Self { disk, target, warnings, step, .. } = self;
         let Some(ScanStep::Done(view, report)) = step else { unreachable!("the scan is complete") };
         Ok(Inspection { view: *view, report: *report, in_flight, warnings, disk, target, survey: None })
