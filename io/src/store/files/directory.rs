@@ -30,10 +30,10 @@ const WAIT_PAUSE: Duration = Duration::from_millis(25);
 /// Clones are handles of the same directory.
 #[derive(Clone)]
 pub struct Directory {
-    shared: Arc<Shared>,
+    shared: Arc<SharedDirectory>,
 }
 
-struct Shared {
+struct SharedDirectory {
     disk: Arc<dyn Disk>,
     open: Mutex<BTreeSet<JournalName>>,
     /// The lock on the directory. It is released when all handles of the directory are dropped and all
@@ -173,7 +173,9 @@ impl Directory {
     }
 
     fn with_lock(disk: impl Disk, lock: Option<DirectoryLock>) -> Self {
-        Self { shared: Arc::new(Shared { disk: Arc::new(disk), open: Mutex::default(), _lock: lock }) }
+        Self {
+            shared: Arc::new(SharedDirectory { disk: Arc::new(disk), open: Mutex::default(), _lock: lock }),
+        }
     }
 
     /// Returns the names of the existing journals, in alphabetical order.
@@ -225,7 +227,7 @@ impl fmt::Debug for Directory {
 
 /// The right to write one journal. It keeps the directory locked.
 pub(crate) struct Lease {
-    directory: Arc<Shared>,
+    directory: Arc<SharedDirectory>,
     journal: JournalName,
 }
 

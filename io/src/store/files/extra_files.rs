@@ -47,6 +47,7 @@ impl Performer {
         let open = self.open(segment, Access::Read)?;
         let range = FileRange { disk: &*self.disk, file: &open.file, offset, len };
         let copies = self.torn_copies()?;
+
         let mut next = TornCopy { segment, offset, k: 0 };
         for (copy, _) in copies.iter().filter(|(copy, _)| (copy.segment, copy.offset) == (segment, offset)) {
             let name = self.torn_file(*copy);
@@ -56,8 +57,10 @@ impl Performer {
             }
             next.k = copy.k + 1;
         }
+
         let name = self.torn_file(next);
-        self.place_copy(&self.copy_range(&range, &name)?, &name)?;
+        let temporary = self.copy_range(&range, &name)?;
+        self.place_copy(&temporary, &name)?;
         self.remove_older_copies(&copies, len);
         Ok(())
     }
@@ -106,13 +109,19 @@ impl Performer {
         let (temporary, copy) = self.temporaries.create(&*self.disk, name)?;
         let copied = range.copy_to(&*self.disk, &copy);
         let synced = copied.and_then(|()| self.disk.sync(&copy).map_err(failed(IoOperation::Sync)));
-        synced.inspect_err(|_| self.remove_leftover(&temporary))?;
+        if let Err(failure) = synced {
+            self.remove_leftover(&temporary);
+            return Err(failure);
+        }
         Ok(temporary)
     }
 
     fn place_copy(&self, temporary: &str, name: &str) -> Result<(), IoFailure> {
         let renamed = self.disk.rename(temporary, name).map_err(failed(IoOperation::Rename));
-        renamed.inspect_err(|_| self.remove_leftover(temporary))?;
+        if let Err(failure) = renamed {
+            self.remove_leftover(temporary);
+            return Err(failure);
+        }
         self.sync_directory()
     }
 
@@ -122,8 +131,11 @@ impl Performer {
     }
 
     fn is_copy(&self, range: &FileRange<'_>, copy: &DiskFile) -> Result<bool, IoFailure> {
-        Ok(self.whole(copy)?.len == range.len
-            && range.is_in(&*self.disk, copy)?.map_err(failed(IoOperation::Read))?)
+        if self.whole(copy)?.len != range.len {
+            return Ok(false);
+        }
+        let compared = range.is_in(&*self.disk, copy)?;
+        compared.map_err(failed(IoOperation::Read))
     }
 
     fn whole<'a>(&'a self, file: &'a DiskFile) -> Result<FileRange<'a>, IoFailure> {

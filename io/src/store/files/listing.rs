@@ -132,7 +132,8 @@ pub fn journals(disk: &dyn Disk) -> Result<Vec<JournalName>, ListingError> {
     Ok(journals_in(&entries))
 }
 
-/// Fails if a file would be overlooked because of its case. The `wanted` journal needs no segment.
+/// Fails if a file would be overlooked because of its case. This covers the journals that have a segment, and
+/// also the `wanted` one.
 fn check_case(entries: &[Entry], wanted: Option<&JournalName>) -> Result<(), ListingError> {
     let journals = LazyCell::new(|| journals_in(entries));
     let exists = |journal: &JournalName| wanted == Some(journal) || journals.contains(journal);
@@ -141,7 +142,10 @@ fn check_case(entries: &[Entry], wanted: Option<&JournalName>) -> Result<(), Lis
     let wrong = entries.iter().find(|Entry { name, is_file, .. }| {
         *is_file && names::has_wrong_case(name, exists) && is_alone(name.to_ascii_lowercase())
     });
-    wrong.map_or(Ok(()), |entry| Err(ListingError::WrongCase { file: entry.name.clone() }))
+    match wrong {
+        Some(entry) => Err(ListingError::WrongCase { file: entry.name.clone() }),
+        None => Ok(()),
+    }
 }
 
 fn check_finished(entries: &[Entry]) -> Result<(), ListingError> {
@@ -212,7 +216,9 @@ fn classify(entries: &[Entry], journal: &JournalName) -> Result<JournalFiles, Li
     check_case(entries, Some(journal))?;
     let mut segments = Vec::new();
     let mut warnings = Vec::new();
-    let (mut other_bytes, mut torn_bytes, mut has_unnumbered) = (0, 0, false);
+    let mut other_bytes = 0;
+    let mut torn_bytes = 0;
+    let mut has_unnumbered = false;
     for &Entry { ref name, len, is_file } in entries {
         match (Role::of(name, journal), is_file) {
             (Role::Segment(id), true) => segments.push(SegmentFile { id, len }),
@@ -241,18 +247,26 @@ fn classify(entries: &[Entry], journal: &JournalName) -> Result<JournalFiles, Li
 /// Returns a disk that repeats its first listing. With a listing for each of many journals, the time would grow with
 /// the square of their number.
 pub(crate) fn listed_once(disk: &Arc<dyn Disk>) -> Arc<dyn Disk> {
-    struct Listed(Arc<dyn Disk>, OnceLock<Vec<Entry>>);
-    impl crate::disk::layer::DiskLayer for Listed {
-        fn below(&self) -> &dyn Disk {
-            &*self.0
-        }
+    Arc::new(ListedOnce { disk: Arc::clone(disk), entries: OnceLock::new() })
+}
 
-        fn list(&self) -> io::Result<Vec<Entry>> {
-            let first = || self.0.list().map(|entries| self.1.get_or_init(|| entries));
-            self.1.get().map_or_else(first, Ok).cloned()
-        }
+struct ListedOnce {
+    disk: Arc<dyn Disk>,
+    entries: OnceLock<Vec<Entry>>,
+}
+
+impl crate::disk::layer::DiskLayer for ListedOnce {
+    fn below(&self) -> &dyn Disk {
+        &*self.disk
     }
-    Arc::new(Listed(Arc::clone(disk), OnceLock::new()))
+
+    fn list(&self) -> io::Result<Vec<Entry>> {
+        if let Some(entries) = self.entries.get() {
+            return Ok(entries.clone());
+        }
+        let entries = self.disk.list()?;
+        Ok(self.entries.get_or_init(|| entries).clone())
+    }
 }
 
 /// Lists the entries sorted by name, so that warnings and errors do not depend on the file system.

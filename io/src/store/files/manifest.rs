@@ -52,7 +52,8 @@ impl Performer {
     pub(crate) fn keep_manifest(&self, keeper: Keeper) -> Result<(), IoFailure> {
         // A file that cannot be opened for writing is replaced.
         let name = Manifest::file_name(&self.journal);
-        let file = keeper.stored().and_then(|_| self.disk.open(&name, Access::ReadWrite).ok());
+        let file =
+            if keeper.stored().is_some() { self.disk.open(&name, Access::ReadWrite).ok() } else { None };
         *self.manifest.locked() = Some(OpenManifest { keeper, file });
         self.note(|_| {})
     }
@@ -62,9 +63,18 @@ impl Performer {
         let mut open = self.manifest.locked();
         let Some(OpenManifest { keeper, file }) = &mut *open else { return Ok(()) };
         change(keeper);
-        let (disk, name) = (&*self.disk, Manifest::file_name(&self.journal));
+
+        let disk = &*self.disk;
+        let name = Manifest::file_name(&self.journal);
         while !keeper.is_stored() {
-            file.take_if(|file| !matches!(disk.look_up(&name, file), Ok(Some(named)) if !named.is_linked));
+            // A file that has lost its name, or is shared through a link, is replaced and not changed in place.
+            if let Some(current) = file {
+                let is_own = matches!(disk.look_up(&name, current), Ok(Some(named)) if !named.is_linked);
+                if !is_own {
+                    *file = None;
+                }
+            }
+
             let write = keeper.next_write(file.is_some());
             match file.as_ref().zip(write.offset) {
                 Some((file, offset)) => write_synced(disk, file, offset, &write.bytes)?,
@@ -83,7 +93,7 @@ impl Performer {
         }))
     }
 
-    /// Stores that each subscription that knew reused numbers has a durable gap.
+    /// Notes in the manifest that a gap is now durable for each subscription that reused numbers affect.
     pub fn note_gaps_recorded(&self) -> Result<(), IoFailure> {
         let is_due = self.stored_manifest().is_some_and(|manifest| manifest.reused_from.is_some());
         if is_due { self.note(Keeper::note_gaps_recorded) } else { Ok(()) }

@@ -20,7 +20,9 @@ pub fn read_membership(disk: &dyn Disk) -> Result<Option<Membership>, String> {
             "{FILE}: the file is corrupt, so the cluster of the directory is unknown; delete the file, and start the node with its servers, or alone if no other node runs"
         )
     };
-    bytes.map(|bytes| Membership::decode(&bytes).ok_or_else(corrupt)).transpose()
+    let Some(bytes) = bytes else { return Ok(None) };
+    let membership = Membership::decode(&bytes).ok_or_else(corrupt)?;
+    Ok(Some(membership))
 }
 
 /// Checks that a program may write to a directory without asking a cluster.
@@ -37,7 +39,7 @@ pub fn check_no_node(disk: &dyn Disk) -> Result<(), String> {
     }
 }
 
-/// Stores the cluster of a directory. A full disk only prevents the first version of the file.
+/// Stores the cluster of a directory. A full disk is ignored if the file already has the same address.
 ///
 /// # Errors
 /// Returns a message if the file cannot be written.

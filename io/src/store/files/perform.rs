@@ -70,10 +70,13 @@ impl Performer {
         // On a full disk, records need the space of the spare file, which only makes the next segment faster
         // to create. So remove that file, and try a failed write again.
         let is_short = result.is_err_and(|failure| failure.is_no_space());
-        if is_short && self.discard_spare() && matches!(effect, Effect::Write { .. }) {
+        let has_freed_space = is_short && self.discard_spare();
+        if has_freed_space && matches!(effect, Effect::Write { .. }) {
             return self.perform_once(effect);
         }
-        // The files of selections only make reads faster. An effect that lacks a file has changed no segment.
+
+        // If file descriptors are short, close the files of selections, which only make reads faster. The effect
+        // has changed no segment in this case, so it can be repeated.
         if result.is_err_and(|failure| failure.is_no_file()) && self.close_read_files() > 0 {
             return self.perform_once(effect);
         }
@@ -143,6 +146,7 @@ impl Performer {
         if let Some(open) = files.find(segment, access) {
             return Ok(open);
         }
+
         let opening = failed(IoOperation::Open);
         let name = self.journal.segment_file(segment);
         let mut file = self.disk.open(&name, access).map_err(&opening)?;
@@ -183,6 +187,7 @@ impl Performer {
     fn create(&self, segment: SegmentId, head: &[u8], file_len: u64) -> Result<(), IoFailure> {
         let target = self.journal.segment_file(segment);
         self.check_free(segment, &target)?;
+
         // Do not use the spare file if another program has removed, renamed or linked it.
         let is_sound = |spare: &Spare| {
             let found = self.disk.look_up(&spare.name, &spare.file);
@@ -195,6 +200,7 @@ impl Performer {
                 (name, file, 0)
             }
         };
+
         let placed = self
             .fill_head(&file, head, zeros_to, file_len)
             .and_then(|()| self.place(segment, &temporary, &target));
@@ -244,6 +250,7 @@ impl Performer {
         let head_end = head.len() as u64;
         let file_end = file_len.max(head_end);
         write_all(disk, file, 0, head).map_err(failed(IoOperation::Write))?;
+
         let zeros_from = zeros_to.max(head_end);
         let zeros = write_zeros(disk, file, zeros_from, file_end).map_err(failed(IoOperation::Write));
         let end = match zeros {

@@ -77,7 +77,7 @@ impl Performer {
         file.and_then(|file| self.read_from(&file, request.offset, buffer)).unwrap_or_default()
     }
 
-    /// Leaves the share of an index file to other files, until it is read again.
+    /// Closes an index file until it is read again, so that another file can use its share of the limit.
     pub(crate) fn close_index_file(&self, segment: SegmentId) {
         if let Some(mut files) = self.read_files_if_free() {
             files.open.remove(&ReadFile::Index(segment));
@@ -95,22 +95,28 @@ impl Performer {
         if let Some((file, _)) = files.as_ref().and_then(|files| files.open.get(&wanted)) {
             return Ok(Arc::clone(file));
         }
-        let before = files.map(|files| files.ended);
+        // This also releases the lock.
+        let ended_before = files.map(|files| files.ended);
+
         let name = match wanted {
             ReadFile::Segment(segment) => self.journal.segment_file(segment),
             ReadFile::Index(segment) => SideFile::Index.name(&self.journal, segment),
         };
         let open = || self.disk.open(&name, Access::Read).map_err(failed(IoOperation::Open));
-        let again = |failure: IoFailure| {
-            if before.is_some() && failure.is_no_file() && self.close_read_files() > 0 {
-                open()
-            } else {
-                Err(failure)
-            }
-        };
-        let file = Arc::new(open().or_else(again)?);
+        let mut opened = open();
+        let lacks_descriptor = opened.as_ref().is_err_and(|failure| failure.is_no_file());
+        // Closing the other files waits for their lock, so it is tried only if that lock was free above.
+        if lacks_descriptor && ended_before.is_some() && self.close_read_files() > 0 {
+            opened = open();
+        }
+        let file = Arc::new(opened?);
+
+        // The counters prevent this race:
+        // 1. This thread opens the file, without the lock.
+        // 2. Another thread removes or replaces the file, and finds no shared handle to close.
+        // 3. This thread shares its handle of the old file.
         if let Some(mut files) = self.read_files_if_free()
-            && Some(files.begun) == before
+            && Some(files.begun) == ended_before
             && !files.is_closed
             && let Some(share) = Share::take()
         {

@@ -32,8 +32,8 @@ pub(crate) struct SideFiles {
 
 /// Returns the side files of a journal with their lengths. Returns none if the directory cannot be listed.
 pub fn side_files(disk: &dyn Disk, journal: &JournalName) -> Vec<(SegmentId, SideFile, u64)> {
-    let mut files: Vec<_> =
-        disk.list().unwrap_or_default().iter().filter_map(|it| parse(it, journal)).collect();
+    let entries = disk.list().unwrap_or_default();
+    let mut files: Vec<_> = entries.iter().filter_map(|entry| parse(entry, journal)).collect();
     files.sort_unstable();
     files
 }
@@ -71,6 +71,7 @@ impl Performer {
             bytes.truncate(len);
             Some(bytes)
         };
+
         let mut start = read(IndexFile::FIRST_READ_LEN)?;
         let len = IndexFile::opening_len(&start)?;
         if len > start.len() {
@@ -122,6 +123,7 @@ impl Performer {
         if known.is_closed || known.removed >= Some(segment) {
             return false;
         }
+
         known.present.insert((segment, kind));
         let name = kind.name(&self.journal, segment);
         let written = self.unshared(segment, || write_parts(&*self.disk, &name, parts));
@@ -143,6 +145,7 @@ impl Performer {
         });
         let mut sealed: BTreeMap<_, _> = segments.collect();
         let last = sealed.pop_last().map(|(id, len)| SegmentFile { id, len });
+
         let found: BTreeSet<_> = entries.iter().filter_map(|entry| parse(entry, &self.journal)).collect();
         for (segment, kind, _) in found {
             self.side_files.locked().present.insert((segment, kind));
@@ -182,8 +185,11 @@ impl Performer {
     pub(crate) fn remove_side_files(&self, segment: SegmentId) {
         let mut known = self.side_files.locked();
         known.removed = Some(segment);
-        for kind in SideFile::ALL.into_iter().filter(|kind| known.present.remove(&(segment, *kind))) {
-            self.unshared(segment, || self.remove_leftover(&kind.name(&self.journal, segment)));
+        for kind in SideFile::ALL {
+            let was_present = known.present.remove(&(segment, kind));
+            if was_present {
+                self.unshared(segment, || self.remove_leftover(&kind.name(&self.journal, segment)));
+            }
         }
     }
 
@@ -207,7 +213,9 @@ fn write_parts(
     name: &str,
     parts: &mut dyn Iterator<Item = Vec<u8>>,
 ) -> Result<(), IoFailure> {
-    let (file, mut offset, mut waiting) = (create_anew(disk, name)?, 0, Vec::new());
+    let file = create_anew(disk, name)?;
+    let mut offset = 0;
+    let mut waiting = Vec::new();
     let mut parts = parts.peekable();
     while let Some(part) = parts.next() {
         if waiting.is_empty() {

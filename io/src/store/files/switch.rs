@@ -16,10 +16,12 @@ use crate::store::files::listing::ListingError;
 
 /// Returns the switch that a crash has interrupted, or that is running.
 pub(crate) fn pending_switch(disk: &dyn Disk) -> Result<Option<Switch>, ListingError> {
-    let bytes = read_whole(disk, names::SWITCH, Switch::FILE_BYTES_MAX)?;
+    let Some(bytes) = read_whole(disk, names::SWITCH, Switch::FILE_BYTES_MAX)? else { return Ok(None) };
     let exists = |file: &str| !matches!(if_found(disk.open(file, Access::Read)), Ok(None));
-    let decode = |bytes: Vec<u8>| Switch::decode(&bytes).filter(|switch| switch.has_manifests(exists));
-    bytes.map(|bytes| decode(bytes).ok_or(ListingError::CorruptSwitch)).transpose()
+    match Switch::decode(&bytes) {
+        Some(switch) if switch.has_manifests(exists) => Ok(Some(switch)),
+        _ => Err(ListingError::CorruptSwitch),
+    }
 }
 
 /// Completes an interrupted switch, and returns whether it was to fill an empty directory. The caller must be
@@ -68,17 +70,21 @@ impl Staging {
     /// Removes all new files, unless a stored switch needs them.
     pub(crate) fn clear(&self) -> Result<(), IoFailure> {
         let entries = Disk::list(self).map_err(failed(IoOperation::List))?;
-        let unused = Switch::unused().encode();
-        let needs_files = |stored: Vec<u8>| stored != unused;
-        if entries.is_empty()
-            || read_whole(&*self.0, names::SWITCH, unused.len() as u64 + 1)?.is_some_and(needs_files)
-        {
+        if entries.is_empty() {
             return Ok(());
         }
-        entries
-            .iter()
-            .try_for_each(|entry| Disk::remove(self, &entry.name))
-            .map_err(failed(IoOperation::Remove))
+
+        let unused = Switch::unused().encode();
+        let stored = read_whole(&*self.0, names::SWITCH, unused.len() as u64 + 1)?;
+        let switch_needs_files = stored.is_some_and(|stored| stored != unused);
+        if switch_needs_files {
+            return Ok(());
+        }
+
+        for entry in &entries {
+            Disk::remove(self, &entry.name).map_err(failed(IoOperation::Remove))?;
+        }
+        Ok(())
     }
 
     /// Adds the renaming of all new files to a switch.
@@ -168,8 +174,13 @@ impl DiskLayer for Switched {
         if self.switch.name_after(name) != Some(name) {
             return Err(ErrorKind::NotFound.into());
         }
-        let renamed = self.before.get(name).map(|before| if_found(self.disk.open(before, access)));
-        renamed.transpose()?.flatten().map_or_else(|| self.disk.open(name, access), Ok)
+        // The file still has its earlier name, unless the switch has already renamed it.
+        if let Some(before) = self.before.get(name)
+            && let Some(file) = if_found(self.disk.open(before, access))?
+        {
+            return Ok(file);
+        }
+        self.disk.open(name, access)
     }
 }
 
