@@ -31,11 +31,14 @@ pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>
         let first_seq =
             (name.as_str() == strandline_core::directory::EVENTS).then_some(EventFraming::FIRST_SEQ);
         let config = Config { preallocate_bytes: 0, first_seq, ..config.clone() };
-        close(name, open_journal::<F>(disk, name, config, Intent::new(Accepts::Everything, true))?)
+        let opened = open_journal::<F>(disk, name, config, Intent::new(Accepts::Everything, true))?;
+        close(name, opened)
     }
+
     // The faults of a journal are unknown while its files are refused.
     for journal in known_journals(&**disk)? {
-        let report = match survey(disk, &journal, ScanOptions::default(), 1)?.1 {
+        let (_, scan) = survey(disk, &journal, ScanOptions::default(), 1)?;
+        let report = match scan {
             Some(Scanned::Records(found)) => found.report,
             Some(Scanned::Events(found)) => found.report,
             None => continue,
@@ -45,10 +48,12 @@ pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>
             return Err(OpenError::Recovery { journal, source });
         }
     }
+
     let mut faults = faults_of(disk)?;
     if let Some(fault) = faults.iter().find(|fault| !fault.kind.can_be_accepted()) {
         return Err(fault.clone().into());
     }
+
     // The events come before the subscriptions, so that they note which positions are no longer valid.
     faults.sort_by(|one, other| one.journal.cmp(&other.journal));
     for Fault { journal, .. } in &faults {
@@ -57,7 +62,11 @@ pub fn accept_faults(disk: &Arc<dyn Disk>, config: &Config) -> Result<Vec<Fault>
             FramingKind::Record => accept::<RecordFraming>(disk, journal, config)?,
         }
     }
-    faults_of(disk)?.into_iter().next().map_or(Ok(faults), |remaining| Err(remaining.into()))
+
+    if let Some(remaining) = faults_of(disk)?.into_iter().next() {
+        return Err(remaining.into());
+    }
+    Ok(faults)
 }
 
 /// Lets the queries of a journal without faults ignore the events that a salvage has lost. Returns those that were

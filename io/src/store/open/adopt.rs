@@ -22,6 +22,7 @@ pub(crate) fn files_to_open<F: Framing>(
     if !files.has_unnumbered {
         return Ok(files);
     }
+
     let file = unnumbered_file(journal);
     let found = inspect_at_rest::<F>(Arc::clone(disk), Target::File(file.clone()), ScanOptions::default());
     let report = match found {
@@ -34,6 +35,7 @@ pub(crate) fn files_to_open<F: Framing>(
         let source = RecoveryError::Refused { refusal, report: Box::new(report) };
         return Err(OpenError::Recovery { journal: journal.clone(), source });
     }
+
     let first = report.segments.first().map_or(report.first, |segment| segment.first).max(F::FIRST_SEQ);
     let renamed = disk.rename(&file, &journal.segment_file(SegmentId(first)));
     renamed.map_err(failed(IoOperation::Rename)).map_err(ListingError::Io)?;

@@ -79,7 +79,8 @@ impl<F: Framing> Examined<F> {
             survey.files.first().map_or(SegmentId(config.first_seq.unwrap_or(F::FIRST_SEQ)), |file| file.id);
         performer.sync_directory().map_err(step_failed(name, "sync the directory of", first))?;
 
-        let (options, mut buffer) = (ScanOptions::for_recovery(&config), Vec::new());
+        let options = ScanOptions::for_recovery(&config);
+        let mut buffer = Vec::new();
         let mut step = Scan::<F>::start(listing, options);
         if let ScanStep::Read(_, scan) = &mut step {
             performer.offer_indexes(scan, &survey.files, options);
@@ -97,13 +98,15 @@ impl<F: Framing> Examined<F> {
                 source: RecoveryError::Refused { refusal, report },
             });
         }
+
         let file =
             read_manifest_file(&**disk, name).map_err(step_failed(name, "read the manifest for", first))?;
         survey.manifest = file.clone().map(|file| file.map(|file| file.manifest));
         survey.is_backup = file.is_none() && is_backup(&**disk);
         let has_read_all =
             options.index_events.is_some() && !view.segments().any(SegmentView::has_stored_index);
-        survey.add_scan(&mut view, &mut report, if has_read_all { Verify::All } else { options.verify });
+        let verified = if has_read_all { Verify::All } else { options.verify };
+        survey.add_scan(&mut view, &mut report, verified);
         Ok(Self { performer, config, file: file.and_then(Result::ok), survey, view, report: *report })
     }
 
@@ -113,19 +116,22 @@ impl<F: Framing> Examined<F> {
     }
 
     fn plan(&self, intent: Intent) -> Result<Opening, OpenError> {
-        let (disk, name) = (self.performer.disk(), &self.survey.name);
+        let disk = self.performer.disk();
+        let name = &self.survey.name;
         let options = ScanOptions { block_bytes: self.config.block_bytes, ..ScanOptions::default() };
         let mut others = Vec::new();
         for other in partners(name) {
-            let found = match Opening::reads(&self.survey, &other, intent) {
-                true => survey(disk, &other, options, 1).map(|(survey, _)| survey),
-                false => glance(&**disk, &other),
+            let found = if Opening::reads(&self.survey, &other, intent) {
+                survey(disk, &other, options, 1).map(|(survey, _)| survey)
+            } else {
+                glance(&**disk, &other)
             };
-            // Unclear files keep only their own journal closed.
+            // A doubtful file name of the other journal does not prevent this one from opening.
             if !matches!(found, Err(InspectError::Listing(ListingError::Doubtful { .. }))) {
                 others.push(found?);
             }
         }
+
         let opening =
             Opening::plan::<F>(&self.survey, &others.iter().collect::<Vec<_>>(), &self.config, intent)?;
         if Opening::checks_parts(&self.survey, intent)
@@ -133,19 +139,23 @@ impl<F: Framing> Examined<F> {
         {
             return Err(fault.into());
         }
-        opening.faults.iter().for_each(|fault| tracing::error!("{fault}"));
+        for fault in &opening.faults {
+            tracing::error!("{fault}");
+        }
         Ok(opening)
     }
 
     fn store(&self, opening: Opening) -> Result<Opening, OpenError> {
-        let (disk, name) = (self.performer.disk(), &self.survey.name);
+        let disk = self.performer.disk();
+        let name = &self.survey.name;
         let newest = opening.manifest.newest.unwrap_or(SegmentId(opening.manifest.end));
         let segments =
             self.survey.files.iter().map(|file| file.id).filter(|id| !opening.emptied.contains(id));
-        let stored =
-            self.performer.keep_manifest(Keeper::new(opening.manifest.clone(), self.file.clone(), segments));
+        let keeper = Keeper::new(opening.manifest.clone(), self.file.clone(), segments);
+        let stored = self.performer.keep_manifest(keeper);
         let stored = if opening.needs_manifest { stored } else { unless_short(stored) };
         stored.map_err(step_failed(name, "write the manifest for", newest))?;
+
         for segment in &opening.emptied {
             let removed = disk.remove(&name.segment_file(*segment)).map_err(failed(IoOperation::Remove));
             let removed = removed.and_then(|()| self.performer.sync_directory());

@@ -18,8 +18,10 @@ pub(crate) fn for_each_segment<T: Send>(task: &str, segments: Vec<T>, work: impl
     let waiting = Mutex::new(segments.into_iter());
     let tally = Mutex::new(Tally::new(total));
     let start = Instant::now();
+
     let run = || {
-        while let Some(segment) = { waiting.locked().next() } {
+        loop {
+            let Some(segment) = waiting.locked().next() else { return };
             if !work(segment) {
                 *waiting.locked() = Vec::new().into_iter();
                 return;
@@ -30,6 +32,7 @@ pub(crate) fn for_each_segment<T: Send>(task: &str, segments: Vec<T>, work: impl
             }
         }
     };
+
     thread::scope(|scope| {
         for _ in 1..threads {
             // Without more threads, this one does all the work.

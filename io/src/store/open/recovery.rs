@@ -30,8 +30,12 @@ pub(super) fn run_recovery<F: Framing>(
     let mut buffer = Vec::new();
     loop {
         step = match step {
-            RecoveryStep::Perform(Effect::Read(request), recovery) => recovery
-                .resume(read(performer, request, &mut buffer).map_or_else(Answer::Failed, Answer::Bytes))?,
+            RecoveryStep::Perform(Effect::Read(request), recovery) => {
+                match read(performer, request, &mut buffer) {
+                    Ok(bytes) => recovery.resume(Answer::Bytes(bytes))?,
+                    Err(failure) => recovery.resume(Answer::Failed(failure))?,
+                }
+            }
             RecoveryStep::Perform(effect, recovery) => match performer.perform(&effect) {
                 Ok(()) => recovery.resume(Answer::Done)?,
                 Err(failure) => recovery.resume(Answer::Failed(failure))?,

@@ -16,9 +16,11 @@ const BYTES_MIN: u64 = 4 << 20;
 /// because the scan reads again where a check has ended.
 pub(super) fn verify_ahead<F: Framing>(performer: &Performer, scan: &mut Scan<F>) {
     let waiting: Vec<_> = scan.ahead().collect();
-    if waiting.len() < 2 || waiting.iter().map(Ahead::bytes).fold(0, u64::saturating_add) < BYTES_MIN {
+    let bytes = waiting.iter().map(Ahead::bytes).fold(0, u64::saturating_add);
+    if waiting.len() < 2 || bytes < BYTES_MIN {
         return;
     }
+
     let scan = Mutex::new(scan);
     for_each_segment(&format!("{}: verifying", performer.journal()), waiting, |mut ahead| {
         let mut files = SegmentReader::of(performer);
