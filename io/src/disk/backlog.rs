@@ -25,7 +25,10 @@ impl Backlog {
         let mut range = self.0.locked();
         let start = if range.end == offset { range.start } else { offset };
         *range = start..offset + data.len() as u64;
-        (range.end - start >= STEP_BYTES).then(|| std::mem::take(&mut *range))
+        if range.end - start < STEP_BYTES {
+            return None;
+        }
+        Some(std::mem::take(&mut *range))
     }
 
     /// Call this for each sync.

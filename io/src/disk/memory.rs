@@ -19,14 +19,14 @@ pub(crate) struct InMemory {
 #[derive(Clone, Default)]
 pub(crate) struct Contents(Arc<Mutex<SparseBytes>>);
 
-struct Handle {
+struct MemoryFile {
     contents: Contents,
     access: Access,
 }
 
 impl Contents {
     pub(crate) fn of(file: &DiskFile) -> &Self {
-        &file.get::<Handle>().contents
+        &file.get::<MemoryFile>().contents
     }
 
     pub(crate) fn bytes(&self) -> MutexGuard<'_, SparseBytes> {
@@ -49,9 +49,9 @@ impl InMemory {
 }
 
 fn to_change(file: &DiskFile) -> io::Result<MutexGuard<'_, SparseBytes>> {
-    match file.get::<Handle>() {
-        Handle { contents, access: Access::ReadWrite } => Ok(contents.bytes()),
-        Handle { access: Access::Read, .. } => Err(ErrorKind::PermissionDenied.into()),
+    match file.get::<MemoryFile>() {
+        MemoryFile { contents, access: Access::ReadWrite } => Ok(contents.bytes()),
+        MemoryFile { access: Access::Read, .. } => Err(ErrorKind::PermissionDenied.into()),
     }
 }
 
@@ -76,12 +76,12 @@ impl Disk for InMemory {
             return Err(ErrorKind::AlreadyExists.into());
         }
         let contents = names.entry(name.to_string()).or_default().clone();
-        Ok(DiskFile::new(Handle { contents, access: Access::ReadWrite }))
+        Ok(DiskFile::new(MemoryFile { contents, access: Access::ReadWrite }))
     }
 
     fn open(&self, name: &str, access: Access) -> io::Result<DiskFile> {
         let contents = self.names().get(name).cloned().ok_or(ErrorKind::NotFound)?;
-        Ok(DiskFile::new(Handle { contents, access }))
+        Ok(DiskFile::new(MemoryFile { contents, access }))
     }
 
     fn len(&self, file: &DiskFile) -> io::Result<u64> {

@@ -149,7 +149,7 @@ impl fmt::Debug for dyn Disk {
 #[derive(Debug)]
 pub struct DiskFile {
     file: Box<dyn Any + Send + Sync>,
-    /// The identity of a real file when it was first looked up. Only its device and inode stay true.
+    /// The identity of a real file when it was first looked up. Only its device and inode cannot change.
     identity: std::sync::OnceLock<std_disk::Identity>,
     backlog: backlog::Backlog,
 }

@@ -14,12 +14,17 @@ const BYTES_MAX: u64 = 4 << 10;
 pub fn served_at(directory: &Path) -> Option<String> {
     let path = directory.join(SERVER);
     // Opening a FIFO would block.
-    path.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
+    let metadata = path.metadata().ok()?;
+    if !metadata.is_file() || metadata.len() == 0 {
+        return None;
+    }
+
     let file = File::open(path).ok()?;
     // The file of a killed server remains, but nobody holds it.
     if !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return None;
     }
+
     let mut text = String::new();
     file.take(BYTES_MAX).read_to_string(&mut text).ok()?;
     let (address, _) = text.strip_prefix(r#"{"address":""#)?.split_once('"')?;

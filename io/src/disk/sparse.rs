@@ -64,7 +64,7 @@ impl SparseBytes {
     #[inline]
     pub fn read(&self, at: usize, buffer: &mut [u8]) -> usize {
         let len = buffer.len().min(self.len.saturating_sub(at));
-        for (page, within, part) in pieces(at, len) {
+        for PagePiece { page, within, part } in pieces(at, len) {
             let bytes: &[u8] = match page {
                 0 => &self.head,
                 _ => self.pages.get(&page).map_or(&ZEROS, |page| page.as_slice()),
@@ -80,7 +80,7 @@ impl SparseBytes {
         if !data.is_empty() && at + data.len() > self.len {
             self.resize(at + data.len());
         }
-        for (page, within, part) in pieces(at, data.len()) {
+        for PagePiece { page, within, part } in pieces(at, data.len()) {
             match page {
                 0 => self.head[within].copy_from_slice(&data[part]),
                 _ => self.write_page(page, within, &data[part]),
@@ -93,7 +93,8 @@ impl SparseBytes {
         let first = range.start - range.start % PAGE_BYTES;
         let stored = self.pages.range(first..range.end.max(first)).map(|(page, _)| *page);
         for page in [0].into_iter().chain(stored).collect::<Vec<_>>() {
-            let (start, end) = (range.start.max(page), range.end.min(page + PAGE_BYTES).min(self.len));
+            let start = range.start.max(page);
+            let end = range.end.min(page + PAGE_BYTES).min(self.len);
             self.write(start, &ZEROS[..end.saturating_sub(start)]);
         }
     }
@@ -111,16 +112,29 @@ impl SparseBytes {
     }
 }
 
-/// Divides `len` bytes at `at` among pages. Returns the offset of each page, the range within the page, and
-/// the range within the `len` bytes.
+/// The part of a read or a write that falls into one page.
+struct PagePiece {
+    /// The offset of the page.
+    page: usize,
+    /// The range within the page.
+    within: Range<usize>,
+    /// The range within the caller's bytes.
+    part: Range<usize>,
+}
+
+/// Divides `len` bytes at `at` among pages.
 #[inline]
-fn pieces(at: usize, len: usize) -> impl Iterator<Item = (usize, Range<usize>, Range<usize>)> {
+fn pieces(at: usize, len: usize) -> impl Iterator<Item = PagePiece> {
     let mut done = 0;
     std::iter::from_fn(move || {
-        let (from, within) = (done, (at + done) % PAGE_BYTES);
+        let from = done;
+        let within = (at + done) % PAGE_BYTES;
         let count = (len - done).min(PAGE_BYTES - within);
+        if count == 0 {
+            return None;
+        }
         done += count;
-        (count > 0).then_some((at + from - within, within..within + count, from..done))
+        Some(PagePiece { page: at + from - within, within: within..within + count, part: from..done })
     })
 }
 

@@ -120,13 +120,17 @@ impl Disk for StdDisk {
             let Some(target) = self.folder.identity(name, Links::Follow)? else { return Ok(None) };
             found = target;
         }
+
         // An open file keeps its inode from being used again, so a match needs no second system call.
-        let is_same = file.identity.get().is_some_and(|own| found.is_same_file(own)) || {
+        let is_known = file.identity.get().is_some_and(|own| found.is_same_file(own));
+        if !is_known {
             let own = platform::identity_of(file.get::<File>())?;
             file.identity.get_or_init(|| own);
-            found.is_same_file(&own)
-        };
-        Ok(is_same.then_some(Named { len: found.len, is_linked: is_symbolic || found.links > 1 }))
+            if !found.is_same_file(&own) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(Named { len: found.len, is_linked: is_symbolic || found.links > 1 }))
     }
 
     fn read_at(&self, file: &DiskFile, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
@@ -185,7 +189,10 @@ fn create_missing(path: &Path) -> io::Result<usize> {
     if path.is_dir() {
         return Ok(0);
     }
-    let above = path.parent().map_or(Ok(0), create_missing)?;
+    let above = match path.parent() {
+        Some(parent) => create_missing(parent)?,
+        None => 0,
+    };
     match platform::create_directory(path) {
         Ok(()) => {}
         // Another process has created the directory meanwhile.

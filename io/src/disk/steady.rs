@@ -1,7 +1,10 @@
 //! Lists a directory while a writer creates and removes its segments.
 //!
-//! No system lists a directory in one step. A plain listing can miss a new segment and also the old one, which was
-//! removed meanwhile. A journal would then seem to have a gap, or not to exist.
+//! No system lists a directory in one step. So a journal can seem to have a gap, or not to exist:
+//!
+//! 1. The listing passes the place at which a new segment will appear.
+//! 2. The writer creates that segment, and removes an old one.
+//! 3. The listing reaches the place of the old segment. It has now missed both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,9 +22,12 @@ pub(super) fn list(
     mut names: impl FnMut() -> io::Result<BTreeSet<String>>,
     mut entry: impl FnMut(&str) -> io::Result<Option<Entry>>,
 ) -> io::Result<Vec<Entry>> {
-    let (mut before, mut tries) = (names()?, 1);
+    let mut before = names()?;
+    let mut tries = 1;
     loop {
-        let (mut entries, mut newest, mut has_vanished) = (Vec::new(), BTreeMap::new(), false);
+        let mut entries = Vec::new();
+        let mut newest = BTreeMap::new();
+        let mut has_vanished = false;
         // Trims remove the oldest segments first. So in this order, a trim leaves no gap.
         for name in before.iter().rev() {
             let found = entry(name)?;
@@ -34,6 +40,7 @@ pub(super) fn list(
             }
             entries.extend(found);
         }
+
         let after = names()?;
         // A segment that has appeared must continue a listed journal.
         let has_missed = after.difference(&before).any(|name| match FileKind::of(name) {
@@ -45,7 +52,8 @@ pub(super) fn list(
         if !(has_vanished || has_missed) || tries == TRIES {
             return Ok(entries);
         }
-        (before, tries) = (after, tries + 1);
+        before = after;
+        tries += 1;
     }
 }
 

@@ -74,28 +74,32 @@ impl FileRange<'_> {
     /// Writes the range to the start of `copy`.
     pub(crate) fn copy_to(&self, to: &dyn Disk, copy: &DiskFile) -> Result<(), IoFailure> {
         let mut bytes = Vec::new();
-        (0..self.len).step_by(ReadRequest::LEN_MAX).try_for_each(|at| {
+        for at in (0..self.len).step_by(ReadRequest::LEN_MAX) {
             self.read(at, &mut bytes)?;
-            write_all(to, copy, at, &bytes).map_err(failed(IoOperation::Write))
-        })
+            write_all(to, copy, at, &bytes).map_err(failed(IoOperation::Write))?;
+        }
+        Ok(())
     }
 
     /// Whether `copy` begins with the bytes of the range. The inner error is a failed read of `copy`.
     pub(crate) fn is_in(&self, to: &dyn Disk, copy: &DiskFile) -> Result<io::Result<bool>, IoFailure> {
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         for at in (0..self.len).step_by(ReadRequest::LEN_MAX) {
             self.read(at, &mut ours)?;
             theirs.resize(ours.len(), 0);
-            match read_full(to, copy, at, &mut theirs).map(|read| theirs[..read] == ours) {
-                Ok(true) => {}
-                other => return Ok(other),
+            match read_full(to, copy, at, &mut theirs) {
+                Ok(read) if theirs[..read] == ours => {}
+                Ok(_) => return Ok(Ok(false)),
+                Err(error) => return Ok(Err(error)),
             }
         }
         Ok(Ok(true))
     }
 
     fn read(&self, at: u64, chunk: &mut Vec<u8>) -> Result<(), IoFailure> {
-        chunk.resize(usize::try_from(self.len - at).unwrap_or(usize::MAX).min(ReadRequest::LEN_MAX), 0);
+        let remaining = usize::try_from(self.len - at).unwrap_or(usize::MAX);
+        chunk.resize(remaining.min(ReadRequest::LEN_MAX), 0);
         let read =
             read_full(self.disk, self.file, self.offset + at, chunk).map_err(failed(IoOperation::Read))?;
         if read < chunk.len() { Err(IoFailure::new(IoOperation::Read, IoCause::EndOfFile)) } else { Ok(()) }

@@ -79,7 +79,10 @@ pub(crate) fn replace_open(
         let _ = disk.remove(&temporary);
         return Err(failure);
     }
-    sync_directory(disk).map(|()| *open = Some(file))
+
+    sync_directory(disk)?;
+    *open = Some(file);
+    Ok(())
 }
 
 pub(crate) fn sync_directory(disk: &dyn Disk) -> Result<(), IoFailure> {

@@ -114,9 +114,11 @@ impl Folder {
     pub(crate) fn names(&self) -> io::Result<BTreeSet<String>> {
         let mut names = BTreeSet::new();
         for entry in Dir::read_from(&self.directory)? {
-            names.extend(
-                entry?.file_name().to_str().ok().filter(|name| ![".", ".."].contains(name)).map(String::from),
-            );
+            let entry = entry?;
+            let Ok(name) = entry.file_name().to_str() else { continue };
+            if name != "." && name != ".." {
+                names.insert(name.to_owned());
+            }
         }
         // A deleted directory must not look like an empty journal.
         if names.is_empty() && self.directory.metadata()?.nlink() == 0 {
@@ -129,9 +131,11 @@ impl Folder {
         let file = self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
         // The umask may have removed permissions. Without them, the next open would fail.
         file.set_permissions(Permissions::from_mode(FILE_MODE))?;
-        // A private file of root would lock out the user of the directory. Some file systems have no users to change.
+        // If root kept this private file, the owner of the directory could not open it. A failure is ignored,
+        // because some file systems have no owners.
         if rustix::process::geteuid().is_root()
-            && let Some(directory) = self.directory.metadata().ok().filter(|found| found.uid() != 0)
+            && let Ok(directory) = self.directory.metadata()
+            && directory.uid() != 0
         {
             _ = fchown(&file, Some(directory.uid()), Some(directory.gid()));
         }

@@ -30,7 +30,9 @@ impl Drop for Lock {
         if std::process::id() == self.process {
             // The file is closed first. A later close would release the bytes that the next writer of this
             // process has locked.
-            let _ = self.file.take().map(|file| file.unlock());
+            if let Some(file) = self.file.take() {
+                let _ = file.unlock();
+            }
             let _ = self.directory.unlock();
         }
     }
@@ -56,19 +58,23 @@ impl Lock {
         if let Some(lock) = take_soon(disk)? {
             return Ok(lock);
         }
+
         // A reader may have been stopped during its check. A shared lock excludes the writers that lock only
         // the directory, and the file excludes all others.
-        Some(Self::take_with(disk, File::try_lock_shared)?)
-            .filter(|lock| lock.file.is_some())
-            .ok_or(ErrorKind::WouldBlock.into())
+        let lock = Self::take_with(disk, File::try_lock_shared)?;
+        if lock.file.is_none() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        Ok(lock)
     }
 
     fn take_with(disk: &StdDisk, lock_directory: fn(&File) -> Result<(), TryLockError>) -> io::Result<Self> {
         let directory = new_handle(disk)?;
         lock_directory(&directory)?;
         let mut lock = Self { directory, file: None, process: std::process::id() };
-        // It usually exists already. After any other failure, there is no file that another writer has
-        // locked.
+
+        // The file usually exists already. If creating it fails for another reason, there is no file that another
+        // writer could have locked.
         let _ = disk.create(LOCK);
         let file = match disk.folder.open_file(LOCK, OFlags::RDWR) {
             Ok(file) => file,
@@ -86,27 +92,34 @@ impl Lock {
             Err(error) => return Err(error),
         };
         let file = crate::disk::DiskFile::new(file);
-        let (own, mut stored) = (lock.directory.metadata()?.ino().to_le_bytes(), [0; 8]);
+
+        let own_inode = lock.directory.metadata()?.ino().to_le_bytes();
+        let mut stored = [0; 8];
         let has_number = file.get::<File>().read_exact_at(&mut stored, 0).is_ok();
         if !has_number {
             // A writer under Wine stores no number, so its directory could pass for a copy.
             lock_bytes(file.get::<File>())?;
         }
-        let is_own = has_number && stored == own;
+        let is_own = has_number && stored == own_inode;
+
         // A copy that was made with hard links must not share the lock of its original. The original keeps the
         // file, because a writer on another machine may have locked it.
-        let opened = match !is_own && disk.look_up(LOCK, &file)?.is_some_and(|named| named.is_linked) {
-            true => disk.remove(LOCK).and_then(|()| disk.create(LOCK))?,
-            false => file,
+        let is_linked_copy = !is_own && disk.look_up(LOCK, &file)?.is_some_and(|named| named.is_linked);
+        let opened = if is_linked_copy {
+            disk.remove(LOCK)?;
+            disk.create(LOCK)?
+        } else {
+            file
         };
         let file = opened.get::<File>().try_clone()?;
-        // Closing any handle of the file would release the lock on its bytes.
+        // Close this handle before locking, because closing any handle releases the lock on the file's bytes.
         drop(opened);
+
         match lock_in_both_ways(&file) {
             Ok(()) => {
                 if !is_own {
                     // A full disk must not keep the directory closed.
-                    let _ = file.write_all_at(&own, 0);
+                    let _ = file.write_all_at(&own_inode, 0);
                 }
                 lock.file = Some(file);
             }

@@ -52,10 +52,13 @@ impl Folder {
 
     /// Returns the names that are UTF-8.
     pub(crate) fn names(&self) -> io::Result<BTreeSet<String>> {
-        let entries = fs::read_dir(&self.path)?;
-        entries
-            .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose())
-            .collect()
+        let mut names = BTreeSet::new();
+        for entry in fs::read_dir(&self.path)? {
+            if let Ok(name) = entry?.file_name().into_string() {
+                names.insert(name);
+            }
+        }
+        Ok(names)
     }
 
     /// Looks up an entry. Returns `None` if it was removed meanwhile. This asks the file, because the length in

@@ -55,12 +55,14 @@ impl Lock {
     }
 
     fn of(file: File) -> Self {
-        // Linux could take a stale number for the sign of a copy, and replace the file.
+        // A writer on Linux stores the inode number of the directory here. If a stale number remained, the next
+        // such writer could mistake the directory for a copy, and replace the file.
         let _ = file.set_len(0);
         Self { file }
     }
 
-    /// Retries, also because a virus scanner can look like a writer. That has no lock on the bytes.
+    /// Takes the lock, and retries for a short time. A virus scanner can block the file like a writer, but does not
+    /// lock its bytes.
     pub(crate) fn take(disk: &StdDisk) -> io::Result<Self> {
         take_soon(disk)?.ok_or(ErrorKind::WouldBlock.into())
     }
