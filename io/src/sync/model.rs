@@ -124,7 +124,7 @@ impl Condvar {
     ) -> LockResult<(MutexGuard<'a, T>, ())> {
         let end = Duration::from_micros(NOW.get()).saturating_add(timeout);
         while condition(&mut guard) && Duration::from_micros(NOW.get()) < end {
-            guard = self.wait_timeout(guard, timeout)?.0;
+            (guard, ()) = self.wait_timeout(guard, timeout)?;
         }
         Ok((guard, ()))
     }

@@ -25,10 +25,8 @@ impl Process {
 
     /// Fails in a fork of the process. This costs a system call.
     pub(crate) fn check(&self) -> Result<(), Poisoned> {
-        match std::process::id() == self.id.load(Ordering::Relaxed) {
-            true => Ok(()),
-            false => Err(Poisoned::Forked),
-        }
+        let is_forked = std::process::id() != self.id.load(Ordering::Relaxed);
+        if is_forked { Err(Poisoned::Forked) } else { Ok(()) }
     }
 
     /// Takes a lock, even if a thread has panicked while it held the lock. A forked process gets an error

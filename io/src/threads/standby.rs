@@ -15,12 +15,22 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// How often an opener tries to lock [`Current`] before it starts another standby thread.
 const LOCK_TRIES: usize = 100;
 
-/// A standby thread, and the id of its process. No thread waits for this lock, because it stays locked for
-/// ever in a process that was forked while it was held.
-type Current = StdMutex<(u32, Weak<Standby>)>;
+/// The shared standby thread. No thread waits for this lock, because it stays locked for ever in a process that
+/// was forked while it was held.
+type Current = StdMutex<StartedStandby>;
 
-pub(crate) static FOR_JOURNALS: Current = StdMutex::new((0, Weak::new()));
-pub(crate) static FOR_BUSES: Current = StdMutex::new((0, Weak::new()));
+pub(crate) static FOR_JOURNALS: Current = StdMutex::new(StartedStandby::NONE);
+pub(crate) static FOR_BUSES: Current = StdMutex::new(StartedStandby::NONE);
+
+/// A standby thread, and the id of the process in which it runs.
+pub(crate) struct StartedStandby {
+    process: u32,
+    standby: Weak<Standby>,
+}
+
+impl StartedStandby {
+    const NONE: Self = Self { process: 0, standby: Weak::new() };
+}
 
 /// The result of one step of a task.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -56,15 +66,26 @@ impl Standby {
     pub(crate) fn get(current: &Current) -> io::Result<Arc<Self>> {
         // The runs of the model checker must not share a thread.
         let tries = if cfg!(strandline_shuttle) { 0 } else { LOCK_TRIES };
-        let lock = |_| current.try_lock().inspect_err(|_| std::thread::sleep(PAUSE / 10)).ok();
-        let Some(mut current) = (0..tries).find_map(lock) else { return Self::start() };
+        for _ in 0..tries {
+            match current.try_lock() {
+                Ok(mut started) => return Self::reuse_or_start(&mut started),
+                Err(_) => std::thread::sleep(PAUSE / 10),
+            }
+        }
+        Self::start()
+    }
+
+    fn reuse_or_start(started: &mut StartedStandby) -> io::Result<Arc<Self>> {
         let process = std::process::id();
-        if current.0 == process
-            && let Some(standby) = current.1.upgrade()
+        if started.process == process
+            && let Some(standby) = started.standby.upgrade()
         {
             return Ok(standby);
         }
-        Self::start().inspect(|standby| *current = (process, Arc::downgrade(standby)))
+
+        let standby = Self::start()?;
+        *started = StartedStandby { process, standby: Arc::downgrade(&standby) };
+        Ok(standby)
     }
 
     fn start() -> io::Result<Arc<Self>> {
@@ -99,13 +120,14 @@ impl Inbox {
                 has_worked |= turn == Turn::Worked;
                 turn != Turn::Done
             });
+
             let mut mail = self.mail.locked();
             if tasks.is_empty() {
                 let waited = self.changed.wait_while(mail, |mail| mail.tasks.is_empty() && !mail.is_last);
                 mail = waited.unwrap_or_else(PoisonError::into_inner);
             } else if !has_worked {
                 let waited = self.changed.wait_timeout_while(mail, PAUSE, |mail| mail.tasks.is_empty());
-                mail = waited.unwrap_or_else(PoisonError::into_inner).0;
+                (mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
             }
             tasks.append(&mut mail.tasks);
             // A wait on a poisoned lock returns at any wake-up, so it does not prove the end.

@@ -24,12 +24,12 @@ type Work = Box<dyn FnOnce() + Send>;
 /// The workers of one journal. They start work in the order in which it arrives.
 #[derive(Default)]
 pub(crate) struct Workers {
-    queue: Mutex<Queue>,
+    queue: Mutex<WorkQueue>,
     has_work: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
+struct WorkQueue {
     waiting: VecDeque<Work>,
     threads: usize,
     /// The number of threads that wait for work.
@@ -40,17 +40,17 @@ struct Queue {
 
 /// The future result of work that a worker does. The work is done even if this is dropped.
 pub(crate) struct Job<T> {
-    progress: Arc<Mutex<Progress<T>>>,
+    progress: Arc<Mutex<JobProgress<T>>>,
 }
 
-struct Progress<T> {
+struct JobProgress<T> {
     result: Option<std::thread::Result<T>>,
     waker: Option<Waker>,
 }
 
 /// Returns work for a worker, and the job that gets its result.
 fn with_job<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> (Work, Job<T>) {
-    let progress = Arc::new(Mutex::new(Progress { result: None, waker: None }));
+    let progress = Arc::new(Mutex::new(JobProgress { result: None, waker: None }));
     let job = Job { progress: Arc::clone(&progress) };
     let work = Box::new(move || {
         let result = catch_unwind(AssertUnwindSafe(work));
@@ -58,7 +58,9 @@ fn with_job<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> (Wo
         progress.result = Some(result);
         let waker = progress.waker.take();
         drop(progress);
-        waker.into_iter().for_each(Waker::wake);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     });
     (work, job)
 }
@@ -81,10 +83,12 @@ impl Workers {
         self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Job<T> {
-        let ((work, job), mut queue) = (with_job(work), self.queue.locked());
+        let (work, job) = with_job(work);
+        let mut queue = self.queue.locked();
         let needs_worker = queue.in_turn.is_none();
         queue.in_turn.get_or_insert_default().push_back(work);
         drop(queue);
+
         if needs_worker {
             let workers = Arc::clone(self);
             self.push(Box::new(move || {
@@ -98,8 +102,12 @@ impl Workers {
 
     fn next_in_turn(&self) -> Option<Work> {
         let mut queue = self.queue.locked();
-        queue.in_turn.take_if(|waiting| waiting.is_empty());
-        queue.in_turn.as_mut()?.pop_front()
+        let work = queue.in_turn.as_mut()?.pop_front();
+        if work.is_none() {
+            // This worker stops taking turns, so the next such work needs a new one.
+            queue.in_turn = None;
+        }
+        work
     }
 
     fn push(self: &Arc<Self>, work: Work) {
@@ -115,7 +123,9 @@ impl Workers {
                 Err(_) => {
                     let work = queue.waiting.pop_back();
                     drop(queue);
-                    work.into_iter().for_each(|work| work());
+                    if let Some(work) = work {
+                        work();
+                    }
                 }
             }
         }
@@ -126,8 +136,9 @@ impl Workers {
         loop {
             queue.idle += 1;
             let waited = self.has_work.wait_timeout_while(queue, IDLE, |queue| queue.waiting.is_empty());
-            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+            (queue, _) = waited.unwrap_or_else(PoisonError::into_inner);
             queue.idle -= 1;
+
             let Some(work) = queue.waiting.pop_front() else { break };
             drop(queue);
             // A waker is foreign code and may panic. The panic hook reports that.
