@@ -17,28 +17,29 @@ const RETAINED: usize = 16;
 /// A log in memory, for one node.
 #[derive(Clone, Default)]
 pub struct LocalLog {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<RetainedRecords>>,
     appended: Arc<Notify>,
 }
 
 #[derive(Default)]
-struct State {
+struct RetainedRecords {
     last: RecordId,
     /// The newest records. The last one has the number `last`.
     records: VecDeque<Bytes>,
 }
 
 impl LocalLog {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, RetainedRecords> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl RetainedRecords {
     fn get(&self, from: Seq) -> Option<(Seq, Bytes)> {
-        let first = Seq::new(self.last.number.get() + 1 - self.records.len() as u64).max(from);
-        let index =
-            self.records.len().checked_sub(usize::try_from(first.until(self.last.number.next())).ok()?)?;
+        let oldest = Seq::new(self.last.number.get() + 1 - self.records.len() as u64);
+        let first = oldest.max(from);
+        let from_end = usize::try_from(first.until(self.last.number.next())).ok()?;
+        let index = self.records.len().checked_sub(from_end)?;
         self.records.get(index).map(|record| (first, record.clone()))
     }
 }

@@ -61,7 +61,8 @@ impl Ticket {
             match Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
                 Poll::Ready(outcome) => return Ok(outcome),
                 Poll::Pending => {
-                    match timeout.checked_sub(began.get_or_insert_with(Instant::now).elapsed()) {
+                    let waited = began.get_or_insert_with(Instant::now).elapsed();
+                    match timeout.checked_sub(waited) {
                         Some(rest) => thread::park_timeout(rest),
                         None => return Err(self),
                     }
@@ -82,7 +83,7 @@ impl Future for Ticket {
 
 /// The clients that wait for answers.
 pub(crate) struct Clients {
-    state: Mutex<State>,
+    state: Mutex<ClientTable>,
     /// Signals that a client got its answer.
     answered: Condvar,
     /// The end of the names that this node gives to clients without one. No other process uses it.
@@ -92,8 +93,8 @@ pub(crate) struct Clients {
 }
 
 #[derive(Default)]
-struct State {
-    waiting: HashMap<Arc<str>, Waiting>,
+struct ClientTable {
+    waiting: HashMap<Arc<str>, WaitingCommand>,
     /// Names of this node that no command uses, with their last numbers.
     free: Vec<(Arc<str>, u64)>,
     /// The number of names that this node has created.
@@ -101,7 +102,7 @@ struct State {
     stopped: Option<Arc<str>>,
 }
 
-struct Waiting {
+struct WaitingCommand {
     number: u64,
     /// `None` for a command of the program itself.
     deadline: Option<Instant>,
@@ -120,16 +121,18 @@ impl Clients {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ClientTable> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until there is room for another command.
-    fn wait_for_room(&self, deadline: Option<Instant>) -> Result<MutexGuard<'_, State>, SubmitError> {
+    fn wait_for_room(&self, deadline: Option<Instant>) -> Result<MutexGuard<'_, ClientTable>, SubmitError> {
         let mut state = self.lock();
         while state.stopped.is_none() && state.waiting.len() >= self.waiting_max {
-            let rest =
-                deadline.map_or(Some(DEADLINE), |deadline| deadline.checked_duration_since(Instant::now()));
+            let rest = match deadline {
+                Some(deadline) => deadline.checked_duration_since(Instant::now()),
+                None => Some(DEADLINE),
+            };
             let rest = rest.ok_or_else(|| SubmitError::NoRoom(self.vitals.cause()))?;
             (state, _) = self.answered.wait_timeout(state, rest).unwrap_or_else(PoisonError::into_inner);
         }
@@ -145,13 +148,16 @@ impl Clients {
         if self.vitals.refusal().is_some() && self.stopped().is_none() {
             return Err(SubmitError::Unconfirmed(self.vitals.cause()));
         }
+
         let deadline = Some(Instant::now() + DEADLINE);
         let mut state = self.wait_for_room(deadline).map_err(|error| match error {
             // The client may have sent this command before.
             SubmitError::NoRoom(why) => SubmitError::Unconfirmed(why),
             error => error,
         })?;
-        if let Some(replaced) = state.waiting.insert(client.into(), Waiting { number, deadline, sender }) {
+
+        let waiting = WaitingCommand { number, deadline, sender };
+        if let Some(replaced) = state.waiting.insert(client.into(), waiting) {
             // The receiver may be gone, because the client's connection was lost.
             let _ = replaced.sender.send(Err(SubmitError::Replaced));
         }
@@ -170,12 +176,13 @@ impl Clients {
             // The beginning differs, because that is faster to compare.
             (format!("{}{}", state.created, self.suffix).into(), 0)
         });
-        state.waiting.insert(Arc::clone(&name), Waiting { number: last + 1, deadline: None, sender });
-        Ok((name, last + 1, Ticket(receiver)))
+        let number = last + 1;
+        state.waiting.insert(Arc::clone(&name), WaitingCommand { number, deadline: None, sender });
+        Ok((name, number, Ticket(receiver)))
     }
 
     /// Returns for each of these commands whether its client waits for an answer of this node, to it or to an
-    /// earlier one.
+    /// earlier one. The list is empty if no client waits at all.
     pub(crate) fn are_awaited<'a>(&self, commands: impl Iterator<Item = &'a Bytes>) -> Vec<bool> {
         let state = self.lock();
         if state.waiting.is_empty() {
@@ -217,8 +224,9 @@ impl Clients {
 
     /// Ends the waits whose deadline has passed at `now`.
     pub(crate) fn expire(&self, now: Instant) {
-        let is_late =
-            |_: &Arc<str>, waiting: &mut Waiting| waiting.deadline.is_some_and(|deadline| now >= deadline);
+        let is_late = |_: &Arc<str>, waiting: &mut WaitingCommand| {
+            waiting.deadline.is_some_and(|deadline| now >= deadline)
+        };
         let late: Vec<_> = self.lock().waiting.extract_if(is_late).collect();
         for (_, waiting) in late {
             self.answered.notify_one();

@@ -43,7 +43,7 @@ pub(crate) struct Driver<E: Engine> {
 }
 
 /// An event that the task handles.
-enum Event {
+enum DriverEvent {
     Link(LinkEvent),
     /// Commands of this node's clients. Empty if all handles on the session were dropped.
     Submitted(Vec<Bytes>),
@@ -52,36 +52,43 @@ enum Event {
 }
 
 impl<E: Engine + Send + 'static> Driver<E> {
-    /// Runs until the session is closed or stops. `first` states whether this node has created the log.
+    /// Runs until the session is closed or stops. `is_first` states whether this node has created the log.
     pub(crate) async fn run<L: SharedLog, N: Network>(
         mut self,
         mut link: Link<L, N>,
         end: LogEnd,
-        first: bool,
+        is_first: bool,
     ) {
         let mut replica = self.replica(end, link.now());
-        if first {
+        if is_first {
             replica.lead_soon();
         }
+
         while self.clients.stopped().is_none() {
             self.perform(&mut replica, &mut link).await;
-            link.read(replica.reads().then(|| replica.log_end().position.next()));
+            let next_record = replica.reads().then(|| replica.log_end().position.next());
+            link.read(next_record);
+
+            let takes_records = true;
             let event = tokio::select! {
-                event = link.next(true) => Event::Link(event),
-                commands = receive_many(&mut self.submitted) => Event::Submitted(commands),
-                () = self.executed.notified() => Event::Executed,
-                () = sleep(TICK) => Event::Tick,
+                event = link.next(takes_records) => DriverEvent::Link(event),
+                commands = receive_many(&mut self.submitted) => DriverEvent::Submitted(commands),
+                () = self.executed.notified() => DriverEvent::Executed,
+                () = sleep(TICK) => DriverEvent::Tick,
             };
-            if matches!(&event, Event::Submitted(commands) if commands.is_empty()) {
+            if matches!(&event, DriverEvent::Submitted(commands) if commands.is_empty()) {
                 return;
             }
+
             let Err(error) = self.handle(&mut replica, event, link.now()) else { continue };
             let ReplicaError::Lost(_) = error else { return self.stop(&error) };
             tracing::warn!("{error}; finding the position in the log again");
             let Some(end) = self.find_position(&mut link, &replica).await else { return };
             let unrecorded = replica.into_unrecorded();
             replica = self.replica(end, link.now());
-            unrecorded.into_iter().for_each(|command| replica.submit(link.now(), command));
+            for command in unrecorded {
+                replica.submit(link.now(), command);
+            }
         }
     }
 
@@ -104,11 +111,10 @@ impl<E: Engine + Send + 'static> Driver<E> {
     /// Returns `None` if the node stops.
     fn while_waiting(&self, replica: &Replica) -> Option<Status> {
         self.clients.expire(Instant::now());
-        self.clients.stopped().is_none().then(|| Status {
-            role: Role::Follower,
-            journal_end: self.journal_end(),
-            ..replica.status()
-        })
+        if self.clients.stopped().is_some() {
+            return None;
+        }
+        Some(Status { role: Role::Follower, journal_end: self.journal_end(), ..replica.status() })
     }
 
     /// Finds the position in the log again. Returns `None` if the node stops.
@@ -117,16 +123,26 @@ impl<E: Engine + Send + 'static> Driver<E> {
         link: &mut Link<L, N>,
         replica: &Replica,
     ) -> Option<LogEnd> {
-        let (log, session) = (&link.log.clone(), &self.session);
+        let log = &link.log.clone();
+        let session = &self.session;
         let find = |first: Result<Seq, _>| async move {
             // The commands that were read are final.
             while self.journal_end() < replica.log_end().next_command {
                 sleep(TICK).await;
             }
-            local::begin(log, (Some(session), &local::setup_of(session)?), first, true).await?;
+            let setup = local::setup_of(session)?;
+            let replaces_log = true;
+            local::begin(log, Some(session), &setup, first, replaces_log).await?;
             local::find(log, session).await
         };
-        link.search(find, || self.while_waiting(replica)).await.map_err(|error| self.stop(&error)).ok()
+
+        match link.search(find, || self.while_waiting(replica)).await {
+            Ok(end) => Some(end),
+            Err(error) => {
+                self.stop(&error);
+                None
+            }
+        }
     }
 
     /// Passes a block to the session. If that takes long, another node leads.
@@ -142,25 +158,29 @@ impl<E: Engine + Send + 'static> Driver<E> {
         }
     }
 
-    fn handle(&self, replica: &mut Replica, event: Event, now: Monotonic) -> Result<(), ReplicaError> {
+    fn handle(&self, replica: &mut Replica, event: DriverEvent, now: Monotonic) -> Result<(), ReplicaError> {
         match event {
-            Event::Link(LinkEvent::Appended(after, records, outcome)) => {
+            DriverEvent::Link(LinkEvent::Appended(after, records, outcome)) => {
                 return replica.handle_appended(now, (after, &records), &outcome);
             }
-            Event::Link(LinkEvent::Record(position, record)) => {
+            DriverEvent::Link(LinkEvent::Record(position, record)) => {
                 return replica.handle_record(now, position, &record);
             }
-            Event::Link(LinkEvent::Unavailable) => {}
-            Event::Link(LinkEvent::Reread(position, record)) => {
+            DriverEvent::Link(LinkEvent::Unavailable) => {}
+            DriverEvent::Link(LinkEvent::Reread(position, record)) => {
                 return replica.handle_reread(position, record.as_ref());
             }
-            Event::Link(LinkEvent::Last(last)) => replica.handle_last(now, last),
-            Event::Link(LinkEvent::Status { status, .. }) => return replica.handle_status(now, &status),
-            Event::Link(LinkEvent::Message(message)) => replica.handle_forwarded(message),
-            Event::Submitted(commands) => {
-                commands.into_iter().for_each(|command| replica.submit(now, command));
+            DriverEvent::Link(LinkEvent::Last(last)) => replica.handle_last(now, last),
+            DriverEvent::Link(LinkEvent::Status { status, .. }) => {
+                return replica.handle_status(now, &status);
             }
-            Event::Executed | Event::Tick => {
+            DriverEvent::Link(LinkEvent::Message(message)) => replica.handle_forwarded(message),
+            DriverEvent::Submitted(commands) => {
+                for command in commands {
+                    replica.submit(now, command);
+                }
+            }
+            DriverEvent::Executed | DriverEvent::Tick => {
                 replica.handle_executed(self.journal_end(), newest_digest(&self.session));
             }
         }
@@ -175,7 +195,8 @@ impl<E: Engine + Send + 'static> Driver<E> {
                 ReplicaStep::Execute(block) => self.execute(block, replica, link).await,
                 ReplicaStep::Forward(command) => link.send(command).await,
                 ReplicaStep::Announce(status) => {
-                    let (read_end, appends) = (replica.log_end().next_command, replica.appends());
+                    let read_end = replica.log_end().next_command;
+                    let appends = replica.appends();
                     link.announce(status, Activity { read_end, appends, is_joined: true, full: None }).await;
                     self.clients.expire(Instant::now());
                 }

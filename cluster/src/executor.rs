@@ -7,7 +7,6 @@ use bytes::Bytes;
 use strandline::session::{Answer, Session, SessionJournal, SessionStopped, SessionTicket};
 use strandline::{Engine, Events, Seq};
 use strandline_core::cluster::{Applied, Block, Checked, Numbered, NumberedCommand};
-use strandline_core::sbe::SbeError;
 use tokio::sync::{Notify, mpsc};
 
 use crate::clients::{Clients, Outcome};
@@ -26,14 +25,14 @@ pub(crate) struct Executor<E: Engine> {
 }
 
 /// The reason why commands were not executed.
-enum Failure {
+enum ExecuteFailure {
     /// The journal had no space. The commands can be executed later.
     Refused(String),
     /// The node cannot continue.
     Stopped(String),
 }
 
-impl From<strandline::session::SubmitError> for Failure {
+impl From<strandline::session::SubmitError> for ExecuteFailure {
     fn from(error: strandline::session::SubmitError) -> Self {
         match error {
             strandline::session::SubmitError::Refused(why) => Self::Refused(why.to_string()),
@@ -42,7 +41,7 @@ impl From<strandline::session::SubmitError> for Failure {
     }
 }
 
-impl From<SessionStopped> for Failure {
+impl From<SessionStopped> for ExecuteFailure {
     fn from(stopped: SessionStopped) -> Self {
         Self::Stopped(stopped.to_string())
     }
@@ -54,6 +53,16 @@ struct Waited<T> {
     command: Bytes,
     /// The ticket, and later the answer. `None` if the journal already had the command.
     result: Option<T>,
+}
+
+/// Where the answer to a command comes from.
+enum AnswerSource {
+    /// The engine has just applied the command, so it has its own answer.
+    Own,
+    /// The command may be a repetition. This is the last command that the engine applied for its client.
+    Last(Applied),
+    /// The engine no longer remembers the client.
+    Forgotten,
 }
 
 /// Returns the newest digest of a session.
@@ -84,8 +93,8 @@ impl<E: Engine + Send + 'static> Executor<E> {
     fn execute_all(&self, blocks: &[Block]) {
         while let Err(failure) = self.execute(blocks) {
             match failure {
-                Failure::Refused(why) => self.clients.vitals.set_full(Some(why)),
-                Failure::Stopped(why) => {
+                ExecuteFailure::Refused(why) => self.clients.vitals.set_full(Some(why)),
+                ExecuteFailure::Stopped(why) => {
                     tracing::error!("the node stopped: {why}");
                     self.clients.stop(&why);
                 }
@@ -98,8 +107,9 @@ impl<E: Engine + Send + 'static> Executor<E> {
         self.clients.vitals.set_full(None);
     }
 
-    fn execute(&self, blocks: &[Block]) -> Result<(), Failure> {
-        let (mut waited, mut last) = (Vec::new(), None);
+    fn execute(&self, blocks: &[Block]) -> Result<(), ExecuteFailure> {
+        let mut waited = Vec::new();
+        let mut last = None;
         let recorded = self.session.durable_end(SessionJournal::Input);
         let mut waits = self.clients.are_awaited(blocks.iter().flat_map(|block| &block.commands)).into_iter();
         for block in blocks {
@@ -113,71 +123,90 @@ impl<E: Engine + Send + 'static> Executor<E> {
                 }
             }
         }
+
         if let Some(last) = last {
             last.wait()?;
         }
         // Wait for the newest command first. The earlier ones are answered before it, so this thread does not
         // sleep again for them.
-        let answered = waited.into_iter().rev().map(|Waited { seq, command, result }| {
+        let mut answered = Vec::with_capacity(waited.len());
+        for Waited { seq, command, result } in waited.into_iter().rev() {
             let result = result.map(SessionTicket::wait).transpose()?;
-            Ok::<_, Failure>(Waited { seq, command, result })
-        });
-        let mut answered = answered.collect::<Result<Vec<_>, _>>()?;
+            answered.push(Waited { seq, command, result });
+        }
         answered.reverse();
-        blocks.iter().try_for_each(|block| self.check_digest(block))?;
+
+        for block in blocks {
+            self.check_digest(block)?;
+        }
         self.answer(answered)
     }
 
     /// Submits a command to the session, or compares it if the journal already has it. The journal has all
     /// commands before `recorded`.
-    fn submit(&self, seq: Seq, command: &Bytes, recorded: Seq) -> Result<Option<SessionTicket>, Failure> {
+    fn submit(
+        &self,
+        seq: Seq,
+        command: &Bytes,
+        recorded: Seq,
+    ) -> Result<Option<SessionTicket>, ExecuteFailure> {
         if seq >= recorded {
             return Ok(Some(self.session.submit_replicated(seq, command)?));
         }
         compare(&self.session, seq, std::slice::from_ref(command))
-            .map_err(|error| Failure::Stopped(error.to_string()))?;
+            .map_err(|error| ExecuteFailure::Stopped(error.to_string()))?;
         Ok(None)
     }
 
-    fn check_digest(&self, block: &Block) -> Result<(), Failure> {
+    fn check_digest(&self, block: &Block) -> Result<(), ExecuteFailure> {
         let Checked { command, digest } = block.checked;
         let own = self.session.read(|engine| engine.digest_after(command))?;
         if own.is_none_or(|own| own == digest) {
             return Ok(());
         }
-        Err(Failure::Stopped(format!(
+        Err(ExecuteFailure::Stopped(format!(
             "its events up to command {command} differ from those of the leader; run the same version of the program on all nodes, and find the wrong node with `replay-check`"
         )))
     }
 
     /// Answers the clients.
-    fn answer(&self, mut answered: Vec<Waited<Answer>>) -> Result<(), Failure> {
-        let commands = answered
-            .iter_mut()
-            .map(|Waited { seq, command, result }| Ok((*seq, NumberedCommand::decode(command)?, result)));
-        let commands = commands.collect::<Result<Vec<_>, _>>();
-        let commands = commands.map_err(|error: SbeError| Failure::Stopped(error.to_string()))?;
-        // A command that was just applied has its own answer. For all others, find the client's last command.
-        let last = self.session.read(|engine| {
-            let is_new = |seq, result: &Option<_>| result.is_some() && engine.was_applied(seq) == Some(true);
-            let last = commands.iter().map(|(seq, command, result)| {
-                (!is_new(*seq, result)).then(|| engine.last_of(command.client))
-            });
-            last.collect::<Vec<_>>()
+    fn answer(&self, mut answered: Vec<Waited<Answer>>) -> Result<(), ExecuteFailure> {
+        let mut commands = Vec::with_capacity(answered.len());
+        for Waited { seq, command, result } in &mut answered {
+            let command = NumberedCommand::decode(command)
+                .map_err(|error| ExecuteFailure::Stopped(error.to_string()))?;
+            commands.push((*seq, command, result));
+        }
+
+        let sources = self.session.read(|engine| {
+            let mut sources = Vec::with_capacity(commands.len());
+            for (seq, command, result) in &commands {
+                let is_new = result.is_some() && engine.was_applied(*seq) == Some(true);
+                let source = if is_new {
+                    AnswerSource::Own
+                } else {
+                    engine.last_of(command.client).map_or(AnswerSource::Forgotten, AnswerSource::Last)
+                };
+                sources.push(source);
+            }
+            sources
         })?;
-        let outcomes = commands.into_iter().zip(last).filter_map(|((seq, command, result), last)| {
-            let outcome = match (last, result.take()) {
-                (None, answer) => Ok(answer?),
-                (Some(None), _) => Err(SubmitError::Trimmed { command: seq }),
-                (Some(Some(last)), _) if last.number > command.number => {
+
+        let mut outcomes = Vec::with_capacity(commands.len());
+        for ((seq, command, result), source) in commands.into_iter().zip(sources) {
+            let outcome = match (source, result.take()) {
+                (AnswerSource::Own, Some(answer)) => Ok(answer),
+                (AnswerSource::Own, None) => continue,
+                (AnswerSource::Forgotten, _) => Err(SubmitError::Trimmed { command: seq }),
+                (AnswerSource::Last(last), _) if last.number > command.number => {
                     Err(SubmitError::Outdated { newer: last.number })
                 }
-                (Some(Some(last)), Some(answer)) if last.command == seq => Ok(answer),
-                (Some(Some(last)), _) => self.repeat_answer(last),
+                (AnswerSource::Last(last), Some(answer)) if last.command == seq => Ok(answer),
+                (AnswerSource::Last(last), _) => self.repeat_answer(last),
             };
-            Some((command.client, command.number, outcome))
-        });
-        self.clients.answer(outcomes.collect());
+            outcomes.push((command.client, command.number, outcome));
+        }
+        self.clients.answer(outcomes);
         Ok(())
     }
 
@@ -185,11 +214,15 @@ impl<E: Engine + Send + 'static> Executor<E> {
     fn repeat_answer(&self, applied: Applied) -> Outcome {
         let Applied { command, first_event, events: count, .. } = applied;
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        let recorded = read_records(&self.session, SessionJournal::Events, first_event, count);
-        let recorded =
-            recorded.ok().filter(|events| events.len() == count).ok_or(SubmitError::Trimmed { command })?;
+        let recorded = match read_records(&self.session, SessionJournal::Events, first_event, count) {
+            Ok(recorded) if recorded.len() == count => recorded,
+            _ => return Err(SubmitError::Trimmed { command }),
+        };
+
         let mut events = Events::default();
-        recorded.iter().for_each(|event| events.push(event));
+        for event in &recorded {
+            events.push(event);
+        }
         Ok(Answer { command, first_event, events })
     }
 }

@@ -156,7 +156,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
 
     /// Connects a node to the log and the others.
     fn link(&self) -> Result<link::Link<L, N>, ClusterOpenError> {
-        let (node, log, network) = (Arc::clone(&self.node), self.log.clone(), self.network.clone());
+        let node = Arc::clone(&self.node);
+        let log = self.log.clone();
+        let network = self.network.clone();
 
         self.runtime
             .run(async move { link::Link::new(node, log, network, Self::is_alone()) })
@@ -176,7 +178,8 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         setup: &[u8],
         settings: SessionSettings,
     ) -> Result<ReplicatedSession<E>, ClusterOpenError> {
+        let was_node = false;
         session::open(self, directory, setup, settings)
-            .inspect_err(|error| self.note_refusal(&**directory.disk(), false, error))
+            .inspect_err(|error| self.note_refusal(&**directory.disk(), was_node, error))
     }
 }

@@ -76,7 +76,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
             let mut receiver = other.receive().await;
             while sender.send(receiver.next().await).await.is_ok() {}
         });
-        let (log, asked) = (Patient(log.clone()), Patient(log));
+
+        let log = Patient(log);
+        let asked = log.clone();
         let states = Source::spawn(|sender| async move {
             while sender.send(asked.state().await).await.is_ok() {
                 sleep(STATE_EVERY).await;
@@ -119,7 +121,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
 
     /// Appends records to the log.
     pub(crate) fn append(&mut self, after: RecordId, records: Vec<Bytes>) {
-        let (log, sent) = (self.log.clone(), records.clone());
+        let log = self.log.clone();
+        let sent = records.clone();
         self.append = Some(Box::pin(async move {
             let outcome = log.append(after, sent).await;
             (after, records, outcome)
@@ -129,7 +132,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
     /// Reads a record again.
     pub(crate) fn reread(&mut self, position: Seq) {
         let log = self.log.clone();
-        // A slow answer must arrive, although the node asks again meanwhile.
+        // An outstanding request is kept. If each new one replaced it, a slow answer would never arrive.
         self.reread.get_or_insert_with(|| Box::pin(async move { (position, reread(&log, position).await) }));
     }
 
@@ -140,8 +143,9 @@ impl<L: SharedLog, N: Network> Link<L, N> {
 
     /// Updates the health of this node, and sends it to the others with the status.
     pub(crate) async fn announce(&mut self, status: Status, activity: Activity) {
-        let health =
-            self.monitor.assess(self.now(), &status, &Activity { full: self.vitals.full(), ..activity });
+        let now = self.now();
+        let activity = Activity { full: self.vitals.full(), ..activity };
+        let health = self.monitor.assess(now, &status, &activity);
         let message = health.encode_after(&status);
         self.vitals.update(status, &health);
         self.reported = Some(Instant::now());
@@ -155,7 +159,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         work: impl Future<Output = T>,
         status: &mut impl FnMut() -> Option<Status>,
     ) -> Option<T> {
-        let (mut work, mut due) = (pin!(work), self.reported.unwrap_or(self.started) + REPORT_EVERY);
+        let mut work = pin!(work);
+        let mut due = self.reported.unwrap_or(self.started) + REPORT_EVERY;
         loop {
             tokio::select! {
                 done = &mut work => return Some(done),
@@ -180,7 +185,10 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         attempt: impl Fn(Result<Seq, LogUnavailable>) -> F,
         mut status: impl FnMut() -> Option<Status>,
     ) -> Result<T, ClusterOpenError> {
-        (self.records, self.append, self.reread) = (None, None, None);
+        self.records = None;
+        self.append = None;
+        self.reread = None;
+
         let mut logged = LogUnavailable::empty().0;
         loop {
             let own = status().ok_or(ClusterOpenError::Closed)?;
@@ -191,6 +199,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                 self.monitor.handle_read(None);
                 return found;
             };
+
             self.monitor.handle_read(Some(&error));
             if error.0 != logged {
                 tracing::warn!("waiting for the log: {}", error.0);
@@ -200,11 +209,15 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         }
     }
 
-    /// Waits without a report until a node may return that ran alone from `left_at` on.
+    /// Waits until this node may return to its cluster, after it ran alone from `left_at` on. It sends no
+    /// reports meanwhile.
     pub(crate) async fn await_return(mut self, left_at: Seq) {
+        let takes_records = false;
         loop {
             // The requests for the state set the pace.
-            let (LinkEvent::Last(_) | LinkEvent::Unavailable) = self.next(false).await else { continue };
+            let (LinkEvent::Last(_) | LinkEvent::Unavailable) = self.next(takes_records).await else {
+                continue;
+            };
             let Some(needed) = self.monitor.end_before_return(self.now(), left_at) else { continue };
             match find_position(&self.log, Seq::new(u64::MAX)).await {
                 Ok(end) if end.unwrap_or_default().next_command < needed => {
@@ -234,8 +247,8 @@ impl<L: SharedLog, N: Network> Link<L, N> {
         LinkEvent::Status { status, features: Health::features(&message) }
     }
 
-    /// Waits for the next event, but for a record only if `reads`. Dropping the future loses no event.
-    pub(crate) async fn next(&mut self, reads: bool) -> LinkEvent {
+    /// Waits for the next event, but for a record only if `takes_records`. Dropping the future loses no event.
+    pub(crate) async fn next(&mut self, takes_records: bool) -> LinkEvent {
         loop {
             tokio::select! {
                 (after, records, outcome) = wait_for(self.append.as_mut()) => {
@@ -250,7 +263,7 @@ impl<L: SharedLog, N: Network> Link<L, N> {
                         return LinkEvent::Reread(position, record);
                     }
                 }
-                record = wait_for(self.records.as_mut().map(Source::next)), if reads => {
+                record = wait_for(self.records.as_mut().map(Source::next)), if takes_records => {
                     self.monitor.handle_read(record.as_ref().err());
                     let Ok((position, record)) = record else { return LinkEvent::Unavailable };
                     return LinkEvent::Record(position, record);

@@ -12,9 +12,9 @@ use strandline_core::cluster::{
 
 use crate::error::ClusterOpenError;
 
-struct Own<'a, E: Engine>(&'a Session<Numbered<E>>);
+struct LocalSession<'a, E: Engine>(&'a Session<Numbered<E>>);
 
-impl<E: Engine + Send + 'static> OwnCommands for Own<'_, E> {
+impl<E: Engine + Send + 'static> OwnCommands for LocalSession<'_, E> {
     fn end(&self) -> Seq {
         self.0.durable_end(SessionJournal::Input)
     }
@@ -39,7 +39,8 @@ pub(crate) fn read_records<E: Engine + Send + 'static>(
     from: Seq,
     count: usize,
 ) -> Result<Vec<Bytes>, ReadError> {
-    let (mut reader, mut records) = (session.reader(journal, from), Vec::new());
+    let mut reader = session.reader(journal, from);
+    let mut records = Vec::new();
     while records.len() < count {
         let ReadStep::Records(batch) = reader.next_batch(Some(Duration::ZERO))? else { break };
         let missing = count - records.len();
@@ -54,7 +55,7 @@ pub(crate) fn compare<E: Engine + Send + 'static>(
     first: Seq,
     commands: &[Bytes],
 ) -> Result<(), ClusterOpenError> {
-    compare_commands(&Own(session), first, commands).map_err(about_commands)
+    compare_commands(&LocalSession(session), first, commands).map_err(about_commands)
 }
 
 /// Finds the position of the session in the log.
@@ -62,7 +63,7 @@ pub(crate) async fn find<E: Engine + Send + 'static, L: SharedLog>(
     log: &L,
     session: &Session<Numbered<E>>,
 ) -> Result<LogEnd, ClusterOpenError> {
-    join_session(log, &Own(session)).await.map_err(about_commands)
+    join_session(log, &LocalSession(session)).await.map_err(about_commands)
 }
 
 /// Reads commands that the log lacks.
@@ -71,18 +72,28 @@ pub(crate) fn recall<E: Engine + Send + 'static>(
     from: Seq,
     end: Seq,
 ) -> Result<Vec<Bytes>, ClusterOpenError> {
-    recall_commands(&Own(session), from..end).map_err(about_commands)
+    recall_commands(&LocalSession(session), from..end).map_err(about_commands)
 }
 
-/// Begins an empty log, which `replaces` another or not. Returns whether it did, and the oldest record.
+/// The beginning of a log.
+pub(crate) struct Begun {
+    /// Whether this node has begun the log.
+    pub(crate) is_first: bool,
+    pub(crate) oldest_record: Bytes,
+}
+
+/// Begins the log if it is empty. `replaces` states whether it takes the place of an earlier log.
 pub(crate) async fn begin<E: Engine + Send + 'static, L: SharedLog>(
     log: &L,
-    (session, setup): (Option<&Session<Numbered<E>>>, &[u8]),
+    session: Option<&Session<Numbered<E>>>,
+    setup: &[u8],
     first: Result<Seq, LogUnavailable>,
     replaces: bool,
-) -> Result<(bool, Bytes), ClusterOpenError> {
-    let own = session.map(Own);
-    Ok(begin_session_log(log, (own.as_ref(), setup), first, replaces).await.map_err(PositionError::from)?)
+) -> Result<Begun, ClusterOpenError> {
+    let own = session.map(LocalSession);
+    let begun = begin_session_log(log, (own.as_ref(), setup), first, replaces).await;
+    let (is_first, oldest_record) = begun.map_err(PositionError::from)?;
+    Ok(Begun { is_first, oldest_record })
 }
 
 /// Returns the first record of the journal `input`. It is empty if it was trimmed.
@@ -90,5 +101,6 @@ pub(crate) fn setup_of<E: Engine + Send + 'static>(
     session: &Session<Numbered<E>>,
 ) -> Result<Bytes, ClusterOpenError> {
     let first = read_records(session, SessionJournal::Input, Seq::ZERO, 1);
-    Ok(first.map_err(|error| ClusterOpenError::Session(Box::new(error)))?.pop().unwrap_or_default())
+    let mut first = first.map_err(|error| ClusterOpenError::Session(Box::new(error)))?;
+    Ok(first.pop().unwrap_or_default())
 }

@@ -15,8 +15,10 @@ fn refused(why: String) -> ClusterOpenError {
 #[doc(hidden)]
 #[cfg(feature = "nats")]
 pub fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
-    let (runtime, address) = (crate::Background::new().map_err(|error| error.to_string())?, address.clone());
-    runtime.run(async move { crate::nats::running_nodes(&address).await }).ok_or("the request ended early")?
+    let runtime = crate::Background::new().map_err(|error| error.to_string())?;
+    let address = address.clone();
+    let answer = runtime.run(async move { crate::nats::running_nodes(&address).await });
+    answer.ok_or("the request ended early")?
 }
 
 #[cfg(not(feature = "nats"))]
@@ -29,12 +31,14 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
     pub(crate) fn check_membership(&self, disk: &dyn Disk, end: Seq) -> Result<(), ClusterOpenError> {
         let Some(mut stored) = read_membership(disk).map_err(refused)? else { return Ok(()) };
         let log = Patient(self.log.clone());
-        let is_empty = matches!(self.runtime.run(async move { log.last().await }), Some(Ok(Seq::ZERO)));
+        let last = self.runtime.run(async move { log.last().await });
+        let is_empty = matches!(last, Some(Ok(Seq::ZERO)));
         if self.network.address().is_none_or(|joined| stored.is_left_for(&joined, is_empty)) {
             let warning = stored.leave(running_nodes(&stored.address), end).map_err(refused)?;
             tracing::warn!("{warning}");
             return write_membership(disk, &stored).map_err(refused);
         }
+
         if let Some(left_at) = stored.left_at {
             tracing::info!("the directory ran alone from number {left_at}, and returns to its cluster");
             if left_at < end {
@@ -44,7 +48,8 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         Ok(())
     }
 
-    /// Records a branch that only a refusal has shown, so that the directory takes over no new log.
+    /// If the refusal shows that the journal differs from the log, stores the number at which the directory
+    /// left its cluster. The directory then cannot take over a new log.
     /// `was_node` is true for the copy of a node.
     pub(crate) fn note_refusal(&self, disk: &dyn Disk, was_node: bool, refusal: &ClusterOpenError) {
         let (ClusterOpenError::Differs { number, .. }, Some(address), Ok(stored)) =
@@ -52,8 +57,14 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         else {
             return;
         };
-        let stored = stored.or_else(|| was_node.then(|| Membership::new(address.clone())));
-        if let Some(mut stored) = stored.filter(|stored| !stored.is_left_for(&address, true)) {
+        let mut stored = match stored {
+            Some(stored) => stored,
+            None if was_node => Membership::new(address.clone()),
+            None => return,
+        };
+
+        let is_log_empty = true;
+        if !stored.is_left_for(&address, is_log_empty) {
             stored.left_at.get_or_insert(*number);
             // The refusal is the more important error.
             let _ = write_membership(disk, &stored);

@@ -21,7 +21,7 @@ use crate::driver::Driver;
 use crate::error::{ClusterOpenError, SubmitError};
 use crate::executor::Executor;
 use crate::link::Link;
-use crate::local::{begin, find, setup_of};
+use crate::local::{Begun, begin, find, setup_of};
 use crate::network::Network;
 use crate::{Background, Cluster, RUNTIME_THREAD};
 
@@ -33,10 +33,10 @@ const BLOCKS_MAX: usize = 16;
 /// A handle on a session of a [`Cluster`]. Clones are handles on the same session. Dropping the last handle
 /// closes the session on this node, and the other nodes continue.
 pub struct ReplicatedSession<E: Engine> {
-    shared: Arc<Shared<E>>,
+    shared: Arc<RunningSession<E>>,
 }
 
-struct Shared<E: Engine> {
+struct RunningSession<E: Engine> {
     session: Session<Numbered<E>>,
     clients: Arc<Clients>,
     submitted: mpsc::UnboundedSender<Bytes>,
@@ -51,14 +51,17 @@ struct Shared<E: Engine> {
     _guard: NodeGuard<RecordFraming>,
 }
 
-impl<E: Engine> Drop for Shared<E> {
+impl<E: Engine> Drop for RunningSession<E> {
     /// Waits until the node no longer uses the session, so that its directory can be opened again.
     fn drop(&mut self) {
         self.clients.stop("it was closed");
         self.wake.notify_one();
-        let thread = self.thread.take().filter(can_wait);
-        if let Some(thread) = thread {
-            let _ = self.task.get_mut().map(|task| task.recv());
+        if let Some(thread) = self.thread.take()
+            && can_wait(&thread)
+        {
+            if let Ok(task) = self.task.get_mut() {
+                let _ = task.recv();
+            }
             let _ = thread.join();
         }
     }
@@ -148,7 +151,11 @@ impl<E: Engine + Send + 'static> ReplicatedSession<E> {
     /// believe for a moment that they lead. `None` just after the start, and after the node stopped.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        self.shared.clients.vitals.status().filter(|_| self.stopped().is_none())
+        let status = self.shared.clients.vitals.status()?;
+        if self.stopped().is_some() {
+            return None;
+        }
+        Some(status)
     }
 
     /// Returns whether this node can answer commands, or why not.
@@ -187,29 +194,35 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         Some(session) => setup_of(session)?,
         None => Setup { engine: Numbered::<E>::ID, setup }.encode(),
     };
+
     cluster.check_membership(&**directory.disk(), next_command)?;
     let was_node =
         !Cluster::<L, N>::is_alone() && matches!(read_membership(&**directory.disk()), Ok(Some(_)));
     let status =
         Replica::new(&cluster.node, instance(), LogEnd::default(), next_command, Monotonic::default())
             .status();
-    let (mut link, opened, setup, waiting) =
-        (cluster.link()?, existing.clone(), own_setup.clone(), status.clone());
+
+    let mut link = cluster.link()?;
+    let opened = existing.clone();
+    let setup = own_setup.clone();
+    let waiting = status.clone();
     let begun = cluster.runtime.run(async move {
         let log = link.log.clone();
-        let begun = link
-            .search(|first| begin(&log, (opened.as_ref(), &setup), first, was_node), || Some(waiting.clone()))
-            .await;
+        let attempt = |first| begin(&log, opened.as_ref(), &setup, first, was_node);
+        let begun = link.search(attempt, || Some(waiting.clone())).await;
         begun.map(|begun| (link, begun))
     });
-    let (link, (is_first, first)) = begun.ok_or(ClusterOpenError::Closed)??;
-    let log_setup = match LogRecord::decode(&first).map_err(ClusterOpenError::Start)? {
+    let (mut link, Begun { is_first, oldest_record }) = begun.ok_or(ClusterOpenError::Closed)??;
+
+    let log_setup = match LogRecord::decode(&oldest_record).map_err(ClusterOpenError::Start)? {
         LogRecord::Start { setup, .. } if !setup.is_empty() => Some(setup),
         // The beginning of the log was trimmed, or that of the journal which began it.
         _ => None,
     };
-    if let Some(other) =
-        log_setup.filter(|other| existing.is_some() && !own_setup.is_empty() && **other != own_setup)
+    if let Some(other) = log_setup
+        && existing.is_some()
+        && !own_setup.is_empty()
+        && *other != own_setup
     {
         return Err(ClusterOpenError::OtherSession(describe_setup(other)));
     }
@@ -217,14 +230,18 @@ pub(crate) fn open<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         Some(session) => session,
         None => create::<E>(directory, log_setup.unwrap_or(&own_setup), settings)?,
     };
-    let (log, opened, mut link) = (link.log.clone(), session.clone(), link);
+
+    let log = link.log.clone();
+    let opened = session.clone();
     let instance = status.instance;
     let found = cluster.runtime.run(async move {
-        link.search(|_| find(&log, &opened), || Some(status.clone())).await.map(|end| (link, end))
+        let found = link.search(|_| find(&log, &opened), || Some(status.clone())).await;
+        found.map(|end| (link, end))
     });
     let (link, end) = found.ok_or(ClusterOpenError::Closed)??;
+
     cluster.store_membership(&**directory.disk())?;
-    start_node(cluster, (session, instance, link), (end, is_first), waiting_max)
+    start_node(cluster, session, instance, link, end, is_first, waiting_max)
 }
 
 /// Creates a session with the setup of the log.
@@ -252,20 +269,25 @@ fn describe_setup(setup: &[u8]) -> Box<str> {
 /// processes have different ones.
 pub(crate) fn instance() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(now.as_micros()).unwrap_or_default() / 1_000 * 1_000 + strandline::random_seed() % 1_000
+    let micros = u64::try_from(now.as_micros()).unwrap_or_default();
+    micros / 1_000 * 1_000 + strandline::random_seed() % 1_000
 }
 
 /// Starts the thread and the task of a node.
 fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
     cluster: &Cluster<L, N>,
-    (session, instance, link): (Session<Numbered<E>>, u64, Link<L, N>),
-    (end, is_first): (LogEnd, bool),
+    session: Session<Numbered<E>>,
+    instance: u64,
+    link: Link<L, N>,
+    end: LogEnd,
+    is_first: bool,
     waiting_max: usize,
 ) -> Result<ReplicatedSession<E>, ClusterOpenError> {
     let suffix = format!("/{}/{:x}", cluster.node, strandline::random_seed());
     let clients = Arc::new(Clients::new(suffix, waiting_max, Arc::clone(&link.vitals)));
     let guard = session.attach_node();
     let executed = Arc::new(Notify::new());
+
     let (blocks, received) = mpsc::channel(BLOCKS_MAX);
     let executor =
         Executor { session: session.clone(), clients: Arc::clone(&clients), executed: Arc::clone(&executed) };
@@ -287,8 +309,9 @@ fn start_node<E: Engine + Send + 'static, L: SharedLog, N: Network>(
         driver.run(link, end, is_first).await;
         drop(running);
     });
+
     let runtime = Arc::clone(&cluster.runtime);
-    let shared = Shared {
+    let shared = RunningSession {
         session,
         _guard: guard,
         clients,

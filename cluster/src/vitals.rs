@@ -15,30 +15,37 @@ const USUAL_WAIT: Duration = Duration::from_secs(3);
 const REPEAT_AFTER: Duration = Duration::from_secs(10);
 
 /// The newest reports of a node.
-pub(crate) struct Vitals(Mutex<State>);
+pub(crate) struct Vitals(Mutex<Reports>);
 
-struct State {
+struct Reports {
     status: Option<Status>,
     health: Health,
     was_ready: Instant,
     full: Option<String>,
-    logged: (Condition, Box<str>, Instant),
+    logged: LoggedCondition,
+}
+
+/// The last message about the condition of the node.
+struct LoggedCondition {
+    condition: Condition,
+    reason: Box<str>,
+    at: Instant,
 }
 
 impl Vitals {
     pub(crate) fn new() -> Arc<Self> {
-        let (health, now) =
-            (Health::new(Condition::CatchingUp, "the node is starting; wait"), Instant::now());
-        Arc::new(Self(Mutex::new(State {
+        let health = Health::new(Condition::CatchingUp, "the node is starting; wait");
+        let now = Instant::now();
+        Arc::new(Self(Mutex::new(Reports {
             status: None,
             health,
             was_ready: now,
             full: None,
-            logged: (Condition::Ready, "".into(), now),
+            logged: LoggedCondition { condition: Condition::Ready, reason: "".into(), at: now },
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, Reports> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -48,7 +55,10 @@ impl Vitals {
 
     /// Returns the health. `stopped` is the reason if the node stopped.
     pub(crate) fn health(&self, stopped: Option<Arc<str>>) -> Health {
-        stopped.map_or_else(|| self.lock().health.clone(), |why| Health::new(Condition::Stopped, &why))
+        match stopped {
+            Some(why) => Health::new(Condition::Stopped, &why),
+            None => self.lock().health.clone(),
+        }
     }
 
     /// Returns the reason for a request that has waited too long.
@@ -77,28 +87,33 @@ impl Vitals {
 
     /// Takes the newest reports, and logs the changes.
     pub(crate) fn update(&self, status: Status, health: &Health) {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let mut state = self.lock();
+        let now = Instant::now();
         let Health { condition, reason, warning, missing, .. } = health;
         let before = std::mem::replace(&mut state.health, health.clone());
         state.status = Some(status);
         if *condition == Condition::Ready {
             state.was_ready = now;
         }
+
         let is_usual = matches!(condition, Condition::CatchingUp | Condition::NoLeader)
             && now < state.was_ready + USUAL_WAIT;
-        let (logged, logged_reason, at) = &state.logged;
-        let is_news =
-            !is_usual && (logged != condition || logged_reason != reason && now >= *at + REPEAT_AFTER);
+        let logged = &state.logged;
+        let is_reason_due = logged.reason != *reason && now >= logged.at + REPEAT_AFTER;
+        let is_news = !is_usual && (logged.condition != *condition || is_reason_due);
         if is_news {
-            state.logged = (*condition, reason.clone(), now);
+            state.logged = LoggedCondition { condition: *condition, reason: reason.clone(), at: now };
         }
         drop(state);
+
         match health.trouble() {
             Some(why) if is_news => tracing::warn!("the node is not ready ({}): {why}", condition.label()),
             None if is_news => tracing::info!("the node is ready"),
             _ => {}
         }
-        if let Some(warning) = warning.as_ref().filter(|_| *warning != before.warning) {
+        if *warning != before.warning
+            && let Some(warning) = warning
+        {
             tracing::warn!("{warning}");
         }
         for node in missing.iter().filter(|node| !before.missing.contains(node)) {

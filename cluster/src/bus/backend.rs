@@ -84,14 +84,16 @@ impl Backend for ReplicatedBus {
         if request.name.is_none() {
             return Backend::subscribe(self.local(), request).await;
         }
-        let reported = request.last_sequence.filter(|_| request.ack_mode == AckMode::OnReconnect);
+
+        let reported = if request.ack_mode == AckMode::OnReconnect { request.last_sequence } else { None };
         // When this node has the change, it also has all earlier acknowledgements.
         let subscriber = self.change(Change::Connect(request)).await?.ok_or(EventBusError::Closed)?;
+
         // The other nodes get the position only if the bus has accepted it.
         let status = self.local().subscription(subscriber.id());
         let status = status.filter(|status| status.gap.is_none_or(|gap| gap.reason != GapReason::PastEnd));
-        if let Some(sequence) =
-            reported.filter(|last| status.is_some_and(|status| status.acknowledged == *last))
+        if let Some(sequence) = reported
+            && status.is_some_and(|status| status.acknowledged == sequence)
         {
             // After a failure, the client reports its position again with its next connection.
             let _ = self.acknowledge(AckRequest { connection: subscriber.connection(), sequence }).await;
@@ -125,7 +127,8 @@ impl Backend for ReplicatedBus {
         // A node of an earlier release could apply a refused acknowledgement later, so it stays out of the
         // log.
         self.confirm(sequence).await?;
-        let (unknown, end) = (|| EventBusError::UnknownName { name: name.into() }, self.last().next());
+        let unknown = || EventBusError::UnknownName { name: name.into() };
+        let end = self.last().next();
         if sequence >= end {
             return Err(AcknowledgeError::PastEnd {
                 subscription: self.find(name).ok_or_else(unknown)?,
@@ -134,10 +137,9 @@ impl Backend for ReplicatedBus {
             }
             .into());
         }
-        match self
-            .change(Change::Force(SubscriptionChange::Acknowledged { name: name.into(), sequence }))
-            .await
-        {
+
+        let change = SubscriptionChange::Acknowledged { name: name.into(), sequence };
+        match self.change(Change::Force(change)).await {
             Err(EventBusError::UnknownName { .. }) => Err(unknown()),
             done => done.map(drop),
         }
@@ -148,7 +150,8 @@ impl Backend for ReplicatedBus {
     }
 
     async fn remove(&self, name: &str) -> Result<(), EventBusError> {
-        self.change(Change::Force(SubscriptionChange::Removed { name: name.into() })).await.map(drop)
+        let change = SubscriptionChange::Removed { name: name.into() };
+        self.change(Change::Force(change)).await.map(drop)
     }
 
     fn find(&self, name: &str) -> Option<SubscriptionId> {

@@ -50,10 +50,10 @@ const CHANGES_MAX: usize = 1_000;
 /// the bus over HTTP, pass it to [`Server::on`](strandline_http::Server::on).
 #[derive(Clone)]
 pub struct ReplicatedBus {
-    shared: Arc<Handle>,
+    shared: Arc<RunningBus>,
 }
 
-struct Handle {
+struct RunningBus {
     bus: EventBus,
     requests: mpsc::UnboundedSender<Request>,
     /// The length of all events that wait for the log.
@@ -72,13 +72,15 @@ struct Handle {
     _guard: Arc<NodeGuard<EventFraming>>,
 }
 
-impl Drop for Handle {
+impl Drop for RunningBus {
     /// Waits until the node no longer uses the bus, so that its directory can be opened again.
     fn drop(&mut self) {
         self.stop.set("it was closed");
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread.filter(can_wait) {
-            let _ = self.task.get_mut().map(|task| task.recv());
+            if let Ok(task) = self.task.get_mut() {
+                let _ = task.recv();
+            }
             let _ = thread.join();
         }
     }
@@ -155,8 +157,16 @@ impl ReplicatedBus {
         previous: Option<&EventTicket>,
     ) -> Result<EventTicket, AppendError> {
         self.admit(&[event])?;
-        let run = previous.and_then(|it| it.1.clone()).or_else(|| (!event.1.is_empty()).then(Arc::default));
-        let event = encode_in_batch(event, strandline::timestamp(), false);
+
+        let (_, tags) = event;
+        let run = match previous {
+            Some(EventTicket(_, Some(run))) => Some(Arc::clone(run)),
+            _ if tags.is_empty() => None,
+            _ => Some(Arc::default()),
+        };
+
+        let continues_batch = false;
+        let event = encode_in_batch(event, strandline::timestamp(), continues_batch);
         let receiver = self.submit(event.len(), run.clone(), |answer| Request::Publish(event, answer))?;
         Ok(EventTicket(receiver.shared(), run))
     }
@@ -217,21 +227,25 @@ impl ReplicatedBus {
         let submit = || {
             let encoded = encode_batch(events, strandline::timestamp())?;
             self.admit(events)?;
-            let (len, condition) = (encoded.iter().map(Bytes::len).sum(), condition.cloned().map(Box::new));
+            let len = encoded.iter().map(Bytes::len).sum();
+            let condition = condition.cloned().map(Box::new);
             self.submit(len, None, |answer| Request::Batch(encoded, condition, answer))
         };
-        let (receiver, count) = (submit(), events.len() as u64);
+        let receiver = submit();
+        let count = events.len() as u64;
+
         // The future must not keep the node open.
-        let (node, after) = (Arc::downgrade(&self.shared), condition.map(strandline::Condition::after));
+        let node = Arc::downgrade(&self.shared);
+        let after = condition.map(strandline::Condition::after);
         async move {
-            let first =
-                receiver?.await.map_err(|_| AppendError::Closed)?.map_err(|error| match node.upgrade() {
-                    Some(node) => error.proven(after, Backend::first(&node.bus)),
-                    None if matches!(error, BatchError::Append(AppendError::Conflict { .. })) => {
-                        AppendError::Closed.into()
-                    }
-                    None => error,
-                })?;
+            let outcome = receiver?.await.map_err(|_| AppendError::Closed)?;
+            let first = outcome.map_err(|error| match node.upgrade() {
+                Some(node) => error.proven(after, Backend::first(&node.bus)),
+                None if matches!(error, BatchError::Append(AppendError::Conflict { .. })) => {
+                    AppendError::Closed.into()
+                }
+                None => error,
+            })?;
             Ok(first..Seq::new(first.get() + count))
         }
     }
@@ -243,6 +257,7 @@ impl ReplicatedBus {
             return Err(AppendError::Draft(DraftError::PayloadTooLong { len, max: COMMAND_BYTES_MAX }));
         }
         self.shared.bus.events().check_tagged(events.iter().copied())?;
+
         match self.shared.vitals.refusal() {
             None => Ok(()),
             Some(Condition::DiskFull) => Err(AppendError::NoSpace),
@@ -257,7 +272,8 @@ impl ReplicatedBus {
         run: Option<Arc<Run>>,
         request: impl FnOnce(EventAnswer) -> Request,
     ) -> Result<Answered, AppendError> {
-        let (shared, (sender, receiver)) = (&self.shared, oneshot::channel());
+        let shared = &self.shared;
+        let (sender, receiver) = oneshot::channel();
         let pending = shared.waiting.fetch_add(len, Ordering::SeqCst);
         let answer = EventAnswer {
             sender: Some(sender),
@@ -331,7 +347,11 @@ impl ReplicatedBus {
     /// Returns the state of this node, for metrics. It is updated several times a second.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        self.shared.vitals.status().filter(|_| self.stopped().is_none())
+        let status = self.shared.vitals.status()?;
+        if self.stopped().is_some() {
+            return None;
+        }
+        Some(status)
     }
 
     /// Returns whether this node can store events, or why not.
@@ -361,6 +381,7 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         for name in bus.subscriptions().into_iter().filter_map(|status| status.name) {
             bus.handle_connected_elsewhere(&name);
         }
+
         let journal_end = bus.events().durable_end();
         self.check_membership(&**bus.disk(), journal_end)?;
         let mut replica = BusReplica::new(
@@ -373,7 +394,9 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         remember_events(&bus, &mut replica)?;
         let mut member = BusMember::new(replica);
         bus.with_core(|_, events| member.remember_features(events));
-        let (bus, began) = (self.start_bus(bus, member, guard)?, Instant::now());
+
+        let bus = self.start_bus(bus, member, guard)?;
+        let began = Instant::now();
         while bus.health().condition == Condition::CatchingUp && began.elapsed() < JOIN_WITHIN {
             thread::sleep(Duration::from_millis(5));
         }
@@ -386,12 +409,14 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
         member: BusMember,
         guard: Arc<NodeGuard<EventFraming>>,
     ) -> Result<ReplicatedBus, ClusterOpenError> {
-        let (stop, mut link) = (Arc::<Stop>::default(), self.link()?);
+        let stop = Arc::<Stop>::default();
+        let mut link = self.link()?;
         let (work, received) = mpsc::unbounded_channel();
         let (requests, incoming) = mpsc::unbounded_channel();
         let (signal, applied) = mpsc::unbounded_channel();
         let (end, recorded) = watch::channel(bus.events().durable_end());
         let vitals = Arc::clone(&link.vitals);
+
         let recorder = Recorder {
             bus: bus.clone(),
             stop: Arc::clone(&stop),
@@ -409,13 +434,17 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             applied,
             stop: Arc::clone(&stop),
         };
-        let joined = self.runtime.run(async move { node.join(&mut link).await.map(|()| (node, link)) });
+
+        let joined = self.runtime.run(async move {
+            node.join(&mut link).await?;
+            Ok((node, link))
+        });
         let was_node = bus.with_core(|core, _| core.log_place().is_some());
-        let (node, link) = joined
-            .ok_or(ClusterOpenError::Closed)?
-            .inspect_err(|error| self.note_refusal(&**bus.disk(), was_node, error))?;
+        let joined = joined.ok_or(ClusterOpenError::Closed)?;
+        let (node, link) = joined.inspect_err(|error| self.note_refusal(&**bus.disk(), was_node, error))?;
         self.store_membership(&**bus.disk())?;
         bus.ignore_history();
+
         let thread = thread::Builder::new().name("strandline-node".into());
         let thread = thread.spawn(move || recorder.run(received)).map_err(ClusterOpenError::Thread)?;
         let (running, task) = std::sync::mpsc::channel();
@@ -423,7 +452,8 @@ impl<L: SharedLog, N: Network> Cluster<L, N> {
             node.run(link).await;
             drop(running);
         });
-        let handle = Handle {
+
+        let handle = RunningBus {
             bus,
             requests,
             waiting: Arc::default(),

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::Stop;
-use super::own::Own;
+use super::own::LocalBus;
 use super::recorder::Work;
 use super::requests::{Request, Requests};
 use crate::error::ClusterOpenError;
@@ -48,8 +48,10 @@ impl Node {
             if self.requests.release(&mut self.member, &self.bus) {
                 continue;
             }
+
             link.read(Some(self.member.replica.log_end().position.next()));
-            let (mut incoming, mut handled) = (Vec::new(), Ok(()));
+            let mut incoming = Vec::new();
+            let mut handled = Ok(());
             tokio::select! {
                 event = link.next(self.member.unapplied() < WORK_MAX) => {
                     handled = self.handle(link.now(), event);
@@ -59,7 +61,10 @@ impl Node {
                 () = self.stop.changed.notified() => {}
                 () = sleep(TICK) => {}
             }
-            incoming.into_iter().for_each(|request| self.requests.take(request, &mut self.member));
+            for request in incoming {
+                self.requests.take(request, &mut self.member);
+            }
+
             let Err(error) = handled else { continue };
             let ReplicaError::Lost(_) = error else { return self.stop.fail(&error) };
             tracing::warn!("{error}; finding the position in the log again");
@@ -77,14 +82,16 @@ impl Node {
         while self.member.unapplied() > 0 {
             match self.applied.try_recv() {
                 Ok(()) => self.handle_applied(link.now()),
-                Err(_) => link
-                    .meanwhile(sleep(TICK), &mut || self.while_waiting())
-                    .await
-                    .ok_or(ClusterOpenError::Closed)?,
+                Err(_) => {
+                    let waited = link.meanwhile(sleep(TICK), &mut || self.while_waiting()).await;
+                    waited.ok_or(ClusterOpenError::Closed)?;
+                }
             }
         }
-        let (log, bus) = (&link.log.clone(), &self.bus.clone());
-        let find = |first| async move { Ok(join_bus(log, &Own(bus), first).await?) };
+
+        let log = &link.log.clone();
+        let bus = &self.bus.clone();
+        let find = |first| async move { Ok(join_bus(log, &LocalBus(bus), first).await?) };
         let joining = link.search(find, || self.while_waiting()).await?;
         bus.with_core(|core, events| match link.is_alone {
             true => self.member.run_alone(joining, core, events.durable_end()),
@@ -100,8 +107,13 @@ impl Node {
         }
         self.requests.cancel_abandoned(&mut self.member);
         self.requests.expire(Instant::now());
-        let position = Own(&self.bus).place().0.unwrap_or_default().position;
-        self.stop.get().is_none().then(|| Status { position, ..self.member.replica.status() })
+
+        let (place, _) = LocalBus(&self.bus).place();
+        let position = place.unwrap_or_default().position;
+        if self.stop.get().is_some() {
+            return None;
+        }
+        Some(Status { position, ..self.member.replica.status() })
     }
 
     fn handle_applied(&mut self, now: Monotonic) {
@@ -112,7 +124,7 @@ impl Node {
     }
 
     fn note_retained(&mut self) {
-        let retained = Own(&self.bus).retained();
+        let retained = LocalBus(&self.bus).retained();
         self.member.replica.handle_recorded(retained.start, retained.end);
     }
 
@@ -161,7 +173,7 @@ impl Node {
                         range.start,
                         range.end.previous()
                     );
-                    match recall(&Own(&self.bus), range) {
+                    match recall(&LocalBus(&self.bus), range) {
                         Ok(events) => self.member.replica.handle_recalled(link.now(), events),
                         Err(error) => return self.stop.fail(&ClusterOpenError::from(error)),
                     }

@@ -8,16 +8,17 @@ use strandline::{ReadError, Seq};
 use strandline_core::cluster::{LogPlace, OwnBus, encode_in_batch};
 
 /// The bus of this node.
-pub(super) struct Own<'a>(pub(super) &'a EventBus);
+pub(super) struct LocalBus<'a>(pub(super) &'a EventBus);
 
-impl OwnBus for Own<'_> {
+impl OwnBus for LocalBus<'_> {
     fn retained(&self) -> Range<Seq> {
         self.0.events().first()..self.0.events().durable_end()
     }
 
     fn read(&self, range: Range<Seq>) -> impl Iterator<Item = Result<(Seq, Bytes), ReadError>> {
         // A copy of the view keeps the boundaries of batches that are trimmed while the events are read.
-        let (view, mut batch_end) = (self.0.events().view(), Seq::ZERO);
+        let view = self.0.events().view();
+        let mut batch_end = Seq::ZERO;
         self.0.events().events(range).surviving().map(move |event| {
             let event = event?;
             let next = event.seq().next();
@@ -25,12 +26,14 @@ impl OwnBus for Own<'_> {
                 batch_end = view.batch_end(next);
             }
             let draft = (event.as_event().into(), event.stored_tags());
-            Ok((event.seq(), encode_in_batch(draft, event.timestamp(), next < batch_end)))
+            let continues_batch = next < batch_end;
+            Ok((event.seq(), encode_in_batch(draft, event.timestamp(), continues_batch)))
         })
     }
 
     fn left_at(&self) -> Option<Seq> {
-        strandline::tools::read_membership(&**self.0.disk()).ok()??.left_at
+        let membership = strandline::tools::read_membership(&**self.0.disk()).ok()?;
+        membership?.left_at
     }
 
     fn first_lost(&self, range: Range<Seq>) -> Option<Range<Seq>> {

@@ -9,7 +9,7 @@ use strandline_core::cluster::{ChangeRefused, EventBlock, ReadBlock, batches, co
 use tokio::sync::{mpsc, watch};
 
 use super::Stop;
-use super::own::Own;
+use super::own::LocalBus;
 use super::requests::{Change, ChangeRequest, Confirmation};
 use crate::error::ClusterOpenError;
 use crate::vitals::Vitals;
@@ -40,14 +40,14 @@ pub(super) struct Recorder {
 }
 
 /// The reason why events were not recorded.
-enum Failure {
+enum RecordFailure {
     /// There was no space. The events can be recorded later.
     Full(AppendError),
     /// The node cannot continue.
     Stopped(String),
 }
 
-impl From<AppendError> for Failure {
+impl From<AppendError> for RecordFailure {
     fn from(error: AppendError) -> Self {
         match error {
             AppendError::NoSpace
@@ -93,38 +93,42 @@ impl Recorder {
         let applied = applied.map_err(|error| {
             format!("a change in the log is invalid: {error}; use the newest version on all nodes")
         })?;
+
         // All earlier records are durable, so the readers need no write of this one.
         for reader in readers {
             let _ = reader.send(());
         }
+
         if applied.must_record {
             self.with_space(|| {
                 self.bus.record_changes().map_err(|error| match error {
-                    EventBusError::NoSpace => Failure::Full(AppendError::NoSpace),
-                    error => Failure::Stopped(error.to_string()),
+                    EventBusError::NoSpace => RecordFailure::Full(AppendError::NoSpace),
+                    error => RecordFailure::Stopped(error.to_string()),
                 })
             })?;
         }
+
         for (request, result) in changes.into_iter().zip(applied.results) {
             let Some(ChangeRequest { change, answer }) = request else { continue };
-            // The client may be gone. Then its connection ends at once.
-            let _ = answer.send(match (change, result) {
+            let outcome = match (change, result) {
                 (Change::Connect(request), Ok(())) => self.bus.subscribe(request).map(Some),
                 (_, Ok(())) => Ok(None),
                 (_, Err(ChangeRefused::UnknownName(name))) => Err(EventBusError::UnknownName { name }),
                 (_, Err(ChangeRefused::Subscribe(error))) => Err(error.into()),
                 (_, Err(ChangeRefused::Acknowledge(error))) => Err(error.into()),
-            });
+            };
+            // The client may be gone. Then its connection ends at once.
+            let _ = answer.send(outcome);
         }
         self.with_space(|| self.record(&read.block))
     }
 
     /// Repeats a write until the disk has space for it.
-    fn with_space(&self, write: impl Fn() -> Result<(), Failure>) -> Result<(), String> {
+    fn with_space(&self, write: impl Fn() -> Result<(), RecordFailure>) -> Result<(), String> {
         while let Err(failure) = write() {
             match failure {
-                Failure::Stopped(why) => return Err(why),
-                Failure::Full(why) => self.vitals.set_full(Some(why.to_string())),
+                RecordFailure::Stopped(why) => return Err(why),
+                RecordFailure::Full(why) => self.vitals.set_full(Some(why.to_string())),
             }
             if let Some(why) = self.stop.get() {
                 return Err(why.to_string());
@@ -136,19 +140,25 @@ impl Recorder {
     }
 
     /// Records the events that the journal does not have yet, and compares the others.
-    fn record(&self, block: &EventBlock) -> Result<(), Failure> {
-        let new = compare(&Own(&self.bus), block)
-            .map_err(|error| Failure::Stopped(ClusterOpenError::from(error).to_string()))?;
-        let (mut number, mut last, mut drafts) = (block.end().get() - new.len() as u64, None, Vec::new());
+    fn record(&self, block: &EventBlock) -> Result<(), RecordFailure> {
+        let new = compare(&LocalBus(&self.bus), block)
+            .map_err(|error| RecordFailure::Stopped(ClusterOpenError::from(error).to_string()))?;
+
+        let mut number = block.end().get() - new.len() as u64;
+        let mut last = None;
+        let mut drafts = Vec::new();
         for batch in batches(new) {
             drafts.clear();
             for event in batch {
-                drafts.push(decode_tagged(event).map_err(|error| Failure::Stopped(error.to_string()))?);
+                drafts.push(decode_tagged(event).map_err(|error| RecordFailure::Stopped(error.to_string()))?);
             }
             last = Some(self.append(Seq::new(number), &drafts, last)?);
             number += batch.len() as u64;
         }
-        last.map_or(Ok(()), |last| last.wait().map(drop))?;
+
+        if let Some(last) = last {
+            last.wait()?;
+        }
         Ok(())
     }
 

@@ -58,8 +58,10 @@ pub(super) struct Run {
 
 impl EventAnswer {
     fn send(&mut self, outcome: Result<Seq, BatchError>) {
-        // The publisher may be gone.
-        let _ = self.sender.take().map(|sender| sender.send(outcome));
+        if let Some(sender) = self.sender.take() {
+            // The publisher may be gone.
+            let _ = sender.send(outcome);
+        }
     }
 }
 
@@ -80,8 +82,15 @@ pub(super) struct Requests {
     pub(super) barriers: HashMap<Token, Vec<Confirmation>>,
     /// The readers that wait until the node has joined.
     held_readers: Vec<(Seq, Confirmation)>,
-    /// The last node that was logged as too old, with the features that it lacked.
-    older_node: Option<(Box<str>, Features)>,
+    /// The last node that was logged as too old.
+    older_node: Option<OlderNode>,
+}
+
+/// A node whose release lacks some features.
+#[derive(PartialEq)]
+struct OlderNode {
+    name: Box<str>,
+    lacks: Features,
 }
 
 impl Requests {
@@ -92,13 +101,17 @@ impl Requests {
                 if let Some(error) = run.and_then(|run| run.refusal.get()) {
                     return answer.send(Err(*error));
                 }
-                let token = member.publish(event, run.and_then(|run| run.first.get().copied()));
-                run.inspect(|run| _ = run.first.set(token));
+                let first_of_run = run.and_then(|run| run.first.get().copied());
+                let token = member.publish(event, first_of_run);
+                if let Some(run) = run {
+                    // Only the first event of the run sets this.
+                    let _ = run.first.set(token);
+                }
                 self.events.insert(token, answer);
             }
             Request::Batch(events, condition, answer) => {
-                self.events
-                    .insert(member.publish_batch(events, condition.map(|condition| *condition)), answer);
+                let token = member.publish_batch(events, condition.map(|condition| *condition));
+                self.events.insert(token, answer);
             }
             Request::Change(request) => self.held.push_back(*request),
             Request::Confirm(sequence, reader) => self.held_readers.push((sequence, reader)),
@@ -111,16 +124,19 @@ impl Requests {
         if is_empty || !member.is_joined() {
             return false;
         }
+
         for (sequence, reader) in self.held_readers.drain(..) {
             match member.confirm(sequence) {
                 Some(token) => self.barriers.entry(token).or_default().push(reader),
                 None => _ = reader.send(()),
             }
         }
+
         for mut request in self.held.drain(..) {
             match request.change.submit(member, bus) {
                 Ok(Some(token)) => _ = self.changes.insert(token, request),
-                done => _ = request.answer.send(done.map(|_| None)),
+                Ok(None) => _ = request.answer.send(Ok(None)),
+                Err(error) => _ = request.answer.send(Err(error)),
             }
         }
         true
@@ -129,11 +145,16 @@ impl Requests {
     /// Drops the changes whose clients are gone. They may have connected to another node since.
     pub(super) fn cancel_abandoned(&mut self, member: &mut BusMember) {
         self.held.retain(|request| !request.answer.is_closed());
-        self.changes.retain(|token, request| !(request.answer.is_closed() && member.cancel(*token)));
+        self.changes.retain(|token, request| {
+            let is_cancelled = request.answer.is_closed() && member.cancel(*token);
+            !is_cancelled
+        });
+
         self.held_readers.retain(|(_, reader)| !reader.is_closed());
         self.barriers.retain(|token, readers| {
             readers.retain(|reader| !reader.is_closed());
-            !(readers.is_empty() && member.cancel(*token))
+            let is_cancelled = readers.is_empty() && member.cancel(*token);
+            !is_cancelled
         });
     }
 
@@ -152,9 +173,9 @@ impl Requests {
                     true => ("events with tags", DraftError::TagsUnsupported.into()),
                     false => ("atomic batches and conditions", AppendError::Unsupported),
                 };
-                let older = (node, lacks);
+                let older = OlderNode { name: node, lacks };
                 if self.older_node.as_ref() != Some(&older) {
-                    let node = older.0.escape_debug();
+                    let node = older.name.escape_debug();
                     tracing::warn!(
                         "refusing {what}, because node `{node}` runs an older release; upgrade it"
                     );
@@ -164,7 +185,9 @@ impl Requests {
             }
         };
         if let Some(mut answer) = self.events.remove(&token) {
-            answer.run.iter().for_each(|run| _ = run.refusal.set(error));
+            if let Some(run) = &answer.run {
+                let _ = run.refusal.set(error);
+            }
             answer.send(Err(error));
         }
     }
@@ -173,7 +196,9 @@ impl Requests {
     /// them.
     pub(super) fn expire(&mut self, now: Instant) {
         let late = self.events.values_mut().filter(|answer| now >= answer.deadline);
-        late.for_each(|answer| answer.send(Err(AppendError::Unconfirmed.into())));
+        for answer in late {
+            answer.send(Err(AppendError::Unconfirmed.into()));
+        }
     }
 }
 
@@ -182,14 +207,17 @@ impl Change {
     fn submit(&mut self, member: &mut BusMember, bus: &EventBus) -> Result<Option<Token>, EventBusError> {
         let change = match self {
             Self::Force(change) => change.clone(),
-            Self::Acknowledge(ack) => match bus
-                .with_core(|core, _| core.check_acknowledgement(*ack).map(|name| name.map(Box::from)))?
-            {
-                Some(name) => SubscriptionChange::Acknowledged { name, sequence: ack.sequence },
-                None => return bus.acknowledge_nowait(*ack).map(|()| None),
-            },
+            Self::Acknowledge(ack) => {
+                let durable_name = bus
+                    .with_core(|core, _| core.check_acknowledgement(*ack).map(|name| name.map(Box::from)))?;
+                match durable_name {
+                    Some(name) => SubscriptionChange::Acknowledged { name, sequence: ack.sequence },
+                    None => return bus.acknowledge_nowait(*ack).map(|()| None),
+                }
+            }
             Self::Connect(request) => {
-                return Ok(Some(bus.with_core(|core, events| member.connect(request, core, events))?));
+                let token = bus.with_core(|core, events| member.connect(request, core, events))?;
+                return Ok(Some(token));
             }
         };
         Ok(Some(member.change(&change)))

@@ -60,13 +60,14 @@ impl Addresses {
         connected.map_err(|error| NatsError::Connect { servers: self.servers.join(",").into(), error })
     }
 
-    /// A server with `handshake_first` is silent until TLS begins. It looks like a distant one, so the usual
-    /// attempt continues beside the second.
+    /// A server with `handshake_first` is silent until TLS begins. So if the usual attempt takes long, a
+    /// second one begins with TLS. The usual attempt continues, because the server may only be far away.
     async fn connect_in_either_order(&self, options: ConnectOptions) -> Result<Client, ConnectError> {
         let mut usual = pin!(options.clone().connect(&self.servers));
         if let Ok(outcome) = timeout(TLS_FIRST_AFTER, &mut usual).await {
             return outcome;
         }
+
         let tls_first = Box::pin(options.tls_first().connect(&self.servers));
         let outcomes = match select(usual, tls_first).await {
             Either::Left((Ok(client), _)) | Either::Right((Ok(client), _)) => return Ok(client),
@@ -105,12 +106,16 @@ fn split(text: &str) -> Option<(String, Option<Login>)> {
         None if secret.is_empty() => None,
         None => Some(Login::Token(decode(secret)?)),
     };
+
     let address: ServerAddr = format!("{scheme}://{place}").parse().ok()?;
     let mut server = format!("{}://{}:{}", address.scheme(), host(&address), address.port());
     if address.is_websocket() {
         server.push_str(address.clone().into_inner().path());
     }
-    (!address.host().is_empty()).then_some((server, login))
+    if address.host().is_empty() {
+        return None;
+    }
+    Some((server, login))
 }
 
 /// Replaces each `%XX` by its byte.
@@ -118,7 +123,11 @@ fn decode(text: &str) -> Option<String> {
     let mut parts = text.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {
-        let (digits, rest) = part.split_at_checked(2).filter(|_| !part.starts_with('+'))?;
+        // `from_str_radix` would accept a sign.
+        if part.starts_with('+') {
+            return None;
+        }
+        let (digits, rest) = part.split_at_checked(2)?;
         bytes.push(u8::from_str_radix(digits, 16).ok()?);
         bytes.extend(rest.bytes());
     }

@@ -84,11 +84,13 @@ impl StreamApi {
                 "the name of the stream or cluster is invalid; use 1 to 255 bytes without spaces, dots, slashes, `*` and `>`",
             ));
         }
+
         let client = addresses.connect(options).await?;
         let server = client.server_info();
         let mut context = jetstream::new(client);
         context.set_timeout(TIMEOUT);
         let api = Self { context, name: name.into() };
+
         // A server without JetStream can still forward requests to others.
         if !server.jetstream
             && server.cluster.is_none()
@@ -159,14 +161,17 @@ impl StreamApi {
     /// Reads answers until one is from the leader. Another server can answer first, with its own state.
     async fn ask_leader(&self) -> Result<Info, ApiError> {
         let client = self.client();
-        let (inbox, subject) = (client.new_inbox(), format!("$JS.API.STREAM.INFO.{}", self.name));
+        let inbox = client.new_inbox();
+        let subject = format!("$JS.API.STREAM.INFO.{}", self.name);
         let mut answers = client.subscribe(inbox.clone()).await.map_err(|_| ApiError::Disconnected)?;
         loop {
             let sent = client.publish_with_reply(subject.clone(), inbox.clone(), Bytes::new()).await;
             sent.map_err(|_| ApiError::Disconnected)?;
+
             let deadline = Instant::now() + REPEAT;
             while let Ok(answer) = timeout_at(deadline, answers.next()).await {
-                let error = match serde_json::from_slice(&answer.ok_or(ApiError::Disconnected)?.payload) {
+                let answer = answer.ok_or(ApiError::Disconnected)?;
+                let error = match serde_json::from_slice(&answer.payload) {
                     Ok(Response::Ok(info)) if is_from_leader(&info) => return Ok(info),
                     Ok(Response::Err { error }) => error,
                     _ => continue,
@@ -205,14 +210,17 @@ pub(super) fn is_running(peer: &PeerInfo) -> bool {
 
 fn is_from_leader(info: &Info) -> bool {
     let others = followers(info);
-    let Some(cluster) = info.cluster.as_ref().filter(|_| !others.is_empty()) else {
+    let cluster = match &info.cluster {
+        Some(cluster) if !others.is_empty() => cluster,
         // A server that has not joined the others yet calls itself the leader.
-        return info.config.num_replicas <= 1;
+        _ => return info.config.num_replicas <= 1,
     };
+
     let leads = cluster.leader.as_ref().is_some_and(|leader| others.iter().all(|peer| peer.name != *leader));
     // Older servers, which a relay accepts, report neither of these members.
     let has_begun = cluster.leader_since.is_some() || cluster.traffic_account.is_none();
     // A leader that is cut off answers for some more seconds, while the others elect a new one.
-    let has_quorum = 2 * (1 + others.iter().filter(|peer| is_running(peer)).count()) > 1 + others.len();
+    let running = 1 + others.iter().filter(|peer| is_running(peer)).count();
+    let has_quorum = 2 * running > 1 + others.len();
     leads && has_begun && has_quorum
 }

@@ -29,6 +29,7 @@ pub(super) fn check_stream(found: &stream::Config, expected: &stream::Config) ->
     if found.sealed {
         return unusable("it is sealed; delete it, and restart one node");
     }
+
     let checks = [
         (
             found.discard != expected.discard && found.discard == DiscardPolicy::Old,
@@ -51,8 +52,12 @@ pub(super) fn check_stream(found: &stream::Config, expected: &stream::Config) ->
             "--allow-batch",
         ),
     ];
-    let failed = checks.into_iter().find(|(is_wrong, ..)| *is_wrong);
-    failed.map_or(Ok(()), |(_, problem, flag)| Err(wrong(found, problem, flag)))
+    for (is_wrong, problem, flag) in checks {
+        if is_wrong {
+            return Err(wrong(found, problem, flag));
+        }
+    }
+    Ok(())
 }
 
 /// Checks the settings that prevent a start, but with which a running node continues.
@@ -82,6 +87,7 @@ pub(super) fn warnings(info: &stream::Info) -> Vec<String> {
         })
         .collect();
     warnings.sort();
+
     if followers(info).len() + 1 < info.config.num_replicas {
         warnings.push(format!("stream {name}: it has fewer servers than replicas; add a NATS server"));
     }
@@ -105,8 +111,8 @@ pub(super) const fn is_nearly_full(bytes: u64, limit: u64) -> bool {
 
 /// Returns the remedy for a full stream.
 pub(super) fn make_room(name: &str) -> String {
-    let (trim, edit) =
-        (command("strandline cluster trim", name, ""), command("nats stream edit", name, "--max-bytes SIZE"));
+    let trim = command("strandline cluster trim", name, "");
+    let edit = command("nats stream edit", name, "--max-bytes SIZE");
     format!("run `{trim}`, if needed with a lower `--keep`, or raise the limit with `{edit}`")
 }
 
@@ -120,10 +126,12 @@ pub(super) fn command(start: &str, name: &str, flags: &str) -> String {
 /// Describes a stream that has lost all its records, so that no node can find its position.
 pub(super) fn purged(info: &stream::Info) -> Option<String> {
     let name = &info.config.name;
-    (info.state.messages == 0 && info.state.last_sequence > 0).then(|| {
-        let remove = command("nats stream rm", name, "");
-        format!("stream {name}: it was purged completely; delete it with `{remove}`, {RECREATE}")
-    })
+    let is_purged = info.state.messages == 0 && info.state.last_sequence > 0;
+    if !is_purged {
+        return None;
+    }
+    let remove = command("nats stream rm", name, "");
+    Some(format!("stream {name}: it was purged completely; delete it with `{remove}`, {RECREATE}"))
 }
 
 fn wrong(found: &stream::Config, problem: &str, flag: &str) -> NatsError {

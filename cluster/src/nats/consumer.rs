@@ -40,11 +40,20 @@ pub(super) struct Consumer {
     pulls: u64,
     /// The most records of one pull. The servers can have a limit, `max_request_batch`.
     records_max: usize,
-    /// The records and the bytes that the open pull can still bring.
-    remaining: (usize, usize),
+    remaining: PullBudget,
     /// The number of records that have arrived.
     pub(super) received: u64,
     deadline: Instant,
+}
+
+/// The records and the bytes that the open pull can still bring.
+struct PullBudget {
+    records: usize,
+    bytes: usize,
+}
+
+impl PullBudget {
+    const SPENT: Self = Self { records: 0, bytes: 0 };
 }
 
 impl Consumer {
@@ -52,6 +61,7 @@ impl Consumer {
         // Without a leader, each attempt could leave a consumer behind.
         let limit = api.info().await?.config.consumer_limits.unwrap_or_default().inactive_threshold;
         let expires = if limit.is_zero() { CONSUMER_EXPIRES } else { limit.min(CONSUMER_EXPIRES) };
+
         let client = api.client();
         let inbox = client.new_inbox();
         let subscribed =
@@ -65,10 +75,11 @@ impl Consumer {
             inbox,
             pulls: 0,
             records_max: PULL_RECORDS_MAX,
-            remaining: (0, 0),
+            remaining: PullBudget::SPENT,
             received: 0,
             deadline: Instant::now(),
         };
+
         let config = json!({
             "name": consumer.name,
             "deliver_policy": "by_start_sequence",
@@ -81,9 +92,8 @@ impl Consumer {
         let body = json!({ "stream_name": &*api.name, "config": config });
         match api.request(consumer.subject("CREATE"), &body).await {
             Ok(created) => {
-                if let Some(Ok(limit @ 1..PULL_RECORDS_MAX)) =
-                    created["config"]["max_batch"].as_u64().map(usize::try_from)
-                {
+                let max_batch = created["config"]["max_batch"].as_u64().map(usize::try_from);
+                if let Some(Ok(limit @ 1..PULL_RECORDS_MAX)) = max_batch {
                     consumer.records_max = limit;
                 }
                 Ok(consumer)
@@ -97,7 +107,7 @@ impl Consumer {
     /// Waits for the next record. Dropping the future loses none. After an error, the consumer is useless.
     pub(super) async fn next(&mut self) -> Result<(Seq, Bytes), ApiError> {
         loop {
-            if self.remaining.0 == 0 || self.remaining.1 == 0 {
+            if self.remaining.records == 0 || self.remaining.bytes == 0 {
                 self.pull().await?;
             }
             let message = timeout_at(self.deadline, self.messages.next()).await;
@@ -107,8 +117,10 @@ impl Consumer {
                 self.handle_status(status, &message)?;
                 continue;
             }
+
             self.received += 1;
-            self.remaining = (self.remaining.0 - 1, self.remaining.1.saturating_sub(message.length));
+            self.remaining.records -= 1;
+            self.remaining.bytes = self.remaining.bytes.saturating_sub(message.length);
             let message = jetstream::Message { message, context: self.api.context.clone() };
             let position = message.info().map_err(|_| ApiError::Invalid)?.stream_sequence;
             return Ok((Seq::new(position), message.message.payload));
@@ -122,12 +134,14 @@ impl Consumer {
             "expires": PULL_EXPIRES.as_nanos(),
             "idle_heartbeat": HEARTBEAT.as_nanos(),
         });
-        let (client, reply) = (self.api.client(), format!("{}.{}", self.inbox, self.pulls + 1));
+        let client = self.api.client();
+        let reply = format!("{}.{}", self.inbox, self.pulls + 1);
         let subject = format!("$JS.API.{}", self.subject("MSG.NEXT"));
         let sent = client.publish_with_reply(subject, reply, body.to_string().into());
         self.api.in_time(async { sent.await.map_err(|_| ApiError::Disconnected) }).await?;
+
         self.pulls += 1;
-        self.remaining = (self.records_max, PULL_BYTES_MAX);
+        self.remaining = PullBudget { records: self.records_max, bytes: PULL_BYTES_MAX };
         self.deadline = Instant::now() + HEARTBEAT_TIMEOUT;
         Ok(())
     }
@@ -136,6 +150,7 @@ impl Consumer {
         if !message.subject.ends_with(&format!(".{}", self.pulls)) {
             return Ok(());
         }
+
         let sent = message
             .headers
             .as_ref()
@@ -145,9 +160,9 @@ impl Consumer {
         match status {
             // If the newest record was lost on the way, only this number reveals it.
             StatusCode::IDLE_HEARTBEAT if sent.is_none_or(|sent| sent <= self.received) => {}
-            StatusCode::TIMEOUT => self.remaining = (0, 0),
-            StatusCode::REQUEST_TERMINATED if is_exhausted && self.remaining.1 < PULL_BYTES_MAX => {
-                self.remaining = (0, 0);
+            StatusCode::TIMEOUT => self.remaining = PullBudget::SPENT,
+            StatusCode::REQUEST_TERMINATED if is_exhausted && self.remaining.bytes < PULL_BYTES_MAX => {
+                self.remaining = PullBudget::SPENT;
             }
             _ if ["Server Shutdown", "Leadership Change", "Consumer Deleted"].contains(&words) => {
                 return Err(ApiError::ConsumerLost);
@@ -165,7 +180,8 @@ impl Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        let (api, subject) = (self.api.clone(), self.subject("DELETE"));
+        let api = self.api.clone();
+        let subject = self.subject("DELETE");
         // If the runtime ends first, the consumer expires. It does not expire while its server is down.
         self.runtime.spawn(async move {
             for _ in 0..DELETE_ATTEMPTS {

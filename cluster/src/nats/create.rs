@@ -21,8 +21,8 @@ const GUESSED_BYTES: i64 = 1 << 40;
 pub(super) async fn retry<T, F: Future<Output = Result<T, ApiError>>>(
     request: impl Fn() -> F,
 ) -> Result<T, ApiError> {
-    let (deadline, mut log_at) =
-        (Instant::now() + ELECTION_TIMEOUT, Some(Instant::now() + super::TIMEOUT * 2));
+    let deadline = Instant::now() + ELECTION_TIMEOUT;
+    let mut log_at = Some(Instant::now() + super::TIMEOUT * 2);
     loop {
         match request().await {
             Err(error) if is_transient(&error) && Instant::now() < deadline => {
@@ -68,12 +68,13 @@ pub(super) async fn create_log(
 ) -> Result<Info, NatsError> {
     let free_bytes = free_bytes.and_then(|bytes| i64::try_from(bytes).ok());
     let smallest = i64::try_from(MESSAGE_MAX).unwrap_or(i64::MAX);
-    config.max_bytes =
-        wanted_bytes.unwrap_or(free_bytes.map_or(GUESSED_BYTES, |free| smallest.max(free / 2)));
+    let default_bytes = free_bytes.map_or(GUESSED_BYTES, |free| smallest.max(free / 2));
+    config.max_bytes = wanted_bytes.unwrap_or(default_bytes);
     if free_bytes.is_some_and(|free| config.max_bytes > free - free / 10) {
         // Another node may just have reserved the storage for the same stream.
         return find(api).await?.ok_or_else(|| too_large(api, &config));
     }
+
     let mut is_guess = wanted_bytes.is_none() && free_bytes.is_none();
     loop {
         match create(api, &config).await {
@@ -84,7 +85,8 @@ pub(super) async fn create_log(
             Err(error)
                 if lacks_storage(&error) && wanted_bytes.is_none() && config.max_bytes >= 4 * smallest =>
             {
-                (config.max_bytes, is_guess) = (config.max_bytes / 2, true);
+                config.max_bytes /= 2;
+                is_guess = true;
             }
             outcome => return outcome.map_err(|error| explain(api, &config, &error)),
         }
@@ -93,9 +95,11 @@ pub(super) async fn create_log(
 
 /// Lets a stream that another program has created accept several records at once.
 pub(super) async fn allow_batches(api: &StreamApi, found: Config) -> Result<(), NatsError> {
-    if found.allow_atomic_publish
-        || update(api, &Config { allow_atomic_publish: true, ..found }).await?.config.allow_atomic_publish
-    {
+    if found.allow_atomic_publish {
+        return Ok(());
+    }
+    let updated = update(api, &Config { allow_atomic_publish: true, ..found }).await?;
+    if updated.config.allow_atomic_publish {
         return Ok(());
     }
     Err(api.failed(&"the servers do not support atomic batches; update them"))

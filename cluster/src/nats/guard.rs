@@ -31,11 +31,11 @@ pub(super) struct Guard {
     expected: Config,
     /// `None` if the servers are not checked.
     monitors: Option<Monitors>,
-    known: Mutex<Known>,
+    known: Mutex<Observations>,
 }
 
 #[derive(Default)]
-struct Known {
+struct Observations {
     /// The newest report of each server. A bad one counts until the server stops or reports again.
     reports: BTreeMap<String, ServerReport>,
     /// The newest state that a leader has reported.
@@ -62,20 +62,24 @@ impl Guard {
 
     /// Checks each running server that stores the stream.
     pub(super) async fn check_start(&self, mut info: Info) -> Result<(), NatsError> {
-        let (started, mut waited) = (Instant::now(), Duration::ZERO);
+        let started = Instant::now();
+        let mut waited = Duration::ZERO;
         loop {
             self.ask_servers().await;
             self.check_servers(&info, &self.known())?;
+
             let is_unknown = |name| self.monitors.is_some() && !self.known().reports.contains_key(name);
             let may_run = followers(&info)
                 .iter()
                 .any(|peer| !peer.offline && peer.active.is_zero() && is_unknown(&peer.name));
             let checked = self.check_coverage(&info, &self.known());
+            let is_confirmed = checked.is_ok() && (!may_run || waited > FIRST_CONTACT);
             // A server that has just ended still counts as running for some seconds.
-            if waited > SILENCE_MAX || checked.is_ok() && (!may_run || waited > FIRST_CONTACT) {
+            if waited > SILENCE_MAX || is_confirmed {
                 self.known().info = Some(info);
                 return checked;
             }
+
             sleep(Duration::from_millis(250)).await;
             waited = started.elapsed();
             info = create::retry(|| self.api.info()).await.map_err(|error| self.api.failed(&error))?;
@@ -85,24 +89,27 @@ impl Guard {
     /// Repeats all checks, and updates the [refusal](Self::refusal).
     pub(super) async fn state(&self) -> Result<LogState, ApiError> {
         let (info, ()) = tokio::join!(self.api.info(), self.ask_servers());
-        self.leave_cut_off_server(!matches!(info, Err(ApiError::NoLeader))).await;
+        let is_answered = !matches!(info, Err(ApiError::NoLeader));
+        self.leave_cut_off_server(is_answered).await;
+
         let mut known = self.known();
         if let Ok(info) = &info {
             known.info = Some(info.clone());
         }
         // A server that restarts during an election is refused before it confirms a record.
-        let refusal = known.info.as_ref().and_then(|info| {
-            checks::check_stream(&info.config, &self.expected)
-                .and_then(|()| self.check_servers(info, &known))
-                .err()
-        });
-        known.refusal = refusal.map(|refusal| refusal.to_string());
+        let checked = match &known.info {
+            Some(info) => self.check_stream_and_servers(info, &known),
+            None => Ok(()),
+        };
+        known.refusal = checked.err().map(|refusal| refusal.to_string());
+
         let info = info?;
         if let Some((error, at)) = &known.refused_read
             && at.elapsed() < REFUSED_READ_AGE_MAX
         {
             return Err(error.clone());
         }
+
         let warnings = self.warnings(&info, &known);
         let mut state = LogState::new(Seq::new(info.state.last_sequence));
         state.refusal = known.refusal.as_deref().map(Into::into);
@@ -127,11 +134,16 @@ impl Guard {
         }
     }
 
-    /// A server that has lost its peers still answers pings, so the client would stay there.
+    /// Reconnects if the leader has not answered for [`MOVE_AFTER`]. A server that has lost its peers still
+    /// answers pings, so the client would not leave it by itself.
     async fn leave_cut_off_server(&self, is_answered: bool) {
         let is_due = {
             let since = &mut self.known().unanswered_since;
-            *since = (!is_answered).then(|| since.unwrap_or_else(Instant::now));
+            if is_answered {
+                *since = None;
+            } else if since.is_none() {
+                *since = Some(Instant::now());
+            }
             since.take_if(|since| since.elapsed() > MOVE_AFTER).is_some()
         };
         let client = self.api.client();
@@ -152,11 +164,18 @@ impl Guard {
         self.known().reports.extend(reports.into_iter().map(|report| (report.name.clone(), report)));
     }
 
-    fn check_servers(&self, info: &Info, known: &Known) -> Result<(), NatsError> {
+    fn check_stream_and_servers(&self, info: &Info, known: &Observations) -> Result<(), NatsError> {
+        checks::check_stream(&info.config, &self.expected)?;
+        self.check_servers(info, known)
+    }
+
+    fn check_servers(&self, info: &Info, known: &Observations) -> Result<(), NatsError> {
         for (name, runs) in self.servers(info) {
-            let report =
-                known.reports.get(&name).filter(|report| runs || report.received.elapsed() < SILENCE_MAX);
-            report.map_or(Ok(()), ServerReport::check)?;
+            if let Some(report) = known.reports.get(&name)
+                && (runs || report.received.elapsed() < SILENCE_MAX)
+            {
+                report.check()?;
+            }
         }
         match self.api.client().max_payload() {
             found @ ..MESSAGE_MAX => Err(NatsError::ShortMessages { found }),
@@ -165,7 +184,7 @@ impl Guard {
     }
 
     /// Checks that each running server has reported its settings.
-    fn check_coverage(&self, info: &Info, known: &Known) -> Result<(), NatsError> {
+    fn check_coverage(&self, info: &Info, known: &Observations) -> Result<(), NatsError> {
         let mut servers = self.servers(info);
         servers.retain(|name, runs| {
             *runs && known.reports.get(name).is_none_or(|report| report.received.elapsed() > REPORT_AGE_MAX)
@@ -180,7 +199,7 @@ impl Guard {
         })
     }
 
-    fn warnings(&self, info: &Info, known: &Known) -> Vec<String> {
+    fn warnings(&self, info: &Info, known: &Observations) -> Vec<String> {
         let mut warnings = checks::warnings(info);
         let checked =
             [checks::check_resilience(&info.config, &self.expected), self.check_coverage(info, known)];
@@ -209,7 +228,7 @@ impl Guard {
             .collect()
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, Observations> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -60,11 +60,13 @@ impl JetStreamLog {
     /// Publishes records, the first one with these headers. Several records are an atomic batch: the server
     /// stores all of them or none, and no others between them.
     async fn publish(&self, mut headers: HeaderMap, records: Vec<Bytes>) -> Result<(), AppendFailure> {
-        let (client, count) = (self.api.client(), records.len());
+        let client = self.api.client();
+        let count = records.len();
         // A server may still have a part of an earlier attempt, so each attempt needs its own name. The
         // last part of a new inbox is unique, and short enough for the server.
         let inbox = client.new_inbox();
         let batch = inbox.rsplit('.').next().unwrap_or(&inbox);
+
         for (record, number) in records.into_iter().zip(1..) {
             let subject = self.subject(checksum(&record));
             let mut headers = std::mem::take(&mut headers);
@@ -98,14 +100,17 @@ impl SharedLog for JetStreamLog {
         if let Some(refusal) = self.guard.refusal() {
             return Err(AppendFailure::Refused(refusal.into()));
         }
-        let headers = self.expect(after, after.number > Seq::ZERO);
+
+        let has_predecessor = after.number > Seq::ZERO;
+        let headers = self.expect(after, has_predecessor);
         let outcome = self.publish(headers, records.clone()).await;
-        if matches!(outcome, Err(AppendFailure::NotNext)) && after.number > Seq::ZERO {
+        if matches!(outcome, Err(AppendFailure::NotNext)) && has_predecessor {
             // A server can still count an append as in progress after it has confirmed it. And a purged
             // stream has no last message with a subject.
             let state = self.api.info().await.ok().map(|info| info.state);
             if let Some(state) = state.filter(|state| state.last_sequence == after.number.get()) {
-                return self.publish(self.expect(after, state.messages > 0), records).await;
+                let checks_subject = state.messages > 0;
+                return self.publish(self.expect(after, checks_subject), records).await;
             }
         }
         outcome

@@ -108,7 +108,8 @@ pub fn connect(
     settings: NatsSettings,
 ) -> Result<Cluster<JetStreamLog, NatsNetwork>, NatsError> {
     let runtime = Background::new().map_err(NatsError::Thread)?;
-    let (servers, name) = (servers.to_owned(), name.to_owned());
+    let servers = servers.to_owned();
+    let name = name.to_owned();
     let opened = runtime.run(async move { open(&servers, options, &name, &settings).await });
     let (log, network) = opened.ok_or(NatsError::Closed)??;
     Ok(Cluster { node: node.into(), log, network, runtime })
@@ -128,6 +129,7 @@ pub async fn open(
     let monitors = Monitors::new(&settings.monitors, &addresses.servers)?;
     let api = StreamApi::connect(&addresses, options, name).await?;
     let client = api.client();
+
     let config = stream::Config {
         name: name.to_owned(),
         subjects: vec![format!("{name}.log.*")],
@@ -142,20 +144,26 @@ pub async fn open(
         ..stream::Config::default()
     };
     let mut address = ClusterAddress::default();
-    (address.name, address.servers, address.monitors) =
-        (name.into(), addresses.servers, monitors.addresses(&client));
-    let guard = Guard::new(api.clone(), config.clone(), (!settings.skip_sync_check).then_some(monitors));
+    address.name = name.into();
+    address.servers = addresses.servers;
+    address.monitors = monitors.addresses(&client);
+
+    let monitors = if settings.skip_sync_check { None } else { Some(monitors) };
+    let guard = Guard::new(api.clone(), config.clone(), monitors);
     let info = match create::find(&api).await? {
         Some(info) => info,
         None => {
-            create::create_log(&api, config.clone(), settings.max_bytes, guard.free_bytes().await?).await?
+            let free_bytes = guard.free_bytes().await?;
+            create::create_log(&api, config.clone(), settings.max_bytes, free_bytes).await?
         }
     };
+
     checks::check_stream(&info.config, &stream::Config { allow_atomic_publish: false, ..config.clone() })?;
     checks::check_resilience(&info.config, &config)?;
     guard.check_start(info.clone()).await?;
     guard.warn_without_login();
     create::allow_batches(&api, info.config).await?;
+
     let network = NatsNetwork { client, subject: nodes_subject(name), address: Arc::new(address) };
     Ok((JetStreamLog::new(api, guard), network))
 }

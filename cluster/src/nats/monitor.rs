@@ -48,7 +48,8 @@ impl Monitors {
 
     /// Returns the reports of the servers that answer and have JetStream.
     pub(super) async fn ask(&self, client: &Client) -> Vec<ServerReport> {
-        get_all(&self.addresses(client), "/varz").await.iter().filter_map(ServerReport::read).collect()
+        let answers = get_all(&self.addresses(client), "/varz").await;
+        answers.iter().filter_map(ServerReport::read).collect()
     }
 }
 
@@ -91,7 +92,9 @@ impl ServerReport {
     pub(super) fn check(&self) -> Result<(), NatsError> {
         let server = format!("NATS server {}", self.name).into();
         let mut numbers = self.version.split('.').map_while(|number| number.parse::<u64>().ok());
-        if (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default()) < VERSION_MIN {
+        let major = numbers.next().unwrap_or_default();
+        let minor = numbers.next().unwrap_or_default();
+        if (major, minor) < VERSION_MIN {
             return Err(NatsError::Version { monitor: server, found: self.version.as_str().into() });
         }
         if !self.syncs {
@@ -108,7 +111,8 @@ impl ServerReport {
 pub(super) async fn get_all(monitors: &[String], path: &str) -> Vec<Value> {
     let requests: Vec<_> =
         monitors.iter().map(|monitor| timeout(MONITOR_TIMEOUT, get(monitor, path))).collect();
-    join_all(requests).await.into_iter().flatten().flatten().collect()
+    let in_time = join_all(requests).await.into_iter().filter_map(Result::ok);
+    in_time.flatten().collect()
 }
 
 async fn get(address: &str, path: &str) -> Option<Value> {
@@ -117,7 +121,8 @@ async fn get(address: &str, path: &str) -> Option<Value> {
     connection.write_all(request.as_bytes()).await.ok()?;
     let mut answer = String::new();
     connection.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await.ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    let (_head, body) = answer.split_once("\r\n\r\n")?;
+    serde_json::from_str(body).ok()
 }
 
 fn default_monitors(named: &[String], announced: &[String]) -> Vec<String> {

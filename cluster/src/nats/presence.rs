@@ -41,6 +41,7 @@ pub async fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, St
     let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, servers.connect(options)).await else {
         return ask_monitors(address).await;
     };
+
     let (nodes, ()) =
         listen(client.clone(), &address.name, async {}).await.map_err(|error| error.to_string())?;
     if nodes.is_empty() && client.server_info().auth_required {
@@ -51,7 +52,7 @@ pub async fn running_nodes(address: &ClusterAddress) -> Result<Vec<Box<str>>, St
 }
 
 /// Returns the newest report of each node, in the order of their names, and the result of `request`. The time
-/// counts from its answer, because a distant server has then got the subscription.
+/// for listening begins when `request` is answered. By then, even a distant server has the subscription.
 pub(super) async fn listen<T>(
     client: Client,
     name: &str,
@@ -59,7 +60,9 @@ pub(super) async fn listen<T>(
 ) -> Result<(Vec<NodeReport>, T), NatsError> {
     let mut messages = client.subscribe(nodes_subject(name)).await.map_err(|_| NatsError::Closed)?;
     let answer = request.await;
-    let (deadline, mut nodes) = (Instant::now() + WATCHED_FOR, BTreeMap::new());
+
+    let deadline = Instant::now() + WATCHED_FOR;
+    let mut nodes = BTreeMap::new();
     while Instant::now() < deadline
         && let Ok(Some(message)) = timeout_at(deadline, messages.next()).await
     {
@@ -74,6 +77,7 @@ pub(super) async fn listen<T>(
 async fn ask_monitors(address: &ClusterAddress) -> Result<Vec<Box<str>>, String> {
     let answers = monitor::get_all(&address.monitors, "/connz?subs=true&limit=65536").await;
     let lists: Vec<_> = answers.iter().filter_map(|answer| answer["connections"].as_array()).collect();
+
     let subject = Value::from(nodes_subject(&address.name));
     let is_node = |connection: &&Value| {
         connection["name"] != OBSERVER
@@ -83,6 +87,7 @@ async fn ask_monitors(address: &ClusterAddress) -> Result<Vec<Box<str>>, String>
         Some(name) => name.into(),
         None => format!("{}:{}", connection["ip"].as_str().unwrap_or_default(), connection["port"]).into(),
     };
+
     let nodes: BTreeSet<Box<str>> = lists.iter().copied().flatten().filter(is_node).map(name).collect();
     if nodes.is_empty() && lists.len() < address.monitors.len().max(1) {
         return Err("no server answers without credentials, and not all monitors answer".into());

@@ -62,7 +62,8 @@ impl LogReader for JetStreamReader {
                 if is_refusal {
                     self.guard.note_refused_read(error.clone());
                 }
-                if self.consumer.take().is_none() || is_refusal {
+                let had_consumer = self.consumer.take().is_some();
+                if !had_consumer || is_refusal {
                     tokio::time::sleep(RETRY).await;
                 }
                 Err(self.api.unavailable(&error))

@@ -79,7 +79,8 @@ impl Relay {
         first: Seq,
         history: Option<HistoryId>,
     ) -> Result<Self, NatsError> {
-        let api = StreamApi::connect(&Addresses::parse(servers)?, options, name).await?;
+        let addresses = Addresses::parse(servers)?;
+        let api = StreamApi::connect(&addresses, options, name).await?;
         let config = stream::Config {
             name: name.to_owned(),
             num_replicas: replicas,
@@ -93,6 +94,7 @@ impl Relay {
                 create::create(&api, &config).await.map_err(|error| create::explain(&api, &config, &error))?
             }
         };
+
         let subject = match &info.config.subjects[..] {
             [subject] if !subject.contains(['*', '>']) => subject.clone(),
             _ => {
@@ -105,6 +107,7 @@ impl Relay {
                 "stream {name}: it has the retention `interest` and no consumer, so it drops each event at once; add a consumer"
             );
         }
+
         let next = Seq::new(info.state.last_sequence).next();
         let history = info.config.metadata.get(HISTORY).and_then(|text| text.parse().ok());
         let origin = Seq::new(info.config.first_sequence.unwrap_or(0).max(1));
@@ -176,8 +179,10 @@ impl Relay {
             }
             message => message?,
         };
-        let is_found = message.sequence == number.get();
-        Ok(is_found.then_some(RelayedEvent { number, headers: message.headers, payload: message.payload }))
+        if message.sequence != number.get() {
+            return Ok(None);
+        }
+        Ok(Some(RelayedEvent { number, headers: message.headers, payload: message.payload }))
     }
 
     /// Copies events. Waits until the stream has all of them, also while it accepts none.
@@ -198,8 +203,8 @@ impl Relay {
 
     async fn copy_all(&mut self, events: &[RelayedEvent]) -> Result<(), NatsError> {
         let mut lacks_answer = false;
-        while let Some(rest) = events.iter().position(|event| event.number >= self.next) {
-            let rest = &events[rest..];
+        while let Some(start) = events.iter().position(|event| event.number >= self.next) {
+            let rest = &events[start..];
             let Err(error) = self.try_copy(rest).await else { break };
             if let Some(why) = explain_final(&error, self.next) {
                 return Err(self.api.failed(&why));
@@ -207,6 +212,7 @@ impl Relay {
             lacks_answer |= refusal(&error).is_none();
             tracing::warn!("event {} cannot be copied, trying again: {error}", self.next);
             tokio::time::sleep(RETRY).await;
+
             // The stream may have got some of the events without an answer, or from another relay.
             let info = match self.api.info().await {
                 Ok(info) => info,
@@ -218,6 +224,7 @@ impl Relay {
             if end < self.next {
                 return Err(other(end));
             }
+
             let copied = self.next..end;
             for event in rest.iter().filter(|event| copied.contains(&event.number)) {
                 match self.stored(event.number).await {

@@ -44,7 +44,8 @@ pub async fn inspect(servers: &str, options: ConnectOptions, name: &str) -> Resu
     let Observation { api, nodes, end, stream } = observe(servers, options, name).await?;
     let (servers, mut problems) = match &stream {
         Ok(info) => {
-            (1 + followers(info).iter().filter(|peer| checks::keeps_up(peer)).count(), checks::warnings(info))
+            let current_followers = followers(info).iter().filter(|peer| checks::keeps_up(peer)).count();
+            (1 + current_followers, checks::warnings(info))
         }
         Err(error) => (0, vec![api.failed(error).to_string()]),
     };
@@ -80,20 +81,16 @@ pub async fn trim(
     if view.nodes.is_empty() {
         return Err(api.failed(&"no node runs; start all nodes before you trim the log"));
     }
+
     let recorded = last_recorded(&api, &view).await.map_err(|error| api.failed(&error))?;
     // A node that starts needs the last record that it has recorded.
     let first = recorded.saturating_sub(keep.max(1)) + 1;
     if first <= view.stream.state.first_sequence.max(1) {
         return Ok((view, 0));
     }
-    let purged = api
-        .context
-        .get_stream_no_info(name)
-        .await
-        .map_err(|error| api.failed(&error))?
-        .purge()
-        .sequence(first)
-        .await;
+
+    let stream = api.context.get_stream_no_info(name).await.map_err(|error| api.failed(&error))?;
+    let purged = stream.purge().sequence(first).await;
     let failed =
         |error| api.failed(&format!("it cannot be trimmed: {error}; run `strandline cluster status`"));
     Ok((view, purged.map_err(failed)?.purged))
@@ -103,8 +100,8 @@ pub async fn trim(
 async fn last_recorded(api: &StreamApi, view: &ClusterView) -> Result<u64, ApiError> {
     let state = &view.stream.state;
     let mut found = state.first_sequence.saturating_sub(1);
-    let mut beyond =
-        view.nodes.iter().map(|node| node.position.get()).fold(state.last_sequence, u64::min) + 1;
+    let read_by_all = view.nodes.iter().map(|node| node.position.get()).fold(state.last_sequence, u64::min);
+    let mut beyond = read_by_all + 1;
     while found + 1 < beyond {
         let middle = found.midpoint(beyond);
         let end = end_at(api, middle).await?;
