@@ -234,7 +234,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
                 let detail = "the backend of this server has no tags or queries; implement `Backend::query_tagged`, or forward it to the bus";
                 Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
             };
-            let query = EventQuery { filter: by.as_filter().ok_or_else(not_implemented)?.clone(), ..query };
+            let filter = by.as_filter().ok_or_else(not_implemented)?.clone();
+            let query = EventQuery { filter, ..query };
             let read = self.query(query, (state, each, false), |(state, each, has_tags), found| {
                 // The page would have such an event without its attribute.
                 *has_tags |= matches!(found, Found::Event(event) if names_tags(event.payload));
@@ -365,7 +366,8 @@ impl Backend for EventBus {
     }
 
     async fn force_acknowledge(&self, name: &str, sequence: Seq) -> Result<(), EventBusError> {
-        let (bus, name) = (self.clone(), name.to_string());
+        let bus = self.clone();
+        let name = name.to_string();
         blocking(move || Self::force_acknowledge(&bus, &name, sequence)).await
     }
 
@@ -383,7 +385,8 @@ impl Backend for EventBus {
     }
 
     async fn remove(&self, name: &str) -> Result<(), EventBusError> {
-        let (bus, name) = (self.clone(), name.to_string());
+        let bus = self.clone();
+        let name = name.to_string();
         blocking(move || Self::remove(&bus, &name)).await
     }
 
@@ -435,7 +438,8 @@ impl Backend for EventBus {
     }
 
     fn older_ids(&self) -> Option<OlderIds> {
-        self.identities(event_identity).map(OlderIds::new)
+        let (identities, journal) = self.identities(event_identity)?;
+        Some(OlderIds::new(identities, journal))
     }
 
     fn store_reads(&self) -> Option<Arc<dyn StoreReads>> {
@@ -449,7 +453,10 @@ impl Backend for EventBus {
     ) -> Result<R, ReadError> {
         let mut events = self.events().events(..).surviving();
         blocking(move || {
-            events.try_for_each(|event| event.map(|it| each(&mut state, &it.as_event()))).map(|()| state)
+            for event in &mut events {
+                each(&mut state, &event?.as_event());
+            }
+            Ok(state)
         })
         .await
     }
@@ -462,7 +469,11 @@ impl Backend for EventBus {
     ) -> Result<R, ReadError> {
         let _permit = READS.acquire().await;
         let bus = self.clone();
-        blocking(move || Self::query(&bus, query, |found| each(&mut state, found)).map(|()| state)).await
+        blocking(move || {
+            Self::query(&bus, query, |found| each(&mut state, found))?;
+            Ok(state)
+        })
+        .await
     }
 
     async fn query_tagged<R: Send + 'static>(

@@ -42,7 +42,8 @@ pub(crate) struct Bodies {
 /// The memory of all requests, in units.
 #[derive(Debug)]
 struct Memory {
-    /// No request counts as more. Under a low limit, a batch of tiny events could otherwise never succeed.
+    /// The most units that one request is counted with. Without this cap, a batch of tiny events could never
+    /// succeed under a low limit.
     share_max: usize,
     free: AtomicUsize,
 }
@@ -69,13 +70,14 @@ impl Room {
     }
 
     pub(crate) fn shrink_to(&mut self, bytes: usize) {
-        if let less @ 1.. = self.units.saturating_sub(bytes.div_ceil(ROOM_BYTES)) {
+        let less = self.units.saturating_sub(bytes.div_ceil(ROOM_BYTES));
+        if less > 0 {
             self.units -= less;
             self.memory.free.fetch_add(less, Ordering::Relaxed);
         }
     }
 
-    /// Counts only an answer, until it is sent.
+    /// Shrinks the room to the size of an answer, and holds it until the answer is sent.
     pub(crate) fn keep(mut self, bytes: Vec<u8>) -> Bytes {
         self.shrink_to(bytes.capacity());
         Bytes::from_owner(CountedBody { bytes, room: self })
@@ -114,7 +116,8 @@ impl Bodies {
     /// Reads a whole body. Refuses it if it is too long or takes too long to arrive.
     pub(crate) async fn read(&self, headers: &HeaderMap, body: Body) -> Result<CountedBody, Problem> {
         let announced = headers.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
-        let mut collected = pin!(self.collect(body, self.check(announced.unwrap_or(self.bytes_max))?));
+        let expected = self.check(announced.unwrap_or(self.bytes_max))?;
+        let mut collected = pin!(self.collect(body, expected));
         // Most bodies arrive with their head, and need no timer.
         if let Some(body) = collected.as_mut().now_or_never() {
             return body;
@@ -136,7 +139,8 @@ impl Bodies {
     /// therefore blocks no other request.
     async fn collect(&self, mut body: Body, expected: usize) -> Result<CountedBody, Problem> {
         // Copy all frames. Each is a part of a larger read buffer, which would stay in memory as long as the frame.
-        let (mut bytes, mut room) = (Vec::new(), Room { memory: Arc::clone(&self.memory), units: 0 });
+        let mut bytes = Vec::new();
+        let mut room = Room { memory: Arc::clone(&self.memory), units: 0 };
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| Problem::bad(format!("the body is incomplete: {error}")))?;
             let Ok(data) = frame.into_data() else { continue };
@@ -160,7 +164,12 @@ impl Bodies {
         let bytes = u32::try_from(len).unwrap_or(u32::MAX).min(PARSED_BYTES_MAX);
         let turn = Arc::clone(&self.turns).acquire_many_owned(bytes).await;
         // The thread has the turn, because it continues if the request is cancelled.
-        blocking(move || (parse(), turn).0).await
+        blocking(move || {
+            let parsed = parse();
+            drop(turn);
+            parsed
+        })
+        .await
     }
 }
 

@@ -62,14 +62,16 @@ impl<'a> CloudEvent<'a> {
             members.text(attribute).filter(|text| !text.is_empty()).ok_or(Incomplete { attribute })
         };
         let id = required("id")?;
-        let (event_type, source) = (required("type")?, required("source")?);
+        let event_type = required("type")?;
+        let source = required("source")?;
         Ok(Some(Self { event_type, source, id, members }))
     }
 
     /// Reads an event from text. Returns `None` if the text is not a CloudEvent.
     #[must_use]
     pub fn read(text: &'a str) -> Option<Self> {
-        Self::from_members(Members::parse(text).ok()?).ok()?
+        let members = Members::parse(text).ok()?;
+        Self::from_members(members).ok()?
     }
 
     /// Returns the `id` attribute. Together with the source, it identifies the event.
@@ -217,7 +219,10 @@ impl<'a> Identity<'a> {
 
     fn from_required(found: Required<'a>) -> Option<Self> {
         let [version, id, source, event_type] = found.map(|text| text.filter(|text| !text.is_empty()));
-        (version? == SPEC_VERSION && event_type.is_some()).then_some(Self { source: source?, id: id? })
+        if version? != SPEC_VERSION || event_type.is_none() {
+            return None;
+        }
+        Some(Self { source: source?, id: id? })
     }
 }
 

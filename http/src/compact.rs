@@ -97,7 +97,8 @@ impl CompactDocument {
             let status = subscriptions.iter().find(|status| status.id == loss.subscription)?;
             Some(LossDescription { name: status.name.as_deref()?.to_string(), events: loss.events })
         });
-        let (dropped, retained) = (plan.events, plan.to.until(last.next()));
+        let dropped = plan.events;
+        let retained = plan.to.until(last.next());
         Self { dry_run, first: plan.to.get(), dropped, retained, losses: losses.collect() }
     }
 }

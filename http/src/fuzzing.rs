@@ -57,7 +57,9 @@ pub fn publish(
     mut visit: impl FnMut(Option<&str>, &OwnedDraft),
 ) -> Result<Option<Condition>, Problem> {
     let publication = parse(headers, Some(query), body)?;
-    publication.events.iter().for_each(|event| visit(event.id.as_deref(), &event.draft));
+    for event in &publication.events {
+        visit(event.id.as_deref(), &event.draft);
+    }
     Ok(publication.atomic.and_then(|atomic| atomic.condition))
 }
 
@@ -115,16 +117,14 @@ pub fn deliver(event: Event<'_>, tags: Tags<'_>) -> (Bytes, Vec<u8>) {
 
 /// Parses a stream that arrives in these pieces. Returns `None` if it is invalid.
 pub fn read_stream<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<SseMessage>> {
-    let (mut parser, mut messages) = (sse::Parser::default(), Vec::new());
+    let mut parser = sse::Parser::default();
+    let mut messages = Vec::new();
     for piece in pieces {
-        messages.extend(
-            parser
-                .feed(piece)
-                .ok()?
-                .into_iter()
-                .filter(|it| !it.event.is_empty())
-                .map(|it| (it.id, it.event, it.data)),
-        );
+        for message in parser.feed(piece).ok()? {
+            if !message.event.is_empty() {
+                messages.push((message.id, message.event, message.data));
+            }
+        }
     }
     Some(messages)
 }

@@ -132,9 +132,11 @@ impl Guard {
 fn check_origin(headers: &HeaderMap, host: &str) -> Result<(), Problem> {
     let is_foreign =
         headers.get_all("sec-fetch-site").iter().any(|site| site != "same-origin" && site != "none");
-    let is_own = |it: &&str| it.strip_prefix("http://").or(it.strip_prefix("https://")) == Some(host);
+    let is_own =
+        |origin: &&str| origin.strip_prefix("http://").or(origin.strip_prefix("https://")) == Some(host);
     let mut origins = headers.get_all(ORIGIN).iter().map(|origin| origin.to_str().unwrap_or_default());
-    // `same-origin` does not outweigh the two headers. A proxy that replaces `Host` also hides DNS rebinding.
+    // `Origin` must match `Host` even if the browser reports `same-origin`, because a proxy that replaces
+    // `Host` also hides DNS rebinding.
     let remedy = match origins.find(|origin| !is_own(origin)) {
         None if !is_foreign => return Ok(()),
         Some(origin) if !is_foreign => format!(
@@ -151,7 +153,8 @@ fn check_origin(headers: &HeaderMap, host: &str) -> Result<(), Problem> {
 /// Refuses a durable subscription unless a program has requested it. A browser also sends `GET` for links, images
 /// and prefetches, and `Sec-Fetch-Site` does not always show the page that has caused these.
 fn check_intent(request: &Request) -> Result<(), Problem> {
-    let (headers, Some(query)) = (request.headers(), request.uri().query()) else { return Ok(()) };
+    let Some(query) = request.uri().query() else { return Ok(()) };
+    let headers = request.headers();
     let is_unasked = ["sec-purpose", "purpose", "x-moz"].iter().any(|name| headers.contains_key(*name))
         || headers.get_all("sec-fetch-mode").iter().any(|mode| mode != "cors" && mode != "same-origin");
     let mut parameters = form_urlencoded::parse(query.as_bytes());

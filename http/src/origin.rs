@@ -39,6 +39,7 @@ impl FromStr for Origin {
         let consists_of = |text: &str, others: &str| {
             !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
         };
+
         let text = text.to_ascii_lowercase();
         check(!text.contains(['*', ',']), "each origin has to be named by itself, without a wildcard")?;
         check(text != "null" && !text.starts_with("file:"), "any page can have the origin of a local file")?;
@@ -46,16 +47,20 @@ impl FromStr for Origin {
         check(consists_of(scheme, "+-."), "the scheme is missing")?;
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         check(!rest.contains(['/', '?', '#', '@']), "an origin has no path, query or user")?;
-        let (host, port) = match rest.rsplit_once(':').filter(|_| !rest.ends_with(']')) {
-            Some((host, port)) => (host, Some(port.parse::<u16>())),
-            None => (rest, None),
+
+        let (host, port) = match rest.rsplit_once(':') {
+            // A colon inside brackets belongs to an IPv6 address.
+            Some((host, port)) if !rest.ends_with(']') => (host, Some(port.parse::<u16>())),
+            _ => (rest, None),
         };
         let port = port.transpose().map_err(|_| OriginError("the port is not a number up to 65535"))?;
-        let address = host.strip_prefix('[').and_then(|it| it.strip_suffix(']')?.parse::<Ipv6Addr>().ok());
+        let in_brackets = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let address = in_brackets.and_then(|text| text.parse::<Ipv6Addr>().ok());
         check(
             address.is_some() || consists_of(host, "-._"),
             "the host is not an address or a name in ASCII",
         )?;
+
         let host = address.map_or_else(|| host.to_string(), |address| format!("[{address}]"));
         Ok(Self(match (scheme, port) {
             (_, None) | ("http", Some(80)) | ("https", Some(443)) => format!("{scheme}://{host}"),
@@ -99,6 +104,7 @@ pub(crate) async fn share(
         }
         None => next.run(request).await,
     };
+
     let headers = response.headers_mut();
     headers.append(VARY, HeaderValue::from_static("Origin"));
     if let Some(origin) = origin {

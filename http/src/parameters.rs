@@ -104,7 +104,8 @@ fn not_empty<'a>(name: &str, value: &'a str) -> Result<&'a str, Problem> {
 /// with other text.
 fn check_text(query: &[u8]) -> Result<(), Problem> {
     let digit = |at: Option<&u8>| at.and_then(|digit| char::from(*digit).to_digit(16));
-    let (mut bytes, mut at) = (Vec::with_capacity(query.len()), 0);
+    let mut bytes = Vec::with_capacity(query.len());
+    let mut at = 0;
     while let Some(byte) = query.get(at) {
         let escaped = match (byte, digit(query.get(at + 1)), digit(query.get(at + 2))) {
             (b'%', Some(high), Some(low)) => u8::try_from(high * 16 + low).ok(),
@@ -145,15 +146,19 @@ fn domain(value: &str) -> Result<u8, Problem> {
 
 /// Parses a sequence number from the parameter or header `name`.
 pub(crate) fn sequence(name: &str, value: &str) -> Result<Seq, Problem> {
-    let digits = (!value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit())).then_some(value);
-    let number = digits.and_then(|digits| digits.parse().ok()).filter(|number| *number <= Seq::LAST.get());
-    number.map(Seq::new).ok_or_else(|| {
-        // The error repeats only the start of a long value.
-        let shown: String = value.chars().take(40).collect();
-        Problem::bad(format!(
-            "`{shown}` is not a sequence number for {name}; use the id of the last processed event, or 0 for all retained events"
-        ))
-    })
+    let is_digits = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
+    if is_digits
+        && let Ok(number) = value.parse::<u64>()
+        && number <= Seq::LAST.get()
+    {
+        return Ok(Seq::new(number));
+    }
+
+    // The error repeats only the start of a long value.
+    let shown: String = value.chars().take(40).collect();
+    Err(Problem::bad(format!(
+        "`{shown}` is not a sequence number for {name}; use the id of the last processed event, or 0 for all retained events"
+    )))
 }
 
 /// Returns the value of a header, or `None` if the header is missing. Refuses a header that is present twice,
@@ -162,10 +167,10 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
     // A request has few headers, so this is faster than parsing and hashing the name.
     let mut values =
         headers.iter().filter(|(own, _)| own.as_str().eq_ignore_ascii_case(name)).map(|(_, value)| value);
-    let (value, None) = (values.next(), values.next()) else {
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
         return Err(Problem::bad(format!("the header `{name}` is present twice; send it once")));
-    };
-    let Some(value) = value else { return Ok(None) };
+    }
     let text = value.to_str().map_err(|_| {
         Problem::bad(format!("the header `{name}` contains characters other than visible ASCII"))
     })?;

@@ -48,7 +48,8 @@ impl Problem {
         let mut detail = detail.into();
         if detail.len() > DETAIL_BYTES_MAX {
             let boundary = |from| (from..).find(|at| detail.is_char_boundary(*at)).unwrap_or(from);
-            let [head, tail] = [DETAIL_BYTES_MAX / 2, detail.len() - DETAIL_BYTES_MAX / 4].map(boundary);
+            let head = boundary(DETAIL_BYTES_MAX / 2);
+            let tail = boundary(detail.len() - DETAIL_BYTES_MAX / 4);
             detail = format!("{}...{}", &detail[..head], &detail[tail..]);
         }
         Self { status, detail }

@@ -56,8 +56,9 @@ impl Item {
         if domains.contains(&0) {
             return Err("0 is not a domain; use a number from 1 to 255".into());
         }
-        let filter = types.iter().fold(Filter::all(), |filter, it| filter.event_type(it));
-        let filter = sources.iter().fold(filter, |filter, it| filter.source(it));
+
+        let filter = types.iter().fold(Filter::all(), |filter, event_type| filter.event_type(event_type));
+        let filter = sources.iter().fold(filter, |filter, source| filter.source(source));
         item(domains.into_iter().fold(filter, Filter::domain), &tags)
     }
 }
@@ -84,6 +85,7 @@ pub(crate) fn from_json(
     if let Some(other) = others.iter().find(|other| parameters.has(other)) {
         return Err(bad(format!("cannot be combined with `{other}`; move its values into the items")));
     }
+
     let items: Vec<&RawValue> = serde_json::from_str(json)
         .map_err(|error| bad(format!("is not an array in JSON: {error}; send one such as {EXAMPLE}")))?;
     if items.len() > ITEMS_MAX {
@@ -92,8 +94,10 @@ pub(crate) fn from_json(
     let items = items.into_iter().enumerate().map(|(at, item)| {
         Item::parse(item).map_err(|why| bad(format!("is not valid in item {at}, counted from 0: {why}")))
     });
-    let query = items.collect::<Result<Vec<_>, _>>()?.into_iter().reduce(Query::or);
+    let items = items.collect::<Result<Vec<_>, _>>()?;
+    let query = items.into_iter().reduce(Query::or);
     let query = query.ok_or_else(|| bad("has no item; add one, or send [{}] for all events".into()))?;
+
     let len: usize = byte_serialize(to_json(&query).as_bytes()).map(str::len).sum();
     if len > ENCODED_BYTES_MAX {
         return Err(bad(format!(

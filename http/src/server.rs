@@ -148,7 +148,8 @@ impl<S: Backend> ServerState<S> {
             pace: Arc::new(Pace::new(threads, tokio::time::Instant::now())),
             shutdown: Arc::new(Shutdown::default()),
         };
-        let (bodies, shortage) = (Bodies::new(&settings), RecentShortage::default());
+        let bodies = Bodies::new(&settings);
+        let shortage = RecentShortage::default();
         let store = StoreService::new(backend.clone());
         Ok(Arc::new(Self { backend, published, streams, settings, bodies, shortage, store }))
     }
@@ -176,10 +177,11 @@ impl Server {
     /// # Errors
     /// Returns a [`ReadError`] if the events cannot be read.
     pub async fn on(backend: impl Backend, settings: ServerSettings) -> Result<Self, ReadError> {
-        let (stops, body_bytes_max) = (backend.clone(), settings.body_bytes_max);
+        let watched = backend.clone();
+        let body_bytes_max = settings.body_bytes_max;
         let shared = ServerState::new(backend, settings).await?;
         let streams = shared.streams.clone();
-        let stopped = Box::new(move || stops.stopped());
+        let stopped = Box::new(move || watched.stopped());
         let router = routes(Arc::clone(&shared));
         let direct = Arc::new(move |request: Request| {
             let state = State(Arc::clone(&shared));
@@ -266,7 +268,7 @@ fn guarded_publish<S: Backend>(
     }
     let (head, body) = request.into_parts();
     // The allocator is much faster for a small future.
-    let head = Box::new((head.headers, head.uri));
+    let head = Box::new(publish::RequestHead { headers: head.headers, uri: head.uri });
     Box::pin(async move {
         let response = publish::publish(&shared, head, body).await.unwrap_or_else(Problem::into_response);
         counted(&shared.streams.metrics, response)

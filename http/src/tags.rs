@@ -55,7 +55,8 @@ pub enum BadTags {
 /// # Errors
 /// Returns a [`DraftError`] if the tags are too many, or if one is empty, too long or has a control character.
 pub fn encode_tags(tags: &[impl AsRef<str>]) -> Result<String, DraftError> {
-    check(tags).map(|()| join(tags.iter().map(AsRef::as_ref)))
+    check(tags)?;
+    Ok(join(tags.iter().map(AsRef::as_ref)))
 }
 
 pub(crate) fn join<'a>(tags: impl Iterator<Item = &'a str>) -> String {
@@ -96,7 +97,8 @@ impl CloudEvent<'_> {
         }
         let decode = |(index, tag)| unescape(tag).ok_or(BadTags::Encoding { index });
         let tags = joined.split(' ').enumerate().map(decode).collect::<Result<Vec<_>, _>>()?;
-        check(&tags).map(|()| tags).map_err(BadTags::Invalid)
+        check(&tags).map_err(BadTags::Invalid)?;
+        Ok(tags)
     }
 }
 

@@ -38,16 +38,22 @@ struct Attempts {
 impl Abandoned {
     /// Notes a new attempt. If the previous one has no outcome, the caller has dropped its future.
     pub(super) fn begin(&mut self, client: &Client, node: usize) {
-        self.end(client, true);
+        let may_take_effect = true;
+        self.end(client, may_take_effect);
         self.open = Some(node);
     }
 
     /// Notes the outcome of the open attempt.
     pub(super) fn end(&mut self, client: &Client, may_take_effect: bool) {
-        let Some(node) = self.open.take().filter(|_| may_take_effect) else { return };
+        let Some(node) = self.open.take() else { return };
+        if !may_take_effect {
+            return;
+        }
+
         self.remove_settled();
         let attempts = self.by_node.entry(node).or_default();
         *attempts = Attempts { count: (attempts.count + 1).min(ATTEMPTS_MAX), settled: JoinSet::new() };
+
         let client = client.clone();
         attempts.settled.spawn(async move {
             sleep(PROBE_PAUSE).await;

@@ -6,6 +6,7 @@
 
 use axum::http::StatusCode;
 
+use super::publish::Confirmed;
 use super::route::{Failed, Route};
 use super::{Client, ClientError};
 
@@ -56,14 +57,16 @@ impl Batcher {
         {
             return Ok(self.confirm(numbers));
         }
+
         let before = self.begin(1);
         let failed = match self.client.publish_one(first.as_ref()).await {
-            Ok((number, known)) => {
+            Ok(Confirmed { answer: number, known }) => {
                 self.count_known(known, before);
                 return Ok(self.confirm(vec![number]));
             }
             Err(failed) => failed,
         };
+
         if !is_unanswered(&failed) {
             self.unanswered = before;
             // The server lacks this event, and stores no event of a batch without the earlier ones.
@@ -94,13 +97,15 @@ impl Batcher {
 
     /// Returns the number of events in the next batch, and its length.
     fn measure(&self, events: &[impl AsRef<str>]) -> (usize, usize) {
-        let (mut count, mut bytes) = (0, 1);
+        let mut count = 0;
+        let mut bytes = 1;
         for event in events.iter().map(AsRef::as_ref) {
             // The server stores white space around a single event, but not around an element of a batch.
             if event.trim_ascii().len() < event.len() || bytes + event.len() >= self.bytes_max {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + event.len() + 1);
+            count += 1;
+            bytes += event.len() + 1;
         }
         (count, bytes)
     }
@@ -109,12 +114,13 @@ impl Batcher {
         let before = self.begin(events.len());
         let mut route = Route::new(&self.client);
         let failed = match self.client.publish_batch_once(&mut route, events).await {
-            Ok((numbers, known)) => {
+            Ok(Confirmed { answer: numbers, known }) => {
                 self.count_known(known, before);
                 return Some(numbers);
             }
             Err(failed) => failed,
         };
+
         let status = failed.last.status();
         if !is_unanswered(&failed) {
             self.unanswered = before;
@@ -122,6 +128,7 @@ impl Batcher {
                 self.refused = self.refused.max(events.len());
             }
         }
+
         self.bytes_max = bytes / 2;
         if status == Some(StatusCode::PAYLOAD_TOO_LARGE) {
             self.ceiling = self.bytes_max;

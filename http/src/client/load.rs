@@ -71,7 +71,7 @@ impl Unchanged {
 }
 
 /// The newest events of a range.
-struct Page {
+struct NewestPage {
     events: Vec<(u64, String)>,
     has_older: bool,
     last_seen: u64,
@@ -92,7 +92,9 @@ impl Client {
         // The first page fixes the end. A node that is behind waits for the events before it answers the others.
         let mut page = self.newest_page(query, since.after, None, since.history).await?;
         let now = Unchanged { query: since.query.clone(), after: page.last_seen, history: page.history };
-        let (mut newest_first, mut before) = (Vec::new(), u64::MAX);
+
+        let mut newest_first = Vec::new();
+        let mut before = u64::MAX;
         while page.has_older {
             let oldest = page.events.first().map(|(number, _)| *number).filter(|number| *number < before);
             before = oldest.ok_or_else(|| ClientError::Answer("a page links to itself".into()))?;
@@ -109,7 +111,7 @@ impl Client {
         after: u64,
         before: Option<u64>,
         followed: Option<HistoryId>,
-    ) -> Result<Page, ClientError> {
+    ) -> Result<NewestPage, ClientError> {
         let path = &{
             let mut parameters = form_urlencoded::Serializer::new(String::new());
             parameters.extend_pairs(before.map(|before| ("before", before.to_string())));
@@ -119,6 +121,7 @@ impl Client {
         let attempt =
             |node| self.long_answer(node, self.request_in(node, followed, path).header(ACCEPT, BATCH));
         let answer = self.at_any_node(attempt).await.map_err(|failed| failed.last)?;
+
         let headers = answer.headers();
         let mut events = Vec::new();
         for received in parse_page(answer.body())? {
@@ -128,19 +131,14 @@ impl Client {
                 Received::AwaitingAck { .. } => {}
             }
         }
+
         let last_seen = headers.get(LAST_SEEN).and_then(|value| value.to_str().ok()?.parse().ok());
         let last_seen = last_seen.ok_or_else(|| {
             ClientError::Answer("a page has no valid `Strandline-Last-Seen`; does a proxy remove it?".into())
         })?;
-        Ok(Page {
-            events,
-            // A proxy can add other links.
-            has_older: headers
-                .get_all(LINK)
-                .iter()
-                .any(|it| it.to_str().is_ok_and(|it| it.contains("rel=\"prev\""))),
-            last_seen,
-            history: history::read(headers),
-        })
+        // A proxy can add other links.
+        let mut links = headers.get_all(LINK).iter().filter_map(|link| link.to_str().ok());
+        let has_older = links.any(|link| link.contains("rel=\"prev\""));
+        Ok(NewestPage { events, has_older, last_seen, history: history::read(headers) })
     }
 }

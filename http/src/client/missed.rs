@@ -65,8 +65,8 @@ impl Missed {
         followed: Option<HistoryId>,
     ) -> Result<Option<Received>, ClientError> {
         if self.page.is_empty() && self.after < self.gap.to {
-            self.page =
-                client.page(route, followed, &page_url(self.after + 1, self.gap.to, &self.filter)).await?;
+            let url = page_url(self.after + 1, self.gap.to, &self.filter);
+            self.page = client.page(route, followed, &url).await?;
         }
         let next = self.page.pop_front();
         match &next {
@@ -87,7 +87,8 @@ impl Client {
         path: &str,
     ) -> Result<VecDeque<Received>, ClientError> {
         let head = self.request_in(route.node(), followed, path).header(ACCEPT, BATCH);
-        parse_page(route.attempt(self.long_answer(route.node(), head)).await?.body())
+        let answer = route.attempt(self.long_answer(route.node(), head)).await?;
+        parse_page(answer.body())
     }
 
     /// Returns the successful answer to a request that only reads. It can be as long as a page.
@@ -96,8 +97,8 @@ impl Client {
         node: usize,
         head: axum::http::request::Builder,
     ) -> Result<Response<Bytes>, ClientError> {
-        self.exchange(node, head, Bytes::new(), PAGE_BYTES_MAX, Reuse::Repeating(&AtomicBool::new(false)))
-            .await
+        let was_lost = AtomicBool::new(false);
+        self.exchange(node, head, Bytes::new(), PAGE_BYTES_MAX, Reuse::Repeating(&was_lost)).await
     }
 }
 
@@ -118,6 +119,7 @@ fn parse_event(json: &str) -> Result<Received, ClientError> {
         let gap = event.data().and_then(|data| serde_json::from_str(data.get()).ok());
         return gap.map(Received::Gap).ok_or_else(|| bad("an invalid gap"));
     }
+
     let published = json.strip_suffix(&*sequence_member(sequence)).map(|json| format!("{json}}}"));
     let data = published.as_deref().unwrap_or(json).replace(['\r', '\n'], " ");
     Ok(Received::Event { sequence, event_type: message_type(&event.event_type).to_string(), data })

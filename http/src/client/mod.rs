@@ -290,7 +290,8 @@ impl Client {
         head: axum::http::request::Builder,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        let reuse = Reuse::Repeating(&AtomicBool::new(false));
+        let was_lost = AtomicBool::new(false);
+        let reuse = Reuse::Repeating(&was_lost);
         self.exchange(node, head, body, ANSWER_BYTES_MAX, reuse).await.map(Response::into_body)
     }
 
@@ -343,7 +344,9 @@ impl Client {
         if !pause.is_zero() {
             sleep(pause).await;
         }
-        let (connection, response) = send_now(node, self.complete(node, head, body)?, reuse).await?;
+
+        let request = self.complete(node, head, body)?;
+        let (connection, response) = send_now(node, request, reuse).await?;
         if error::is_temporary_status(response.status()) {
             node.retry_after.note(response.headers(), self.nodes.are_several());
         }
@@ -407,6 +410,7 @@ async fn send_now(
             response => return Ok((connection, response?)),
         }
     }
+
     let mut connection = Connection::open(&*node.connect).await?;
     let response = connection.send(request).await?;
     Ok((connection, response))

@@ -88,7 +88,8 @@ impl Nodes {
     pub(super) fn holder_of(&self, subscription: &str, connection: u64) -> Option<usize> {
         let holders = self.holders.lock().unwrap_or_else(PoisonError::into_inner);
         let mut holders = holders.iter().rev().filter_map(Weak::upgrade);
-        let holder = holders.find(|it| it.connection == connection && *it.subscription == *subscription);
+        let holder =
+            holders.find(|holder| holder.connection == connection && *holder.subscription == *subscription);
         holder.map(|holder| holder.node)
     }
 }
@@ -121,12 +122,15 @@ impl Node {
         if has_bad_port || uri.query().is_some() || address.contains('#') {
             return Err(bad());
         }
-        let (host, port) = (host.trim_matches(['[', ']']), uri.port_u16());
+
+        let host = host.trim_matches(['[', ']']);
+        let port = uri.port_u16();
         let node = match uri.scheme_str() {
             Some("http") => Self::new(Address::Tcp(host.into(), port.unwrap_or(80)), authority),
             #[cfg(feature = "tls")]
             Some("https") => {
-                Self::new(super::tls::Tls::new(host, port.unwrap_or(443)).ok_or_else(bad)?, authority)
+                let tls = super::tls::Tls::new(host, port.unwrap_or(443)).ok_or_else(bad)?;
+                Self::new(tls, authority)
             }
             #[cfg(not(feature = "tls"))]
             Some("https") => {
@@ -149,7 +153,8 @@ impl fmt::Debug for Node {
 /// Splits a list at each comma that precedes a scheme. Other commas belong to a path or a password.
 fn split(addresses: &str) -> Vec<&str> {
     let has_scheme = |text: &str| ["http://", "https://", "unix:"].iter().any(|it| text.starts_with(it));
-    let (mut list, mut start) = (Vec::new(), 0);
+    let mut list = Vec::new();
+    let mut start = 0;
     for (comma, _) in addresses.match_indices(',') {
         let rest = addresses[comma + 1..].trim_start();
         if has_scheme(rest) {

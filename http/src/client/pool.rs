@@ -69,7 +69,8 @@ impl Pool {
     }
 
     fn take_newest(&self) -> Option<Connection> {
-        let (mut idle, runtime) = (self.lock(), Handle::current().id());
+        let mut idle = self.lock();
+        let runtime = Handle::current().id();
         idle.retain(|idle| idle.since.elapsed() < IDLE_TIME_MAX);
         let newest = idle.iter().rposition(|idle| idle.runtime == runtime)?;
         Some(idle.remove(newest).connection)
@@ -86,16 +87,20 @@ impl Pool {
     ) -> Result<Response<Bytes>, ClientError> {
         refusal::check_head(response.status(), response.headers())?;
         let (head, body) = response.into_parts();
-        let (mut body, mut bytes) = (Limited::new(body, bytes_max), Vec::new());
+        let mut body = Limited::new(body, bytes_max);
+        let mut bytes = Vec::new();
         loop {
             let piece = timeout(limit, drive(&mut connection.driver, body.frame()));
-            let Some(frame) = piece.await.map_err(|_| no_answer())?? else { break };
+            let piece = piece.await.map_err(|_| no_answer())?;
+            let Some(frame) = piece? else { break };
             if let Ok(data) = frame.map_err(std::io::Error::other)?.into_data() {
                 bytes.extend_from_slice(&data);
             }
         }
+
         // Other refusals can precede the end of the request, and the server then closes the connection.
-        if connection.driver.is_some() && (head.status.is_success() || head.status == StatusCode::CONFLICT) {
+        let is_reusable = head.status.is_success() || head.status == StatusCode::CONFLICT;
+        if connection.driver.is_some() && is_reusable {
             let mut idle = self.lock();
             if idle.len() == IDLE_MAX {
                 idle.remove(0);
@@ -142,7 +147,9 @@ async fn drive<T>(driver: &mut Option<Box<Driver>>, part: impl Future<Output = T
 }
 
 fn poll_driver(driver: &mut Option<Box<Driver>>, context: &mut Context<'_>) {
-    if let Some(Poll::Ready(end)) = driver.as_mut().map(|driver| Pin::new(driver).poll(context)) {
+    if let Some(running) = driver
+        && let Poll::Ready(end) = Pin::new(running).poll(context)
+    {
         log_end(end);
         *driver = None;
     }

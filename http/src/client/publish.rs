@@ -28,6 +28,13 @@ struct PublishedBatch {
     sequences: Vec<u64>,
 }
 
+/// The result of a request that has published events.
+pub(super) struct Confirmed<T> {
+    pub(super) answer: T,
+    /// The number of events that the server already had. It is 0 if the request was repeated.
+    pub(super) known: u64,
+}
+
 impl Client {
     /// Publishes a CloudEvent in JSON, waits until it is durable and returns its sequence number. If the
     /// answer is lost, the client sends the event again. The server recognises it by source and id, and
@@ -42,17 +49,15 @@ impl Client {
     /// [`Connection`](ClientError::Connection) or [`Http`](ClientError::Http), and after a status from 500
     /// on other than 501 and 507, the event may have been published.
     pub async fn publish(&self, event: &str) -> Result<u64, ClientError> {
-        self.publish_one(event)
-            .await
-            .map(|(sequence, _)| sequence)
-            .map_err(|failed| self.publish_error(failed))
+        let confirmed = self.publish_one(event).await.map_err(|failed| self.publish_error(failed))?;
+        Ok(confirmed.answer)
     }
 
-    pub(super) async fn publish_one(&self, event: &str) -> Result<(u64, u64), Failed> {
+    pub(super) async fn publish_one(&self, event: &str) -> Result<Confirmed<u64>, Failed> {
         let body = Bytes::copy_from_slice(event.as_bytes());
-        let (Published { sequence }, known) =
+        let Confirmed { answer: Published { sequence }, known } =
             self.post_events(&path("", &[event]), None, "application/cloudevents+json", body).await?;
-        Ok((sequence, known))
+        Ok(Confirmed { answer: sequence, known })
     }
 
     /// Returns the error of a single event.
@@ -68,12 +73,15 @@ impl Client {
         &self,
         route: &mut Route,
         events: &[impl AsRef<str> + Sync],
-    ) -> Result<(Vec<u64>, u64), Failed> {
-        let (node, was_lost) = (route.node(), AtomicBool::new(false));
+    ) -> Result<Confirmed<Vec<u64>>, Failed> {
+        let node = route.node();
+        let was_lost = AtomicBool::new(false);
         let head = self.request(node, Method::POST, &path("", events)).header(CONTENT_TYPE, BATCH);
         let last = match route.attempt(self.post_once(node, head, batch_body(events), &was_lost)).await {
-            Ok((PublishedBatch { sequences }, known)) if sequences.len() == events.len() => {
-                return Ok((sequences, known));
+            Ok(Confirmed { answer: PublishedBatch { sequences }, known })
+                if sequences.len() == events.len() =>
+            {
+                return Ok(Confirmed { answer: sequences, known });
             }
             Ok(_) => ClientError::Answer("it does not have one number for each event".into()),
             Err(error) => error,
@@ -132,8 +140,8 @@ impl Client {
         history: Option<HistoryId>,
         body: Bytes,
     ) -> Result<Range<u64>, ClientError> {
-        let answer = self.post_events(path, history, BATCH, body).await;
-        let (PublishedBatch { sequences }, _) = answer.map_err(Failed::into_publish_error)?;
+        let posted = self.post_events(path, history, BATCH, body).await;
+        let PublishedBatch { sequences } = posted.map_err(Failed::into_publish_error)?.answer;
         let numbers =
             sequences.first().map_or(0..0, |first| *first..first.saturating_add(sequences.len() as u64));
         if numbers.is_empty() || !numbers.clone().eq(sequences) {
@@ -149,8 +157,9 @@ impl Client {
         history: Option<HistoryId>,
         content_type: &str,
         body: Bytes,
-    ) -> Result<(T, u64), Failed> {
-        let (was_lost, attempts) = (AtomicBool::new(false), AtomicU32::new(0));
+    ) -> Result<Confirmed<T>, Failed> {
+        let was_lost = AtomicBool::new(false);
+        let attempts = AtomicU32::new(0);
         let attempt = |node| {
             attempts.fetch_add(1, Ordering::Relaxed);
             let head =
@@ -162,9 +171,16 @@ impl Client {
         } else {
             self.repeat(ClientError::is_temporary, || attempt(0)).await
         };
-        answer
-            .map(|(answer, known)| (answer, if attempts.into_inner() == 1 { known } else { 0 }))
-            .map_err(|failed| Failed { is_uncertain: failed.is_uncertain || was_lost.into_inner(), ..failed })
+
+        match answer {
+            Ok(confirmed) if attempts.into_inner() == 1 => Ok(confirmed),
+            // An earlier attempt can have stored the events itself.
+            Ok(confirmed) => Ok(Confirmed { known: 0, ..confirmed }),
+            Err(mut failed) => {
+                failed.is_uncertain |= was_lost.into_inner();
+                Err(failed)
+            }
+        }
     }
 
     /// Makes one attempt. Sets `was_lost` if a reused connection has closed after it got the request.
@@ -174,15 +190,14 @@ impl Client {
         head: axum::http::request::Builder,
         body: Bytes,
         was_lost: &AtomicBool,
-    ) -> Result<(T, u64), ClientError> {
+    ) -> Result<Confirmed<T>, ClientError> {
         let answer = self.exchange(node, head, body, ANSWER_BYTES_MAX, Reuse::Repeating(was_lost)).await?;
         // An earlier attempt can have stored the events itself.
-        let known = answer.headers().get(KNOWN).filter(|_| !was_lost.load(Ordering::Relaxed));
+        let known = if was_lost.load(Ordering::Relaxed) { None } else { answer.headers().get(KNOWN) };
         let known = known.and_then(|known| known.to_str().ok()?.parse().ok()).unwrap_or(0);
-        Ok((
-            serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?,
-            known,
-        ))
+        let answer =
+            serde_json::from_slice(answer.body()).map_err(|error| ClientError::Answer(error.to_string()))?;
+        Ok(Confirmed { answer, known })
     }
 }
 

@@ -46,7 +46,11 @@ fn requested(headers: &HeaderMap) -> Option<Duration> {
     let date = |name| DateTimeParser::new().parse_timestamp(text(name)?).ok();
     let seconds = match text(RETRY_AFTER)?.parse::<f64>() {
         Ok(seconds) => seconds,
-        Err(_) => date(RETRY_AFTER)?.duration_since(date(DATE).unwrap_or_else(Timestamp::now)).as_secs_f64(),
+        Err(_) => {
+            let retry_at = date(RETRY_AFTER)?;
+            let answered_at = date(DATE).unwrap_or_else(Timestamp::now);
+            retry_at.duration_since(answered_at).as_secs_f64()
+        }
     };
     Duration::try_from_secs_f64(seconds.clamp(0.0, REPEAT_FOR.as_secs_f64())).ok()
 }

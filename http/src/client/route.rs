@@ -56,6 +56,7 @@ impl Route {
         if !self.nodes.are_several() {
             return answer.await;
         }
+
         let rounds = (self.moves / self.nodes.list.len()).min(3);
         let limit = self.pause() + (FIRST_TIMEOUT * (1 << rounds)).min(ANSWER_TIMEOUT);
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + limit);
@@ -84,7 +85,9 @@ impl Route {
     }
 
     pub(super) fn move_to(&mut self, node: usize) {
-        (self.node, self.moves, self.deadline) = (node, self.moves + 1, None);
+        self.node = node;
+        self.moves += 1;
+        self.deadline = None;
         self.nodes.prefer(node);
     }
 
@@ -114,7 +117,9 @@ impl Client {
     where
         F: Future<Output = Result<T, ClientError>>,
     {
-        let (mut backoff, mut tries, mut is_uncertain) = (Backoff::new(self.seed), 0, false);
+        let mut backoff = Backoff::new(self.seed);
+        let mut tries = 0;
+        let mut is_uncertain = false;
         let mut paused = Duration::ZERO;
         loop {
             let last = match attempt().await {
@@ -143,8 +148,11 @@ impl Client {
         if !self.nodes.are_several() {
             return self.repeat(ClientError::is_temporary_answer, || request(0)).await;
         }
-        let (mut route, mut backoff) = (Route::new(self), self.backoff(self.seed));
-        let (end, mut is_uncertain) = (Instant::now() + REPEAT_FOR, false);
+
+        let mut route = Route::new(self);
+        let mut backoff = self.backoff(self.seed);
+        let end = Instant::now() + REPEAT_FOR;
+        let mut is_uncertain = false;
         loop {
             let last = match route.attempt(request(route.node)).await {
                 Ok(answer) => return Ok(answer),

@@ -70,6 +70,7 @@ impl Parser {
             }
             return Ok(());
         }
+
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match field {
@@ -87,9 +88,10 @@ impl Parser {
         if self.message.data.len() + value.len() > LENGTH_MAX {
             return Err(SseError::TooLong);
         }
-        if std::mem::replace(&mut self.has_data, true) {
+        if self.has_data {
             self.message.data.push('\n');
         }
+        self.has_data = true;
         self.message.data.push_str(value);
         Ok(())
     }

@@ -35,14 +35,16 @@ impl Connect for Tls {
         Box::pin(async move {
             let config = self.config.get_or_try_init(async || tokio::task::spawn_blocking(config).await?);
             let connector = TlsConnector::from(Arc::clone(config.await?));
-            let stream = connector.connect(self.name.clone(), self.address.connect().await?).await;
+            let plain = self.address.connect().await?;
+            let stream = connector.connect(self.name.clone(), plain).await;
             Ok(Box::new(stream.map_err(explain)?) as Box<dyn Stream>)
         })
     }
 }
 
 fn config() -> io::Result<Arc<ClientConfig>> {
-    let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
+    let found = rustls_native_certs::load_native_certs();
+    let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     // The authorities of the system can remain, and would hide the mistake behind an unknown issuer.
     if let Some(file) = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty())
@@ -62,8 +64,8 @@ fn config() -> io::Result<Arc<ClientConfig>> {
         reason = "the client of NATS uses ring, and a second provider would be ambiguous for it"
     )]
     let ring = || Arc::new(crypto::ring::default_provider());
-    let builder =
-        ClientConfig::builder_with_provider(CryptoProvider::get_default().map_or_else(ring, Arc::clone));
+    let provider = CryptoProvider::get_default().map_or_else(ring, Arc::clone);
+    let builder = ClientConfig::builder_with_provider(provider);
     let builder =
         builder.with_safe_default_protocol_versions().map_err(|error| lasting(error.to_string()))?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))

@@ -47,7 +47,8 @@ pub(crate) struct Connections {
     shutdown: Arc<Shutdown>,
     /// Each connection holds a clone of the sender until its last answer. The receiver returns when all
     /// senders are dropped, so [`end`](Self::end) waits for it.
-    open: (mpsc::Sender<Infallible>, mpsc::Receiver<Infallible>),
+    open: mpsc::Sender<Infallible>,
+    closed: mpsc::Receiver<Infallible>,
     metrics: Arc<Metrics>,
 }
 
@@ -59,6 +60,7 @@ impl Connections {
         shutdown: Arc<Shutdown>,
         metrics: Arc<Metrics>,
     ) -> Self {
+        let (open, closed) = mpsc::channel(1);
         Self {
             routes,
             limits,
@@ -66,7 +68,8 @@ impl Connections {
             room: Arc::new(Semaphore::new(limits.connections_max.min(Semaphore::MAX_PERMITS))),
             room_to_refuse: Arc::new(Semaphore::new(REFUSED_MAX)),
             shutdown,
-            open: mpsc::channel(1),
+            open,
+            closed,
             metrics,
         }
     }
@@ -76,6 +79,7 @@ impl Connections {
             self.refuse(connection);
             return;
         };
+
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
@@ -83,8 +87,11 @@ impl Connections {
             .max_buf_size(self.limits.head_bytes_max.max(8 << 10));
         let (io, rest) = ConnectionIo::new(connection, self.limits.write_timeout);
         let served = builder.serve_connection(TokioIo::new(io), self.routes.clone());
-        let (metrics, shutdown) = (Arc::clone(&self.metrics), Arc::clone(&self.shutdown));
-        let (open, linger) = (self.open.0.clone(), self.linger);
+
+        let metrics = Arc::clone(&self.metrics);
+        let shutdown = Arc::clone(&self.shutdown);
+        let open = self.open.clone();
+        let linger = self.linger;
         metrics.connections.inc();
         tokio::spawn(async move {
             if let Err(error) = serve_until_closed(served, &shutdown).await {
@@ -113,8 +120,8 @@ impl Connections {
     }
 
     pub(crate) async fn end(self) {
-        let (open, mut closed) = self.open;
-        drop(open);
+        let mut closed = self.closed;
+        drop(self.open);
         if timeout(self.limits.end_timeout, closed.recv()).await.is_err() {
             tracing::warn!("closing the connections that did not end in time");
         }
@@ -238,7 +245,9 @@ impl Server {
         let bytes_max = self.body_bytes_max.saturating_mul(2);
         let linger = LingerLimits { bytes_max, time_max: LINGER_TIME_MAX };
         let connections = Connections::new(routes, limits, linger, shutdown, metrics);
-        let (mut end, mut stopped) = (pin!(end), pin!(self.stopped()));
+
+        let mut end = pin!(end);
+        let mut stopped = pin!(self.stopped());
         let mut backoff = AcceptBackoff::default();
         // The time to wait before the next connection is accepted.
         let mut pause = Duration::ZERO;
@@ -266,6 +275,7 @@ impl Server {
                 Err(error) => backoff.failed(&error),
             };
         };
+
         drop(listener);
         self.end();
         connections.end().await;

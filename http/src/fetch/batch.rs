@@ -91,9 +91,12 @@ impl Batch {
 
     /// Takes the room for an item. Returns whether there was enough.
     pub(super) fn reserve(&mut self, item: &Item) -> bool {
-        self.is_full |= self.left == 0 || self.bytes > 0 && self.bytes + item.json.len() > self.bytes_max;
+        // The first item always fits, however long it is.
+        let is_too_long = self.bytes > 0 && self.bytes + item.json.len() > self.bytes_max;
+        self.is_full |= self.left == 0 || is_too_long;
         if !self.is_full {
-            (self.left, self.bytes) = (self.left - 1, self.bytes + item.json.len() + 1);
+            self.left -= 1;
+            self.bytes += item.json.len() + 1;
         }
         !self.is_full
     }
@@ -104,13 +107,20 @@ impl Batch {
             self.json.push(',');
         }
         self.json += &item.json;
-        self.covers =
-            Some((self.covers.map_or(*item.covers.start(), |(first, _)| first), *item.covers.end()));
+        let first = match self.covers {
+            Some((first, _)) => first,
+            None => *item.covers.start(),
+        };
+        self.covers = Some((first, *item.covers.end()));
     }
 
-    /// Returns how many more events and bytes fit.
-    pub(super) const fn room(&self) -> (usize, usize) {
-        (self.left, self.bytes_max.saturating_sub(self.bytes))
+    /// Returns how many more events and gaps fit.
+    pub(super) const fn items_left(&self) -> usize {
+        self.left
+    }
+
+    pub(super) const fn bytes_left(&self) -> usize {
+        self.bytes_max.saturating_sub(self.bytes)
     }
 
     pub(super) const fn is_full(&self) -> bool {
@@ -119,12 +129,14 @@ impl Batch {
 
     /// Returns the number after which the next page starts. `None` if this is the last page.
     pub(crate) fn next_after(&self) -> Option<Seq> {
-        self.covers.filter(|_| self.is_full).map(|(_, last)| last)
+        let (_, last) = self.covers?;
+        if self.is_full { Some(last) } else { None }
     }
 
     /// Returns the number before which the previous page ends. `None` if this is the first page.
     pub(super) fn previous_before(&self) -> Option<Seq> {
-        self.covers.filter(|_| self.is_full).map(|(first, _)| first)
+        let (first, _) = self.covers?;
+        if self.is_full { Some(first) } else { None }
     }
 
     /// Returns the complete array.
@@ -142,10 +154,15 @@ pub(crate) fn sequence_member(seq: u64) -> String {
 
 /// Adds the sequence number to a CloudEvent in JSON. The rest of the text does not change.
 fn with_sequence(json: &str, seq: Seq) -> String {
+    let number = format!("\"{seq}\"");
     // Remove an older number. An event has one if a client copied it from a page and published it again.
-    let copied = json.contains(SEQUENCE).then(|| CloudEvent::read(json)).flatten();
-    let copied = copied.filter(|event| event.member(SEQUENCE).is_some()).map(|event| event.without(SEQUENCE));
-    with_member(copied.as_deref().unwrap_or(json), SEQUENCE, &format!("\"{seq}\""))
+    if json.contains(SEQUENCE)
+        && let Some(event) = CloudEvent::read(json)
+        && event.member(SEQUENCE).is_some()
+    {
+        return with_member(&event.without(SEQUENCE), SEQUENCE, &number);
+    }
+    with_member(json, SEQUENCE, &number)
 }
 
 #[cfg(test)]

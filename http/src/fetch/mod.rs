@@ -52,12 +52,12 @@ static MEMORY: Semaphore = Semaphore::const_new(8 * UNITS_MAX as usize);
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A page, and its part of [`MEMORY`].
-struct Page {
+struct CountedPage {
     json: Vec<u8>,
     _permit: Option<SemaphorePermit<'static>>,
 }
 
-impl Page {
+impl CountedPage {
     /// Creates a page, and releases the permits that it does not need.
     fn new(json: Vec<u8>, permit: Option<SemaphorePermit<'static>>) -> Self {
         let needed = json.len().div_ceil(UNIT);
@@ -66,7 +66,7 @@ impl Page {
     }
 }
 
-impl AsRef<[u8]> for Page {
+impl AsRef<[u8]> for CountedPage {
     fn as_ref(&self) -> &[u8] {
         &self.json
     }
@@ -83,8 +83,9 @@ pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
 /// Adds a hint to the refusal of a stream. If the query is valid for a page, the client may have forgotten
 /// the header `Accept`.
 pub(crate) fn explain(refused: Problem, query: Option<&str>) -> Problem {
-    let has =
-        |name: &&str| form_urlencoded::parse(query.unwrap_or_default().as_bytes()).any(|(it, _)| it == *name);
+    let has = |name: &&str| {
+        form_urlencoded::parse(query.unwrap_or_default().as_bytes()).any(|(key, _)| key == *name)
+    };
     if let Some(name) = ["tag", "query"].into_iter().find(has) {
         return Problem::bad(format!(
             "streams and subscriptions cannot select events by `{name}`; check the attribute `strandlinetags` of each event, or send the header `Accept: {BATCH}` to get a page of events"
@@ -113,6 +114,7 @@ pub(crate) async fn answer<S: Backend>(
     let request = PageRequest::parse(query, now())?;
     let followed = history::followed(headers, query, PARAMETERS)?;
     let freshness = fresh::confirm(backend, &request).await?;
+
     // The position of the client is at the end from which it reads.
     let position = if request.is_backwards { request.newest_named() } else { request.to_query().after };
     let last = backend.last();
@@ -120,34 +122,43 @@ pub(crate) async fn answer<S: Backend>(
     let request = request.before(last.next());
     let mut query = request.to_query();
     let last_seen = query.before.map_or(last, Seq::previous);
-    if followed.zip(position).is_some_and(|(followed, seq)| !backend.shares_history(followed, seq)) {
+    if let Some(followed) = followed
+        && let Some(position) = position
+        && !backend.shares_history(followed, position)
+    {
         // The position gets the same gap as one after the last event.
-        (query.after, lost) = (Some(Seq::LAST), None);
+        query.after = Some(Seq::LAST);
+        lost = None;
     }
+
     let Ok(permit) = timeout(PATIENCE, MEMORY.acquire_many(UNITS_MAX)).await else {
         let detail = "the server is sending too many pages of events; try again in a moment";
         return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, detail));
     };
     let batch = Batch::new(request.limit, BYTES_MAX);
-    let mut batch = match request.is_backwards && query.after <= Some(last) {
-        true => newest::read(backend, &query, &request.by, batch).await?,
-        false => {
-            let add = if request.by.as_filter().is_some() { Batch::add } else { Batch::add_to_load };
-            backend.query_tagged(query, request.by.clone(), batch, add).await?
-        }
+    let mut batch = if request.is_backwards && query.after <= Some(last) {
+        newest::read(backend, &query, &request.by, batch).await?
+    } else {
+        let add = if request.by.as_filter().is_some() { Batch::add } else { Batch::add_to_load };
+        backend.query_tagged(query, request.by.clone(), batch, add).await?
     };
-    let parameter = followed.and(backend.history()).map(|id| format!("&history={id}")).unwrap_or_default();
+
+    let history_in_link = followed.and(backend.history());
+    let parameter = history_in_link.map(|id| format!("&history={id}")).unwrap_or_default();
     let (beyond, relation) =
         if request.is_backwards { (batch.previous_before(), "prev") } else { (batch.next_after(), "next") };
     let next = beyond.and_then(|seq| {
         HeaderValue::try_from(format!("<{}{parameter}>; rel=\"{relation}\"", request.next_page(seq))).ok()
     });
-    // A later page reports the loss, unless it is after the last event, where the links end.
-    let page_end = beyond.filter(|_| !request.is_backwards).unwrap_or(last_seen);
+
+    // A loss beyond this page is left to a later page. But no link leads beyond the last event, so a loss
+    // after that event is reported here.
+    let page_end = if request.is_backwards { last_seen } else { beyond.unwrap_or(last_seen) };
     if let Some(from) = lost.filter(|from| *from <= page_end || *from > last_seen) {
         batch.end_with_loss(from, page_end);
     }
-    let page = Page::new(batch.finish(), permit.ok());
+
+    let page = CountedPage::new(batch.finish(), permit.ok());
     let mut response = Response::new(Body::from(Bytes::from_owner(page)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(BATCH));
@@ -168,12 +179,11 @@ pub(crate) async fn answer<S: Backend>(
 async fn lost_files(backend: &impl Backend, query: EventQuery) -> Result<Option<Seq>, Problem> {
     // With an empty range of times, no event is read.
     let never = Timestamp::from_millis(i64::MIN);
-    match backend
-        .query(EventQuery { times: Some(never..never), ..query }, (), |(), _| ControlFlow::Break(()))
-        .await
-    {
+    let query = EventQuery { times: Some(never..never), ..query };
+    match backend.query(query, (), |(), _| ControlFlow::Break(())).await {
         Err(ReadError::Unaccepted { from }) => Ok(Some(from)),
-        checked => checked.map(|()| None).map_err(unreadable),
+        Err(error) => Err(unreadable(error)),
+        Ok(()) => Ok(None),
     }
 }
 
@@ -192,7 +202,8 @@ mod tests {
     #[tokio::test]
     async fn a_page_keeps_only_the_permits_for_its_length() {
         let free = MEMORY.available_permits();
-        let page = |len| async move { Page::new(vec![b' '; len], MEMORY.acquire_many(UNITS_MAX).await.ok()) };
+        let page =
+            |len| async move { CountedPage::new(vec![b' '; len], MEMORY.acquire_many(UNITS_MAX).await.ok()) };
         let short = page(100).await;
         assert_eq!(MEMORY.available_permits(), free - 1);
         let long = page(BYTES_MAX + 1).await;

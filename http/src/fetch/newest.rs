@@ -14,14 +14,15 @@ use crate::backend::Backend;
 use crate::problem::Problem;
 
 /// The events and gaps in a range of numbers, unless they are too many.
-struct Part {
+struct RangeMatches {
     items: Vec<Item>,
     bytes: usize,
-    /// The number of events and of bytes above which the range has too many.
-    max: (usize, usize),
+    /// The range has too many matches if it exceeds one of these limits.
+    items_max: usize,
+    bytes_max: usize,
 }
 
-impl Part {
+impl RangeMatches {
     fn add(&mut self, found: Found<'_>, tags: Tags<'_>) -> ControlFlow<()> {
         if !affects_load(found) {
             return ControlFlow::Continue(());
@@ -34,7 +35,8 @@ impl Part {
 
     /// Whether the page cannot take all of these. A single event always fits into an empty page.
     fn has_too_many(&self) -> bool {
-        self.items.len() > self.max.0 || self.items.len() > 1 && self.bytes > self.max.1
+        let is_too_long = self.items.len() > 1 && self.bytes > self.bytes_max;
+        self.items.len() > self.items_max || is_too_long
     }
 }
 
@@ -45,9 +47,10 @@ pub(super) async fn read<S: Backend>(
     by: &Query,
     mut page: Batch,
 ) -> Result<Batch, Problem> {
-    let (from, mut end) = (query.after.unwrap_or_default().next(), query.before.unwrap_or_default());
+    let from = query.after.unwrap_or_default().next();
+    let mut end = query.before.unwrap_or_default();
     // One more event shows whether there is an earlier page.
-    let mut width = page.room().0 as u64 + 1;
+    let mut width = page.items_left() as u64 + 1;
     // The start of a range that had too many matches.
     let mut floor = None;
     let mut newest_first = Vec::new();
@@ -56,22 +59,38 @@ pub(super) async fn read<S: Backend>(
         // All trimmed events are one gap.
         let start = if floor.is_none() && start < backend.first() { from } else { start };
         let range = EventQuery { after: Some(start.previous()), before: Some(end), ..query.clone() };
-        let (events, bytes) = page.room();
-        let part = Part { items: Vec::new(), bytes: 0, max: (2 * (events + 1), bytes) };
-        let part = backend.query_tagged(range, by.clone(), part, Part::add).await?;
-        if part.has_too_many() && start.next() < end {
+        let matches = RangeMatches {
+            items: Vec::new(),
+            bytes: 0,
+            items_max: 2 * (page.items_left() + 1),
+            bytes_max: page.bytes_left(),
+        };
+        let matches = backend.query_tagged(range, by.clone(), matches, RangeMatches::add).await?;
+
+        if matches.has_too_many() && start.next() < end {
             floor = Some(start.max(backend.first().previous()).min(end.previous()));
         } else {
-            newest_first
-                .extend(part.items.into_iter().rev().map_while(|item| page.reserve(&item).then_some(item)));
+            for item in matches.items.into_iter().rev() {
+                if !page.reserve(&item) {
+                    break;
+                }
+                newest_first.push(item);
+            }
             if page.is_full() {
                 break;
             }
             end = start;
         }
+
         floor = floor.filter(|floor| *floor < end);
-        width = floor.map_or(width.saturating_mul(2), |floor| floor.until(end).div_ceil(2));
+        width = match floor {
+            Some(floor) => floor.until(end).div_ceil(2),
+            None => width.saturating_mul(2),
+        };
     }
-    newest_first.iter().rev().for_each(|item| page.write(item));
+
+    for item in newest_first.iter().rev() {
+        page.write(item);
+    }
     Ok(page)
 }

@@ -47,8 +47,10 @@ impl PageRequest {
         let parameters = Parameters::parse(query, PARAMETERS)?;
         let number = |name| parameters.one(name)?.map(|value| sequence(name, value)).transpose();
         let time = |name| parameters.one(name)?.map(|value| parse_time(name, value, now)).transpose();
-        let (after, before) = (number("after")?, number("before")?);
-        let (limit, last) = (parameters.one("limit")?, parameters.one("last")?);
+        let after = number("after")?;
+        let before = number("before")?;
+        let limit = parameters.one("limit")?;
+        let last = parameters.one("last")?;
         let limit = match (limit, last) {
             (None, None) => LIMIT_DEFAULT,
             (Some(limit), None) => parse_limit("limit", limit)?,
@@ -59,16 +61,22 @@ impl PageRequest {
                 ));
             }
         };
+
         // Reading backwards always reports the events that are no longer retained, if it reaches them. So does a page
         // by tags, on which a client decides.
         let by = of_page(&parameters)?;
         let reports_all = last.is_some() || by.as_filter().is_none();
         let is_load = last.is_some() && after.is_some();
-        let after = after.or(reports_all.then_some(Seq::ZERO));
-        Ok(Self {
+        let after = match after {
+            None if reports_all => Some(Seq::ZERO),
             // `after=0` alone selects all retained events. With `before`, the client names a range, and the
             // page also reports the events of this range that are no longer retained.
-            after: after.filter(|after| *after > Seq::ZERO || before.is_some() || reports_all),
+            Some(Seq::ZERO) if before.is_none() && !reports_all => None,
+            after => after,
+        };
+
+        Ok(Self {
+            after,
             before,
             limit,
             is_backwards: last.is_some(),
@@ -150,7 +158,11 @@ fn write_time(time: Timestamp) -> Option<String> {
             .checked_add(SignedDuration::from_millis(time.as_millis()) + SignedDuration::from_hours(hours))
             .ok()
     };
-    at(0).map(|utc| format!("{utc}Z")).or_else(|| at(-25).map(|local| format!("{local}-25:00")))
+    if let Some(utc) = at(0) {
+        return Some(format!("{utc}Z"));
+    }
+    let local = at(-25)?;
+    Some(format!("{local}-25:00"))
 }
 
 /// Parses a time, or an age such as `1h`.
@@ -158,8 +170,10 @@ fn parse_time(name: &str, value: &str, now: Timestamp) -> Result<Timestamp, Prob
     let parser = TimeParser::new(now);
     // The offset from UTC can start with a plus sign. If the client did not escape it, the query parser has
     // replaced it with a space.
-    let with_plus =
-        || value.rsplit_once(' ').and_then(|(time, offset)| parser.text(&format!("{time}+{offset}")).ok());
+    let with_plus = || {
+        let (time, offset) = value.rsplit_once(' ')?;
+        parser.text(&format!("{time}+{offset}")).ok()
+    };
     let time = parser.time_or_age(value).or_else(|error| with_plus().ok_or(error)).map_err(|error| {
         Problem::bad(format!(
             "`{name}` is not a time: {error}; use one such as 2026-12-17T14:33:25Z, or an age such as 1h"

@@ -60,7 +60,8 @@ pub fn to_json<'a>(event: &Event<'a>, stored: Tags<'_>) -> Cow<'a, str> {
     if stored.is_empty() {
         return json;
     }
-    with_member(&json, TAGS, &serde_json::Value::from(tags::join(stored.iter())).to_string()).into()
+    let attribute = serde_json::Value::from(tags::join(stored.iter())).to_string();
+    with_member(&json, TAGS, &attribute).into()
 }
 
 fn wrapped(event: &Event<'_>) -> String {
@@ -149,7 +150,8 @@ impl Dialect {
 
     pub(super) fn gap(&mut self, gap: Gap, missed_after: Option<Seq>) -> Bytes {
         self.may_ignore_gap = !self.is_old && gap.reason == GapReason::PastEnd.label();
-        if self.is_old { Notice::GapWithoutId(gap) } else { Notice::Gap(gap, missed_after) }.encode()
+        let notice = if self.is_old { Notice::GapWithoutId(gap) } else { Notice::Gap(gap, missed_after) };
+        notice.encode()
     }
 
     /// Requests an acknowledgement under both names. A client that ignored a gap must not acknowledge it,

@@ -24,24 +24,24 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct MessageCache {
     bytes_max: usize,
-    state: Mutex<State>,
+    state: Mutex<CacheContents>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    messages: BTreeMap<Seq, Message>,
+struct CacheContents {
+    messages: BTreeMap<Seq, CachedMessage>,
     /// The length of all messages, in bytes.
     bytes: usize,
     /// The messages that no queue contains. They can be dropped when memory is needed.
     idle: BTreeSet<Seq>,
     idle_bytes: usize,
     /// The queues that are not empty.
-    queues: BTreeMap<u64, Pending>,
+    queues: BTreeMap<u64, Unsent>,
     next_queue: u64,
 }
 
 #[derive(Debug)]
-struct Message {
+struct CachedMessage {
     bytes: Bytes,
     /// The number of queues that contain this message.
     queues: usize,
@@ -49,7 +49,7 @@ struct Message {
 
 /// The messages that one stream still has to send.
 #[derive(Debug)]
-struct Pending {
+struct Unsent {
     messages: VecDeque<Seq>,
     /// How many bytes of the first message were already sent.
     sent: usize,
@@ -82,7 +82,7 @@ impl MessageCache {
         Queue { cache: Arc::clone(self), id: state.next_queue, is_empty: true }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, CacheContents> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -98,10 +98,13 @@ impl Queue {
         let new: Vec<_> =
             events.clone().filter(|(event, _)| !state.messages.contains_key(&event.seq)).collect();
         drop(state);
+
         let encoded: Vec<_> =
             new.iter().map(|(event, tags)| (event.seq, encode_event(event, *tags))).collect();
         let mut encoded = encoded.into_iter().peekable();
-        let (mut state, mut count) = (self.cache.lock(), 0);
+
+        let mut state = self.cache.lock();
+        let mut count = 0;
         for (event, tags) in events {
             let found = encoded.next_if(|(seq, _)| *seq == event.seq);
             if !state.messages.contains_key(&event.seq) {
@@ -141,12 +144,12 @@ impl Drop for Queue {
     }
 }
 
-impl State {
+impl CacheContents {
     fn insert(&mut self, seq: Seq, bytes: Bytes) {
         self.bytes += bytes.len();
         self.idle_bytes += bytes.len();
         self.idle.insert(seq);
-        self.messages.insert(seq, Message { bytes, queues: 0 });
+        self.messages.insert(seq, CachedMessage { bytes, queues: 0 });
     }
 
     fn enqueue(&mut self, queue: u64, seq: Seq) {
@@ -156,7 +159,7 @@ impl State {
             self.idle_bytes -= message.bytes.len();
         }
         let since = Instant::now();
-        let empty = || Pending { messages: VecDeque::new(), sent: 0, since };
+        let empty = || Unsent { messages: VecDeque::new(), sent: 0, since };
         self.queues.entry(queue).or_insert_with(empty).messages.push_back(seq);
     }
 
@@ -165,7 +168,8 @@ impl State {
     fn next_parts(&mut self, queue: u64) -> Option<Vec<Bytes>> {
         let mut pending = self.queues.remove(&queue)?;
         pending.since = Instant::now();
-        let (mut parts, mut room) = (Vec::new(), PIECE_BYTES_MAX);
+        let mut parts = Vec::new();
+        let mut room = PIECE_BYTES_MAX;
         while let Some(seq) = pending.messages.front().copied() {
             let message = self.messages.get(&seq)?;
             let rest = message.bytes.get(pending.sent..).unwrap_or_default();
@@ -185,6 +189,7 @@ impl State {
             pending.messages.pop_front();
             self.release(seq);
         }
+
         if !pending.messages.is_empty() {
             self.queues.insert(queue, pending);
         }
@@ -193,7 +198,9 @@ impl State {
 
     fn remove_queue(&mut self, queue: u64) {
         let Some(pending) = self.queues.remove(&queue) else { return };
-        pending.messages.into_iter().for_each(|seq| self.release(seq));
+        for seq in pending.messages {
+            self.release(seq);
+        }
     }
 
     /// Notes that one queue no longer contains this message.
@@ -211,7 +218,8 @@ impl State {
 
     /// Drops the idle message with the lowest number. Only streams that are far behind may still need it.
     fn drop_oldest_idle(&mut self) {
-        let Some(message) = self.idle.pop_first().and_then(|seq| self.messages.remove(&seq)) else { return };
+        let Some(seq) = self.idle.pop_first() else { return };
+        let Some(message) = self.messages.remove(&seq) else { return };
         self.idle_bytes -= message.bytes.len();
         self.bytes -= message.bytes.len();
     }
@@ -222,14 +230,18 @@ impl State {
         if self.has_room(len, bytes_max) {
             return true;
         }
+
         let now = Instant::now();
         let queues = self.queues.iter().map(|(id, pending)| (pending.since, *id));
         let mut stalled: Vec<_> = queues.filter(|(since, _)| *since + STALLED_AFTER <= now).collect();
         stalled.sort_unstable();
-        stalled.into_iter().any(|(_, queue)| {
+        for (_, queue) in stalled {
             self.remove_queue(queue);
-            self.has_room(len, bytes_max)
-        })
+            if self.has_room(len, bytes_max) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Drops idle messages until a message of `len` bytes fits. Returns whether it does.
@@ -247,7 +259,9 @@ fn joined(parts: Vec<Bytes>) -> Bytes {
         Ok([one]) => one,
         Err(parts) => {
             let mut all = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
-            parts.iter().for_each(|part| all.extend_from_slice(part));
+            for part in &parts {
+                all.extend_from_slice(part);
+            }
             all.freeze()
         }
     }

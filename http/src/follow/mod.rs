@@ -101,8 +101,9 @@ pub(crate) fn parse_request(
 ) -> Result<(SubscribeRequest, Dialect), Problem> {
     let parameters =
         Parameters::parse(query, PARAMETERS).map_err(|refused| fetch::explain(refused, query))?;
-    let last_event_id =
-        header(headers, "Last-Event-ID")?.or(parameters.one("lastEventId")?.filter(|id| !id.is_empty()));
+    let id_in_header = header(headers, "Last-Event-ID")?;
+    let id_in_query = parameters.one("lastEventId")?.filter(|id| !id.is_empty());
+    let last_event_id = id_in_header.or(id_in_query);
     let last_sequence = match (last_event_id, parameters.one("last_sequence")?) {
         (Some(value), _) => Some(sequence("Last-Event-ID", value)?),
         (None, Some(value)) => Some(sequence("last_sequence", value)?),
@@ -118,6 +119,7 @@ pub(crate) fn parse_request(
             )));
         }
     };
+
     let seen = parameters.one("seen")?;
     let delivered = match (parameters.one("delivered")?, seen) {
         (Some(_), Some(_)) => {
@@ -127,6 +129,7 @@ pub(crate) fn parse_request(
         (None, Some(value)) => Some(sequence("seen", value)?),
         (None, None) => None,
     };
+
     let is_explicit = name.is_some() && ack_mode == AckMode::Explicit;
     let (last_sequence, received) = match last_sequence {
         // Beside `seen`, the header names the last processed event, as it did in 249e39d.
@@ -134,7 +137,8 @@ pub(crate) fn parse_request(
         Some(zero) if !is_explicit && last_event_id == Some(BEFORE_FIRST) => (Some(zero), Some(zero)),
         last_sequence => (last_sequence, delivered),
     };
-    let (name, filter) = (name.map(Into::into), parameters.filter()?);
+    let name = name.map(Into::into);
+    let filter = parameters.filter()?;
     let dialect = Dialect::new(is_explicit && seen.is_some());
     Ok((SubscribeRequest { name, filter, last_sequence, received, ack_mode }, dialect))
 }
@@ -216,28 +220,35 @@ async fn answer<S: Backend>(
     dialect: Dialect,
     prefix: &str,
 ) -> Result<Response, Problem> {
-    let (name, filter) = (request.name.clone(), request.filter.clone());
+    let name = request.name.clone();
+    let filter = request.filter.clone();
     let mode = match (&name, request.ack_mode) {
         (Some(_), AckMode::Explicit) => Mode::Acknowledges,
         _ => Mode::Reports { by: None, is_durable: name.is_some() },
     };
+
     let mut greeting = format!("retry: {RETRY_MS}\n\n").into_bytes();
     let wants_all = request.last_sequence == Some(Seq::ZERO) && request.received.is_none();
     if request.name.is_none() && request.last_sequence.is_none() {
         // Fix the start position now, so that events published before the subscription starts are not missed.
         let last = backend.last();
-        (request.last_sequence, request.received, followed) = (Some(last), Some(last), None);
+        request.last_sequence = Some(last);
+        request.received = Some(last);
+        followed = None;
         greeting.extend(Notice::Live(last).encode());
     }
+
     let subscriber = match followed {
         Some(followed) => backend.subscribe_in(followed, request).await?,
         None => backend.subscribe(request).await?,
     };
     let start = subscriber.status();
     if let Some(name) = name {
-        let (connection, given_up) = (subscriber.connection(), start.map_or(0, |start| start.given_up));
+        let connection = subscriber.connection();
+        let given_up = start.map_or(0, |start| start.given_up);
         greeting.extend(Notice::Subscribed { name, connection, given_up }.encode());
     }
+
     streams.metrics.streams.inc();
     let stream = EventStream {
         backend: backend.clone(),
@@ -251,10 +262,11 @@ async fn answer<S: Backend>(
         prefix: prefix.into(),
         heartbeat: Instant::now() + HEARTBEAT,
         start: start.map_or(Seq::ZERO, |start| start.passed),
-        reported: start.filter(|_| !wants_all).map(|start| start.passed),
+        reported: if wants_all { None } else { start.map(|start| start.passed) },
         first: backend.first(),
         is_over: false,
     };
+
     let pieces = stream::unfold((Some(Bytes::from(greeting)), stream), |(greeting, mut stream)| async move {
         let bytes = match greeting {
             Some(greeting) => greeting,
@@ -285,15 +297,15 @@ impl<S: Backend> EventStream<S> {
         if self.mode.has_to_report(Instant::now()) {
             return self.end_for_report();
         }
+
         loop {
             let wake_at = self.mode.report_by().map_or(self.heartbeat, |by| by.min(self.heartbeat));
             let shutdown = Arc::clone(&self.streams.shutdown);
             let skips_events =
                 matches!(self.mode, Mode::Reports { is_durable: false, .. }) && !self.filter.is_all();
             // New events wake this task, even if they do not match.
-            let is_trimmed = skips_events.then_some(|| self.backend.first() > self.first);
-            let trimmed =
-                poll_fn(|_| if is_trimmed.is_some_and(|is| is()) { Poll::Ready(()) } else { Poll::Pending });
+            let is_trimmed = || skips_events && self.backend.first() > self.first;
+            let trimmed = poll_fn(|_| if is_trimmed() { Poll::Ready(()) } else { Poll::Pending });
             let next = self.streams.pace.recv(&mut self.subscriber, self.backend.last());
             let received = tokio::select! {
                 biased;
@@ -301,6 +313,7 @@ impl<S: Backend> EventStream<S> {
                 received = timeout_at(wake_at, next) => received.ok(),
                 () = trimmed => None,
             };
+
             let now = Instant::now();
             let Some(received) = received else {
                 if self.mode.has_to_report(now) {
@@ -324,7 +337,8 @@ impl<S: Backend> EventStream<S> {
     fn encode(&mut self, received: Result<Received, ReadError>) -> Result<Option<Bytes>, NoRoom> {
         Ok(match received {
             Ok(Received::Events(batch)) => {
-                self.streams.metrics.delivered.inc_by(self.queue.push(batch.tagged())?);
+                let count = self.queue.push(batch.tagged())?;
+                self.streams.metrics.delivered.inc_by(count);
                 self.reported = Some(batch.last());
                 self.mode.deliver();
                 self.queue.next_piece()?
@@ -333,9 +347,10 @@ impl<S: Backend> EventStream<S> {
                 self.streams.metrics.gaps.get_or_create(&[("reason", gap.reason.label().to_string())]).inc();
                 self.mode.deliver();
                 self.reported = Some(gap.resume_after);
-                let missed_after =
-                    Some(self.start).filter(|last| gap.reason == GapReason::PastEnd && *last < gap.to);
-                Some(self.dialect.gap(Gap { events: self.missed_events(&gap), ..gap.into() }, missed_after))
+                let has_missed = gap.reason == GapReason::PastEnd && self.start < gap.to;
+                let missed_after = has_missed.then_some(self.start);
+                let gap = Gap { events: self.missed_events(&gap), ..gap.into() };
+                Some(self.dialect.gap(gap, missed_after))
             }
             Ok(Received::AwaitingAck { sequence }) => Some(self.dialect.awaiting_ack(sequence)),
             Ok(Received::TimedOut) => None,
@@ -349,8 +364,11 @@ impl<S: Backend> EventStream<S> {
         })
     }
 
-    /// Reports how far the stream has looked, if the client would reconnect with an older position. It would then
-    /// get a gap for dropped events that did not match, or none for dropped events that it requested with 0.
+    /// Reports how far the stream has looked, if the client would otherwise reconnect with an older position.
+    /// Once events are dropped, an older position goes wrong in two ways:
+    ///
+    /// - The client gets a gap, although none of the dropped events matched its filter.
+    /// - A client that began with 0 asks for all retained events again, and gets no gap for the dropped ones.
     fn position(&mut self) -> Option<Bytes> {
         self.first = self.backend.first();
         let now = self.subscriber.status().filter(|now| !now.is_gap_due)?;
@@ -360,11 +378,17 @@ impl<S: Backend> EventStream<S> {
             Mode::Reports { is_durable: true, .. } => self.start,
             Mode::Reports { .. } => now.passed,
         };
-        (self.reported < Some(passed)).then(|| Notice::Passed(*self.reported.insert(passed)).encode())
+        if self.reported >= Some(passed) {
+            return None;
+        }
+        self.reported = Some(passed);
+        Some(Notice::Passed(passed).encode())
     }
 
     fn shut_down(&mut self) -> Option<Bytes> {
-        Some([self.position().unwrap_or_default(), self.end(&Notice::Shutdown)?].concat().into())
+        let position = self.position().unwrap_or_default();
+        let notice = self.end(&Notice::Shutdown)?;
+        Some([position, notice].concat().into())
     }
 
     /// Returns the URL of the missed events, if some of them are retained. The pages at this URL report the
@@ -372,8 +396,10 @@ impl<S: Backend> EventStream<S> {
     fn missed_events(&self, gap: &SubscriptionGap) -> Option<String> {
         let is_known = matches!(gap.reason, GapReason::TooMany | GapReason::Expired);
         let are_retained = is_known && self.backend.first() <= gap.to;
-        are_retained
-            .then(|| self.prefix.clone() + &fetch::page_url(gap.from.get(), gap.to.get(), &self.filter))
+        if !are_retained {
+            return None;
+        }
+        Some(self.prefix.clone() + &fetch::page_url(gap.from.get(), gap.to.get(), &self.filter))
     }
 
     /// Ends the stream because the memory for unread messages is full. There is no notice, and the stream may

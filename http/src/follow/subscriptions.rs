@@ -166,6 +166,7 @@ pub(crate) async fn acknowledge<S: Backend>(
     let body = shared.bodies.read(&headers, body).await?;
     let Acknowledgement { sequence, connection, force } = Acknowledgement::parse(&body.bytes)?;
     let sequence = Seq::new(sequence);
+
     if shared.backend.find(&name).is_none() && shared.backend.health().is_some() {
         // Another node may have created it just now.
         shared.backend.confirm(Seq::LAST).await?;
@@ -173,6 +174,7 @@ pub(crate) async fn acknowledge<S: Backend>(
     let Some(subscription) = shared.backend.find(&name) else {
         return Err(EventBusError::UnknownName { name: name.into() }.into());
     };
+
     let acknowledged = match connection {
         Some(number) => {
             let ack = AckRequest { connection: ConnectionId { subscription, number }, sequence };
@@ -195,9 +197,9 @@ pub(crate) async fn acknowledge<S: Backend>(
         let Problem { status, detail } = error.into();
         // The error names the subscription by its number, which clients do not know. Replace the number with
         // the name.
-        let [number, name] =
-            [subscription.to_string(), format!("`{name}`")].map(|id| format!("subscription {id}"));
-        Problem { status, detail: detail.replacen(&number, &name, 1) }
+        let by_number = format!("subscription {subscription}");
+        let by_name = format!("subscription `{name}`");
+        Problem { status, detail: detail.replacen(&by_number, &by_name, 1) }
     })?;
     Ok(StatusCode::NO_CONTENT)
 }

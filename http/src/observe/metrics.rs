@@ -78,15 +78,18 @@ impl Metrics {
     pub(crate) fn new(settings: &ServerSettings) -> Self {
         let mut registry = Registry::with_prefix("strandline");
         let current = CurrentValues::default();
-        let (published, deduplicated, delivered) =
-            (Counter::default(), Counter::default(), Counter::default());
+        let published = Counter::default();
+        let deduplicated = Counter::default();
+        let delivered = Counter::default();
         let gaps = Family::<Labels, Counter>::default();
         for reason in GAP_REASONS {
             gaps.get_or_create(&[("reason", reason.label().to_string())]).inc_by(0);
         }
-        let (streams, connections) = (Gauge::default(), Gauge::default());
+        let streams = Gauge::default();
+        let connections = Gauge::default();
         let streams_evicted = Counter::default();
         let refused = Family::default();
+
         registry.register(
             "events_published",
             "New events that were published and are durable",
@@ -106,7 +109,9 @@ impl Metrics {
         registry.register("streams_evicted", help, streams_evicted.clone());
         registry.register("connections", "Open connections", connections.clone());
         current.register(&mut registry);
-        let (commits, node) = (CommitMetrics::default(), NodeMetrics::default());
+
+        let commits = CommitMetrics::default();
+        let node = NodeMetrics::default();
         registry.register_collector(Box::new(node.clone()));
         registry.register_collector(Box::new(commits.clone()));
         if let Some(opened) = &settings.opened {
@@ -115,6 +120,7 @@ impl Metrics {
         if let Some(disk) = &settings.disk {
             disk.register(&mut registry);
         }
+
         let current = Mutex::new(current);
         Self {
             registry,
@@ -144,6 +150,7 @@ impl Metrics {
         }
         self.commits.set(backend.commits());
         self.node.set(backend.health());
+
         let mut text = String::new();
         if encode(&mut text, &self.registry).is_err() {
             tracing::error!("the metrics could not be written");
@@ -155,7 +162,8 @@ impl Metrics {
 /// Registers how many torn tails were truncated when the bus was opened, for each journal. A torn tail is a
 /// record at the end of a journal that a crash left half-written.
 fn register_recovery(registry: &mut Registry, opened: &BusReport) {
-    let (torn_tails, bytes) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
+    let torn_tails = Family::<Labels, Gauge>::default();
+    let bytes = Family::<Labels, Gauge>::default();
     for (journal, report) in [("event-journal", &opened.events), ("subscriptions", &opened.subscriptions)] {
         let truncated = match report.verdict {
             Verdict::TornTail(tail) => Some(tail.bytes),
@@ -165,6 +173,7 @@ fn register_recovery(registry: &mut Registry, opened: &BusReport) {
         torn_tails.get_or_create(&label).set(i64::from(truncated.is_some()));
         bytes.get_or_create(&label).set(i64::try_from(truncated.unwrap_or(0)).unwrap_or(i64::MAX));
     }
+
     registry.register("recovery_cuts", "Deprecated name of recovery_torn_tails", torn_tails.clone());
     registry.register("recovery_cut_bytes", "Deprecated name of recovery_truncated_bytes", bytes.clone());
     registry.register(
@@ -204,6 +213,7 @@ impl CurrentValues {
         set(&self.durable, journal.next.saturating_sub(1));
         set(&self.bytes, journal.bytes);
         set(&self.segments, journal.segments.len() as u64);
+
         self.subscribers.clear();
         self.lag.clear();
         for state in STATES {

@@ -32,7 +32,8 @@ impl RecentShortage {
     /// Returns the current shortage.
     pub(crate) fn now(&self) -> Option<AppendError> {
         let shortage = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        shortage.filter(|(until, _)| Instant::now() < *until).map(|(_, error)| error)
+        let (until, error) = shortage?;
+        if Instant::now() < until { Some(error) } else { None }
     }
 }
 

@@ -48,12 +48,11 @@ const FILES: [(&str, &str, &str); 20] = [
 /// Returns the routes of the page. They need no token: the page asks the user for one, and sends it with its
 /// requests.
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    FILES
-        .into_iter()
-        .fold(Router::new().route("/", get(start)), |router, (path, media_type, text)| {
-            router.route(path, get(move || async move { file(media_type, text) }))
-        })
-        .method_not_allowed_fallback(Problem::not_allowed)
+    let mut router = Router::new().route("/", get(start));
+    for (path, media_type, text) in FILES {
+        router = router.route(path, get(move || async move { file(media_type, text) }));
+    }
+    router.method_not_allowed_fallback(Problem::not_allowed)
 }
 
 /// Serves the page. Under a path such as `/bus`, its relative links would lead outside of that path. The

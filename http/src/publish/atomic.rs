@@ -56,8 +56,15 @@ impl BatchError {
     }
 }
 
-/// The numbers of a batch, and whether this request has published it.
-pub(super) type Outcome = Result<(Range<Seq>, bool), BatchError>;
+/// A batch that the bus has stored.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct StoredBatch {
+    pub(super) numbers: Range<Seq>,
+    /// Whether this request has published it.
+    pub(super) is_new: bool,
+}
+
+pub(super) type Outcome = Result<StoredBatch, BatchError>;
 
 /// The terms of an atomic request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,16 +81,21 @@ impl Atomic {
             })
         });
         let after = after.transpose()?;
-        if let (None, Some(name)) = (after, SCOPES.into_iter().find(|name| parameters.has(name))) {
+        if after.is_none()
+            && let Some(name) = SCOPES.into_iter().find(|name| parameters.has(name))
+        {
             return Err(Problem::bad(format!("`{name}` has no effect alone; add `unchanged_after`")));
         }
         // Only plain JSON takes these from the query. Beside a CloudEvent, they look like a part of the condition.
         let is_ignored = |name: &&str| events.iter().any(|event| event.id.is_some()) && parameters.has(name);
-        if let Some(name) = after.and_then(|_| ["source", "type"].into_iter().find(is_ignored)) {
+        if after.is_some()
+            && let Some(name) = ["source", "type"].into_iter().find(is_ignored)
+        {
             return Err(Problem::bad(format!(
                 "`{name}` has no effect on a CloudEvent or its condition; remove it, and name each source to check in `unchanged_source`"
             )));
         }
+
         match (parameters.one("atomic")?, after) {
             (None | Some("false"), None) => return Ok(None),
             (None | Some("true"), _) => {}
@@ -99,9 +111,10 @@ impl Atomic {
         if events.is_empty() {
             return Err(AppendError::Draft(DraftError::EmptyBatch).into());
         }
-        let condition =
-            after.map(|after| scope(parameters, events).map(|query| Condition::unmatched(query, after)));
-        Ok(Some(Self { condition: condition.transpose()? }))
+
+        let Some(after) = after else { return Ok(Some(Self { condition: None })) };
+        let query = scope(parameters, events)?;
+        Ok(Some(Self { condition: Some(Condition::unmatched(query, after)) }))
     }
 
     /// The number of the condition.
@@ -111,15 +124,15 @@ impl Atomic {
 
     /// Returns the refusal of a condition from another history.
     pub(super) fn foreign(&self, backend: &impl Backend, followed: Option<HistoryId>) -> Option<Problem> {
-        let (after, history) = self.after().zip(followed)?;
-        (!backend.shares_history(history, after)).then(|| {
-            Problem::new(
-                StatusCode::GONE,
-                format!(
-                    "the events up to {after} may differ from those in the history {history}, because the bus was restored, salvaged or replaced; read the events again"
-                ),
-            )
-        })
+        let after = self.after()?;
+        let history = followed?;
+        if backend.shares_history(history, after) {
+            return None;
+        }
+        let detail = format!(
+            "the events up to {after} may differ from those in the history {history}, because the bus was restored, salvaged or replaced; read the events again"
+        );
+        Some(Problem::new(StatusCode::GONE, detail))
     }
 }
 

@@ -12,7 +12,7 @@ use strandline_core::side::Identity;
 use strandline_core::{Condition, Event, OwnedDraft, ReadError, Seq};
 use tokio::sync::oneshot;
 
-use super::atomic::{self, BatchError};
+use super::atomic::{self, BatchError, StoredBatch};
 use super::older::{OlderIds, Sought};
 use super::parse::Incoming;
 use super::progress::{Progress, Receipt, Stored};
@@ -32,15 +32,15 @@ const RENEWAL: Duration = Duration::from_secs(1);
 /// The retained events, by source and id.
 #[derive(Debug, Default)]
 pub(crate) struct Published {
-    known: Mutex<Known>,
+    known: Mutex<KnownIds>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownIds {
     /// The events that are not in the other fields.
     older: Option<OlderIds>,
     /// The events that are not durable yet.
-    pending: HashMap<Identity, Pending>,
+    pending: HashMap<Identity, PendingEvent>,
     by_identity: HashMap<Identity, Seq>,
     /// The later copies of events that the journal has more than once. Each counts once the earlier ones are gone.
     copies: BTreeSet<(Identity, Seq)>,
@@ -50,7 +50,7 @@ struct Known {
 
 /// An event that the bus has accepted.
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingEvent {
     /// Its position in the request that published it. `None` in an atomic batch, which may be refused for a reason
     /// that does not apply to another request with this event.
     index: Option<usize>,
@@ -58,7 +58,7 @@ struct Pending {
     waiters: Vec<oneshot::Sender<Stored>>,
 }
 
-impl Pending {
+impl PendingEvent {
     fn outcome(&mut self) -> oneshot::Receiver<Stored> {
         let (sender, outcome) = oneshot::channel();
         // While the disk stalls, clients give up and repeat their requests.
@@ -117,12 +117,12 @@ impl Published {
     /// Reads the identities of the retained events, so that no request has to wait for them.
     pub(crate) async fn read_back<S: Backend>(backend: &S) -> Result<Arc<Self>, ReadError> {
         let Some(older) = backend.older_ids() else {
-            let known = backend.read_back(Known::default(), Known::add).await?;
+            let known = backend.read_back(KnownIds::default(), KnownIds::add).await?;
             return Ok(Arc::new(Self { known: Mutex::new(known) }));
         };
         older.load().await;
-        let published =
-            Arc::new(Self { known: Mutex::new(Known { older: Some(older), ..Known::default() }) });
+        let known = KnownIds { older: Some(older), ..KnownIds::default() };
+        let published = Arc::new(Self { known: Mutex::new(known) });
         tokio::spawn(Self::keep_renewing(Arc::downgrade(&published)));
         Ok(published)
     }
@@ -133,7 +133,7 @@ impl Published {
             tokio::time::sleep(RENEWAL).await;
             let Some(published) = published.upgrade() else { return };
             let renewed = published.renew().await;
-            if let (Err(error), false) = (renewed, has_failed) {
+            if !has_failed && let Err(error) = renewed {
                 tracing::warn!("the ids of older events stay in memory for now: {error}");
             }
             has_failed = renewed.is_err();
@@ -144,34 +144,48 @@ impl Published {
     async fn renew(&self) -> Result<(), ReadError> {
         let Some(older) = self.lock().older.clone() else { return Ok(()) };
         let mut older = older.renewed().await?;
-        let (doubtful, mut known) = (older.doubtful(), self.lock());
+
+        let doubtful = older.doubtful();
+        let mut known = self.lock();
         // The identities of a segment stay while some of its events cannot be read.
-        let (mut from, before) = (Seq::ZERO, known.durable.len());
+        let mut from = Seq::ZERO;
+        let before = known.durable.len();
         for kept in doubtful {
             known.forget(from..kept.start);
             from = kept.end;
         }
         known.forget(from..older.end());
-        older.generation += u64::from(known.durable.len() < before);
+        if known.durable.len() < before {
+            older.generation += 1;
+        }
         known.older = Some(older);
         Ok(())
     }
 
     /// Looks up the events of a request among the older ones. Call this before each attempt to publish.
     pub(super) async fn look_up(&self, sought: &mut Sought) -> Result<(), ReadError> {
-        let older = self.lock().older.as_ref().filter(|older| older.generation != sought.generation).cloned();
-        let Some(older) = older else { return Ok(()) };
+        let older = match &self.lock().older {
+            Some(older) if older.generation != sought.generation => older.clone(),
+            _ => return Ok(()),
+        };
         sought.look_up(older).await
     }
 
     /// Takes the lock, and returns the oldest retained event. Returns `None` if identities have left the memory
-    /// since the request was [looked up](Self::look_up).
-    fn lock_for(&self, backend: &impl Backend, sought: &Sought) -> Option<(MutexGuard<'_, Known>, Seq)> {
+    /// since the request was [looked up](Self::look_up). Otherwise, this race would store an event twice:
+    ///
+    /// 1. A request does not find its event among the older ones, because the identity is still in memory.
+    /// 2. [`renew`](Self::renew) moves that identity to the older ones.
+    /// 3. The request does not find it in memory either, and publishes the event again.
+    fn lock_for(&self, backend: &impl Backend, sought: &Sought) -> Option<(MutexGuard<'_, KnownIds>, Seq)> {
         let mut known = self.lock();
         let first = backend.first();
         known.forget(Seq::ZERO..first);
-        (known.older.as_ref().map_or(0, |older| older.generation) == sought.generation)
-            .then_some((known, first))
+        let generation = known.older.as_ref().map_or(0, |older| older.generation);
+        if generation != sought.generation {
+            return None;
+        }
+        Some((known, first))
     }
 
     /// Publishes the events after those in `progress`, in order, until one is not accepted. If the disk is
@@ -181,11 +195,13 @@ impl Published {
     pub(super) fn publish<S: Backend>(
         &self,
         backend: &S,
-        (events, sought): (&[OwnedDraft], &Sought),
+        events: &[OwnedDraft],
+        sought: &Sought,
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
-        for chunk in events.get(progress.receipts.len()..)?.chunks(CHUNK_EVENTS_MAX) {
-            let blocked = self.publish_chunk(backend, (chunk, sought), progress);
+        let remaining = events.get(progress.receipts.len()..)?;
+        for chunk in remaining.chunks(CHUNK_EVENTS_MAX) {
+            let blocked = self.publish_chunk(backend, chunk, sought, progress);
             if blocked.is_some() || progress.refused.is_some() {
                 return blocked;
             }
@@ -196,7 +212,8 @@ impl Published {
     fn publish_chunk<S: Backend>(
         &self,
         backend: &S,
-        (events, sought): (&[OwnedDraft], &Sought),
+        events: &[OwnedDraft],
+        sought: &Sought,
         progress: &mut Progress<S>,
     ) -> Option<BoxFuture<'static, ()>> {
         let is_ordered = sought.identities.len() > 1;
@@ -204,22 +221,33 @@ impl Published {
         let Some((mut known, first)) = self.lock_for(backend, sought) else {
             return Some(Box::pin(async {}));
         };
+
         for (event, identity) in events.iter().zip(identities) {
-            let receipt = if let Some(seq) = identity.and_then(|it| known.number(&it, sought, first)) {
-                Receipt::Done(Ok(seq), false)
-            } else if let Some(pending) = identity.and_then(|it| known.pending.get_mut(&it)) {
+            let receipt = if let Some(identity) = &identity
+                && let Some(seq) = known.number(identity, sought, first)
+            {
+                Receipt::Done { stored: Ok(seq), is_new: false }
+            } else if let Some(pending) = identity.and_then(|identity| known.pending.get_mut(&identity)) {
                 // If another request loses the event, later ones must not be stored without it.
-                if !pending.index.is_some_and(|index| !is_ordered || progress.has_published(index, identity))
-                {
+                let can_continue =
+                    pending.index.is_some_and(|index| !is_ordered || progress.has_published(index, identity));
+                if !can_continue {
                     return Some(pending.settled());
                 }
                 Receipt::Repeated(pending.outcome())
             } else {
-                let accepted = backend.publish_tagged(event, progress.previous.as_ref());
-                let Ok(ticket) = accepted.map_err(|error| progress.refused = Some(error)) else { break };
+                let ticket = match backend.publish_tagged(event, progress.previous.as_ref()) {
+                    Ok(ticket) => ticket,
+                    Err(error) => {
+                        progress.refused = Some(error);
+                        break;
+                    }
+                };
                 progress.previous = is_ordered.then(|| ticket.clone());
-                let pending = Pending { index: Some(progress.receipts.len()), waiters: Vec::new() };
-                known.pending.extend(identity.map(|identity| (identity, pending)));
+                if let Some(identity) = identity {
+                    let pending = PendingEvent { index: Some(progress.receipts.len()), waiters: Vec::new() };
+                    known.pending.insert(identity, pending);
+                }
                 Receipt::Published(ticket, identity)
             };
             progress.receipts.push(receipt);
@@ -230,7 +258,9 @@ impl Published {
     /// Records the outcome of an event, and passes it to its repetitions.
     pub(super) fn settle(&self, identity: Identity, stored: Stored) {
         let pending = self.lock().settle(identity, stored.ok());
-        pending.waiters.into_iter().for_each(|waiter| _ = waiter.send(stored));
+        for waiter in pending.waiters {
+            let _ = waiter.send(stored);
+        }
     }
 
     /// Publishes events as one atomic batch. A repetition is recognised before the condition is checked, so
@@ -238,33 +268,49 @@ impl Published {
     pub(super) fn publish_atomic<S: Backend>(
         self: &Arc<Self>,
         backend: &S,
-        (events, sought): (&[OwnedDraft], &Sought),
+        events: &[OwnedDraft],
+        sought: &Sought,
         condition: Option<&Condition>,
     ) -> Attempt {
-        let (identities, mut seen) = (&sought.identities, HashSet::new());
-        if let Some(index) = identities.iter().position(|it| it.is_some_and(|it| !seen.insert(it))) {
-            return Attempt::Done(Err(BatchError::Duplicate { index }));
+        let identities = &sought.identities;
+        let mut seen = HashSet::new();
+        for (index, identity) in identities.iter().enumerate() {
+            if let Some(identity) = identity
+                && !seen.insert(*identity)
+            {
+                return Attempt::Done(Err(BatchError::Duplicate { index }));
+            }
         }
+
         let Some((mut known, first)) = self.lock_for(backend, sought) else {
             return Attempt::Blocked(Box::pin(async {}));
         };
         let mut numbers = Vec::with_capacity(events.len());
         for identity in identities {
-            if let Some(pending) = identity.and_then(|it| known.pending.get_mut(&it)) {
+            let Some(identity) = identity else {
+                numbers.push(None);
+                continue;
+            };
+            if let Some(pending) = known.pending.get_mut(identity) {
                 return Attempt::Blocked(pending.settled());
             }
-            numbers.push(identity.and_then(|it| known.number(&it, sought, first)).map(Seq::get));
+            numbers.push(known.number(identity, sought, first).map(Seq::get));
         }
         if let Some(stored) = adjacent(&numbers) {
-            return Attempt::Done(Ok((stored, false)));
+            return Attempt::Done(Ok(StoredBatch { numbers: stored, is_new: false }));
         }
         // The server of a node knows only the events of its own clients, so the node decides.
-        if let Some(index) = numbers.iter().position(Option::is_some).filter(|_| backend.health().is_none()) {
+        if let Some(index) = numbers.iter().position(Option::is_some)
+            && backend.health().is_none()
+        {
             return Attempt::Done(Err(BatchError::Duplicate { index }));
         }
+
         let stored = backend.publish_atomic_tagged(events, condition);
-        let new =
-            identities.iter().zip(numbers).map(|(identity, number)| identity.filter(|_| number.is_none()));
+        let new = identities
+            .iter()
+            .zip(numbers)
+            .map(|(identity, number)| if number.is_none() { *identity } else { None });
         Attempt::Submitted(self.record_batch(&mut known, stored, new.collect()))
     }
 
@@ -277,8 +323,10 @@ impl Published {
         loop {
             self.look_up(sought).await?;
             let Some((known, first)) = self.lock_for(backend, sought) else { continue };
-            let number = |it: &Option<Identity>| known.number(it.as_ref()?, sought, first).map(Seq::get);
-            return Ok(adjacent(&sought.identities.iter().map(number).collect::<Vec<_>>()));
+            let number =
+                |identity: &Option<Identity>| known.number(identity.as_ref()?, sought, first).map(Seq::get);
+            let numbers: Vec<_> = sought.identities.iter().map(number).collect();
+            return Ok(adjacent(&numbers));
         }
     }
 
@@ -286,60 +334,75 @@ impl Published {
     /// cancelled.
     fn record_batch(
         self: &Arc<Self>,
-        known: &mut Known,
+        known: &mut KnownIds,
         stored: BoxFuture<'static, Result<Range<Seq>, BatchError>>,
         identities: Vec<Option<Identity>>,
     ) -> Decided {
         let (sender, decided) = oneshot::channel();
         let published = Arc::clone(self);
-        known.pending.extend(identities.iter().flatten().map(|it| (*it, Pending::default())));
+        for identity in identities.iter().flatten() {
+            known.pending.insert(*identity, PendingEvent::default());
+        }
+
         tokio::spawn(async move {
             let result = stored.await;
             // One lock for all events, so that no request finds a part of the batch.
             let mut known = published.lock();
             for (identity, index) in identities.into_iter().zip(0..) {
                 let seq = result.as_ref().ok().map(|numbers| Seq::new(numbers.start.get() + index));
-                identity.into_iter().for_each(|identity| _ = known.settle(identity, seq));
+                if let Some(identity) = identity {
+                    known.settle(identity, seq);
+                }
             }
             drop(known);
-            let _ = sender.send(result.map(|numbers| (numbers, true)));
+            let _ = sender.send(result.map(|numbers| StoredBatch { numbers, is_new: true }));
         });
         decided
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, KnownIds> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Known {
+impl KnownIds {
     /// Returns the number of an event of a request, if it is durable. `first` is the oldest retained event.
     fn number(&self, identity: &Identity, sought: &Sought, first: Seq) -> Option<Seq> {
-        let older = sought.found(identity).filter(|seq| *seq >= first);
-        let copy =
-            || self.copies.range((*identity, Seq::ZERO)..=(*identity, Seq::LAST)).next().map(|(_, seq)| *seq);
-        older.or_else(|| self.by_identity.get(identity).copied()).or_else(copy)
+        if let Some(seq) = sought.found(identity)
+            && seq >= first
+        {
+            return Some(seq);
+        }
+        if let Some(seq) = self.by_identity.get(identity) {
+            return Some(*seq);
+        }
+        let (_, oldest_copy) = self.copies.range((*identity, Seq::ZERO)..=(*identity, Seq::LAST)).next()?;
+        Some(*oldest_copy)
     }
 
     /// Adds an event that is already durable.
     fn add(&mut self, event: &Event<'_>) {
         let Some(identity) = event_identity(event.payload) else { return };
-        if *self.by_identity.entry(identity).or_insert(event.seq) != event.seq {
+        let original = *self.by_identity.entry(identity).or_insert(event.seq);
+        if original != event.seq {
             self.copies.insert((identity, event.seq));
         }
         self.durable.push_back((event.seq, identity));
     }
 
-    fn settle(&mut self, identity: Identity, stored: Option<Seq>) -> Pending {
+    fn settle(&mut self, identity: Identity, stored: Option<Seq>) -> PendingEvent {
         // If the event was not stored, it can be published again.
         let pending = self.pending.remove(&identity).unwrap_or_default();
         let Some(seq) = stored else { return pending };
         self.by_identity.insert(identity, seq);
+
         // Events with higher numbers may be in the list already, because the requests of one commit finish in
         // any order.
         let near = self.durable.iter().rev().take(64).position(|(before, _)| *before < seq);
-        let search = || self.durable.partition_point(|(before, _)| *before < seq);
-        let at = near.map_or_else(search, |later| self.durable.len() - later);
+        let at = match near {
+            Some(later) => self.durable.len() - later,
+            None => self.durable.partition_point(|(before, _)| *before < seq),
+        };
         self.durable.insert(at, (seq, identity));
         pending
     }
@@ -349,8 +412,8 @@ impl Known {
         if self.durable.front().is_none_or(|(oldest, _)| *oldest >= events.end) {
             return;
         }
-        let [start, end] =
-            [events.start, events.end].map(|end| self.durable.partition_point(|(seq, _)| *seq < end));
+        let start = self.durable.partition_point(|(seq, _)| *seq < events.start);
+        let end = self.durable.partition_point(|(seq, _)| *seq < events.end);
         for (seq, identity) in self.durable.drain(start..end) {
             self.copies.remove(&(identity, seq));
             if self.by_identity.get(&identity) == Some(&seq) {

@@ -11,6 +11,7 @@ use strandline_core::{EventDraft, Filter};
 use tempfile::TempDir;
 
 use super::*;
+use crate::publish::RequestHead;
 use crate::publish::parse::parse;
 use crate::server::{ServerSettings, ServerState};
 
@@ -45,13 +46,13 @@ impl Bus {
         events: &[Incoming],
         progress: &mut Progress<EventBus>,
     ) -> Option<BoxFuture<'static, ()>> {
-        self.0.publish(&self.1, (&drafts(events), &Sought::new(events)), progress)
+        self.0.publish(&self.1, &drafts(events), &Sought::new(events), progress)
     }
 
     fn attempt(&self, ids: &[u8], after: u64) -> Attempt {
         let condition = Condition::unchanged(Filter::all().source("/a"), Seq::new(after));
         let events = events(ids);
-        self.0.publish_atomic(&self.1, (&drafts(&events), &Sought::new(&events)), Some(&condition))
+        self.0.publish_atomic(&self.1, &drafts(&events), &Sought::new(&events), Some(&condition))
     }
 
     fn submit(&self, ids: &[u8], after: u64) -> Decided {
@@ -72,8 +73,10 @@ async fn the_repetition_of_a_batch_in_flight_gets_its_numbers() {
     let (bus, numbers) = (Bus::new(), Seq::new(2)..Seq::new(4));
     let first = bus.submit(&[1, 2], 1);
     bus.wait_for_other(&[1, 2], 1).await;
-    assert!(matches!(bus.attempt(&[1, 2], 1), Attempt::Done(Ok((found, false))) if found == numbers));
-    assert_eq!(first.await, Ok(Ok((numbers, true))));
+    assert!(
+        matches!(bus.attempt(&[1, 2], 1), Attempt::Done(Ok(StoredBatch { numbers: found, is_new: false })) if found == numbers)
+    );
+    assert_eq!(first.await, Ok(Ok(StoredBatch { numbers, is_new: true })));
 }
 
 #[tokio::test]
@@ -97,7 +100,10 @@ async fn a_batch_does_not_inherit_the_conflict_of_another_with_the_same_ids() {
     let bus = Bus::new();
     let stale = bus.submit(&[1, 2], 0);
     bus.wait_for_other(&[1, 2], 1).await;
-    assert_eq!(bus.submit(&[1, 2], 1).await, Ok(Ok((Seq::new(2)..Seq::new(4), true))));
+    assert_eq!(
+        bus.submit(&[1, 2], 1).await,
+        Ok(Ok(StoredBatch { numbers: Seq::new(2)..Seq::new(4), is_new: true }))
+    );
     assert_eq!(stale.await, Ok(Err(CONFLICT)));
 }
 
@@ -176,7 +182,7 @@ async fn a_request_settles_its_events_while_it_waits_for_another() {
     let mut other = Progress::new(&bus.0);
     assert!(bus.publish(&events(&[2]), &mut other).is_none());
     let kind = (CONTENT_TYPE, HeaderValue::from_static("application/cloudevents-batch+json"));
-    let head = Box::new((HeaderMap::from_iter([kind]), Uri::default()));
+    let head = Box::new(RequestHead { headers: HeaderMap::from_iter([kind]), uri: Uri::default() });
     let body = ["1", "2"]
         .map(|id| serde_json::json!({ "specversion": "1.0", "id": id, "source": "/a", "type": "t" }));
     let body = serde_json::to_vec(&body).unwrap();
@@ -189,7 +195,7 @@ async fn a_request_settles_its_events_while_it_waits_for_another() {
 
 #[test]
 fn cancelled_repetitions_do_not_pile_up() {
-    let mut pending = Pending::default();
+    let mut pending = PendingEvent::default();
     let mut waiting = pending.outcome();
     (0..1_000).for_each(|_| drop(pending.outcome()));
     assert!(pending.waiters.len() < 100);

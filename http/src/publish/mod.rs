@@ -23,8 +23,8 @@ use crate::fetch::unreadable;
 use crate::history;
 use crate::problem::Problem;
 use crate::server::ServerState;
-use atomic::Atomic;
 pub use atomic::BatchError;
+use atomic::{Atomic, StoredBatch};
 use dedup::Attempt;
 pub(crate) use dedup::Published;
 pub use dedup::event_identity;
@@ -65,16 +65,23 @@ enum PublishedDocument<'a> {
     Sequences(&'a [u64]),
 }
 
+/// The parts of a request's head that a publish needs.
+pub(crate) struct RequestHead {
+    pub(crate) headers: HeaderMap,
+    pub(crate) uri: Uri,
+}
+
 pub(crate) async fn publish<S: Backend>(
     server: &Arc<ServerState<S>>,
-    head: Box<(HeaderMap, Uri)>,
+    head: Box<RequestHead>,
     body: Body,
 ) -> Result<Response, Problem> {
     let request = {
-        let body = server.bodies.read(&head.0, body).await?;
-        let (len, owner) = (body.bytes.len(), Arc::clone(server));
+        let body = server.bodies.read(&head.headers, body).await?;
+        let len = body.bytes.len();
+        let owner = Arc::clone(server);
         let parse = move || Request::parse(owner, &head, body);
-        if len > SHORT_BYTES_MAX { Box::pin(server.bodies.parse_long(len, parse)).await } else { parse() }?
+        if len > SHORT_BYTES_MAX { Box::pin(server.bodies.parse_long(len, parse)).await? } else { parse()? }
     };
     if request.atomic.is_some() {
         Box::pin(request.publish_atomic()).await
@@ -84,20 +91,26 @@ pub(crate) async fn publish<S: Backend>(
 }
 
 impl<S: Backend> Request<S> {
-    /// Replaces a body with its events, also in the limit of all requests.
+    /// Parses a body. From then on, its events count towards the memory of all requests in its place.
     fn parse(
         server: Arc<ServerState<S>>,
-        (headers, uri): &(HeaderMap, Uri),
+        RequestHead { headers, uri }: &RequestHead,
         CountedBody { bytes, mut room }: CountedBody,
     ) -> Result<Box<Self>, Problem> {
         let Publication { events, is_batch, atomic } = parse::parse(headers, uri.query(), &bytes)?;
         let mut foreign = None;
-        if let Some(atomic) = atomic.as_ref().filter(|atomic| atomic.after().is_some()) {
-            foreign = atomic.foreign(&server.backend, history::followed(headers, None, parse::KNOWN)?);
+        if let Some(atomic) = &atomic
+            && atomic.after().is_some()
+        {
+            let followed = history::followed(headers, None, parse::KNOWN)?;
+            foreign = atomic.foreign(&server.backend, followed);
         }
-        let (sought, progress) = (Sought::new(&events), Progress::new(&server.published));
+
+        let sought = Sought::new(&events);
+        let progress = Progress::new(&server.published);
         let mut events: Vec<_> = events.into_iter().map(|event| event.draft).collect();
         events.shrink_to_fit();
+
         let memory = events.iter().map(OwnedDraft::parts).map(|(event, tags)| {
             // A condition can have a copy of the source, and the tags have grown by doubling.
             EVENT_BYTES
@@ -106,6 +119,7 @@ impl<S: Backend> Request<S> {
                 + 2 * (event.source.len() + tags.as_stored().len())
         });
         room.resize(memory.sum::<usize>() + CONDITION_FACTOR * uri.query().map_or(0, str::len))?;
+
         let is_long = bytes.len() > SHORT_BYTES_MAX;
         Ok(Box::new(Self { server, events, atomic, foreign, sought, progress, is_batch, is_long, room }))
     }
@@ -113,7 +127,10 @@ impl<S: Backend> Request<S> {
     /// Runs a step, on another thread if the body is long.
     async fn run<T: Send + 'static>(mut self: Box<Self>, step: fn(&mut Self) -> T) -> (T, Box<Self>) {
         let is_long = self.is_long;
-        let run = move || (step(&mut self), self);
+        let run = move || {
+            let result = step(&mut self);
+            (result, self)
+        };
         if is_long { blocking(run).await } else { run() }
     }
 
@@ -134,7 +151,8 @@ impl<S: Backend> Request<S> {
         });
         *response.status_mut() = if are_new > 0 { StatusCode::CREATED } else { StatusCode::OK };
         response.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
-        if let known @ 1.. = sequences.len() as u64 - are_new {
+        let known = sequences.len() as u64 - are_new;
+        if known > 0 {
             response.headers_mut().insert(KNOWN, known.into());
         }
         response
@@ -146,21 +164,23 @@ impl<S: Backend> Request<S> {
             if let Err(error) = self.server.published.look_up(&mut self.sought).await {
                 break Err(unreadable(error));
             }
+            let step = |Self { server, events, sought, progress, .. }: &mut Self| {
+                server.published.publish(&server.backend, events, sought, progress)
+            };
             let blocked;
-            (blocked, self) = self
-                .run(|Self { server, events, sought, progress, .. }| {
-                    server.published.publish(&server.backend, (events, sought), progress)
-                })
-                .await;
+            (blocked, self) = self.run(step).await;
             let Some(other) = blocked else { break Ok(()) };
             self.progress.wait_for(other).await;
         };
-        let (accepted, total) = (self.progress.receipts.len(), self.drop_events());
+
+        let accepted = self.progress.receipts.len();
+        let total = self.drop_events();
         // Waiting for a ticket starts its commit. Let the requests that have already arrived join it first.
         tokio::task::yield_now().await;
         let outcomes = self.progress.outcomes().await;
         let mut sequences = Vec::with_capacity(accepted);
-        let (mut are_new, mut failed) = (0, None);
+        let mut are_new = 0;
+        let mut failed = None;
         for outcome in outcomes {
             match outcome {
                 Ok((seq, is_new)) => {
@@ -170,14 +190,18 @@ impl<S: Backend> Request<S> {
                 Err(error) => failed = failed.or(Some(error)),
             }
         }
+
         // An accepted event can be lost before it is durable. The bus then refuses the later events of the
         // request, so report the error of the lost event first.
-        let (failed, server) = (failed.or(self.progress.refused), &self.server);
+        let failed = failed.or(self.progress.refused);
+        let server = &self.server;
         server.count(failed, are_new, sequences.len() as u64);
-        match failed {
-            Some(error) => Err(server.with_cause(error, partial_failure(error, &sequences, accepted, total))),
-            None => looked_up.map(|()| self.answer(&sequences, are_new)),
+        if let Some(error) = failed {
+            let problem = partial_failure(error, &sequences, accepted, total);
+            return Err(server.with_cause(error, problem));
         }
+        looked_up?;
+        Ok(self.answer(&sequences, are_new))
     }
 
     /// Publishes all events or none.
@@ -187,18 +211,19 @@ impl<S: Backend> Request<S> {
         if let Some(foreign) = self.foreign.take() {
             // A stored batch is answered as such, or its client would decide again and store it twice.
             let stored = server.published.stored(&server.backend, &mut self.sought).await;
-            return Ok(self.answer(&listed(stored.map_err(unreadable)?.ok_or(foreign)?), 0));
+            let Some(numbers) = stored.map_err(unreadable)? else { return Err(foreign) };
+            return Ok(self.answer(&listed(numbers), 0));
         }
+
         let after = self.atomic.as_ref().and_then(Atomic::after);
         let outcome = loop {
             server.published.look_up(&mut self.sought).await.map_err(unreadable)?;
+            let step = |Self { server, events, atomic, sought, .. }: &mut Self| {
+                let condition = atomic.as_ref().and_then(|atomic| atomic.condition.as_ref());
+                server.published.publish_atomic(&server.backend, events, sought, condition)
+            };
             let attempt;
-            (attempt, self) = self
-                .run(|Self { server, events, atomic, sought, .. }| {
-                    let condition = atomic.as_ref().and_then(|atomic| atomic.condition.as_ref());
-                    server.published.publish_atomic(&server.backend, (events, sought), condition)
-                })
-                .await;
+            (attempt, self) = self.run(step).await;
             match attempt {
                 Attempt::Done(outcome) => break outcome,
                 Attempt::Blocked(other) => other.await,
@@ -209,11 +234,12 @@ impl<S: Backend> Request<S> {
                 }
             }
         };
+
         if let Err(BatchError::Append(error)) = outcome {
             server.count(Some(error), 0, 0);
         }
         Ok(match outcome.map_err(|error| error.proven(after, server.backend.first())) {
-            Ok((numbers, is_new)) => {
+            Ok(StoredBatch { numbers, is_new }) => {
                 let count = numbers.start.until(numbers.end);
                 let are_new = if is_new { count } else { 0 };
                 server.count(None, are_new, count);
@@ -248,7 +274,7 @@ fn partial_failure(error: AppendError, sequences: &[u64], accepted: usize, total
 }
 
 impl<S: Backend> ServerState<S> {
-    /// Notes the outcome of a request, of whose `durable` events some are new.
+    /// Notes the outcome of a request. `durable` counts its stored events, and `are_new` the new ones among them.
     fn count(&self, failed: Option<AppendError>, are_new: u64, durable: u64) {
         self.shortage.note(failed, are_new);
         self.streams.metrics.published.inc_by(are_new);
@@ -257,8 +283,10 @@ impl<S: Backend> ServerState<S> {
 
     /// Adds the trouble of the node to the problem of an unconfirmed event.
     fn with_cause(&self, error: AppendError, mut problem: Problem) -> Problem {
-        let health = self.backend.health().filter(|_| error == AppendError::Unconfirmed);
-        if let Some(why) = health.as_ref().and_then(|health| health.trouble()) {
+        let health = self.backend.health();
+        if error == AppendError::Unconfirmed
+            && let Some(why) = health.as_ref().and_then(|health| health.trouble())
+        {
             problem.detail = format!("{}. Cause: {why}", problem.detail);
         }
         problem

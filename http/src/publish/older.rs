@@ -28,7 +28,7 @@ pub struct OlderIds {
 }
 
 impl OlderIds {
-    pub(crate) fn new((identities, journal): (Identities, SharedJournal)) -> Self {
+    pub(crate) fn new(identities: Identities, journal: SharedJournal) -> Self {
         Self {
             identities: Arc::new(identities),
             journal,
@@ -57,7 +57,8 @@ impl OlderIds {
     /// Returns identities that reach up to the last segment, once their files are written.
     pub(super) async fn renewed(&self) -> Result<Self, ReadError> {
         let renewed = Self { identities: Arc::new(self.identities.renewed(&*self.journal)), ..self.clone() };
-        renewed.prepare().await.map(|()| renewed)
+        renewed.prepare().await?;
+        Ok(renewed)
     }
 
     /// Reads one segment at a time, so that the end of the server need not wait for all.

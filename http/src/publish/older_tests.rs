@@ -43,7 +43,7 @@ async fn publish(published: &Arc<Published>, bus: &EventBus, events: &[Incoming]
         let (mut sought, mut progress) = (Sought::new(event), Progress::new(published));
         loop {
             published.look_up(&mut sought).await.unwrap();
-            let Some(blocked) = published.publish(bus, (&drafts(event), &sought), &mut progress) else {
+            let Some(blocked) = published.publish(bus, &drafts(event), &sought, &mut progress) else {
                 break;
             };
             blocked.await;
@@ -83,8 +83,10 @@ async fn the_identities_of_sealed_segments_leave_the_memory_and_are_still_recogn
     let (batch, stored) = (events(&[10, 11, 12, 13]), Seq::new(11)..Seq::new(15));
     let mut sought = Sought::new(&batch);
     assert_eq!(published.stored(&bus, &mut sought).await, Ok(Some(stored.clone())));
-    let repeated = published.publish_atomic(&bus, (&drafts(&batch), &sought), None);
-    assert!(matches!(repeated, Attempt::Done(Ok((found, false))) if found == stored));
+    let repeated = published.publish_atomic(&bus, &drafts(&batch), &sought, None);
+    assert!(
+        matches!(repeated, Attempt::Done(Ok(StoredBatch { numbers: found, is_new: false })) if found == stored)
+    );
 }
 
 #[tokio::test]
@@ -96,11 +98,8 @@ async fn a_request_looks_again_if_its_event_has_left_the_memory_meanwhile() {
     published.look_up(&mut sought).await.unwrap();
     publish(&published, &bus, &long_events(0..EVENTS)).await;
     published.renew().await.unwrap();
-    assert!(published.publish(&bus, (&drafts(&repeated), &sought), &mut progress).is_some());
-    assert!(matches!(
-        published.publish_atomic(&bus, (&drafts(&repeated), &sought), None),
-        Attempt::Blocked(_)
-    ));
+    assert!(published.publish(&bus, &drafts(&repeated), &sought, &mut progress).is_some());
+    assert!(matches!(published.publish_atomic(&bus, &drafts(&repeated), &sought, None), Attempt::Blocked(_)));
     assert_eq!(Backend::last(&bus).get(), u64::from(EVENTS));
 }
 
@@ -112,7 +111,7 @@ async fn an_event_is_recognised_exactly_as_long_as_it_is_retained() {
     let (mut sought, mut progress) = (Sought::new(&looked_up), Progress::new(&published));
     published.look_up(&mut sought).await.unwrap();
     bus.trim_to(Seq::new(16)).unwrap();
-    published.publish(&bus, (&drafts(&looked_up), &sought), &mut progress);
+    published.publish(&bus, &drafts(&looked_up), &sought, &mut progress);
     assert_eq!(progress.outcomes().await.next().unwrap(), Ok((Seq::new(41), true)));
     assert_eq!(
         publish(&published, &bus, &events(&[0, 13, 14, 15])).await,
@@ -175,7 +174,7 @@ async fn a_segment_that_is_absent_for_a_while_loses_no_identity_and_stops_no_pub
     }
     assert_eq!((files(&root, "ids").len(), published.lock().by_identity.len()), (3, 5));
     assert!(
-        published.publish(&bus, (&drafts(&repeated), &sought), &mut Progress::new(&published)).is_some(),
+        published.publish(&bus, &drafts(&repeated), &sought, &mut Progress::new(&published)).is_some(),
         "it must look again"
     );
     assert_all_known(&published, &bus).await;

@@ -116,6 +116,7 @@ fn check_tags(headers: &HeaderMap, parameters: &Parameters, events: &[Incoming])
             "`tag` has no effect on a CloudEvent or its condition; put its tags into the attribute `strandlinetags`, and a tag to check into `unchanged_tag`",
         ));
     }
+
     // A client may repeat the attributes of a structured event in headers.
     let mut values = headers.get_all(TAGS_HEADER).iter().map(|value| attribute(value.as_bytes()));
     let Some(first) = values.next() else { return Ok(()) };
@@ -170,24 +171,28 @@ fn invalid_json(error: &serde_json::Error) -> Problem {
 }
 
 fn batch(text: &str, domain: u8) -> Result<Vec<Incoming>, Problem> {
-    let mut batch = Batch { domain, refused: None };
+    let mut batch = BatchVisitor { domain, refused: None };
     let mut json = serde_json::Deserializer::from_str(text);
-    let read = refuse_long_string(text, &&mut batch).and_then(|()| json.deserialize_seq(&mut batch));
-    match batch.refused {
-        Some(problem) => Err(problem),
-        None => read.and_then(|events| json.end().map(|()| events)).map_err(|error| invalid_json(&error)),
+    refuse_long_string(text, &&mut batch).map_err(|error| invalid_json(&error))?;
+
+    let read = json.deserialize_seq(&mut batch);
+    if let Some(problem) = batch.refused {
+        return Err(problem);
     }
+    let events = read.map_err(|error| invalid_json(&error))?;
+    json.end().map_err(|error| invalid_json(&error))?;
+    Ok(events)
 }
 
 /// Parses and checks a batch event by event, and stops at the first invalid event. If the whole batch were
 /// parsed before it is checked, many tiny invalid events, such as `[0,0,0]`, could need much more memory than
 /// their text.
-struct Batch {
+struct BatchVisitor {
     domain: u8,
     refused: Option<Problem>,
 }
 
-impl<'a> Visitor<'a> for &mut Batch {
+impl<'a> Visitor<'a> for &mut BatchVisitor {
     type Value = Vec<Incoming>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -200,7 +205,8 @@ impl<'a> Visitor<'a> for &mut Batch {
             match Incoming::structured(event.get(), self.domain) {
                 Ok(event) => read.push(event),
                 Err(problem) => {
-                    let (at, why) = (read.len(), problem.detail);
+                    let at = read.len();
+                    let why = problem.detail;
                     let detail =
                         format!("event {at} of the batch, counted from 0: {why}; no event was published");
                     self.refused = Some(Problem { detail, ..problem });
@@ -221,9 +227,12 @@ fn plain(parameters: &Parameters, text: &str, domain: u8) -> Result<Incoming, Pr
     if members.is_some_and(|members| !matches!(CloudEvent::from_members(members), Ok(None))) {
         return Err(Problem::bad("the body is a CloudEvent; send it as application/cloudevents+json"));
     }
-    let draft =
-        OwnedDraft::new(parameters.required("type", hint)?, parameters.required("source", hint)?, text);
-    Incoming { draft: draft.domain(domain).tagged(parameters.texts("tag")?), id: None }.checked()
+
+    let event_type = parameters.required("type", hint)?;
+    let source = parameters.required("source", hint)?;
+    let tags = parameters.texts("tag")?;
+    let draft = OwnedDraft::new(event_type, source, text).domain(domain).tagged(tags);
+    Incoming { draft, id: None }.checked()
 }
 
 /// Parses an event in binary mode. The headers contain the attributes, and the body is the data.
@@ -254,6 +263,7 @@ fn binary(
     if let Some(content_type) = content_type {
         event.insert("datacontenttype".into(), content_type.into());
     }
+
     let mut text = serde_json::to_string(&event).map_err(|error| invalid_json(&error))?;
     if !body.is_empty() {
         // Insert the original text of the body, because parsing could change it.
@@ -270,10 +280,12 @@ fn data_member(content_type: Option<&str>, body: &[u8]) -> Result<String, Proble
     let mut parts = content_type.split(';').map(str::trim);
     let media_type = parts.next().unwrap_or_default();
     let charset = parts.find_map(|part| part.strip_prefix("charset=")).unwrap_or("utf-8").trim_matches('"');
-    // Such text can be valid UTF-8 by chance. In other character sets, that is nearly always a wrong label.
+    // Text in a wide character set can be valid UTF-8 by chance. If a body with any other character set is
+    // valid UTF-8, its label is nearly always wrong.
     let is_wide = ["utf-16", "utf-32", "ucs"].iter().any(|wide| charset.starts_with(wide));
     let is_utf8 = matches!(charset, "utf-8" | "utf8") || !is_wide && str::from_utf8(body).is_ok();
     let is_json = matches!(media_type, "application/json" | "text/json") || media_type.ends_with("+json");
+
     let json = |text| serde_json::from_str::<&RawValue>(text).map(|json| format!(",\"data\":{json}"));
     if is_json && is_utf8 {
         return json(text(body)?).map_err(|error| invalid_json(&error));
@@ -282,9 +294,13 @@ fn data_member(content_type: Option<&str>, body: &[u8]) -> Result<String, Proble
         text(body).ok().and_then(|text| json(text).ok())
     } else if media_type.is_empty() {
         str::from_utf8(body).ok().and_then(|text| json(text).ok())
+    } else if media_type.starts_with("text/")
+        && is_utf8
+        && let Ok(text) = str::from_utf8(body)
+    {
+        Some(text_member(text)?)
     } else {
-        let is_text = media_type.starts_with("text/") && is_utf8;
-        str::from_utf8(body).ok().filter(|_| is_text).map(text_member).transpose()?
+        None
     };
     Ok(member.unwrap_or_else(|| format!(",\"data_base64\":\"{}\"", BASE64_STANDARD.encode(body))))
 }

@@ -1,4 +1,5 @@
-//! The events that a request has passed to the bus. The request records their outcomes, or a task if it is cancelled.
+//! The events that a request has passed to the bus. The request records their outcomes. If it is cancelled,
+//! a task does that.
 
 use std::sync::Arc;
 
@@ -17,7 +18,10 @@ pub(super) type Stored = Result<Seq, AppendError>;
 /// The state of an event in a request.
 pub(super) enum Receipt<T> {
     /// The outcome, and whether this request has published the event.
-    Done(Stored, bool),
+    Done {
+        stored: Stored,
+        is_new: bool,
+    },
     Published(T, Option<Identity>),
     /// The event repeats one that is not durable yet.
     Repeated(oneshot::Receiver<Stored>),
@@ -26,13 +30,18 @@ pub(super) enum Receipt<T> {
 impl<T: PublishTicket> Receipt<T> {
     async fn settle(&mut self, published: &Published) {
         *self = match self {
-            Self::Done(..) => return,
+            Self::Done { .. } => return,
             Self::Published(ticket, identity) => {
                 let stored = ticket.await;
-                identity.iter().for_each(|identity| published.settle(*identity, stored));
-                Self::Done(stored, true)
+                if let Some(identity) = identity {
+                    published.settle(*identity, stored);
+                }
+                Self::Done { stored, is_new: true }
             }
-            Self::Repeated(outcome) => Self::Done(outcome.await.unwrap_or(Err(AppendError::Closed)), false),
+            Self::Repeated(outcome) => {
+                let stored = outcome.await.unwrap_or(Err(AppendError::Closed));
+                Self::Done { stored, is_new: false }
+            }
         };
     }
 }
@@ -41,7 +50,7 @@ impl<T: PublishTicket> Receipt<T> {
 pub(super) struct Progress<S: Backend> {
     published: Arc<Published>,
     pub(super) receipts: Vec<Receipt<S::Accepted>>,
-    /// So many of the first receipts are done.
+    /// The number of receipts at the start of the list that are done.
     settled: usize,
     /// The error of the first event that was not accepted.
     pub(super) refused: Option<AppendError>,
@@ -82,7 +91,7 @@ impl<S: Backend> Progress<S> {
     pub(super) async fn outcomes(&mut self) -> impl Iterator<Item = Result<(Seq, bool), AppendError>> {
         self.settle().await;
         self.receipts.iter().map(|receipt| match receipt {
-            Receipt::Done(stored, is_new) => stored.map(|seq| (seq, *is_new)),
+            Receipt::Done { stored, is_new } => stored.map(|seq| (seq, *is_new)),
             _ => unreachable!("all receipts are settled"),
         })
     }
@@ -94,8 +103,8 @@ impl<S: Backend> Drop for Progress<S> {
         if !self.receipts.is_empty()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let (receipts, published) =
-                (Vec::from_iter(self.receipts.drain(..)), Arc::clone(&self.published));
+            let receipts = Vec::from_iter(self.receipts.drain(..));
+            let published = Arc::clone(&self.published);
             runtime.spawn(async move {
                 for mut receipt in receipts {
                     receipt.settle(&published).await;

@@ -77,10 +77,11 @@ fn is_rfc_3339(text: &str) -> bool {
     let offset = match rest.strip_prefix(b".0") {
         Some(fraction) => {
             let digits = fraction.iter().take_while(|byte| **byte == b'0').count();
-            fraction.split_at(digits).1
+            &fraction[digits..]
         }
         None => rest,
     };
+
     let is_at_most = |at: usize, max: u8| text[at..at + 2].parse().is_ok_and(|number: u8| number <= max);
     let has_offset = match offset {
         // RFC 3339 ends at 23 hours, but earlier releases accepted 25.
@@ -95,7 +96,8 @@ fn is_rfc_3339(text: &str) -> bool {
 pub(crate) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
     /// These need no check here. Each `CloudEvent` has the first four as non-empty strings.
     const USUAL: [&str; 6] = ["specversion", "id", "source", "type", "data", "data_base64"];
-    let (mut usual, mut others) = ([None; USUAL.len()], BTreeSet::new());
+    let mut usual = [None; USUAL.len()];
+    let mut others = BTreeSet::new();
     for (name, value) in event.members() {
         let name = name.ok_or(BadAttribute::NoText)?;
         match USUAL.iter().position(|usual| *usual == name) {
@@ -104,6 +106,7 @@ pub(crate) fn check(event: &CloudEvent<'_>) -> Result<(), BadAttribute> {
             _ => return Err(BadAttribute::Twice { name: name.into() }),
         }
     }
+
     // Some libraries write both members, and set the unused one to null.
     let [.., data, base64] = usual.map(|value| value.filter(|value| value.get() != "null"));
     if data.is_some() && base64.is_some() {

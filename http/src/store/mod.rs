@@ -88,6 +88,7 @@ async fn try_exchange<S: Backend>(
         ..=SHORT_BYTES_MAX => parse(body)?,
         len => Box::pin(server.bodies.parse_long(len, move || parse(body))).await?,
     };
+
     let Outcome { answer, appended } = server.store.serve(&request, &server.streams.shutdown).await;
     let count = request.append.as_ref().map_or(0, |append| append.events().len() as u64);
     let metrics = &server.streams.metrics;
@@ -102,6 +103,7 @@ async fn try_exchange<S: Backend>(
         }
         None => {}
     }
+
     let answer = answer.map_err(|failure| Refusal::of(failure, &request))?;
     drop(request);
     Ok(respond(answer, room)?)
@@ -118,7 +120,7 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, detail))
 }
 
-/// Replaces a body with its request, also in the limit of all requests.
+/// Parses a body. From then on, the parsed request counts towards the memory of all requests in its place.
 fn parse(CountedBody { bytes, mut room }: CountedBody) -> Result<(Arc<Request>, Room), Problem> {
     let request = wire::request::parse(text(&bytes)?).map_err(Problem::bad)?;
     let events = request.append.as_ref().map_or(0, |append| append.events().len());
@@ -135,7 +137,9 @@ fn respond(mut answer: Answer, mut room: Room) -> Result<Response, Problem> {
         // The client must learn that its events are stored. It reads the rest later.
         answer.pages.clear();
     }
-    let mut response = Response::new(room.keep(wire::answer::encode(&answer)).into());
+
+    let body = room.keep(wire::answer::encode(&answer));
+    let mut response = Response::new(body.into());
     response.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
     Ok(response)
 }

@@ -83,12 +83,15 @@ impl<S: Backend> StoreService<S> {
         {
             return Outcome { answer: Err(failure), appended: None };
         }
+
         let turn = self.take_turn(request).await;
         let serving = Serving::new(self.place, self.clock.now());
         let mut call = Call { service: self, reads, request, serving, turn, appended: None };
         let store = self.identity.id(self.place);
         let mut answer = call.run(shutdown).await.map(|answer| Answer { store, ..answer });
-        if let Ok(answer @ Answer { conflict: Some(_), .. }) = &mut answer
+
+        if let Ok(answer) = &mut answer
+            && answer.conflict.is_some()
             && let Some((turn, id)) = call.turn.zip(request.turn)
         {
             turn.keep(id);
@@ -146,12 +149,14 @@ impl<S: Backend> Call<'_, S> {
             let message = "this server drops old events by default, and decisions would then fail; start it with `--max-size none` (in a program, `BusSettings::keep_all()`), or choose a limit";
             return Err(Failure::new(Cause::Refused, message));
         }
+
         let events = self.request.append.as_ref().map_or(&[][..], |append| append.events());
         let stored = self.service.backend.publish_atomic_tagged(events, Some(condition));
         if self.request.turn.is_none() {
             // Appends without a decision share their syncs.
             self.turn = None;
         }
+
         match stored.await {
             Ok(numbers) => {
                 // The next decision on these entities can read the events now.

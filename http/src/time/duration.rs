@@ -15,18 +15,20 @@ pub fn parse_duration(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let (number, unit) = number_and_unit(text);
     if counts_months(text) {
-        return Err(match number.filter(|_| unit == "M") {
-            Some(number) => format!(
+        return Err(match number {
+            Some(number) if unit == "M" => format!(
                 "the unit M is ambiguous; write {number}m for minutes, or days such as {}d for months",
                 number.saturating_mul(30)
             ),
-            None => "months and years have no fixed length; write days such as 30d".into(),
+            _ => "months and years have no fixed length; write days such as 30d".into(),
         });
     }
+
     let factor = UNITS.iter().find(|(name, _)| unit.eq_ignore_ascii_case(name));
     if let Some((number, (_, factor))) = number.zip(factor) {
         return number.checked_mul(*factor).ok_or_else(|| TOO_LONG.into());
     }
+
     let span = text.parse::<Span>().ok().filter(|span| !span.is_negative());
     let span = span.ok_or("write a duration as numbers with units, such as 50ms, 2s, 1h30m or 30d")?;
     let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| TOO_LONG)?;

@@ -155,7 +155,11 @@ impl TimeParser {
     /// # Errors
     /// Returns a [`TimeError`] if the text is not a time.
     pub fn text(&self, text: &str) -> Result<Reading, TimeError> {
-        let text = Some(text.trim()).filter(|text| text.len() <= TEXT_BYTES_MAX).ok_or(TimeError::Unknown)?;
+        let text = text.trim();
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(TimeError::Unknown);
+        }
+
         if self.format.is_some() {
             return self.number(text);
         }
@@ -200,9 +204,13 @@ impl TimeParser {
             }),
             Err(reason) if duration::counts_months(age) => Err(TimeError::Invalid(reason)),
             // A small number is more likely an age without its unit, or a sequence number.
-            Err(_) => Some(self.text(text)?)
-                .filter(|reading| reading.doubt != Some(Doubt::Implausible))
-                .ok_or(TimeError::Unknown),
+            Err(_) => {
+                let reading = self.text(text)?;
+                if reading.doubt == Some(Doubt::Implausible) {
+                    return Err(TimeError::Unknown);
+                }
+                Ok(reading)
+            }
         }
     }
 }

@@ -26,20 +26,26 @@ pub(super) struct Number(i128);
 
 impl Number {
     pub(super) fn parse(text: &str) -> Option<Self> {
-        text.parse::<f64>().ok().filter(|number| number.is_finite())?;
+        if !text.parse::<f64>().is_ok_and(f64::is_finite) {
+            return None;
+        }
         let (digits, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let whole = digits.split('.').next()?.trim_start_matches(['+', '-']);
-        let kept =
-            (whole.len() + PLACES as usize).saturating_add_signed(exponent.parse::<i16>().ok()?.into());
+        let exponent: i16 = exponent.parse().ok()?;
+        let kept = (whole.len() + PLACES as usize).saturating_add_signed(exponent.into());
+
         let mut digits = digits.chars().filter_map(|digit| digit.to_digit(10));
-        let size = (0..kept).fold(0_i128, |size, _| {
-            size.saturating_mul(10).saturating_add(digits.next().unwrap_or(0).into())
-        });
-        Some(Self(if text.starts_with('-') {
-            -size - i128::from(digits.any(|digit| digit > 0))
-        } else {
-            size
-        }))
+        let mut size = 0_i128;
+        for _ in 0..kept {
+            let digit = digits.next().unwrap_or(0);
+            size = size.saturating_mul(10).saturating_add(digit.into());
+        }
+        if !text.starts_with('-') {
+            return Some(Self(size));
+        }
+        // Rounding down moves a negative number away from zero.
+        let has_remainder = digits.any(|digit| digit > 0);
+        Some(Self(-size - i128::from(has_remainder)))
     }
 }
 
@@ -137,10 +143,12 @@ pub(super) fn guess(number: Number, now: Timestamp) -> Result<Reading, TimeError
     if plausible.contains(&ms) {
         return Ok(Reading::of_ms(ms));
     }
+
     let fits = |unit: &&Unit| unit.ms(number, GUESSED_MS_MAX).is_some_and(|ms| plausible.contains(&ms));
     if let Some(unit) = OTHERS.iter().find(fits) {
         return Err(TimeError::OtherFormat { what: unit.what, format: unit.name });
     }
+
     let digits = if number.0 % ONE == 0 { (number.0 / ONE).to_string() } else { String::new() };
     let is_date = |(len, pattern): &&(usize, &str)| {
         let date = || BrokenDownTime::parse(pattern, &digits).and_then(|parts| parts.to_date());

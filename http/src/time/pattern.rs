@@ -14,9 +14,14 @@ impl Pattern {
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let mut fields = Vec::new();
         for (letter, _) in directives(text).filter(|(letter, _)| !"nt".contains(*letter)) {
-            let parts =
-                [('F', "Ymd"), ('D', "mdy"), ('T', "HMS"), ('R', "HM")].into_iter().find(|it| it.0 == letter);
-            for field in parts.map_or(letter.to_string(), |(_, parts)| parts.into()).chars() {
+            let parts = match letter {
+                'F' => "Ymd".into(),
+                'D' => "mdy".into(),
+                'T' => "HMS".into(),
+                'R' => "HM".into(),
+                _ => letter.to_string(),
+            };
+            for field in parts.chars() {
                 if fields.contains(&field) {
                     return Err(format!(
                         "the pattern reads %{field} twice; %m is the month, and %M the minute"
@@ -37,16 +42,17 @@ impl Pattern {
             let fraction = if is_negative { -fraction } else { fraction };
             return Ok(Reading { nanoseconds: time.as_nanosecond() + fraction, doubt: None });
         }
+
         let date = parts.to_datetime().map_err(invalid)?;
         let short = || self.0.replace("%F", "%Y-%m-%d").replace("%Y", "%y");
         if (0..100).contains(&date.year()) && BrokenDownTime::parse(short(), text).is_ok() {
             return Err(TimeError::Invalid("its year has only two digits, which needs %y".into()));
         }
-        match (parts.offset(), parts.iana_time_zone()) {
+        let zone = match (parts.offset(), parts.iana_time_zone()) {
             (None, None) => self.spelled_zone(),
             (offset, name) => StatedZone { offset, name: name.map(Into::into) },
-        }
-        .resolve(date, assumed)
+        };
+        zone.resolve(date, assumed)
     }
 
     /// Returns the zone that the pattern spells out, as `%TZ`, `%T CET` and `%T +0100` do.
@@ -58,20 +64,30 @@ impl Pattern {
             for (at, word) in literal.split([' ', ',', '(', ')', '[', ']']).enumerate() {
                 let word = word.trim_start_matches(|c: char| c.is_ascii_digit() || ".:_".contains(c));
                 // A hyphen directly after a field can also be a separator.
-                let is_offset =
-                    has_colons || word.len() > 4 && ["00", "30", "45"].iter().any(|it| word.ends_with(it));
+                let has_minutes =
+                    word.len() > 4 && ["00", "30", "45"].iter().any(|minutes| word.ends_with(minutes));
+                let is_offset = has_colons || has_minutes;
                 let is_separator = at == 0 && word.starts_with('-') && !is_offset;
-                let is_name = ["Z", "UT", "UTC", "MSK"].contains(&word)
-                    || word.len() > 2
-                        && word.ends_with('T')
-                        && word.bytes().all(|byte| byte.is_ascii_uppercase())
-                    || word.contains('/') && TimeZone::get(word).is_ok();
-                zone.offset = zone.offset.or(parse_offset(word).filter(|_| !is_separator));
-                zone.name = zone.name.or(is_name.then(|| word.into()));
+                if zone.offset.is_none() && !is_separator {
+                    zone.offset = parse_offset(word);
+                }
+                if is_zone_name(word) && zone.name.is_none() {
+                    zone.name = Some(word.into());
+                }
             }
         }
         zone
     }
+}
+
+/// Whether a word looks like the abbreviation of a zone, or is a known name such as `Europe/Berlin`.
+fn is_zone_name(word: &str) -> bool {
+    if word.contains('/') {
+        return TimeZone::get(word).is_ok();
+    }
+    let is_abbreviation =
+        word.len() > 2 && word.ends_with('T') && word.bytes().all(|byte| byte.is_ascii_uppercase());
+    is_abbreviation || ["Z", "UT", "UTC", "MSK"].contains(&word)
 }
 
 /// Returns the letter of each directive, and the text after it.

@@ -43,14 +43,21 @@ pub(super) fn words(text: &str) -> Option<(DateTime, StatedZone)> {
     if let Some((date, zone)) = text.strip_suffix(['Z', 'z']).and_then(iso) {
         return Some((date, StatedZone { name: Some("Z".into()), ..zone }));
     }
+
     let mut words = text.split_whitespace().map(|word| word.trim_end_matches(',')).peekable();
+    // Skip the day of the week.
     words.next_if(|word| ["%a", "%A"].iter().any(|day| BrokenDownTime::parse(day, word).is_ok()));
-    let (mut date, mut clock, mut half, mut zone) = (Vec::new(), None, None, StatedZone::default());
+
+    let mut date = Vec::new();
+    let mut clock = None;
+    let mut half = None;
+    let mut zone = StatedZone::default();
     for mut word in words {
         if clock.is_none() && word.contains(':') && parse_offset(word).is_none() {
             let (day, time, rest) = split_clock(word)?;
             date.extend(day);
-            (clock, word) = (Some(time.replace(',', ".")), rest);
+            clock = Some(time.replace(',', "."));
+            word = rest;
         }
         let is_name = word.starts_with(|c: char| c.is_ascii_uppercase())
             && (word.contains('/') || word.bytes().all(|byte| byte.is_ascii_uppercase()));
@@ -60,12 +67,13 @@ pub(super) fn words(text: &str) -> Option<(DateTime, StatedZone)> {
             Some(_) => return None,
             None if word.is_empty() => {}
             None if ["AM", "PM", "am", "pm"].contains(&word) && clock.is_some() => half = Some(word),
-            None if is_name && zone.name.is_none() && parse_date(&date).is_some() | clock.is_some() => {
+            None if is_name && zone.name.is_none() && (parse_date(&date).is_some() || clock.is_some()) => {
                 zone.name = Some(word.into());
             }
             None => date.push(word),
         }
     }
+
     if !explained.is_empty() {
         zone.offset = zone.offset.or(parse_offset(explained));
         zone.name.get_or_insert(explained.into());

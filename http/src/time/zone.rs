@@ -28,10 +28,12 @@ impl StatedZone {
         let (offset, doubt) = match (self.offset, &self.name, assumed) {
             (Some(offset), ..) => (offset, None),
             (None, Some(name), _) if name.bytes().all(|byte| byte.is_ascii_uppercase()) => {
-                (abbreviated(name, date, assumed).ok_or_else(|| TimeError::Zone(name.clone()))?, None)
+                let offset = abbreviated(name, date, assumed).ok_or_else(|| TimeError::Zone(name.clone()))?;
+                (offset, None)
             }
             (None, Some(name), _) => {
-                offset_in(&TimeZone::get(name).map_err(|_| TimeError::Zone(name.clone()))?, date)
+                let zone = TimeZone::get(name).map_err(|_| TimeError::Zone(name.clone()))?;
+                offset_in(&zone, date)
             }
             (None, None, Some(zone)) => offset_in(zone, date),
             (None, None, None) => (Offset::UTC, Some(Doubt::NoZone)),
@@ -57,18 +59,25 @@ fn offset_in(zone: &TimeZone, date: DateTime) -> (Offset, Option<Doubt>) {
 
 /// Returns the offset of an abbreviation. Its meaning in the user's zone takes precedence.
 fn abbreviated(name: &str, date: DateTime, assumed: Option<&TimeZone>) -> Option<Offset> {
-    let own = assumed.and_then(|zone| {
+    if let Some(zone) = assumed {
         let has_name = |time| zone.to_offset_info(time).abbreviation() == name;
-        offsets(zone, date).into_iter().find(|offset| offset.to_timestamp(date).is_ok_and(has_name))
-    });
-    own.or_else(|| Offset::from_hours(ABBREVIATIONS.iter().find(|(known, _)| *known == name)?.1).ok())
+        for offset in offsets(zone, date) {
+            if offset.to_timestamp(date).is_ok_and(has_name) {
+                return Some(offset);
+            }
+        }
+    }
+    let (_, hours) = ABBREVIATIONS.iter().find(|(known, _)| *known == name)?;
+    Offset::from_hours(*hours).ok()
 }
 
 /// Parses an offset such as `+01`, `-0330`, `+09:00` or `GMT+1`.
 pub(super) fn parse_offset(text: &str) -> Option<Offset> {
     let text = text.strip_prefix("UTC").or(text.strip_prefix("GMT")).unwrap_or(text);
-    let (sign, digits) =
-        text.strip_prefix('+').map(|rest| (1, rest)).or(text.strip_prefix('-').map(|rest| (-1, rest)))?;
+    let (sign, digits) = match text.strip_prefix('+') {
+        Some(digits) => (1, digits),
+        None => (-1, text.strip_prefix('-')?),
+    };
     let (hours, minutes) = match digits.split_once(':') {
         Some(parts) => parts,
         None if digits.len() == 4 => digits.split_at_checked(2)?,
@@ -78,7 +87,8 @@ pub(super) fn parse_offset(text: &str) -> Option<Offset> {
         let is_digits = text.len() <= 2 && text.bytes().all(|byte| byte.is_ascii_digit());
         text.parse::<i32>().ok().filter(|number| is_digits && *number < end)
     };
-    Offset::from_seconds(sign * (number(hours, 24)? * 3_600 + number(minutes, 60)? * 60)).ok()
+    let seconds = number(hours, 24)? * 3_600 + number(minutes, 60)? * 60;
+    Offset::from_seconds(sign * seconds).ok()
 }
 
 /// Parses a zone: a name such as `Europe/Berlin`, `UTC`, an offset such as `+09:00`, or `local`.

@@ -81,8 +81,9 @@ pub fn connect_with(client: Client, timeout: Duration) -> Result<EventStore, Sto
         return Err(Failure::new(Cause::Invalid, message).into());
     }
     let store = on_own_runtime(|| HttpLink::new(client), timeout);
-    Ok(store
-        .map_err(|error| Failure::new(Cause::Temporary, format_args!("cannot start a thread: {error}")))?)
+    store.map_err(|error| {
+        Failure::new(Cause::Temporary, format_args!("cannot start a thread: {error}")).into()
+    })
 }
 
 fn invalid_address(error: ClientError) -> Failure {
@@ -94,7 +95,7 @@ fn invalid_address(error: ClientError) -> Failure {
 }
 
 fn on_own_runtime<L: Link>(link: impl FnOnce() -> L, timeout: Duration) -> io::Result<EventStore> {
-    // A fork has the random keys of its parent.
+    // A forked process has the random keys of its parent, so the id of the process is mixed in.
     let high = strandline::random_seed() ^ u64::from(std::process::id());
     let first_id = u128::from(high) << 64 | u128::from(strandline::random_seed());
     Ok(store_on(OwnRuntime::new(link)?, timeout, first_id))
@@ -164,6 +165,7 @@ impl HttpLink {
         if pause > limit {
             return Err(Failure::new(Cause::Temporary, "the server has asked for a pause"));
         }
+
         let was_lost = AtomicBool::new(false);
         let mut failure = match self.post(route.node(), attempt, &was_lost).await {
             Ok(response) if response.status().is_success() => match wire::answer::parse(response.body()) {
@@ -192,11 +194,13 @@ impl HttpLink {
         let body = wire::request::encode(attempt.request);
         let upload_ms = (body.len() / UPLOAD_BYTES_PER_MS) as u64;
         let limit = Duration::from_millis(attempt.limit_ms.saturating_add(upload_ms));
+
         let node = &self.client.nodes.list[node];
         // No thread watches the idle connections of a lane.
         let reuse = if attempt.may_block { Reuse::Repeating(was_lost) } else { Reuse::Watched(was_lost) };
         let sent = self.client.send(node, head, body.into(), reuse);
         let (connection, response) = timeout(limit, sent).await.map_err(|_| no_answer())??;
+
         // The server has ended its wait when it sends the head.
         let piece_limit = Duration::from_millis(attempt.limit_ms.saturating_sub(attempt.request.wait_ms));
         node.pool.finish(connection, response, ANSWER_BYTES_MAX, piece_limit).await

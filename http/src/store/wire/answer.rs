@@ -47,11 +47,15 @@ fn sent_event<'a>(frame: &'a [u8], positions: Option<&EventPositions>) -> SentEv
         payload: event.payload,
         timestamp: Some(event.timestamp),
     };
+    let batch_end = match positions {
+        Some(EventPositions { own, batch_end }) if batch_end != own => Some(batch_end.to_string()),
+        _ => None,
+    };
     SentEvent {
         sequence: Some(event.seq.get()),
         continues: Some(EventFraming::continues(frame)),
-        position: positions.map(|it| it.own.to_string()),
-        batch_end: positions.filter(|it| it.batch_end != it.own).map(|it| it.batch_end.to_string()),
+        position: positions.map(|positions| positions.own.to_string()),
+        batch_end,
         ..SentEvent::new(fields, EventFraming::tags(frame))
     }
 }
@@ -163,7 +167,8 @@ fn parse_page(received: ReceivedPage<'_>) -> Result<Page, String> {
             ReceivedEvent { time: Some(time), domain: Some(domain), event_type, source, tags, text, base64 };
         page.push(Seq::new(sequence), &fields.into_draft()?, continues).map_err(|error| error.to_string())?;
     }
-    if ![0, page.frames.len()].contains(&page.positions.len()) {
+
+    if !page.positions.is_empty() && page.positions.len() != page.frames.len() {
         return Err("only some events have a position".into());
     }
     Ok(page)

@@ -269,8 +269,9 @@ fn parse_item(json: &RawValue, budget: &mut QueryBudget) -> Result<Query, String
     let values = types.0.len() + sources.0.len() + tags.0.len();
     budget.values =
         budget.values.checked_sub(values).ok_or_else(|| InvalidRequest::TooManyValues.to_string())?;
-    let filter = types.0.iter().fold(Filter::all(), |filter, it| filter.event_type(it));
-    let filter = sources.0.iter().fold(filter, |filter, it| filter.source(it));
+
+    let filter = types.0.iter().fold(Filter::all(), |filter, event_type| filter.event_type(event_type));
+    let filter = sources.0.iter().fold(filter, |filter, source| filter.source(source));
     let filter = domains.0.into_iter().fold(filter, Filter::domain);
     Ok(tags.0.iter().fold(Query::of(filter), |query, tag| query.tag(tag)))
 }

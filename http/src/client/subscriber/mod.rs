@@ -1,13 +1,9 @@
 //! Receives the events of a subscription, and reconnects after a lost connection.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+mod connection;
+
 use std::time::Duration;
 
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use serde::Deserialize;
 use strandline::bus::SubscribeRequest;
 use strandline_core::{HistoryId, Seq};
@@ -20,11 +16,11 @@ use super::missed::Missed;
 use super::nodes::Holder;
 use super::readiness::IdleWatch;
 use super::route::{REPEAT_FOR, Route};
-use super::sse::{Message, Parser};
-use super::{ANSWER_BYTES_MAX, Client, in_time, no_answer, refused};
+use super::sse::Message;
+use super::{Client, no_answer};
 use crate::Gap;
-use crate::follow::message::{BEFORE_FIRST, GapDocument};
-use crate::parameters::write_filter;
+use crate::follow::message::GapDocument;
+use connection::Connection;
 
 /// A stream is dead if nothing arrives for this time, not even a heartbeat.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
@@ -92,19 +88,6 @@ pub struct Subscriber {
     missed: Option<Missed>,
 }
 
-#[derive(Debug)]
-struct Connection {
-    body: Incoming,
-    parser: Parser,
-    messages: VecDeque<Message>,
-    /// The time when data last arrived.
-    last_data_at: Instant,
-    /// The number and the node, which acknowledgements need. `None` until the server has sent the number.
-    holder: Option<Arc<Holder>>,
-    /// The history of the events on this connection.
-    history: Option<HistoryId>,
-}
-
 #[derive(Deserialize)]
 struct AwaitingAck {
     sequence: u64,
@@ -117,18 +100,10 @@ struct Subscribed {
     given_up: u64,
 }
 
-/// Returns the parameters that name the subscription and select its events.
-fn query(request: &SubscribeRequest) -> String {
-    let SubscribeRequest { name, filter, .. } = request;
-    let mut query = form_urlencoded::Serializer::new(String::new());
-    query.extend_pairs(name.iter().map(|name| ("subscription", name)));
-    write_filter(&mut query, filter);
-    query.finish()
-}
-
 impl Subscriber {
     pub(super) fn new(client: Client, request: SubscribeRequest) -> Self {
-        let (last, backoff) = (request.last_sequence.map(Seq::get), client.backoff(client.seed));
+        let last = request.last_sequence.map(Seq::get);
+        let backoff = client.backoff(client.seed);
         let ack_backoff = client.backoff(client.seed ^ 1);
         Self {
             route: Route::new(&client),
@@ -202,24 +177,29 @@ impl Subscriber {
             // Repeating this acknowledgement would skip the new events with these numbers.
             return Ok(());
         }
-        let gap = self.missed.as_ref().filter(|missed| missed.covers(sequence));
-        let is_end = |missed: &Missed| missed.is_complete() && self.returned <= Some(sequence);
-        let sequence = match gap.map(|missed| (is_end(missed), missed.resume_after())) {
-            None => sequence,
-            Some((true, resume_after)) => resume_after,
-            Some((false, _)) => {
-                self.processed = Some(sequence);
-                return Ok(());
+
+        // The server continues only when the end of a fetched gap is acknowledged.
+        let sequence = match &self.missed {
+            Some(missed) if missed.covers(sequence) => {
+                let ends_gap = missed.is_complete() && self.returned <= Some(sequence);
+                if !ends_gap {
+                    self.processed = Some(sequence);
+                    return Ok(());
+                }
+                missed.resume_after()
             }
+            _ => sequence,
         };
         self.processed = Some(sequence);
-        let in_history = self.connection.as_ref().filter(|connection| connection.history == self.history);
+
         // Events keep arriving while the server asks for a pause, and one later acknowledgement covers them.
         let can_send = self.retry_ack_at.is_none() || self.route.pause().is_zero();
-        let Some(connection) = in_history.and_then(Connection::number).filter(|_| can_send) else {
+        let connection = if can_send { self.connection_in_history() } else { None };
+        let Some(connection) = connection else {
             self.retry_ack_at = Some(Instant::now() + self.ack_backoff.next());
             return Ok(());
         };
+
         let answer = self.client.acknowledge_at(self.route.node(), name, connection, sequence);
         match self.route.attempt(answer).await {
             Ok(()) => {
@@ -246,14 +226,18 @@ impl Subscriber {
     /// Returns a [`ClientError`] if these repetitions fail.
     pub async fn close(mut self) -> Result<(), ClientError> {
         // Events are discarded from here on, and the end of a fetched gap would acknowledge them.
-        (self.fetches_missed, self.missed) = (false, None);
+        self.fetches_missed = false;
+        self.missed = None;
         if !self.client.nodes.are_several() {
-            let connection = self.connection.as_ref().filter(|connection| connection.history == self.history);
-            let open = self.request.name.as_ref().zip(connection.and_then(Connection::number));
-            let Some(((name, number), sequence)) = open.zip(self.unconfirmed()) else { return Ok(()) };
-            let answer = self.client.acknowledge(name, number, sequence).await;
-            return answer.or_else(|error| if error.is_temporary_answer() { Err(error) } else { Ok(()) });
+            let Some(name) = &self.request.name else { return Ok(()) };
+            let Some(connection) = self.connection_in_history() else { return Ok(()) };
+            let Some(sequence) = self.unconfirmed() else { return Ok(()) };
+            return match self.client.acknowledge(name, connection, sequence).await {
+                Err(error) if error.is_temporary_answer() => Err(error),
+                _ => Ok(()),
+            };
         }
+
         let confirm = async {
             while self.unconfirmed().is_some() {
                 match self.receive().await {
@@ -272,6 +256,12 @@ impl Subscriber {
     #[must_use]
     pub fn connection(&self) -> Option<u64> {
         self.connection.as_ref()?.number()
+    }
+
+    /// Returns the number of the current connection, if its events belong to the history of `processed`.
+    fn connection_in_history(&self) -> Option<u64> {
+        let connection = self.connection.as_ref()?;
+        if connection.history == self.history { connection.number() } else { None }
     }
 
     /// Prepares the next attempt after a failure, or returns the error if it is final.
@@ -295,20 +285,28 @@ impl Subscriber {
         self.connection = None;
         let has_several = self.client.nodes.are_several();
         // Log only the first failure since the last message arrived.
-        if !std::mem::replace(&mut self.is_disconnected, true) {
+        if !self.is_disconnected {
+            self.is_disconnected = true;
             let node = if has_several { format!("{}: ", self.route.name()) } else { String::new() };
             tracing::warn!("reconnecting: {node}{reason}");
         }
+
         // The pages of a node that is behind end early, which would skip the rest of the gap. So subscribe
         // after the last fetched event, and let the next node report its own gap.
-        if has_several && self.missed.take_if(|missed| !missed.is_complete()).is_some() {
+        if has_several && self.is_fetching() {
+            self.missed = None;
             self.has_connected = false;
         }
     }
 
+    /// Whether events of a gap are still to be returned.
+    fn is_fetching(&self) -> bool {
+        self.missed.as_ref().is_some_and(|missed| !missed.is_complete())
+    }
+
     /// Returns the next result from the connection. `None` if the caller has to call again.
     async fn receive(&mut self) -> Result<Option<Received>, ClientError> {
-        if self.missed.as_ref().is_some_and(|missed| !missed.is_complete()) {
+        if self.is_fetching() {
             return self.next_missed().await;
         }
         if self.connection.is_none() {
@@ -316,12 +314,15 @@ impl Subscriber {
         }
         let Some(connection) = &mut self.connection else { return Ok(None) };
         let Some(message) = connection.messages.pop_front() else {
-            return self.wait_for_messages().await.map(|()| None);
+            self.wait_for_messages().await?;
+            return Ok(None);
         };
+
         // The gap for a position of another history precedes all other messages with a number. Until one of
         // them arrives, the next connection has to name the old history again.
         if message.id.is_some() || message.event == "strandline.awaiting_ack" {
-            (self.history, self.has_position) = (connection.history, true);
+            self.history = connection.history;
+            self.has_position = true;
         }
         let delivered = self.parse_message(message)?;
         let Some(sequence) = delivered.as_ref().and_then(|delivered| self.already_received(delivered)) else {
@@ -330,6 +331,7 @@ impl Subscriber {
             }
             return Ok(delivered);
         };
+
         // The server has delivered an event again because an acknowledgement was lost. Repeat the
         // acknowledgement.
         if let Some(processed) = self.unconfirmed().filter(|processed| *processed <= sequence) {
@@ -359,12 +361,14 @@ impl Subscriber {
             }
             return Ok(());
         };
+
         let messages = messages?;
         if let Some(retry) = connection.parser.retry_ms {
             self.backoff.set_first(Duration::from_millis(retry));
         }
         if !messages.is_empty() {
-            (self.is_disconnected, self.idle) = (false, IdleWatch::new());
+            self.is_disconnected = false;
+            self.idle = IdleWatch::new();
             self.backoff.reset();
         }
         connection.messages.extend(messages);
@@ -377,12 +381,14 @@ impl Subscriber {
         let next = missed.next(&self.client, &mut self.route, self.history).await?;
         self.is_disconnected = false;
         self.backoff.reset();
+
         match &next {
             Some(Received::Event { sequence, .. }) => self.last = Some(*sequence),
             // The journal was replaced. Connect again, because the server then reports a gap with the
             // position to continue from.
             Some(Received::Gap(gap)) if gap.reason == "past_end" => {
-                (self.missed, self.connection) = (None, None);
+                self.missed = None;
+                self.connection = None;
                 return Ok(None);
             }
             Some(Received::Gap(gap)) => self.last = Some(gap.resume_after),
@@ -390,7 +396,8 @@ impl Subscriber {
                 self.last = Some(missed.resume_after());
                 if self.processed >= self.returned {
                     // The caller has acknowledged all events of the gap, so acknowledge the gap now.
-                    (self.processed, self.retry_ack_at) = (self.last, Some(Instant::now()));
+                    self.processed = self.last;
+                    self.retry_ack_at = Some(Instant::now());
                 }
             }
         }
@@ -411,7 +418,7 @@ impl Subscriber {
 
     /// Returns the acknowledged event if the server has not confirmed it yet.
     fn unconfirmed(&self) -> Option<u64> {
-        self.processed.filter(|_| self.retry_ack_at.is_some())
+        if self.retry_ack_at.is_some() { self.processed } else { None }
     }
 
     /// Returns the number of this event if the caller has already received it, or acknowledged it.
@@ -471,15 +478,20 @@ impl Subscriber {
     /// Returns a gap, unless its events are fetched instead.
     fn take_gap(&mut self, GapDocument { mut gap, missed_after }: GapDocument) -> Option<Received> {
         let filter = self.request.filter.clone();
-        (self.retry_ack_at, self.missed) = (None, None);
+        self.retry_ack_at = None;
+        self.missed = None;
         if self.fetches_missed && gap.events.is_some() {
             self.missed = Some(Missed::new(gap, self.last, filter));
             return None;
         }
+
         if gap.reason == "past_end" {
-            (self.processed, self.has_old_numbers) = (None, true);
+            self.processed = None;
+            self.has_old_numbers = true;
         }
-        if let Some(after) = missed_after.filter(|_| self.fetches_missed) {
+        if self.fetches_missed
+            && let Some(after) = missed_after
+        {
             // The gap comes first, because the events can have numbers that the caller knows.
             self.missed = Some(Missed::new(Gap { from: after, ..gap.clone() }, Some(after), filter));
             gap.resume_after = after;
@@ -488,105 +500,5 @@ impl Subscriber {
         // was deleted, because its numbers then start again.
         self.last = Some(gap.resume_after);
         Some(Received::Gap(gap))
-    }
-
-    /// Returns the parameter that names the last received event. If the server's journal ends before this
-    /// event, the server knows that the client followed another journal.
-    fn received_parameter(&self) -> String {
-        let received = self.last.filter(|_| self.has_connected && self.request.name.is_some());
-        received.map(|received| format!("&delivered={received}")).unwrap_or_default()
-    }
-
-    async fn connect(&mut self) -> Result<Connection, ClientError> {
-        let node = self.route.node();
-        if let Some(name) = self.request.name.as_ref().filter(|_| self.client.nodes.are_several()) {
-            if self.may_be_removed {
-                // Connecting would create a removed subscription again.
-                let exists = self.route.attempt(self.client.has_subscription(node, name)).await?;
-                self.may_be_removed = false;
-                if !exists {
-                    return Err(ClientError::Ended);
-                }
-            }
-            self.abandoned.begin(&self.client, node);
-        }
-        let mut connection = self.open_stream(node).await;
-        let is_unchecked = self.history.is_some() && connection.as_ref().is_ok_and(|it| it.history.is_none());
-        if is_unchecked && self.request.name.is_some() {
-            // The numbers come from a server that ran alone. A node cannot tell whether its cluster has the same
-            // events under them, so continue at the position that the cluster has stored.
-            (self.history, self.last, self.returned, self.processed) = (None, None, None, None);
-            (self.retry_ack_at, self.missed, self.has_old_numbers) = (None, None, true);
-            connection = self.open_stream(node).await;
-        }
-        self.abandoned.end(&self.client, connection.as_ref().is_err_and(ClientError::may_take_effect));
-        self.idle = IdleWatch::new();
-        connection
-    }
-
-    async fn open_stream(&mut self, node: usize) -> Result<Connection, ClientError> {
-        let mut path = format!("/v1/events?{}{}", query(&self.request), self.received_parameter());
-        let is_durable = self.request.name.is_some();
-        // The server has stored the position of a durable subscriber, unless an acknowledgement was lost.
-        let processed = if is_durable && self.has_connected { self.unconfirmed() } else { self.last };
-        // For a durable subscription, the header `Last-Event-ID` only reports what was received. The query
-        // contains the position.
-        if let Some(processed) = processed.filter(|_| is_durable) {
-            path += &format!("&last_sequence={processed}");
-        }
-        let mut head = self.client.request_in(node, self.history, &path);
-        if let Some(last) = self.last.filter(|_| !is_durable) {
-            let id = if last == 0 && self.has_position { BEFORE_FIRST.into() } else { last.to_string() };
-            head = head.header("last-event-id", id);
-        }
-        let response = self.route.attempt(self.client.stream(node, head)).await?;
-        let content_type =
-            response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-        let media_type = content_type.split(|byte| *byte == b';').next().unwrap_or_default();
-        let is_stream = media_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream");
-        let history = crate::history::read(response.headers());
-        let (status, body) = (response.status(), response.into_body());
-        if status == StatusCode::OK {
-            if !is_stream {
-                return Err(ClientError::Answer("it is not a stream of events".into()));
-            }
-            self.has_connected = true;
-            self.history = self.history.or(history);
-            return Ok(Connection {
-                body,
-                parser: Parser::default(),
-                messages: VecDeque::new(),
-                last_data_at: Instant::now(),
-                holder: None,
-                history,
-            });
-        }
-        let body = in_time(Limited::new(body, ANSWER_BYTES_MAX).collect()).await?;
-        Err(refused(status, &body.map(|body| body.to_bytes()).unwrap_or_default()))
-    }
-}
-
-impl Connection {
-    fn number(&self) -> Option<u64> {
-        self.holder.as_ref().map(|holder| holder.connection)
-    }
-
-    /// Waits for the next bytes and returns the messages that they complete.
-    async fn read(&mut self) -> Result<Vec<Message>, ClientError> {
-        let silent = |_| {
-            std::io::Error::new(std::io::ErrorKind::TimedOut, "the server sent nothing, not even a heartbeat")
-        };
-        let frame = timeout_at(self.last_data_at + SILENCE_MAX, self.body.frame()).await.map_err(silent)?;
-        self.last_data_at = Instant::now();
-        match frame {
-            Some(frame) => match frame?.into_data() {
-                Ok(bytes) => Ok(self.parser.feed(&bytes)?),
-                Err(_) => Ok(Vec::new()),
-            },
-            None => Err(ClientError::Connection(std::io::Error::new(
-                std::io::ErrorKind::UnexpectedEof,
-                "the server ended the stream",
-            ))),
-        }
     }
 }
