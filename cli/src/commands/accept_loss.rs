@@ -52,6 +52,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let config = Config::new(random_seed(), timestamp());
     let failure = |error| explain(error).context(flags.directory.display().to_string());
     let faults = accept_faults(directory.disk(), &config).map_err(failure)?;
+
     let mut out = stdout();
     for fault in &faults {
         writeln!(out, "accepted: {}: {}", fault.journal, fault.kind)?;
@@ -65,6 +66,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if faults.iter().any(|fault| fault.journal.as_str() == SUBSCRIPTIONS) {
         writeln!(out, "next: {RESUBSCRIBE}")?;
     }
+
     let mut has_lost_events = false;
     for journal in &journals {
         for lost in accept_lost_events(directory.disk(), journal, &config).map_err(failure)? {

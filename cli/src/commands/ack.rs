@@ -68,6 +68,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         }
         return Err(Failure::cannot_run(anyhow::anyhow!(explained)));
     }
+
     match BusAccess::open(directory)? {
         BusAccess::Files(locked) => {
             let bus = open_to_maintain(&locked)?;
@@ -81,6 +82,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             server.answer(client.force_acknowledge(name, sequence.get()))?;
         }
     }
+
     let acknowledged = status.acknowledged.max(sequence).get();
     print_json(&Done { name, acknowledged, pointer: acknowledged, skipped, removed_gap })?;
     Ok(Outcome::Sound)
@@ -111,7 +113,10 @@ fn removed_gap(bus: &mut StartedBus, before: &SubscriptionStatus, sequence: Seq)
     let StartedBus { bus, events } = bus;
     bus.force_acknowledge(before.since, before.id, sequence, events).ok()?;
     let after = bus.status(before.id, events)?;
-    before.gap.filter(|_| after.gap.is_none()).map(Gap::from)
+    if after.gap.is_some() {
+        return None;
+    }
+    before.gap.map(Gap::from)
 }
 
 fn explain(status: &SubscriptionStatus, name: &str, sequence: Seq, skipped: u64) -> String {

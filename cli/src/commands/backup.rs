@@ -87,7 +87,10 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 }
 
 pub(crate) fn restore(flags: &RestoreFlags) -> Result<Outcome, Failure> {
-    let kind = flags.until.as_deref().map_or(Ok(CopyKind::Restore(None)), |until| cut(flags, until))?;
+    let kind = match &flags.until {
+        Some(until) => restore_until(flags, until)?,
+        None => CopyKind::Restore(None),
+    };
     let mut request = CopyRequest::new(kind);
     request.format_time = |time| rfc3339(time).unwrap_or_else(|| time.to_string());
     copy(&request, &flags.backup, &flags.to)
@@ -98,18 +101,22 @@ fn copy(request: &CopyRequest, from: &Path, to: &Path) -> Result<Outcome, Failur
     let progress = CopyProgress::new(from, 3);
     let copied = request.run_between(from, to, &|disk| progress.watch(disk)).map_err(failure)?;
     drop(progress);
+
     let outcome = Outcome::lacking(Some(from), copied.faults);
-    copied.notes.iter().for_each(|note| warn(format_args!("{}: {note}", to.display())));
+    for note in &copied.notes {
+        warn(format_args!("{}: {note}", to.display()));
+    }
     outcome.once_printed(copied.journals.iter().try_for_each(print))
 }
 
-fn cut(flags: &RestoreFlags, until: &str) -> Result<CopyKind, Failure> {
+fn restore_until(flags: &RestoreFlags, until: &str) -> Result<CopyKind, Failure> {
     let sources = Source::all(&flags.backup, None)?;
     let events = Vec::from_iter(sources.iter().filter(|source| source.kind() == FramingKind::Event));
     let main = events.iter().find(|events| sources.len() == 1 || events.name() == EVENT_JOURNAL);
-    match (main, until.parse::<u64>().is_ok()) {
-        (Some(main), is_number) if is_number || events.len() == 1 => cut_one(flags, main, until),
-        (_, false) if !events.is_empty() => Ok(CopyKind::RestoreBefore(time(flags, until)?)),
+    let is_number = until.parse::<u64>().is_ok();
+    match main {
+        Some(main) if is_number || events.len() == 1 => restore_one_until(flags, main, until),
+        _ if !is_number && !events.is_empty() => Ok(CopyKind::RestoreBefore(time(flags, until)?)),
         _ => Err(Failure::cannot_run(anyhow::anyhow!(
             "--until needs the directory of an event bus, or of a single journal of events; several journals of events need a time instead of a number"
         ))),
@@ -123,7 +130,7 @@ fn time(flags: &RestoreFlags, until: &str) -> Result<Timestamp, Failure> {
 }
 
 /// Returns the restore that ends one journal of events at `until`.
-fn cut_one(flags: &RestoreFlags, events: &Source, until: &str) -> Result<CopyKind, Failure> {
+fn restore_one_until(flags: &RestoreFlags, events: &Source, until: &str) -> Result<CopyKind, Failure> {
     if let Ok(last) = until.parse::<u64>() {
         let report = events.inspect_end::<EventFraming>()?.report;
         let end = report.end;
@@ -136,6 +143,7 @@ fn cut_one(flags: &RestoreFlags, events: &Source, until: &str) -> Result<CopyKin
             end.previous()
         )));
     }
+
     let time = time(flags, until)?;
     let first = events.read::<EventFraming>(None, None)?.next_seq();
     let mut reader = events.read::<EventFraming>(None, Some(time))?;

@@ -145,6 +145,7 @@ impl<'a> Printer<'a> {
                 self.from = Some(view.first());
             }
         }
+
         let mut frames = indexed.select(cursor, SelectionEnd::Oldest).peekable();
         while self.left > 0
             && let Some(first) = frames.next()
@@ -165,6 +166,7 @@ impl<'a> Printer<'a> {
         }
         drop(frames);
         out.flush()?;
+
         if self.left == 0 {
             return Ok(Some(self.outcome));
         }
@@ -189,11 +191,10 @@ impl<'a> Printer<'a> {
 
     fn print_each<F: Printable>(self, format: Format, out: &mut impl Write) -> Result<Outcome, Failure> {
         self.print_rest::<F, _>(out, |selected, out| {
-            selected
-                .records
-                .iter()
-                .take(selected.wanted)
-                .try_for_each(|record| print::<F>(*record, format, out))
+            for record in selected.records.iter().take(selected.wanted) {
+                print::<F>(*record, format, out)?;
+            }
+            Ok(())
         })
     }
 
@@ -205,11 +206,12 @@ impl<'a> Printer<'a> {
     ) -> Result<Outcome, Failure> {
         let Self { source, query, times, from, mut left, mut has_read, mut outcome, .. } = self;
         let end = self.unproven.start;
-        // The marks would skip lost events, whose true time is unknown.
+        // Seeking to a time by the marks would skip lost events, whose true time is unknown.
         let may_skip = source.manifest().is_none_or(|manifest| !manifest.is_salvaged);
         let mut reader = source.read::<F>(from, if may_skip { times.since } else { None })?;
         let mut selector = Selector::new(query, times, source.manifest());
         let mut covered = Seq::ZERO;
+
         while left > 0 {
             let next = reader.next_seq();
             match reader.next_batch() {
@@ -217,16 +219,19 @@ impl<'a> Printer<'a> {
                     let mut all = batch.records();
                     let mut records = Vec::new();
                     let mut is_whole = true;
-                    let is_wanted = |record| F::seq(record) < end;
-                    while let Some((frame, record)) =
-                        all.next_frame().filter(|(_, it)| left > 0 && is_wanted(*it))
+                    while let Some((frame, record)) = all.next_frame()
+                        && left > 0
+                        && F::seq(record) < end
                     {
                         covered = F::seq(record).next();
                         let links = F::links(frame);
                         let record = (record, F::tags(frame));
                         let is_selected = selector.selects::<F>(record);
-                        is_whole &= is_selected && links.previous != records.is_empty();
-                        records.extend(is_selected.then_some(record));
+                        let begins_batch = !links.previous;
+                        is_whole &= is_selected && begins_batch == records.is_empty();
+                        if is_selected {
+                            records.push(record);
+                        }
                         if !links.next {
                             let wanted = usize::try_from(left).unwrap_or(usize::MAX);
                             print(Selected { records: &records, wanted, is_whole }, out)?;
@@ -239,20 +244,25 @@ impl<'a> Printer<'a> {
                 }
                 ReadStep::Trimmed { first } => {
                     out.flush()?;
-                    let missing = if has_read { Missing::Removed } else { Missing::NotRetained };
-                    let start = if has_read { next } else { from.unwrap_or(next) };
-                    outcome = Outcome::lacking(None, [missing(source.name().into(), start..first)]);
+                    let missing = if has_read {
+                        Missing::Removed(source.name().into(), next..first)
+                    } else {
+                        Missing::NotRetained(source.name().into(), from.unwrap_or(next)..first)
+                    };
+                    outcome = Outcome::lacking(None, [missing]);
                 }
                 _ => break,
             }
         }
         out.flush()?;
+
         let outcome = outcome.and(selector.finish());
         if left == 0 {
             return Ok(outcome.and(source.lost_files(&(from.unwrap_or_default()..covered))));
         }
         let outcome = outcome.and(self.report_unproven());
-        Ok(outcome.and(self.report_end(&source.finish(reader)?)))
+        let inspection = source.finish(reader)?;
+        Ok(outcome.and(self.report_end(&inspection)))
     }
 
     fn report_unproven(&self) -> Outcome {

@@ -108,10 +108,11 @@ impl Flags {
         }
     }
 
-    /// Says so if keeping only the events from `first` on turns a loss into a trim.
+    /// Warns if trimming up to `first` makes lost events count as trimmed ones.
     fn warn_if_covered(&self, events: &View<EventFraming>, first: Seq) {
         if events.trimmed() < events.first() && events.first() < first {
-            let (from, to) = (events.trimmed().max(Seq::new(1)), events.first().previous());
+            let from = events.trimmed().max(Seq::new(1));
+            let to = events.first().previous();
             let count = if self.dry_run { "would count" } else { "count" };
             warn(format_args!(
                 "the missing events {from} to {to} {count} as dropped too; to keep their copies, make the next backup in a new directory"
@@ -123,7 +124,8 @@ impl Flags {
     /// segment always remains.
     fn excess(&self, events: &View<EventFraming>, first: Seq) -> Option<u64> {
         let bytes = events.bytes_with_side_files_since(first);
-        self.max_size.filter(|bytes_max| bytes > *bytes_max).map(|_| bytes)
+        let bytes_max = self.max_size?;
+        (bytes > bytes_max).then_some(bytes)
     }
 }
 
@@ -187,32 +189,41 @@ fn compact(flags: &Flags) -> Result<(Outcome, Document), Failure> {
         }
         BusAccess::Server(server) => {
             let before = OfflineBus::read_to_maintain(&flags.directory)?;
-            let (client, request) = (server.client.clone(), flags.request());
+            let client = server.client.clone();
+            let request = flags.request();
             let answer = server.answer(client.compact(&request))?;
             return Ok((before.of_faults, Document::from_server(flags, &before, answer)));
         }
     };
+
     let before = OfflineBus::read_to_maintain(&flags.directory)?;
-    let (outcome, has_subscriptions) = (before.outcome, before.has_subscriptions);
+    let outcome = before.outcome;
+    let has_subscriptions = before.has_subscriptions;
     let events = before.events.clone();
     let mut document = Document::new(flags, before)?;
     let first = Seq::new(document.first);
+
     let segment_bytes = if flags.max_size.is_some() { flags.occupied()?.segment } else { PIECE_BYTES };
     let config = Config { segment_bytes, ..Config::new(random_seed(), timestamp()) };
     let split = || match split_at(directory.disk(), &config, first) {
         Err(OpenError::Recovery { source: RecoveryError::Failed { failure, .. }, .. }) => Ok(Some(failure)),
         other => other.map(|()| None),
     };
-    // A split needs space. Without it, drop events only if that frees a whole file.
-    let unsplit = split()?;
-    if let Some(failure) = unsplit {
+    // A split needs free space. If it fails, events are dropped only if that frees a whole file.
+    let split_failure = split()?;
+    if let Some(failure) = split_failure {
         let checked = TrimLimits::default().check_frees_file(first, timestamp(), &events);
         checked.map_err(|refusal| Failure::problem(anyhow::anyhow!("{failure}; {refusal}")))?;
     }
+
     drop_events(&directory, has_subscriptions, first)?;
-    if let Some(failure) = unsplit.map_or(Ok(None), |_| split())? {
+    // The removed files may have made room for the split.
+    if split_failure.is_some()
+        && let Some(failure) = split()?
+    {
         warn(format_args!("the events are dropped, but some of their space is not free yet: {failure}"));
     }
+
     let after = OfflineBus::read_unjudged(&flags.directory)?;
     if after.events.first() < first {
         return Err(Failure::problem(anyhow::anyhow!(
@@ -229,11 +240,17 @@ fn drop_events(directory: &Directory, has_subscriptions: bool, first: Seq) -> Re
     if has_subscriptions {
         let bus = open_to_maintain(directory)?;
         // On a full disk, only the close may have the space to store the trim.
-        let mut errors = [bus.trim_to(first), bus.close()].into_iter().filter_map(Result::err);
-        return errors
-            .find(|error| !matches!(error, EventBusError::NoSpace))
-            .map_or(Ok(()), |error| Err(Failure::problem(error)));
+        let trimmed = bus.trim_to(first);
+        let closed = bus.close();
+        for result in [trimmed, closed] {
+            match result {
+                Ok(()) | Err(EventBusError::NoSpace) => {}
+                Err(error) => return Err(Failure::problem(error)),
+            }
+        }
+        return Ok(());
     }
+
     // Opens only the journal of events, because opening a bus would create the journal of subscriptions.
     let config = Config { preallocate_bytes: 0, ..Config::default() };
     let (journal, _) = EventJournal::open_as_stored(directory, EVENT_JOURNAL, config, Accepts::Lasting)?;
@@ -256,9 +273,10 @@ impl Document {
         let now = Timestamp::from_millis(jiff::Timestamp::now().as_millisecond());
         let plan = before.bus.plan_trim(flags.limits(), now, &before.events, occupied);
         let first = plan.to.max(flags.first_kept(&before.events)?);
-        let (dropped, retained) =
-            (before.events.first().until(first), first.until(before.events.written_end()));
+        let dropped = before.events.first().until(first);
+        let retained = first.until(before.events.written_end());
         flags.warn_if_covered(&before.events, first);
+
         let losses = before.bus.losses(first, &before.events).into_iter().filter_map(|loss| {
             let name = before.bus.status(loss.subscription, &before.events)?.name?.into();
             Some(LossDescription { name, events: loss.events })
@@ -279,8 +297,12 @@ impl Document {
     fn from_server(flags: &Flags, before: &OfflineBus, answer: CompactDocument) -> Self {
         let CompactDocument { dry_run, first, dropped, retained, losses } = answer;
         flags.warn_if_covered(&before.events, Seq::new(first));
-        let cut = before.events.segments().find(|it| it.id().0.get() < first && first < it.end().get());
-        if let Some(cut) = cut.filter(|it| it.bytes() > 2 * PIECE_BYTES && dropped > 0) {
+        let mut segments = before.events.segments();
+        let cut = segments.find(|segment| segment.id().0.get() < first && first < segment.end().get());
+        if let Some(cut) = cut
+            && cut.bytes() > 2 * PIECE_BYTES
+            && dropped > 0
+        {
             warn(format_args!(
                 "a server removes only whole segments, so the dropped events from {} on keep their space for now",
                 cut.id().0

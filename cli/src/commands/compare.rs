@@ -68,6 +68,21 @@ struct Search<'a> {
     cost: Option<u64>,
 }
 
+/// The commands between which the programs begin to differ.
+struct Divergence {
+    /// The last sampled command with equal states.
+    same: u64,
+    /// The first sampled command with different states.
+    different: u64,
+}
+
+/// The form in which a program prints its state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StateForm {
+    Described,
+    SavedBytes,
+}
+
 /// Compares the two programs.
 pub(crate) fn run(flags: &Flags) -> ExitCode {
     match compare(flags) {
@@ -86,15 +101,20 @@ fn compare(flags: &Flags) -> Result<Outcome, Failure> {
         !flags.described && has_saved_bytes(flags, &flags.old)? && has_saved_bytes(flags, &flags.new)?;
     let mut search = Search { flags, has_bytes, cost: None };
     let first = first_command(&search, last)?;
+
     // A few samples find a lasting difference fast, and show how large the states are.
     let sampled_every = (last.saturating_sub(first) / SAMPLES).max(1);
     let mut found = find_difference(&mut search, first, last, sampled_every)?;
     let until = found.unwrap_or(last);
-    let every =
-        flags.every.map_or_else(|| affordable_interval(&search, first, until), Ok)?.min(sampled_every);
+    let wanted_every = match flags.every {
+        Some(every) => every,
+        None => affordable_interval(&search, first, until)?,
+    };
+    let every = wanted_every.min(sampled_every);
     if every < sampled_every {
         found = find_difference(&mut search, first, until, every)?.or(found);
     }
+
     let mut out = stdout();
     match found {
         Some(command) => print_difference(&search, command, &mut out)?,
@@ -151,7 +171,7 @@ fn affordable_interval(search: &Search<'_>, first: u64, until: u64) -> Result<u6
     let cost = match search.cost {
         Some(cost) => cost,
         None => {
-            let lines = state_after(search.flags, &search.flags.old, until, false)?;
+            let lines = state_after(search.flags, &search.flags.old, until, StateForm::Described)?;
             lines.iter().map(|line| line.len() as u64 * TEXT_COST).sum()
         }
     };
@@ -167,35 +187,37 @@ fn find_difference(
     until: u64,
     mut every: u64,
 ) -> Result<Option<u64>, Failure> {
-    let Some((mut same, mut different)) = first_different_sample(search, from, until, every)? else {
+    let Some(mut found) = first_different_sample(search, from, until, every)? else {
         return Ok(None);
     };
-    while every > 1 && different > same {
+    while every > 1 && found.different > found.same {
+        let Divergence { same, different } = found;
         every = ((different - same).min(every) / SAMPLES).max(1);
-        (same, different) = first_different_sample(search, same, different, every)?.ok_or_else(|| {
+        found = first_different_sample(search, same, different, every)?.ok_or_else(|| {
             Failure::cannot_run(anyhow::anyhow!(
                 "the programs differed after command {different} in one run, but not in the next; an engine is not deterministic"
             ))
         })?;
     }
-    Ok(Some(different))
+    Ok(Some(found.different))
 }
 
-/// Compares the states after every `every` commands. If they differ somewhere, returns two command numbers:
-/// the last one with equal states, and the first one with different states.
+/// Compares the states after every `every` commands. Returns `None` if all of them are equal.
 fn first_different_sample(
     search: &mut Search<'_>,
     from: u64,
     until: u64,
     every: u64,
-) -> Result<Option<(u64, u64)>, Failure> {
+) -> Result<Option<Divergence>, Failure> {
     let mut runs =
         [&search.flags.old, &search.flags.new].map(|program| Run::start(search, program, from, until, every));
     let [Ok(old), Ok(new)] = &mut runs else {
         let [old, new] = runs;
         return old.and(new).map(|_| None);
     };
-    let (mut same, mut expected) = (from, from);
+
+    let mut same = from;
+    let mut expected = from;
     loop {
         match (old.next()?, new.next()?) {
             (None, None) if same == until => return Ok(None),
@@ -210,10 +232,11 @@ fn first_different_sample(
                 )));
             }
             (Some(old), Some(new)) if old == new => {
-                (same, expected) = (old.command, old.command.saturating_add(every).min(until));
+                same = old.command;
+                expected = old.command.saturating_add(every).min(until);
                 search.cost = search.cost.max(old.cost);
             }
-            (Some(old), Some(_)) => return Ok(Some((same, old.command))),
+            (Some(old), Some(_)) => return Ok(Some(Divergence { same, different: old.command })),
             _ => {
                 return Err(Failure::cannot_run(anyhow::anyhow!(
                     "one program ended after command {same}, but the other one continued"
@@ -235,7 +258,9 @@ impl Run {
         let range = [("--states", every), ("--from", from), ("--until", until)];
         let arguments = range.iter().flat_map(|(flag, value)| [(*flag).to_string(), value.to_string()]);
         let mut command = command(search.flags, program)?;
-        command.args(search.has_bytes.then_some(SAVED_BYTES));
+        if search.has_bytes {
+            command.arg(SAVED_BYTES);
+        }
         let child = command.args(arguments).stdout(Stdio::piped()).spawn();
         let mut child = child.map_err(|error| cannot_start(program, error))?;
         let Some(lines) = child.stdout.take() else { unreachable!("the output is a pipe") };
@@ -279,12 +304,13 @@ fn cannot_start(program: &str, error: io::Error) -> Failure {
 }
 
 /// Returns the command, its events and the state after it, one part in each line.
-fn state_after(flags: &Flags, program: &str, number: u64, as_bytes: bool) -> Result<Vec<String>, Failure> {
-    let output = command(flags, program)?
-        .args(["--state", &number.to_string()])
-        .args(as_bytes.then_some(SAVED_BYTES))
-        .output();
-    let output = output.map_err(|error| cannot_start(program, error))?;
+fn state_after(flags: &Flags, program: &str, number: u64, form: StateForm) -> Result<Vec<String>, Failure> {
+    let mut command = command(flags, program)?;
+    command.args(["--state", &number.to_string()]);
+    if form == StateForm::SavedBytes {
+        command.arg(SAVED_BYTES);
+    }
+    let output = command.output().map_err(|error| cannot_start(program, error))?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr).trim().to_string();
         return Err(Failure::cannot_run(anyhow::anyhow!("`{program}`: {error}")));
@@ -295,17 +321,14 @@ fn state_after(flags: &Flags, program: &str, number: u64, as_bytes: bool) -> Res
 /// Prints the descriptions that differ after a command, or the bytes if the descriptions are equal.
 fn print_difference(search: &Search<'_>, command: u64, out: &mut impl Write) -> Result<(), Failure> {
     let flags = search.flags;
-    let states = |as_bytes| {
-        Ok::<_, Failure>((
-            state_after(flags, &flags.old, command, as_bytes)?,
-            state_after(flags, &flags.new, command, as_bytes)?,
-        ))
-    };
-    let (old, new) = states(false)?;
+    let old = state_after(flags, &flags.old, command, StateForm::Described)?;
+    let new = state_after(flags, &flags.new, command, StateForm::Described)?;
     if old != new || !search.has_bytes {
         return Ok(print(command, &old, &new, out)?);
     }
-    let (old, new) = states(true)?;
+
+    let old = state_after(flags, &flags.old, command, StateForm::SavedBytes)?;
+    let new = state_after(flags, &flags.new, command, StateForm::SavedBytes)?;
     print(command, &old, &new, out)?;
     Ok(writeln!(out, "the descriptions are equal; if only the format of the state is new, add --described")?)
 }
@@ -316,12 +339,14 @@ fn print<'a>(command: u64, old: &'a [String], new: &'a [String], out: &mut impl 
         Some(described) => writeln!(out, "first difference after {described}")?,
         None => writeln!(out, "first difference after command {command}")?,
     }
+
     let only = |lines: &'a [String], others: &[String]| -> Vec<&'a str> {
         let others: BTreeSet<_> = others.iter().collect();
         lines.iter().filter(|line| !others.contains(line)).map(String::as_str).collect()
     };
-    let (old, new) = (only(old, new), only(new, old));
-    for (version, lines, others) in [("old", &old, &new), ("new", &new, &old)] {
+    let only_old = only(old, new);
+    let only_new = only(new, old);
+    for (version, lines, others) in [("old", &only_old, &only_new), ("new", &only_new, &only_old)] {
         for (at, line) in lines.iter().take(LINES_MAX).enumerate() {
             writeln!(out, "{version}  {}", shorten(line, others.get(at).copied().unwrap_or_default()))?;
         }
@@ -341,7 +366,7 @@ fn shorten<'a>(line: &'a str, other: &str) -> Cow<'a, str> {
     let same = words.iter().zip(other.split(' ')).take_while(|(word, other)| **word == *other).count();
     let from = same.saturating_sub(CONTEXT).min(words.len() - 1);
     let shown: Vec<_> = words.iter().skip(from).take(2 * CONTEXT).copied().collect();
-    let [before, after] =
-        [from > 0, from + shown.len() < words.len()].map(|is_cut| if is_cut { "..." } else { "" });
+    let before = if from > 0 { "..." } else { "" };
+    let after = if from + shown.len() < words.len() { "..." } else { "" };
     format!("{before}{}{after} (word {} differs)", shown.join(" "), same + 1).into()
 }

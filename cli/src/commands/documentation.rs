@@ -27,12 +27,14 @@ pub(crate) struct ManFlags {
 
 pub(crate) fn completions(flags: &CompletionsFlags) -> Result<Outcome, Failure> {
     // The generator would also offer the hidden commands, which only `demo` can use.
-    let (all, mut text) = (command(), Vec::new());
+    let all = command();
+    let mut text = Vec::new();
     let mut shown = Command::new("strandline")
         .version(env!("CARGO_PKG_VERSION"))
         .subcommands(all.get_subcommands().filter(|command| !command.is_hide_set()).cloned());
     clap_complete::generate(flags.shell, &mut shown, "strandline", &mut text);
-    Ok(io::Write::write_all(&mut io::stdout(), &text)?).map(|()| Outcome::Sound)
+    io::Write::write_all(&mut io::stdout(), &text)?;
+    Ok(Outcome::Sound)
 }
 
 pub(crate) fn man(flags: &ManFlags) -> Result<Outcome, Failure> {

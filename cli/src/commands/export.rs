@@ -46,24 +46,29 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             source.name()
         ));
     }
+
     let mut out = Output::new(Format::Jsonl);
     let mut divided = 0_u64;
     let outcome = print_range::<EventFraming, _>(&source, &query, &flags.range, &mut out, |selected, out| {
         let len = selected.records.len();
-        divided += u64::from(len > 0 && !selected.is_whole);
-        let ends =
-            selected.records.first().zip(selected.records.last()).map(|(first, last)| (first.0, last.0));
-        let start = ends
-            .filter(|(first, last)| first.seq.until(last.seq) >= len as u64)
-            .map(|(first, _)| first.seq.get());
-        (1..).zip(selected.records).try_for_each(|(place, (event, tags))| {
+        if len > 0 && !selected.is_whole {
+            divided += 1;
+        }
+        let start = match selected.records {
+            // The lines state the start of their batch only if its numbers have gaps.
+            [(first, _), .., (last, _)] if first.seq.until(last.seq) >= len as u64 => Some(first.seq.get()),
+            _ => None,
+        };
+        for (place, (event, tags)) in (1..).zip(selected.records) {
             let mut exported = ExportedEvent::new(event, *tags);
             exported.batch = (len > 1).then_some((place, len));
             exported.batch_start = start;
             serde_json::to_writer(&mut *out, &exported)?;
-            out.write_all(b"\n")
-        })
+            out.write_all(b"\n")?;
+        }
+        Ok(())
     });
+
     if divided > 0 {
         warn(format_args!(
             "{}: atomic batches of which the flags select only a part: {divided}",

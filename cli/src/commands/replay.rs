@@ -57,14 +57,18 @@ struct GapLine {
 
 /// Prints the missed events, or a gap.
 pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
-    let (source, times, query) =
-        (&Source::events(&flags.directory)?, flags.time.check()?, &flags.query.query());
+    let source = &Source::events(&flags.directory)?;
+    let times = flags.time.check()?;
+    let query = &flags.query.query();
     let time = times.since;
+
     // Nothing before the first missed event is read, so the command works even if older events are corrupt.
     let from = flags.after.filter(|after| *after > 0).map(|after| Seq::new(after).next());
-    let mut reader = source.read_indexed::<EventFraming>(from, time.filter(|_| flags.after.is_none()))?;
+    let start_time = if flags.after.is_none() { time } else { None };
+    let mut reader = source.read_indexed::<EventFraming>(from, start_time)?;
     let since = time.and_then(|time| reader.first_since(time));
     let inspection = source.finish(reader)?;
+
     let view = &inspection.view;
     let since = since.unwrap_or(if time.is_some() { view.written_end() } else { Seq::ZERO });
     let last = flags.after.map_or(since.previous(), Seq::new);
@@ -86,8 +90,9 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
             return Ok(Outcome::Problem);
         }
     };
+
     let mut out = Output::new(flags.output);
-    let printed = print_missed(source, &inspection, (missed, query, &times), flags.output, &mut out);
+    let printed = print_missed(source, &inspection, missed, query, &times, flags.output, &mut out);
     out.flush()?;
     let printed = printed?;
     let outcome = report_verdict(source, &inspection);
@@ -121,7 +126,9 @@ fn missed_after(
 fn print_missed(
     source: &Source,
     inspection: &Inspection<EventFraming>,
-    (missed, query, times): (Range<Seq>, &Query, &Times),
+    missed: Range<Seq>,
+    query: &Query,
+    times: &Times,
     format: Format,
     out: &mut impl Write,
 ) -> Result<Outcome, Failure> {
@@ -130,6 +137,7 @@ fn print_missed(
     let hidden = lost
         .filter(|lost| times.since.is_some() || view.matching(query, lost.start, lost.end).next().is_none());
     let mut outcome = Outcome::lacking(None, hidden.map(|lost| Missing::MayMatch(lost.start)));
+
     let mut matches = view.matching(query, missed.start, missed.end);
     let Some(first) = matches.next() else { return Ok(outcome) };
     let last = matches.next_back().unwrap_or(first);

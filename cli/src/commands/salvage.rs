@@ -92,6 +92,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let source = SalvageSource::new(disk, names)
         .map_err(|error| Failure::from(error).context(flags.directory.display().to_string()))?
         .keep_partial_batches(flags.partial_batches);
+
     if flags.to.canonicalize().is_ok_and(|to| flags.directory.canonicalize().is_ok_and(|from| from == to)) {
         let to = flags.to.display();
         return Err(Failure::cannot_run(anyhow::anyhow!(
@@ -100,9 +101,13 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     }
     let to = Destination::open(&flags.to, None)
         .map_err(|error| not_copied(error.or_exists(&flags.to), &flags.to))?;
-    let (mut summaries, mut missing) = (Vec::new(), Vec::new());
+
+    let mut summaries = Vec::new();
+    let mut missing = Vec::new();
     let copied = source.copy(&to, &Config::new(random_seed(), timestamp()), &mut |name, note| {
-        describe(&note).iter().for_each(|line| warn(format_args!("{name}: {line}")));
+        if let Some(line) = describe(&note) {
+            warn(format_args!("{name}: {line}"));
+        }
         match note {
             SalvageNote::CorruptKept(file) => missing.push(Missing::CorruptKept(name.clone(), file.into())),
             SalvageNote::Done(summary) => {
@@ -113,19 +118,22 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         }
     });
     drop(progress);
-    let (mut faults, of_source) = (copied.map_err(|error| not_copied(error, &flags.to))?, source.missing());
+
+    let mut faults = copied.map_err(|error| not_copied(error, &flags.to))?;
+    let of_source = source.missing();
     faults.retain(|fault| !of_source.contains(&fault.clone().into()));
-    let lacks_subscriptions =
-        summaries.iter().any(|(name, summary)| name.as_str() == SUBSCRIPTIONS && !summary.is_complete())
-            || of_source
-                .iter()
-                .any(|lack| matches!(lack, Missing::Fault(fault) if fault.journal.as_str() == SUBSCRIPTIONS));
+    let lacks_subscription_records =
+        summaries.iter().any(|(name, summary)| name.as_str() == SUBSCRIPTIONS && !summary.is_complete());
+    let has_subscription_fault = of_source
+        .iter()
+        .any(|lack| matches!(lack, Missing::Fault(fault) if fault.journal.as_str() == SUBSCRIPTIONS));
     let outcome = Outcome::lacking(None, missing)
         .and(Outcome::lacking(Some(&flags.directory), of_source))
         .and(Outcome::lacking(Some(&flags.to), faults));
-    if lacks_subscriptions {
+    if lacks_subscription_records || has_subscription_fault {
         warn(format_args!("next: {RESUBSCRIBE}"));
     }
+
     summaries.sort_by(|(one, _), (other, _)| one.cmp(other));
     let printed = summaries.iter().try_for_each(|(name, summary)| print_json(&Summary::new(name, summary)));
     outcome.once_printed(printed)

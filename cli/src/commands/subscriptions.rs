@@ -58,9 +58,13 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     if subscriptions.is_empty() {
         warn(format_args!("{}: there is no durable subscription", flags.directory.display()));
     }
+
     let head = ["name", "state", "since", "acknowledged", "delivered", "lag", "pins", "filter", "gap"];
-    let head = (!subscriptions.is_empty()).then(|| head.map(str::to_string));
-    let rows: Vec<_> = head.into_iter().chain(subscriptions.iter().map(row)).collect();
+    let mut rows = Vec::new();
+    if !subscriptions.is_empty() {
+        rows.push(head.map(str::to_string));
+    }
+    rows.extend(subscriptions.iter().map(row));
     print_report(&document, flags.json, |out| print_table(&rows, out))?;
     Ok(outcome)
 }

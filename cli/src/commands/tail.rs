@@ -11,7 +11,7 @@ use strandline_core::{EventFraming, FramingKind, ReadUpTo, RecordFraming, Report
 use crate::input::filter_flags::{Selection, SelectionFlags, Times, selects_all};
 use crate::input::following::Following;
 use crate::outcome::{Failure, Outcome, warn};
-use crate::output::records::{Printable, Selector, Tagged, is_lost, is_match, print};
+use crate::output::records::{Printable, Selector, is_lost, is_match, print};
 use crate::output::terminal::Output;
 use crate::output::verdict::report_verdict;
 
@@ -61,6 +61,7 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
         _ => last.report.end,
     };
     let (from, stop) = first_of_last::<F>(selection, flags.lines, end)?;
+
     let mut out = Output::new(selection.format);
     let mut reader = source.read::<F>(Some(from), None)?;
     let printed = print_last(selection, &mut reader, end, &mut out)?;
@@ -71,7 +72,10 @@ fn tail<F: Printable>(flags: &Flags, selection: &Selection) -> Result<Outcome, F
     if !flags.follow || (matches!(last.report.verdict, Verdict::Refused(_)) && !last.in_flight) {
         return Ok(printed.and(report_verdict(source, &last)));
     }
-    faults_after(&last).iter().for_each(|fault| warn(format_args!("{fault}")));
+
+    for fault in faults_after(&last) {
+        warn(fault);
+    }
     print_new_records::<F>(selection, Following::start(source, end)?, &mut out)
 }
 
@@ -92,7 +96,8 @@ fn first_of_last<F: Printable>(
     end: Seq,
 ) -> Result<(Seq, Option<Inspection<F>>), Failure> {
     let Selection { source, query, .. } = selection;
-    let (mut count, mut searched) = (lines as u64, None);
+    let mut count = lines as u64;
+    let mut searched = None;
     loop {
         let from = Seq::new(end.get().saturating_sub(count));
         if selects_all(query) || lines == 0 {
@@ -100,22 +105,29 @@ fn first_of_last<F: Printable>(
         }
         let mut reader = source.read::<F>(Some(from), None)?;
         // Stores only the sequence numbers, so that large records do not need memory.
-        let (mut last, mut lost, mut is_all) = (VecDeque::new(), None, from <= F::FIRST_SEQ);
+        let mut last = VecDeque::new();
+        let mut lost = None;
+        let mut is_all = from <= F::FIRST_SEQ;
         while reader.next_seq() < end {
             match reader.next_batch() {
                 ReadStep::Records(batch) => {
                     let matches = batch.records().tagged().filter(|record| is_match::<F>(*record, query));
                     last.extend(matches.map(|(record, _)| F::seq(record)));
                     last.drain(..last.len().saturating_sub(lines));
-                    lost = lost.or_else(|| batch.records().find(|record| is_lost::<F>(*record)).map(F::seq));
+                    if lost.is_none() {
+                        lost = batch.records().find(|record| is_lost::<F>(*record)).map(F::seq);
+                    }
                 }
                 ReadStep::Trimmed { .. } => is_all = true,
                 _ => return Ok((searched.unwrap_or(from), Some(source.finish(reader)?))),
             }
         }
+
         if is_all || last.len() == lines {
+            let oldest_match = last.front().copied();
             // A lost event may have been one of the missing matches.
-            let first = last.front().copied().into_iter().chain(lost.filter(|_| last.len() < lines)).min();
+            let possible_match = if last.len() < lines { lost } else { None };
+            let first = oldest_match.into_iter().chain(possible_match).min();
             return Ok((first.unwrap_or(end), None));
         }
         searched = Some(from);
@@ -131,10 +143,12 @@ fn print_new_records<F: Printable>(
     let mut selector = Selector::new(query, Times::default(), source.manifest());
     let reason = loop {
         let next = following.next_seq();
-        match following.next_batch(true) {
+        match following.next_batch() {
             Ok(ReadStep::Records(batch)) => {
-                for record in batch.records().tagged().filter(|record| selector.selects::<F>(*record)) {
-                    print::<F>(record, *format, out)?;
+                for record in batch.records().tagged() {
+                    if selector.selects::<F>(record) {
+                        print::<F>(record, *format, out)?;
+                    }
                 }
                 out.flush()?;
             }
@@ -174,17 +188,18 @@ fn print_last<F: Printable>(
     end: Seq,
     out: &mut Output,
 ) -> Result<Outcome, Failure> {
-    let (mut has_read, mut outcome, mut selector) =
-        (false, Outcome::Sound, Selector::new(query, Times::default(), source.manifest()));
+    let mut has_read = false;
+    let mut outcome = Outcome::Sound;
+    let mut selector = Selector::new(query, Times::default(), source.manifest());
     while reader.next_seq() < end {
         let next = reader.next_seq();
         match reader.next_batch() {
             ReadStep::Records(batch) => {
                 has_read = true;
-                let is_selected =
-                    |record: &Tagged<'_, F>| F::seq(record.0) < end && selector.selects::<F>(*record);
-                for record in batch.records().tagged().filter(is_selected) {
-                    print::<F>(record, *format, out)?;
+                for (record, tags) in batch.records().tagged() {
+                    if F::seq(record) < end && selector.selects::<F>((record, tags)) {
+                        print::<F>((record, tags), *format, out)?;
+                    }
                 }
             }
             ReadStep::Trimmed { first } if has_read => {

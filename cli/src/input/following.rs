@@ -30,10 +30,13 @@ impl<'a, F: Framing> Following<'a, F> {
         self.follower.next_seq()
     }
 
-    /// Returns the next records, or a timeout. Unless it `waits`, it takes only the time that distinguishes a
-    /// torn tail from a running write.
-    pub(crate) fn next_batch(&mut self, waits: bool) -> Result<ReadStep<F>, FollowError> {
-        let step = self.follower.next_batch(Some(if waits { WAIT } else { Duration::from_millis(20) }))?;
+    /// Waits for the next records, and returns them or a timeout.
+    pub(crate) fn next_batch(&mut self) -> Result<ReadStep<F>, FollowError> {
+        self.next_batch_within(WAIT)
+    }
+
+    pub(crate) fn next_batch_within(&mut self, wait: Duration) -> Result<ReadStep<F>, FollowError> {
+        let step = self.follower.next_batch(Some(wait))?;
         if let Some(torn) = self.follower.torn_tail().filter(|torn| self.reported != Some(*torn)) {
             warn(format_args!("{}: {torn}; waiting for a writer", self.source.name()));
             self.reported = Some(torn);

@@ -84,13 +84,10 @@ fn trim(flags: &TrimFlags) -> Result<Outcome, Failure> {
     use std::io::Write as _;
 
     let runtime = crate::input::server_flags::runtime()?;
-    let trimmed = strandline_cluster::nats::trim(
-        &flags.servers,
-        flags.nats.login(&flags.servers)?,
-        &flags.name,
-        flags.keep,
-    );
+    let login = flags.nats.login(&flags.servers)?;
+    let trimmed = strandline_cluster::nats::trim(&flags.servers, login, &flags.name, flags.keep);
     let (view, removed) = runtime.block_on(trimmed)?;
+
     let nodes: Vec<_> =
         view.nodes.iter().map(|node| crate::output::terminal::printable(&node.node)).collect();
     writeln!(
@@ -112,7 +109,9 @@ fn status(flags: &StatusFlags) -> Result<Outcome, Failure> {
     use strandline_cluster::nats::inspect;
 
     let runtime = crate::input::server_flags::runtime()?;
-    let view = runtime.block_on(inspect(&flags.servers, flags.nats.login(&flags.servers)?, &flags.name))?;
+    let login = flags.nats.login(&flags.servers)?;
+    let view = runtime.block_on(inspect(&flags.servers, login, &flags.name))?;
+
     let document = view::Document::new(&view, flags.nodes);
     crate::output::terminal::print_report(&document, flags.json, |out| document.print(out))?;
     document.problems.iter().for_each(crate::outcome::warn);

@@ -76,6 +76,7 @@ impl Document {
                 digest: format!("{:016x}", node.checked.digest),
             }),
         });
+
         let stream = view.stream.as_ref().map_or_else(Stream::default, |info| Stream {
             available: true,
             records: info.state.messages,
@@ -85,6 +86,7 @@ impl Document {
             servers: view.servers,
             replicas: info.config.num_replicas,
         });
+
         let nodes: Vec<_> = nodes.collect();
         let missed =
             view.nodes.iter().flat_map(|node| &node.health).flat_map(|health| health.missing.clone());
@@ -108,20 +110,21 @@ impl Document {
             let mut rows = vec![head.map(str::to_string)];
             rows.extend(self.nodes.iter().map(|node| {
                 let [commands, behind] = numbers(node);
-                let checked = node.checked.as_ref().map(|it| (it.executed.to_string(), it.digest.clone()));
-                let (executed, digest) = checked.unwrap_or_default();
+                let executed = node.checked.as_ref().map(|checked| checked.executed.to_string());
+                let digest = node.checked.as_ref().map(|checked| checked.digest.clone());
                 [
                     printable(&node.name),
                     node.role.into(),
                     commands,
                     behind,
-                    executed,
-                    digest,
+                    executed.unwrap_or_default(),
+                    digest.unwrap_or_default(),
                     node.condition.into(),
                 ]
             }));
             print_table(&rows, out)?;
         }
+
         let Stream { records, bytes, leader, servers, replicas, available, .. } = &self.stream;
         if !available {
             return writeln!(out, "log: unavailable");
@@ -145,13 +148,17 @@ fn problems(nodes: &[Node], of_stream: &[String]) -> Vec<String> {
             _ => false,
         };
         if let Some(other) = nodes.iter().skip(at + 1).find(differs) {
-            let (node, other) = (&node.name, &other.name);
+            let node = &node.name;
+            let other = &other.name;
             problems
                 .push(format!("nodes {node} and {other} have different events; run `replay-check` on both"));
         }
     }
+
     for Node { name, reason, warning, .. } in nodes {
-        problems.extend(reason.iter().map(|reason| format!("node {name} is not ready: {reason}")));
+        if let Some(reason) = reason {
+            problems.push(format!("node {name} is not ready: {reason}"));
+        }
         // Usually, all nodes have the same warning.
         if let Some(warning) = warning
             && !problems.iter().any(|problem| problem.ends_with(&**warning))

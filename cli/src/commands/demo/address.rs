@@ -29,7 +29,8 @@ impl Address {
         if HAS_UNIX_SOCKETS {
             return Ok(Self::Socket { path: root.join("socket"), next: root.join("next") });
         }
-        let (token_file, keys) = (root.join("token"), RandomState::new());
+        let token_file = root.join("token");
+        let keys = RandomState::new();
         fs::write(&token_file, format!("{:016x}{:016x}", keys.hash_one(0), keys.hash_one(1)))?;
         Ok(Self::Loopback { listen: "127.0.0.1:0".into(), token_file })
     }

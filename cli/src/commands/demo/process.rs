@@ -46,11 +46,17 @@ impl Process {
             .stderr(File::create(&log).map_err(failed)?)
             .spawn()
             .map_err(failed)?;
+
         let (sender, lines) = channel();
-        let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
+        let stdin = child.stdin.take();
+        let stdout = child.stdout.take();
         thread::spawn(move || {
-            let lines = stdout.into_iter().flat_map(|stdout| BufReader::new(stdout).lines());
-            lines.map_while(Result::ok).try_for_each(|line| sender.send(line))
+            let Some(stdout) = stdout else { return };
+            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+                if sender.send(line).is_err() {
+                    return;
+                }
+            }
         });
         Ok(Self { name, child, stdin, lines, log, interrupted: Arc::clone(interrupted) })
     }

@@ -82,6 +82,7 @@ impl<'a> Scenario<'a> {
                 subscriber.id()
             ))?;
         }
+
         for subscriber in [context, audit] {
             let name = subscriber.name;
             subscriber.kill()?;
@@ -116,7 +117,9 @@ impl<'a> Scenario<'a> {
         check(found == self.last, format_args!("{} events after the kill, not {found}", self.last))?;
         let torn_bytes = if let Verdict::TornTail(tail) = &left.verdict { tail.bytes } else { 0 };
         check(torn_bytes > 0, "a torn tail after the kill")?;
+
         let server = self.serve(&[])?;
+        // Clippy refuses a plain `drop` on Windows, where the socket has no destructor.
         held.into_iter().for_each(drop);
         print_line(format_args!(
             "server (process {}): reopens the bus, finds all {found} durable events, and removes {torn_bytes} bytes of an incomplete one",
@@ -126,6 +129,7 @@ impl<'a> Scenario<'a> {
         print_line(format_args!(
             "publisher: got no answer for event {INTERRUPTED}, sends it again, and it is published once"
         ))?;
+
         let context = self.subscribe("context", &[])?;
         self.receive(&context, 6)?;
         print_line(format_args!(
@@ -142,11 +146,13 @@ impl<'a> Scenario<'a> {
 
     fn drop_events_of_audit(&mut self, publisher: &mut Process) -> Result<(), Failure> {
         self.publish(publisher, LARGE_EVENTS, LARGE)?;
-        let (first, last) = (OfflineBus::read(&self.directory)?.events.first().get(), self.last);
+        let first = OfflineBus::read(&self.directory)?.events.first().get();
+        let last = self.last;
         check(first > 6, "retention to drop events that audit has not acknowledged")?;
         print_line(format_args!(
             "publisher: publishes {LARGE_EVENTS} events of 50 kB; the bus may use 1 MiB, so it drops the events before {first}, but audit needs all events after 5"
         ))?;
+
         let audit = self.subscribe("audit", &[])?;
         let line = audit.next("it received a gap")?;
         let gap = Gap {
@@ -215,7 +221,8 @@ impl<'a> Scenario<'a> {
 
     /// Waits until the next event is durable.
     fn confirm(&mut self, publisher: &Process) -> Result<(), Failure> {
-        let (next, sequence) = (self.last + 1, publisher.next("its event was durable")?);
+        let next = self.last + 1;
+        let sequence = publisher.next("its event was durable")?;
         check(sequence == next.to_string(), format_args!("event {next} to become durable, not {sequence}"))?;
         self.last = next;
         Ok(())

@@ -15,10 +15,12 @@ impl Diagnosis {
     pub(super) fn add_fault(
         &mut self,
         directory: &Path,
-        (fault, all): (&Fault, &[Fault]),
+        fault: &Fault,
+        all: &[Fault],
         positions: &Positions,
     ) {
-        let (journal, lost) = (&fault.journal, fault.kind.lost());
+        let journal = &fault.journal;
+        let lost = fault.kind.lost();
         let needs =
             |needed| journal.as_str() == EVENT_JOURNAL && lost.as_ref().is_some_and(|lost| needed < lost.end);
         let (file, evidence) = match &fault.kind {
@@ -47,6 +49,7 @@ impl Diagnosis {
                 "the manifest, the marks or another journal state that these records existed",
             ),
         };
+
         self.problems.push(Explanation {
             cause: fault.kind.label(),
             message: fault.kind.to_string(),
@@ -67,7 +70,8 @@ impl Diagnosis {
     }
 
     fn add_ways(&mut self, directory: &Path, fault: &Fault, all: &[Fault]) {
-        let (journal, lost) = (&fault.journal, fault.kind.lost());
+        let journal = &fault.journal;
+        let lost = fault.kind.lost();
         let accept = format!("strandline accept-loss {}", shell_word(directory));
         let loses = match &fault.kind {
             FaultKind::Unaccepted(_) => {
@@ -86,11 +90,13 @@ impl Diagnosis {
                 .as_ref()
                 .map_or("the replaced records; those of the other journal stay".to_string(), describe_records),
         };
+
         let lacks_commands = all.iter().any(|fault| fault.journal.as_str() == INPUT);
         let lacks_setup = all
             .iter()
             .any(|fault| matches!(&fault.kind, FaultKind::SessionNeeds(lost) if lost.start == Seq::ZERO));
-        // The verdict alone takes records that the file has lost for an unacknowledged write.
+        // The ways so far come from the verdict, which mistakes these lost records for an unacknowledged
+        // write.
         if matches!(
             fault.kind,
             FaultKind::NewestMissing(_) | FaultKind::Shortened(_) | FaultKind::CorruptEnd(_)
@@ -103,13 +109,12 @@ impl Diagnosis {
                 );
             }
         }
+
         self.add_way("put the original files back", "nothing");
         self.add_way("restore a backup", NEWER);
         if all.iter().all(|fault| fault.kind.can_be_accepted()) {
-            self.add_way(
-                &if fault.outdates_events() { format!("{accept}, then {REBUILD}") } else { accept },
-                &loses,
-            );
+            let action = if fault.outdates_events() { format!("{accept}, then {REBUILD}") } else { accept };
+            self.add_way(&action, &loses);
         } else if !lacks_commands
             && journal.as_str() == EVENTS
             && matches!(fault.kind, FaultKind::SessionNeeds(_))

@@ -87,6 +87,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     journals_of(&*disk, &flags.directory)?;
     let names = journals(&*disk).map_err(Failure::cannot_run)?;
     let positions = read_positions(&disk)?;
+
     let mut document = Document { journals: Vec::new() };
     for name in names {
         let salvage = JournalSalvage::new(Arc::clone(&disk), &name)?;
@@ -100,9 +101,14 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         };
         document.journals.push(diagnosis.map_err(|failure| failure.context(place.clone()))?);
     }
+
     let has_problem = document.journals.iter().any(|diagnosis| !diagnosis.problems.is_empty());
-    // A file that cannot be read is already among the problems.
-    let faults = faults_of(&disk).or_else(|error| if has_problem { Ok(Vec::new()) } else { Err(error) })?;
+    let faults = match faults_of(&disk) {
+        Ok(faults) => faults,
+        // A file that cannot be read is already among the problems.
+        Err(_) if has_problem => Vec::new(),
+        Err(error) => return Err(error.into()),
+    };
     for fault in &faults {
         let name = fault.journal.to_string();
         if document.journals.iter().all(|diagnosis| diagnosis.name != name) {
@@ -114,15 +120,20 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
                 ways_out: Vec::new(),
             });
         }
-        let own = document.journals.iter_mut().filter(|diagnosis| diagnosis.name == name);
-        own.for_each(|diagnosis| diagnosis.add_fault(&flags.directory, (fault, &faults), &positions));
+        for diagnosis in document.journals.iter_mut().filter(|diagnosis| diagnosis.name == name) {
+            diagnosis.add_fault(&flags.directory, fault, &faults, &positions);
+        }
     }
+
     let is_sound = document.journals.iter().all(|diagnosis| diagnosis.problems.is_empty());
     if !is_sound {
         session::correct_ways(&flags.directory, &disk, &faults, &mut document.journals);
     }
-    document.journals.iter_mut().for_each(|diagnosis| diagnosis.add_salvage_risk(&flags.directory));
-    document.journals.iter_mut().for_each(|diagnosis| diagnosis.ways_out.sort_by_key(WayOut::rank));
+    for diagnosis in &mut document.journals {
+        diagnosis.add_salvage_risk(&flags.directory);
+        diagnosis.ways_out.sort_by_key(WayOut::rank);
+    }
+
     if !is_sound && StdDisk::open(&flags.directory).and_then(|disk| disk.is_locked()).unwrap_or(false) {
         warn(format_args!(
             "{place}: a program has the directory open for writing; stop it before you repair the directory"
@@ -151,6 +162,7 @@ fn diagnose<F: Framing>(
         }
         Err(error) => return Err(error.into()),
     };
+
     match &verdict {
         Verdict::Sound => {
             if manifest_of(&**disk, name).is_some_and(|manifest| manifest.is_salvaged) {
@@ -213,12 +225,12 @@ impl Diagnosis {
     }
 
     fn add_salvage_risk(&mut self, directory: &Path) {
-        let (salvage, has_events) =
-            (ways_out::salvage_command(directory), self.framing == FramingKind::Event.label());
-        for way in
-            self.ways_out.iter_mut().filter(|way| has_events && way.action == salvage && way.rank() > 0)
-        {
-            way.loses = format!("{}; {}", way.loses, stopped_queries());
+        let salvage = ways_out::salvage_command(directory);
+        let has_events = self.framing == FramingKind::Event.label();
+        for way in &mut self.ways_out {
+            if has_events && way.action == salvage && way.rank() > 0 {
+                way.loses = format!("{}; {}", way.loses, stopped_queries());
+            }
         }
     }
 
@@ -302,18 +314,10 @@ impl Explanation {
     }
 
     fn print(&self, out: &mut impl Write) -> io::Result<()> {
+        let causes_without_count =
+            ["unknown", "newest_missing", "foreign_segment", "unaccepted_loss", "incomplete_backup"];
         let affected = match &self.affected {
-            None if [
-                "unknown",
-                "newest_missing",
-                "foreign_segment",
-                "unaccepted_loss",
-                "incomplete_backup",
-            ]
-            .contains(&self.cause) =>
-            {
-                "an unknown number of records".to_string()
-            }
+            None if causes_without_count.contains(&self.cause) => "an unknown number of records".to_string(),
             None => "no record".to_string(),
             Some(Records { first, last }) => {
                 let records = describe_records(&(Seq::new(*first)..Seq::new(*last).next()));

@@ -15,10 +15,11 @@ use strandline_core::{JournalName, RecordFraming, Seq, Verdict};
 use super::ways_out::{WayOut, salvage_command};
 use super::{Diagnosis, Explanation};
 
-/// The cause of a problem that only consists in records that the start of the session lacks.
+/// The cause of a problem in which the journal is valid, but lacks records that the session needs to start.
 const INCOMPLETE: &str = "session_incomplete";
 
-/// Says so if a salvage of the session would not open, and adds the way that starts with the setup.
+/// Corrects the losses of a salvage if the salvaged session would not open. Adds the way out that starts with
+/// the setup.
 pub(super) fn correct_ways(
     directory: &Path,
     disk: &Arc<dyn Disk>,
@@ -31,13 +32,18 @@ pub(super) fn correct_ways(
     if !is_session {
         return;
     }
-    let (why, salvage) = (lost_start(disk, faults), salvage_command(directory));
+
+    let why = lost_start(disk, faults);
+    let salvage = salvage_command(directory);
     let has_kept = disk
         .list()
         .is_ok_and(|files| files.iter().any(|file| matches!(FileName::of(&file.name), FileName::Kept(..))));
-    let from_setup = (why.is_some() || has_kept).then(|| from_setup(disk, journals)).flatten();
+    let from_setup = if why.is_some() || has_kept { from_setup(disk, journals) } else { None };
+
     for journal in journals.iter_mut().filter(|journal| [INPUT, EVENTS, STATE].contains(&&*journal.name)) {
-        if let Some((way, why)) = journal.ways_out.iter_mut().find(|way| way.action == salvage).zip(why) {
+        if let Some(why) = why
+            && let Some(way) = journal.ways_out.iter_mut().find(|way| way.action == salvage)
+        {
             way.loses = format!("the session: the result does not open, because {why}");
         }
         let is_end = |problem: &Explanation| ["newest_missing", "shortened"].contains(&problem.cause);
@@ -58,23 +64,29 @@ pub(super) fn correct_ways(
 /// Returns the way that applies all commands again, if the directory or an archive can have them.
 fn from_setup(disk: &Arc<dyn Disk>, journals: &[Diagnosis]) -> Option<WayOut> {
     let is_intact = |journal: &str| {
-        let mut problems = journals.iter().filter(|it| it.name == journal).flat_map(|it| &it.problems);
+        let diagnoses = journals.iter().filter(|diagnosis| diagnosis.name == journal);
+        let mut problems = diagnoses.flat_map(|diagnosis| &diagnosis.problems);
         problems.all(|problem| problem.cause == INCOMPLETE)
             && manifest_of(&**disk, &JournalName::own(journal))
                 .is_none_or(|manifest| manifest.lost.is_empty())
     };
     let is_whole = |journal: &str, first: Seq| {
-        let (all, target) =
-            (with_archive(Arc::clone(disk), Arc::clone(disk)), Target::Journal(JournalName::own(journal)));
+        let all = with_archive(Arc::clone(disk), Arc::clone(disk));
+        let target = Target::Journal(JournalName::own(journal));
         inspect_on::<RecordFraming>(all, target, ScanOptions::default()).is_ok_and(|found| {
             !matches!(found.report.verdict, Verdict::Refused(_)) && found.view.with_trimmed().first() <= first
         })
     };
-    let loses = "the snapshots, but no command and no event; skipped commands need `skip` again";
-    let (action, loses) = if !is_intact(INPUT) {
+    if !is_intact(INPUT) {
         return None;
-    } else if !is_whole(INPUT, Seq::ZERO) {
-        manifest_of(&**disk, &JournalName::own(INPUT)).filter(|manifest| manifest.keeps_old)?;
+    }
+
+    let loses = "the snapshots, but no command and no event; skipped commands need `skip` again";
+    let (action, loses) = if !is_whole(INPUT, Seq::ZERO) {
+        let manifest = manifest_of(&**disk, &JournalName::own(INPUT))?;
+        if !manifest.keeps_old {
+            return None;
+        }
         ("if an archive has all files *.seg.old, copy them back and run `doctor` again", "nothing")
     } else if is_intact(EVENTS) && is_whole(EVENTS, FIRST_EVENT) {
         ("move the files state* away, rename any *.seg.old to *.seg, and start the session", loses)

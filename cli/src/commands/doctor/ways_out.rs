@@ -39,15 +39,16 @@ pub(super) fn ways_out(
         add("open the journal, which truncates the file".to_string(), loses);
     }
     add("restore a backup".to_string(), NEWER.to_string());
-    let (lost, is_whole) = (describe_lost(problems), problems.iter().all(|problem| problem.lost.is_empty()));
+    let lost = describe_lost(problems);
+    let is_whole = problems.iter().all(|problem| problem.lost.is_empty());
     add(salvage_command(directory), if is_whole { lost } else { with_skip(name, &lost) });
+
     if name.as_str() == SUBSCRIPTIONS {
         let action = format!("move the files {name}-* out of the directory");
         add(action, "all durable subscriptions, but no event".to_string());
     } else if [INPUT, EVENTS, STATE].contains(&name.as_str()) {
         // A session does not start without its old segments.
-    } else if let (Some(Verdict::Refused(_)), true) = (verdict, problems.len() == 1 && are_ordered(problems))
-    {
+    } else if matches!(verdict, Some(Verdict::Refused(_))) && problems.len() == 1 && are_ordered(problems) {
         ways.extend(without_old_segments(directory, salvage, problems));
     }
     ways.extend(from_backup(name, salvage, problems));
@@ -62,13 +63,16 @@ impl WayOut {
             0
         } else if starts(&["all ", "the session"]) || self.action.contains("older segments") {
             3
+        } else if self.action == "restore a backup" {
+            2
         } else {
-            1 + u8::from(self.action == "restore a backup")
+            1
         }
     }
 }
 
-/// Returns the way out that replaces segments, if only those are affected that no longer change.
+/// Returns the way out that copies segments from a backup. It exists only if all affected segments are
+/// sealed.
 fn from_backup(name: &JournalName, salvage: &JournalSalvage, problems: &[Problem]) -> Option<WayOut> {
     let newest = &salvage.files().last()?.name;
     let file = |problem: &Problem| match problem.evidence {
@@ -109,7 +113,8 @@ fn without_old_segments(directory: &Path, salvage: &JournalSalvage, problems: &[
     let files = salvage.files();
     let last = files.iter().rposition(|file| problems.iter().any(|problem| problem.file == file.name));
     let (old, new) = files.split_at(last.map_or(0, |last| last + 1));
-    let (first, last) = (old.first()?, old.last()?);
+    let first = old.first()?;
+    let last = old.last()?;
     let loses = match new.first() {
         Some(next) => describe_records(&(first.first()..next.first())),
         None => "all records, and new records may reuse their numbers".to_string(),
@@ -139,10 +144,12 @@ fn describe_lost(problems: &[Problem]) -> String {
     let is_certain = !problems.is_empty() && problems.iter().all(is_harmless);
     let lost = problems.iter().map(|problem| &problem.lost).filter(|lost| !lost.is_empty());
     let lost: Vec<_> = lost.map(describe_records).collect();
-    match lost.is_empty() {
-        true if is_certain => "nothing".to_string(),
-        true => "unknown; `strandline salvage` lists the lost records".to_string(),
-        false => lost.join(", "),
+    if !lost.is_empty() {
+        lost.join(", ")
+    } else if is_certain {
+        "nothing".to_string()
+    } else {
+        "unknown; `strandline salvage` lists the lost records".to_string()
     }
 }
 
@@ -158,11 +165,13 @@ pub(super) fn with_skip(journal: &JournalName, loses: &str) -> String {
 
 pub(super) fn salvage_command(directory: &Path) -> String {
     // `.` has no name to extend, and `..new` would be inside the directory.
-    let named = directory.file_name().map_or_else(|| directory.canonicalize().ok(), |_| None);
+    let named = if directory.file_name().is_none() { directory.canonicalize().ok() } else { None };
     let plain = |path: &Path| path.components().collect::<PathBuf>().into_os_string();
-    let (mut new, directory) = (plain(named.as_deref().unwrap_or(directory)), plain(directory));
+    let mut new = plain(named.as_deref().unwrap_or(directory));
+    let directory = plain(directory);
     new.push(".new");
-    let (from, to) = (shell_word(&directory), shell_word(&new));
+    let from = shell_word(&directory);
+    let to = shell_word(&new);
     format!("strandline salvage {from} --to {to}")
 }
 

@@ -49,7 +49,10 @@ impl OpenBatch {
         }
         self.bytes += event.event.check().unwrap_or_default();
         self.events.push(event);
-        self.text.extend(text.map(<[u8]>::to_vec));
+        if let Some(text) = text {
+            self.text.push(text.to_vec());
+        }
+
         if self.events.len() != place {
             return Err(
                 self.refuse(format!("it is part {place} of an atomic batch whose beginning is missing"))
@@ -64,6 +67,8 @@ impl OpenBatch {
     }
 
     fn refuse(&mut self, reason: String) -> Refused {
-        Refused { place: self.first_place().unwrap_or(Place::FIRST), reason, text: std::mem::take(self).text }
+        let place = self.first_place().unwrap_or(Place::FIRST);
+        let batch = std::mem::take(self);
+        Refused { place, reason, text: batch.text }
     }
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::line::Fields;
 use super::tags::TagForms;
-use super::times::Times;
+use super::times::ImportedTimes;
 use crate::input::values::explain::excerpt;
 use crate::input::values::{Input, Step};
 use crate::outcome::{Failure, Outcome, warn};
@@ -28,11 +28,16 @@ struct Shown<'a> {
 }
 
 pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure> {
-    let mut times = Times::new(fields.fills_times);
+    let mut times = ImportedTimes::new(fields.fills_times);
     let mut tag_forms = TagForms::default();
-    let (mut shown, mut outcome, mut form, mut has_timeless) = (0, Outcome::Sound, None, false);
+    let mut shown = 0;
+    let mut outcome = Outcome::Sound;
+    let mut form = None;
+    let mut has_timeless = false;
+
     while shown < VALUES {
-        let read = match input.next().map_err(|halt| halt.failure(|why| format!("{}: {why}", halt.place)))? {
+        let step = input.next().map_err(|halt| halt.failure(|why| format!("{}: {why}", halt.place)))?;
+        let read = match step {
             Step::Value { place, text, is_first } => {
                 fields.parse(place, text, is_first).map_err(|bad| format!("{place}: {bad}"))
             }
@@ -41,7 +46,8 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
             Step::Pause => continue,
             Step::End => break,
         };
-        (shown, form) = (shown + 1, Some(input.form()));
+        shown += 1;
+        form = Some(input.form());
         match read {
             Ok(None) => {}
             Ok(Some(mut imported)) => {
@@ -64,6 +70,7 @@ pub(super) fn run(mut input: Input, fields: &Fields) -> Result<Outcome, Failure>
             }
         }
     }
+
     if let Some(name) = &fields.tags_member
         && tag_forms.is_always_absent()
     {

@@ -50,13 +50,15 @@ impl Fields {
     /// Returns the event of a line, or `None` for a blank line.
     pub(crate) fn parse(&self, place: Place, line: &[u8], is_first: bool) -> Result<Option<Imported>, Bad> {
         let may_be_exported = !self.names_members() && OwnLine::is_possible(line);
-        let imported = match may_be_exported.then(|| serde_json::from_slice(line).ok()).flatten() {
+        let exported = if may_be_exported { serde_json::from_slice(line).ok() } else { None };
+        let imported = match exported {
             Some(exported) => of_export(place, &exported).ok_or_else(|| Bad::new(NOT_EXPORTED))?,
             None => {
                 let Some(parsed) = parse_value(line, is_first, &self.defaults)? else { return Ok(None) };
                 if may_be_exported && !parsed.is_cloud_event() {
                     refuse_broken_export(line)?;
                 }
+
                 let needs_members = self.names_members() || parsed.is_cloud_event();
                 let members = if needs_members { members_of(line) } else { None };
                 let (event, doubt) = self.with_members(&parsed, members.as_ref())?;
@@ -77,7 +79,10 @@ impl Fields {
     }
 
     fn names_members(&self) -> bool {
-        [&self.type_member, &self.time_member, &self.source_member, &self.tags_member] != [&None; 4]
+        self.type_member.is_some()
+            || self.time_member.is_some()
+            || self.source_member.is_some()
+            || self.tags_member.is_some()
     }
 
     fn tags(&self, members: Option<&Members<'_>>) -> Result<LineTags, Bad> {
@@ -96,39 +101,42 @@ impl Fields {
         parsed: &EventLine<'_>,
         members: Option<&Members<'_>>,
     ) -> Result<(OwnedDraft, Option<Doubt>), Bad> {
-        let (mut draft, mut doubt) = (parsed.draft(), None);
+        let mut draft = parsed.draft();
+        let mut doubt = None;
         let time_member = self.time_member.as_deref().or(parsed.is_cloud_event().then_some("time"));
         let member = |name: &str| find(members?, name).filter(|value| value.get() != "null");
         let missing = |name: &str, flag: &str| match members {
             Some(_) => format!("it has no member {name:?}, which {flag} names"),
             None => "not a JSON object, so it has no members".into(),
         };
-        let text = |name: Option<&str>, field: &str, has_default: bool| match name
-            .map(|name| (name, member(name)))
-        {
-            Some((name, Some(value))) => text_of(value).map(Some).ok_or_else(|| {
-                Bad::new(format!("the member {name:?}, which --{field}-field names, is not a text"))
-            }),
-            Some((name, None)) if !has_default => {
-                let missing = missing(name, &format!("--{field}-field"));
-                Err(Bad::new(format!("{missing}; --{field} sets a {field} for such lines")))
+        let text = |name: Option<&str>, field: &str, has_default: bool| {
+            let Some(name) = name else { return Ok(None) };
+            match member(name) {
+                Some(value) => text_of(value).map(Some).ok_or_else(|| {
+                    Bad::new(format!("the member {name:?}, which --{field}-field names, is not a text"))
+                }),
+                None if has_default => Ok(None),
+                None => {
+                    let missing = missing(name, &format!("--{field}-field"));
+                    Err(Bad::new(format!("{missing}; --{field} sets a {field} for such lines")))
+                }
             }
-            _ => Ok(None),
         };
+
         let event_type = text(self.type_member.as_deref(), "type", self.has_default_type)?;
         let source = text(self.source_member.as_deref(), "source", self.has_default_source)?;
         draft.event_type = event_type.as_deref().unwrap_or(draft.event_type);
         draft.source = source.as_deref().unwrap_or(draft.source);
-        match time_member.map(|name| (name, member(name))) {
-            Some((name, Some(value))) => {
+
+        if let Some(name) = time_member {
+            if let Some(value) = member(name) {
                 let reading = times::read(&self.times, name, value)?;
-                (draft.timestamp, doubt) = (Some(reading.timestamp()), reading.doubt);
-            }
-            Some((name, None)) if self.time_member.is_some() && !self.fills_times => {
+                draft.timestamp = Some(reading.timestamp());
+                doubt = reading.doubt;
+            } else if self.time_member.is_some() && !self.fills_times {
                 let missing = missing(name, "--time-field");
                 return Err(Bad::new(format!("{missing}; --fill-times gives such lines the previous time")));
             }
-            _ => {}
         }
         Ok((draft.into(), doubt))
     }
@@ -138,12 +146,15 @@ const NOT_EXPORTED: &str = "it looks like a line of `export`, but its payload or
 
 fn of_export(place: Place, exported: &ExportedEvent<'_>) -> Option<Imported> {
     let event = exported.draft()?;
-    let batch = Some(exported.batch.unwrap_or((1, 1))).filter(|(part, len)| (1..=*len).contains(part))?;
-    let batch_start = exported.batch_start.unwrap_or(exported.sequence.wrapping_sub(batch.0 as u64 - 1));
+    let (part, len) = exported.batch.unwrap_or((1, 1));
+    if !(1..=len).contains(&part) {
+        return None;
+    }
+    let batch_start = exported.batch_start.unwrap_or(exported.sequence.wrapping_sub(part as u64 - 1));
     Some(Imported {
         place,
         sequence: Some(exported.sequence),
-        batch,
+        batch: (part, len),
         batch_start,
         event,
         doubt: None,
@@ -170,13 +181,20 @@ fn members_of(line: &[u8]) -> Option<Members<'_>> {
 
 /// Finds a member by its name, or by a path such as `t.$date`. A name can contain dots itself.
 fn find<'a>(members: &Members<'a>, path: &str) -> Option<&'a RawValue> {
-    let inside = |(dot, _)| find(&Members::parse(members.get(&path[..dot])?.get()).ok()?, &path[dot + 1..]);
+    let inside = |(dot, _)| {
+        let outer = members.get(&path[..dot])?;
+        let inner_members = Members::parse(outer.get()).ok()?;
+        find(&inner_members, &path[dot + 1..])
+    };
     members.get(path).or_else(|| path.rmatch_indices('.').find_map(inside))
 }
 
 fn text_of(value: &RawValue) -> Option<String> {
-    // A large object is not built only to be refused.
-    match serde_json::from_str(Some(value.get()).filter(|text| !text.starts_with(['{', '[']))?).ok()? {
+    // Refuses objects and arrays before parsing them, because they can be large.
+    if value.get().starts_with(['{', '[']) {
+        return None;
+    }
+    match serde_json::from_str(value.get()).ok()? {
         Value::String(text) => Some(text),
         other => Some(other.to_string()),
     }

@@ -29,7 +29,7 @@ use batches::{OpenBatch, Refused};
 use line::{Fields, Imported};
 use rejected::Rejected;
 use tags::TagForms;
-use times::{TimeSettings, Times};
+use times::{ImportedTimes, TimeSettings};
 use writer::Writer;
 
 /// The maximum length of a line in bytes. Escapes and Base64 can make a payload twice as long.
@@ -124,9 +124,10 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     if flags.dry_run {
         return dry_run::run(input, &fields);
     }
+
     let mut import = Import {
         fields,
-        times: Times::new(flags.fill_times),
+        times: ImportedTimes::new(flags.fill_times),
         tag_forms: TagForms::default(),
         batch: OpenBatch::default(),
         rejected: flags.salvage.map(Rejected::open).transpose()?,
@@ -139,6 +140,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
     let written = import.writer.finish();
     let saved = import.rejected.as_ref().map_or(Ok(()), Rejected::finish);
     let printed = import.writer.print_summary();
+
     // Reports a failed write first, because its line precedes the one at which reading stopped.
     let result = written.and(read).and(saved);
     if let Some(Rejected { path, count, .. }) = &import.rejected {
@@ -154,6 +156,7 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
         }
     }
     result?;
+
     if import.writer.repeated > 0 {
         warn(format_args!("the journal already had {} of the events", import.writer.repeated));
     }
@@ -163,12 +166,13 @@ pub(crate) fn run(flags: Flags, given: &ArgMatches) -> Result<Outcome, Failure> 
         ));
         return Outcome::Problem.once_printed(printed);
     }
-    if import.has_skipped { Outcome::Problem } else { Outcome::Sound }.once_printed(printed)
+    let outcome = if import.has_skipped { Outcome::Problem } else { Outcome::Sound };
+    outcome.once_printed(printed)
 }
 
 struct Import {
     fields: Fields,
-    times: Times,
+    times: ImportedTimes,
     tag_forms: TagForms,
     batch: OpenBatch,
     writer: Writer,
@@ -182,19 +186,27 @@ struct Import {
 impl Import {
     fn read(&mut self, mut input: Input) -> Result<(), Failure> {
         loop {
-            match input.next().map_err(|halt| halt.failure(|reason| self.stopped(halt.place, reason)))? {
+            let step =
+                input.next().map_err(|halt| halt.failure(|reason| self.stopped(halt.place, reason)))?;
+            match step {
                 Step::Value { place, text, is_first } => match self.fields.parse(place, text, is_first) {
                     Ok(Some(event)) => self.add(event, self.rejected.is_some().then_some(text))?,
                     Ok(None) => {}
-                    Err(bad) => self.skip(place, &bad).and_then(|()| self.set_aside(place, text, false))?,
+                    Err(bad) => {
+                        self.skip(place, &bad)?;
+                        self.set_aside(place, text)?;
+                    }
                 },
                 Step::Bad(place, bad) => self.skip(place, &bad)?,
-                Step::Unreadable { place, text, is_cut } => self.set_aside(place, text, is_cut)?,
+                Step::Unreadable { place, text, is_cut } => self.set_aside_piece(place, text, is_cut)?,
                 Step::Pause if self.waits_for_tags() => {}
                 Step::Pause => self.writer.append()?,
                 Step::End => {
                     self.refuse_unseen_tags_member()?;
-                    return self.batch.end_before(None).map_or(Ok(()), |refused| self.refuse(&refused));
+                    if let Some(refused) = self.batch.end_before(None) {
+                        self.refuse(&refused)?;
+                    }
+                    return Ok(());
                 }
             }
             if !self.waits_for_tags() {
@@ -227,14 +239,21 @@ impl Import {
             let reason = bad.or_advice("correct it, or continue past it with --salvage FILE");
             return Err(Failure::problem(anyhow!(self.stopped(place, &reason))));
         }
-        if !(bad.has_remedy && std::mem::replace(&mut self.has_given_remedy, true)) {
+        let repeats_remedy = bad.has_remedy && self.has_given_remedy;
+        self.has_given_remedy |= bad.has_remedy;
+        if !repeats_remedy {
             warn(format_args!("{place}: {bad}"));
         }
         self.has_skipped = true;
         Ok(())
     }
 
-    fn set_aside(&mut self, place: Place, text: &[u8], is_cut: bool) -> Result<(), Failure> {
+    fn set_aside(&mut self, place: Place, line: &[u8]) -> Result<(), Failure> {
+        let is_cut = false;
+        self.set_aside_piece(place, line, is_cut)
+    }
+
+    fn set_aside_piece(&mut self, place: Place, text: &[u8], is_cut: bool) -> Result<(), Failure> {
         self.has_skipped = true;
         let Some(rejected) = &mut self.rejected else { return Ok(()) };
         let Err(error) = rejected.write(text, is_cut) else { return Ok(()) };
@@ -262,7 +281,10 @@ impl Import {
             return Err(Failure::problem(anyhow!(place.first_missing("imported", &reason))));
         }
         warn(format_args!("{place}: {reason}"));
-        text.iter().try_for_each(|text| self.set_aside(*place, text, false))
+        for line in text {
+            self.set_aside(*place, line)?;
+        }
+        Ok(())
     }
 
     /// Describes a stop at `place`, or at the beginning of its atomic batch.

@@ -41,10 +41,13 @@ pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result
     let long = inner(value, "$numberLong");
     let value = long.unwrap_or(value).get();
     let text = serde_json::from_str::<String>(value);
-    let in_ms = (date.is_some() && (long.is_some() || text.is_err()))
-        .then(|| parser.clone().in_format("ms".parse().ok()));
-    let parser = in_ms.as_ref().unwrap_or(parser);
-    let reading = text.map_or_else(|_| parser.number(value), |text| parser.text(&text));
+    let is_in_ms = date.is_some() && (long.is_some() || text.is_err());
+    let parser = if is_in_ms { &parser.clone().in_format("ms".parse().ok()) } else { parser };
+
+    let reading = match text {
+        Ok(text) => parser.text(&text),
+        Err(_) => parser.number(value),
+    };
     reading.map_err(|error| {
         let remedy = match &error {
             TimeError::OtherFormat { format, .. } => {
@@ -64,7 +67,7 @@ pub(super) fn read(parser: &TimeParser, name: &str, member: &RawValue) -> Result
 
 /// The times of the events so far.
 #[derive(Default)]
-pub(super) struct Times {
+pub(super) struct ImportedTimes {
     /// Whether an event without a time gets the previous one.
     fills: bool,
     previous: Option<Timestamp>,
@@ -72,14 +75,16 @@ pub(super) struct Times {
     reported: Vec<Doubt>,
 }
 
-impl Times {
+impl ImportedTimes {
     pub(super) fn new(fills: bool) -> Self {
         Self { fills, ..Self::default() }
     }
 
     /// Fills in a missing time, and reports each kind of assumption once.
     pub(super) fn settle(&mut self, imported: &mut Imported) {
-        let (draft, is_first) = (imported.event.as_draft(), !std::mem::replace(&mut self.has_events, true));
+        let draft = imported.event.as_draft();
+        let is_first = !self.has_events;
+        self.has_events = true;
         match (draft.timestamp, self.previous) {
             (Some(time), _) => self.previous = Some(time),
             (None, Some(time)) if self.fills => {
@@ -97,8 +102,8 @@ impl Times {
     fn report(&mut self, event: &Imported) {
         let Some(doubt) = event.doubt.filter(|doubt| !self.reported.contains(doubt)) else { return };
         self.reported.push(doubt);
-        let (place, time) =
-            (event.place, event.event.as_draft().timestamp.and_then(rfc3339).unwrap_or_default());
+        let place = event.place;
+        let time = event.event.as_draft().timestamp.and_then(rfc3339).unwrap_or_default();
         let (what, remedy) = match doubt {
             Doubt::NoZone => ("states no zone, and is read in UTC", "state the zone with --time-zone"),
             Doubt::ClockChange => (

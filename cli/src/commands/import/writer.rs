@@ -90,18 +90,26 @@ impl Writer {
                 new.push(event);
             }
         }
+
         self.next = Seq::new(self.next.get().saturating_add(new.len() as u64));
         self.waiting_bytes += new.iter().map(|event| weight(&event.event)).sum::<usize>();
-        self.batches.extend(Some(new.len()).filter(|len| *len > 0));
+        if !new.is_empty() {
+            self.batches.push(new.len());
+        }
         self.waiting.append(&mut new);
         Ok(())
     }
 
     /// Appends the added events if they are many, or have waited long.
     pub(super) fn append_if_due(&mut self) -> Result<(), Failure> {
-        let mut is_late = || self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= WAIT_MAX;
-        let is_due = self.waiting_bytes >= BATCH_BYTES || self.waiting_bytes > 0 && is_late();
-        if is_due { self.append() } else { Ok(()) }
+        if self.waiting_bytes >= BATCH_BYTES {
+            return self.append();
+        }
+        if self.waiting_bytes == 0 {
+            return Ok(());
+        }
+        let since = self.waiting_since.get_or_insert_with(Instant::now);
+        if since.elapsed() >= WAIT_MAX { self.append() } else { Ok(()) }
     }
 
     /// Checks the number of an event that follows `earlier` new events of its batch, which begins at
@@ -109,13 +117,14 @@ impl Writer {
     fn is_new(&mut self, event: &Imported, earlier: usize, first: Place) -> Result<bool, Failure> {
         let refused =
             |reason: String| Failure::problem(anyhow::anyhow!(first.first_missing("imported", &reason)));
-        let number = event.sequence.filter(|_| !self.renumber).map(Seq::new);
+        let number = if self.renumber { None } else { event.sequence.map(Seq::new) };
         if number.is_some_and(|number| number == Seq::ZERO || number > Seq::LAST) {
             return Err(refused(format!("`sequence` must be a number from 1 to {}", Seq::LAST)));
         }
         if self.journal.is_none() {
             self.open(number)?;
         }
+
         let next = Seq::new(self.next.get().saturating_add(earlier as u64));
         match number {
             Some(number) if number < next && self.has(event, number)? => Ok(false),
@@ -130,7 +139,7 @@ impl Writer {
         }
     }
 
-    /// Discards the added events if none is stored yet. Returns whether it has.
+    /// Discards the added events if none is stored yet. Returns whether they were discarded.
     pub(super) fn discard_unless_begun(&mut self) -> bool {
         if self.summary.count > 0 {
             return false;
@@ -143,7 +152,8 @@ impl Writer {
     /// Makes all events durable and closes the journal.
     pub(super) fn finish(&mut self) -> Result<(), Failure> {
         self.append()?;
-        self.journal.take().map_or(Ok(()), |journal| journal.close().map_err(Failure::problem))
+        let Some(journal) = self.journal.take() else { return Ok(()) };
+        journal.close().map_err(Failure::problem)
     }
 
     pub(super) fn print_summary(&self) -> io::Result<()> {
@@ -168,15 +178,25 @@ impl Writer {
 
     /// Appends the added events, and makes them durable.
     pub(super) fn append(&mut self) -> Result<(), Failure> {
-        let (waiting, batches) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.batches));
-        (self.waiting_bytes, self.waiting_since) = (0, None);
-        let (Some(journal), Some(_)) = (&self.journal, waiting.first()) else { return Ok(()) };
+        let waiting = std::mem::take(&mut self.waiting);
+        let batches = std::mem::take(&mut self.batches);
+        self.waiting_bytes = 0;
+        self.waiting_since = None;
+        let Some(journal) = &self.journal else { return Ok(()) };
+        if waiting.is_empty() {
+            return Ok(());
+        }
+
         let first = journal.durable_end().get();
         let drafts: Vec<_> = waiting.iter().map(|imported| imported.event.parts()).collect();
         let mut rest = drafts.as_slice();
         let batches = batches.into_iter().filter_map(|len| rest.split_off(..len));
         let appended = journal.append_tagged_batches(batches.map(|batch| batch.iter().copied()));
-        let count = appended.as_ref().map_or_else(|error| error.appended, |_| waiting.len() as u64);
+
+        let count = match &appended {
+            Ok(_) => waiting.len() as u64,
+            Err(error) => error.appended,
+        };
         if count > 0 {
             self.summary.first.get_or_insert(first);
             self.summary.last = Some(first + count - 1);
@@ -198,6 +218,7 @@ impl Writer {
             next = self.existing.insert(journal.events(number..)).next();
         }
         let found = next.transpose().map_err(Failure::problem)?;
+
         let is_same = found.is_some_and(|found| {
             let has_same_tags = found.stored_tags() == event.event.tags();
             let found = found.as_event();

@@ -26,7 +26,7 @@ use crate::output::terminal::print_json;
 use crate::signals;
 use queue::{Closer, Event, Queue};
 
-/// The time after a signal for which `pub` publishes the lines that it has read, and then for which it waits for
+/// After a signal, `pub` publishes the lines that it has read for this long. It then waits as long again for
 /// the last answer.
 const LAST_WAIT: Duration = Duration::from_millis(700);
 
@@ -77,9 +77,15 @@ struct Summary {
 struct Stopped {
     place: Place,
     failure: Failure,
-    /// The number of events from `place` on that may have been published, because no answer confirmed the
-    /// outcome, and the place of the last one. `None` if none was published.
-    unconfirmed: Option<(usize, Place)>,
+    /// `None` if no event from `place` on was published.
+    unconfirmed: Option<Unconfirmed>,
+}
+
+/// The events that may have been published, because no answer confirmed the outcome.
+#[derive(Clone, Copy)]
+struct Unconfirmed {
+    count: usize,
+    last: Place,
 }
 
 /// The state of the thread that sends events.
@@ -100,6 +106,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let input = Input::check(&flags.input, Options::OF_PAYLOADS, !flags.ack)?;
     signals::defer();
     signals::limit_delay();
+
     let queue = Queue::default();
     let published = thread::scope(|scope| {
         let sending = thread::Builder::new().name("sender".into());
@@ -111,6 +118,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         // The sender stops at an earlier line than the reader.
         Ok::<_, Failure>(sent.and(read))
     })?;
+
     sender.summary.known = Some(sender.batcher.known()).filter(|known| *known > 0);
     if let Some(known) = sender.summary.known {
         warn(format_args!(
@@ -121,7 +129,7 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         warn(sender.summary.describe_until(&stopped));
         let first = match stopped.unconfirmed {
             None => "",
-            Some((1, _)) => {
+            Some(Unconfirmed { count: 1, .. }) => {
                 "unless that line is a CloudEvent, first check with `strandline sub` that the server lacks it; "
             }
             Some(_) => {
@@ -150,7 +158,8 @@ fn read_all(flags: &Flags, mut input: Input, queue: &Queue) -> Result<(), Box<St
     let run = format!("{:016x}", std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ()));
     let mut count = 0;
     loop {
-        let (place, parsed) = match input.next().map_err(|halt| Stopped::at(halt.place, halted(&halt)))? {
+        let step = input.next().map_err(|halt| Stopped::at(halt.place, halted(&halt)))?;
+        let (place, parsed) = match step {
             Step::Value { place, text, is_first } => (place, parse_value(text, is_first, &defaults)),
             Step::Bad(place, bad) => (place, Err(bad)),
             // The next step can open a named pipe. That can take for ever, and a signal then ends the process.
@@ -193,14 +202,13 @@ impl Sender<'_> {
             let Some(last) = events.last() else { return Ok(()) };
             let mut rest = &*events;
             while !rest.is_empty() {
-                self.send_some(&mut rest).map_err(|failure| {
-                    let unconfirmed = &rest[..self.batcher.unconfirmed()];
-                    Box::new(Stopped {
-                        place: rest.first().map_or(last.next, |event| event.place),
-                        failure,
-                        unconfirmed: unconfirmed.last().map(|last| (unconfirmed.len(), last.place)),
-                    })
-                })?;
+                if let Err(failure) = self.send_some(&mut rest) {
+                    let place = rest.first().map_or(last.next, |event| event.place);
+                    let count = self.batcher.unconfirmed();
+                    let unconfirmed =
+                        rest[..count].last().map(|event| Unconfirmed { count, last: event.place });
+                    return Err(Box::new(Stopped { place, failure, unconfirmed }));
+                }
             }
         }
     }
@@ -213,6 +221,7 @@ impl Sender<'_> {
         {
             return Err(by_signal());
         }
+
         let numbers = self.runtime.block_on(async {
             tokio::select! {
                 biased;
@@ -222,11 +231,15 @@ impl Sender<'_> {
         })?;
         *events = &events[numbers.len()..];
         self.summary.add(&numbers);
+
         if self.flags.ack {
             let mut lines = String::new();
-            numbers.iter().for_each(|number| _ = writeln!(lines, "{number}"));
+            for number in &numbers {
+                let _ = writeln!(lines, "{number}");
+            }
             let mut out = io::stdout().lock();
-            out.write_all(lines.as_bytes()).and_then(|()| out.flush())?;
+            out.write_all(lines.as_bytes())?;
+            out.flush()?;
         }
         Ok(())
     }
@@ -247,12 +260,12 @@ impl Summary {
             }
             _ => String::new(),
         };
-        let (place, doubt) =
-            (stopped.place, "may have been published too, because no answer confirmed the outcome");
+        let place = stopped.place;
+        let doubt = "may have been published too, because no answer confirmed the outcome";
         let rest = match stopped.unconfirmed {
             None => format!("{place} is the first that was not published"),
-            Some((1, _)) => format!("{place} {doubt}"),
-            Some((count, last)) => format!("the {count} events from {place} to {last} {doubt}"),
+            Some(Unconfirmed { count: 1, .. }) => format!("{place} {doubt}"),
+            Some(Unconfirmed { count, last }) => format!("the {count} events from {place} to {last} {doubt}"),
         };
         format!("{} events were published{numbers}; {rest}", self.count)
     }

@@ -23,12 +23,12 @@ impl AsRef<str> for Event {
 /// The events that wait for the sender: at most one batch, or one longer event.
 #[derive(Default)]
 pub(super) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     events: Vec<Event>,
     /// The length of `events` in a batch, without its first bracket.
     bytes: usize,
@@ -71,17 +71,18 @@ impl Queue {
         self.lock().is_sending = false;
         self.changed.notify_all();
         let mut state = self.wait_while(|state| state.events.is_empty());
-        (state.bytes, state.is_sending) = (0, true);
+        state.bytes = 0;
+        state.is_sending = true;
         self.changed.notify_all();
         std::mem::take(&mut state.events)
     }
 
-    fn wait_while(&self, waits: impl Fn(&State) -> bool) -> MutexGuard<'_, State> {
+    fn wait_while(&self, waits: impl Fn(&QueueState) -> bool) -> MutexGuard<'_, QueueState> {
         let state = self.changed.wait_while(self.lock(), |state| !state.is_closed && waits(state));
         state.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

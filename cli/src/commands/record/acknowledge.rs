@@ -95,13 +95,15 @@ impl Acknowledger {
     /// Returns an error if standard output cannot be written, unless its reader has closed the pipe.
     pub(super) fn print_summary(&mut self) -> io::Result<()> {
         let durable_end = self.journal.durable_end().min(self.acknowledged_end);
-        let recorded =
-            self.first.map(|first| (first, first.until(durable_end))).filter(|(_, count)| *count > 0);
-        let summary = Summary {
-            first: recorded.map(|(first, _)| first.get()),
-            last: recorded.map(|_| durable_end.get() - 1),
-            count: recorded.map_or(0, |(_, count)| count),
+        let summary = match self.first {
+            Some(first) if first.until(durable_end) > 0 => Summary {
+                first: Some(first.get()),
+                last: Some(durable_end.get() - 1),
+                count: first.until(durable_end),
+            },
+            _ => Summary { first: None, last: None, count: 0 },
         };
+
         // Releases the lock of standard output, which this writer holds.
         self.acks = None;
         match (self.unwritten.take(), print_json(&summary)) {

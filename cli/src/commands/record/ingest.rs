@@ -5,7 +5,7 @@ use std::sync::mpsc::SyncSender;
 
 use anyhow::anyhow;
 use strandline::{AppendError, Journal, Ticket};
-use strandline_core::{EventDraft, EventFraming, OwnedDraft, Seq, Tags};
+use strandline_core::{EventDraft, EventFraming, Seq, Tags};
 
 use crate::input::event_lines::{Defaults, parse_value};
 use crate::input::values::explain::Bad;
@@ -91,10 +91,13 @@ impl Ingest {
                 Ok(Step::End) => return None,
                 Err(halt) => return Some(Stop::Input(halt)),
             };
-            let parsed = parsed.and_then(|event| event.map(|event| Ok((event.tagged()?, event))).transpose());
-            let (tagged, event) = match parsed {
-                Ok(Some(event)) => event,
+            let parsed = match parsed {
+                Ok(Some(event)) => event.tagged().map(|tagged| (tagged, event)),
                 Ok(None) => continue,
+                Err(bad) => Err(bad),
+            };
+            let (tagged, event) = match parsed {
+                Ok(valid) => valid,
                 Err(bad) if self.skip_bad && !bad.has_text => {
                     warn(format_args!("{place}: {bad}"));
                     self.has_faults = true;
@@ -107,8 +110,13 @@ impl Ingest {
                 }
                 Err(bad) => return Some(Stop::Bad(place, bad)),
             };
+
             event.warn_if_own();
-            match self.append(tagged.as_ref().map_or((event.draft(), Tags::NONE), OwnedDraft::parts)) {
+            let draft = match &tagged {
+                Some(tagged) => tagged.parts(),
+                None => (event.draft(), Tags::NONE),
+            };
+            match self.append(draft) {
                 Ok(ticket) => {
                     self.next = Some(ticket.seq().next());
                     // Sending fails only if the main thread has stopped, because an earlier line was lost.

@@ -105,7 +105,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
             flags.segment_size
         )));
     }
-    // A moving line would disturb printed numbers.
+    // A progress bar would disturb printed numbers.
     let input =
         Input::check(&flags.input, Options { skips: flags.skip_bad, ..Options::OF_PAYLOADS }, !flags.ack)?;
     let Flags { directory, ack, event_type, source, domain, skip_bad, lock, .. } = flags;
@@ -119,6 +119,7 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
         ..Config::default()
     };
     let journal = open(&directory, &name, config, lock)?;
+
     signals::defer();
     if ack {
         signals::limit_delay();
@@ -139,16 +140,17 @@ pub(crate) fn run(flags: Flags) -> Result<Outcome, Failure> {
         }
         Some(_) => Ingested::default(),
     };
-    let closed = journal.flush().err().map(Failure::problem);
+
+    let flushed = journal.flush().map_err(Failure::problem);
     acknowledger.print_durable();
-    let closed = closed.or(journal.close().err().map(Failure::problem));
+    let closed = journal.close().map_err(Failure::problem);
     let printed = acknowledger.print_summary();
+
     if let Some(stop) = failed.or(ingested.stop) {
         return Err(stop.into_failure(&directory));
     }
-    if let Some(failure) = closed {
-        return Err(failure);
-    }
+    flushed?;
+    closed?;
     if ingested.skipped > 1 {
         warn(format_args!("{} lines were not recorded", ingested.skipped));
     }
@@ -175,6 +177,7 @@ fn open(
         Ok(_) | Err(InspectError::NoJournal(_)) => {}
         Err(error) => return Err(Failure::from(error).context(path.display().to_string())),
     }
+
     let (journal, report) = EventJournal::open_as_stored(&directory, name.as_str(), config, Accepts::Nothing)
         .map_err(|error| Failure::from(error).context(path.display().to_string()))?;
     report_recovery(name, &report);
@@ -185,9 +188,10 @@ fn open(
 fn report_recovery(name: &JournalName, report: &Report) {
     if let Verdict::TornTail(cut) = &report.verdict {
         let copy = TornCopy { segment: cut.segment, offset: cut.offset, k: 0 };
-        let copy = match report.repair.set_aside {
-            true => format!("a copy is kept in {}", FileName::Torn(name.clone(), copy)),
-            false => "no copy is kept".to_string(),
+        let copy = if report.repair.set_aside {
+            format!("a copy is kept in {}", FileName::Torn(name.clone(), copy))
+        } else {
+            "no copy is kept".to_string()
         };
         warn(format_args!("journal {name}: recovered: {cut}; {copy}"));
     }

@@ -11,15 +11,20 @@ use crate::outcome::Failure;
 use crate::output::records::Printable;
 
 impl<F: Printable> Copier<'_, F> {
-    /// Returns the first number at which the stream has another event than the journal. Fails if a doubted one is
-    /// removed on either side, because continuing could skip the event that has its number now.
+    /// Returns the first number at which the stream has another event than the journal. Fails if an event
+    /// that may differ was removed from either of them, because continuing could skip the event that has its
+    /// number now.
     pub(super) fn first_difference(&self, history: &History) -> Result<Option<Seq>, Failure> {
-        let (relay, next, last) = (&self.relay, self.relay.next(), self.relay.next().previous());
+        let relay = &self.relay;
+        let next = self.relay.next();
+        let last = self.relay.next().previous();
         if next <= relay.origin() {
             return Ok(None);
         }
+
         let message = self.runtime.block_on(relay.event(last))?;
-        let names = [message.and_then(|it| it.headers.get(HISTORY)?.as_str().parse().ok()), relay.history()];
+        let history_of_last = message.and_then(|message| message.headers.get(HISTORY)?.as_str().parse().ok());
+        let names = [history_of_last, relay.history()];
         let node = read_membership(self.source.disk()).ok().flatten();
         let Comparison { from, doubted, is_foreign } = Comparison::plan(
             history,
@@ -28,24 +33,28 @@ impl<F: Printable> Copier<'_, F> {
             node.map(|node| node.left_at.unwrap_or(next)),
         );
 
-        let (mut reader, mut removed) = (self.source.read::<F>(Some(from), None)?, doubted.until(next));
+        let mut reader = self.source.read::<F>(Some(from), None)?;
+        let mut removed = doubted.until(next);
         while reader.next_seq() < next {
             let batch = match reader.next_batch() {
                 ReadStep::Records(batch) => batch,
                 ReadStep::Trimmed { .. } => continue,
                 _ => break,
             };
-            for record in batch.records().tagged().take_while(|(record, _)| F::seq(*record) < next) {
-                let Some(copy) = self.runtime.block_on(relay.event(F::seq(record.0)))? else { continue };
-                if !is_copy_of(&copy, &self.message(record)?, F::payload(record.0)) {
+            for (record, tags) in batch.records().tagged().take_while(|(record, _)| F::seq(*record) < next) {
+                let Some(copy) = self.runtime.block_on(relay.event(F::seq(record)))? else { continue };
+                if !is_copy_of(&copy, &self.message((record, tags))?, F::payload(record)) {
                     return Ok(Some(copy.number));
                 }
-                removed -= u64::from(copy.number >= doubted);
+                if copy.number >= doubted {
+                    removed -= 1;
+                }
             }
         }
         if removed == 0 {
             return Ok(None);
         }
+
         let why = if is_foreign {
             "the stream has followed another journal or another copy of this one".to_owned()
         } else {

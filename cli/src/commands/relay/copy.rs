@@ -1,5 +1,7 @@
 //! Follows a journal, and copies its events.
 
+use std::time::Duration;
+
 use async_nats::HeaderMap;
 use bytes::Bytes;
 use strandline::session::{EVENTS, INPUT};
@@ -25,6 +27,8 @@ const BATCH_BYTES: usize = 8 << 20;
 pub(super) const HISTORY: &str = "Strandline-History";
 /// The header with the tags of an event.
 pub(super) const TAGS: &str = "ce-strandlinetags";
+/// The wait for records with `--once`. It only distinguishes a torn tail from a running write.
+const ONCE_WAIT: Duration = Duration::from_millis(20);
 const REPLACED: &str = "the journal was replaced; start again";
 
 /// Copies events until the command is interrupted, or up to the last one with `--once`.
@@ -73,15 +77,22 @@ impl<'a, F: Printable> Copier<'a, F> {
                 source.name()
             )));
         }
+
         let histories = source.manifest().unwrap_or_default().history;
         let history = histories.current();
         let found = source.inspect_end::<F>()?;
-        let (end, outcome) = (found.report.end, Outcome::lacking(None, faults_after(&found)));
-        let (runtime, target) = (runtime()?, (&*flags.stream, flags.replicas));
+        let end = found.report.end;
+        let outcome = Outcome::lacking(None, faults_after(&found));
+
+        let runtime = runtime()?;
+        let target = (&*flags.stream, flags.replicas);
         let login = flags.nats.login(&flags.to)?;
         let relay = runtime.block_on(Relay::open_in(&flags.to, login, target, first, history))?;
-        let (next, stream, named) = (relay.next(), &*flags.stream, relay.history());
+        let next = relay.next();
+        let stream = &*flags.stream;
+        let named = relay.history();
         let mut copier = Self { source, runtime, relay, stream, history, named, headers, outcome };
+
         let problem = if next < first {
             "some events were removed before they were copied; copy to a new stream".to_owned()
         } else if next > end {
@@ -107,7 +118,8 @@ impl<'a, F: Printable> Copier<'a, F> {
     /// Stores the history of the journal in the stream. Fails if the stream would keep another one, whose journal
     /// could then skip the events that are copied now.
     fn name_history(&mut self) -> Result<(), Failure> {
-        let (stream, named) = (self.stream, self.named);
+        let stream = self.stream;
+        let named = self.named;
         let Some(history) = self.history.filter(|history| named != Some(*history)) else { return Ok(()) };
         if let Err(error) = self.runtime.block_on(self.relay.set_history(history)) {
             let problem = anyhow::anyhow!(
@@ -128,7 +140,8 @@ impl<'a, F: Printable> Copier<'a, F> {
         let mut following = Following::<F>::start(self.source, self.relay.next())?;
         let problem = loop {
             let next = following.next_seq();
-            match following.next_batch(!once) {
+            let step = if once { following.next_batch_within(ONCE_WAIT) } else { following.next_batch() };
+            match step {
                 Ok(ReadStep::Records(records)) => {
                     // A restored journal begins its own history only when a writer opens it.
                     let history = self.source.manifest().unwrap_or_default().history;
@@ -177,19 +190,27 @@ impl<'a, F: Printable> Copier<'a, F> {
         let mut headers = (self.headers)(record);
         if !tags.is_empty() {
             let place = |error| Failure::problem(error).context(format!("event {}", F::seq(record)));
-            headers.insert(TAGS, encode(&encode_tags(&Vec::from_iter(tags)).map_err(place)?));
+            let encoded_tags = encode_tags(&Vec::from_iter(tags)).map_err(place)?;
+            headers.insert(TAGS, encode(&encoded_tags));
         }
-        self.history.iter().for_each(|history| headers.insert(HISTORY, history.to_string()));
+        if let Some(history) = self.history {
+            headers.insert(HISTORY, history.to_string());
+        }
+
         // In the structured mode, an SDK reads only the payload.
-        let structured =
-            F::as_event(&record).filter(|_| !tags.is_empty() && headers.get("Content-Type").is_some());
-        let json = structured.map(|event| to_json(event, tags));
+        let json = match F::as_event(&record) {
+            Some(event) if !tags.is_empty() && headers.get("Content-Type").is_some() => {
+                Some(to_json(event, tags))
+            }
+            _ => None,
+        };
         let payload = Bytes::copy_from_slice(json.as_deref().map_or(F::payload(record), str::as_bytes));
         Ok(RelayedEvent { number: F::seq(record), headers, payload })
     }
 
     fn copy(&mut self, records: &Batch<F>) -> Result<(), Failure> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         for record in records.records().tagged() {
             let message = self.message(record)?;
             bytes += message.payload.len();

@@ -11,8 +11,10 @@ use tokio::time::{sleep, timeout};
 /// Clients wait for this time, because most starts are faster.
 const USUAL_START: Duration = Duration::from_secs(4);
 
-/// The longest time for one connection, and the most connections at once.
-const CONNECTION_MAX: (Duration, usize) = (Duration::from_secs(2), 64);
+/// The longest time for one connection.
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(2);
+/// The maximum number of connections at once.
+const CONNECTIONS_MAX: usize = 64;
 
 const PROBLEM: &str = r#"{"title":"Service Unavailable","status":503,"detail":"the node has not joined its cluster yet; use another node, and see the log of this one for the reason"}"#;
 
@@ -21,14 +23,14 @@ pub(super) async fn refuse_clients(listener: &mut impl Listener) -> Infallible {
     sleep(USUAL_START).await;
     let mut connections = JoinSet::new();
     loop {
-        if connections.len() >= CONNECTION_MAX.1 {
+        if connections.len() >= CONNECTIONS_MAX {
             connections.join_next().await;
         }
         let Ok(mut client) = listener.accept().await else {
-            sleep(CONNECTION_MAX.0).await;
+            sleep(CONNECTION_TIME_MAX).await;
             continue;
         };
-        connections.spawn(timeout(CONNECTION_MAX.0, async move {
+        connections.spawn(timeout(CONNECTION_TIME_MAX, async move {
             let mut start = [0; 13];
             client.read_exact(&mut start).await?;
             let (head, body) = match &start {

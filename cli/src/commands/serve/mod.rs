@@ -110,10 +110,9 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 /// Serves the bus like [`run`], with a layer over the file system. The demo uses a layer that stops a write.
 pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) -> Result<Outcome, Failure> {
     start_log().map_err(no_thread)?;
-    flags
-        .unix
-        .as_ref()
-        .map_or(Ok(()), |_| check_unix_sockets("use --listen 127.0.0.1:7878 instead of --unix"))?;
+    if flags.unix.is_some() {
+        check_unix_sockets("use --listen 127.0.0.1:7878 instead of --unix")?;
+    }
     let guard = Guard {
         token: flags.token_file.as_deref().map(read_token).transpose()?,
         any_host: flags.unix.is_some(),
@@ -126,6 +125,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
             flags.listen
         )));
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_thread)?;
     let limits = LimitsFrom::Given(limits(flags)?);
     refuse_other_journals(&flags.directory)?;
@@ -133,6 +133,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
     // inside a missing directory is the exception: the directory must exist first.
     let listens_later = flags.unix.as_deref().and_then(Path::parent).is_some_and(|parent| !exists(parent));
     let listening = if listens_later { None } else { Some(runtime.block_on(listen(flags))?) };
+
     let measures = DiskMeasures::default();
     let directory = Directory::open_through(&flags.directory, |disk| measures.of(layer(disk)))?;
     let mut bus_settings = BusSettings::default();
@@ -144,6 +145,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         }
     }
     flags.nodes.check_directory(&directory, &flags.directory, &bus)?;
+
     let guard = Guard { directory: identity(&flags.directory).ok().map(Into::into), ..guard };
     let settings =
         ServerSettings { guard, disk: Some(measures), opened: Some(report), ..ServerSettings::default() };
@@ -154,6 +156,7 @@ pub(crate) fn run_on(flags: &Flags, layer: &dyn Fn(StdDisk) -> Box<dyn Disk>) ->
         };
         serve(&bus, settings, listening, directory.disk(), flags).await
     });
+
     // Commits the accepted events even if serving failed.
     let closed = bus.close();
     let outcome = served?;
@@ -201,10 +204,15 @@ fn no_thread(error: io::Error) -> Failure {
 /// Returns the limits that the flags give. The directory stores them.
 fn limits(flags: &Flags) -> Result<BusLimits, Failure> {
     let mut limits = BusLimits::default();
-    limits.size = flags.max_size.map(|bytes| (if bytes == u64::MAX { bytes } else { bytes / 5 * 4 }, bytes));
-    (limits.age_ms_max, limits.replay_events_max) = (flags.retain.map(|age| age.0), flags.replay_limit);
+    limits.size = flags.max_size.map(|bytes_max| {
+        let compact_above = if bytes_max == u64::MAX { bytes_max } else { bytes_max / 5 * 4 };
+        (compact_above, bytes_max)
+    });
+    limits.age_ms_max = flags.retain.map(|MaxAge(ms)| ms);
+    limits.replay_events_max = flags.replay_limit;
     let retention = limits.apply(BusSettings::default().bus).retention;
-    BusSettings::with_retention(retention).occupied_beside(0).map(|_| limits).map_err(not_opened)
+    BusSettings::with_retention(retention).occupied_beside(0).map_err(not_opened)?;
+    Ok(limits)
 }
 
 fn parse_size_limit(text: &str) -> Result<u64, String> {
@@ -254,10 +262,10 @@ fn exists(path: &Path) -> bool {
 
 /// Parses a number of at least 1.
 fn at_least_one(text: &str) -> Result<usize, String> {
-    text.parse()
-        .ok()
-        .filter(|number| *number > 0)
-        .ok_or_else(|| "expected a number of at least 1".to_string())
+    match text.parse() {
+        Ok(number) if number > 0 => Ok(number),
+        _ => Err("expected a number of at least 1".to_string()),
+    }
 }
 
 async fn serve(
@@ -272,6 +280,7 @@ async fn serve(
     let Ok(mut end) = crate::signals::as_future().map(Box::pin) else {
         return Err(Failure::cannot_run(anyhow::anyhow!("cannot handle signals")));
     };
+
     let waiting = async {
         match &mut listening {
             Listening::Tcp(listener) => joining::refuse_clients(listener).await,
@@ -283,6 +292,7 @@ async fn serve(
         server = nodes::server(bus.clone(), settings, &flags.nodes) => server?.allow_origins(flags.allow_origin.clone()),
         () = &mut end => return Ok(Outcome::Sound),
     };
+
     let served = match listening {
         Listening::Unix(listener) => {
             let path = flags.unix.as_deref().unwrap_or(Path::new(""));
@@ -305,8 +315,8 @@ async fn serve(
     Ok(if served.is_ok() { Outcome::Sound } else { Outcome::Problem })
 }
 
-/// A listener that removes the file with its address first when it closes. Another program can take the address
-/// while the server still waits for its last clients.
+/// A listener that removes the file with its address before it closes. Otherwise, the file could lead to
+/// another program, which takes the address while this server still waits for its last clients.
 struct Announced<L> {
     _file: Arc<OnceLock<ServerFile>>,
     listener: L,
@@ -332,8 +342,9 @@ async fn with_address<T>(
     let while_listening = Arc::downgrade(&holder);
     let write = |address: &str| {
         let Some(holder) = while_listening.upgrade() else { return Ok(()) };
-        ServerFile::write(disk, &flags.directory, address.into(), flags.token_file.as_deref())
-            .map(|file| drop(holder.set(file)))
+        let file = ServerFile::write(disk, &flags.directory, address.into(), flags.token_file.as_deref())?;
+        let _ = holder.set(file);
+        Ok(())
     };
     let (mut file, address) = match address {
         Ok(address) => (write(&address), address),
@@ -345,6 +356,7 @@ async fn with_address<T>(
             flags.directory.display()
         ));
     }
+
     let mut served = pin!(serve(holder));
     while file.as_ref().is_err_and(|error| io_failure(IoOperation::Write, error).cause == IoCause::NoSpace) {
         match tokio::time::timeout(Duration::from_secs(1), &mut served).await {

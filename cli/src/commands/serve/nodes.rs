@@ -91,7 +91,8 @@ pub(super) async fn server(
     let (Some(servers), Some(node)) = (flags.servers.clone(), flags.node.clone()) else {
         return Server::new(bus, settings).await.map_err(Failure::problem);
     };
-    let (options, cluster) = (flags.nats.node_login(&servers)?.name(&node), flags.cluster.clone());
+    let options = flags.nats.node_login(&servers)?.name(&node);
+    let cluster = flags.cluster.clone();
     let nats = NatsSettings {
         monitors: flags.monitors.clone(),
         max_bytes: Some(flags.stream_size),

@@ -88,10 +88,13 @@ pub(crate) fn run(flags: &Flags) -> Result<Outcome, Failure> {
 async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Result<Outcome, Failure> {
     let subscriber = client.subscribe(request.clone());
     let mut subscriber = if flags.fetch_missed { subscriber.fetch_missed() } else { subscriber };
-    let (mut last, mut has_expired) = (None, false);
+    let mut last = None;
+    let mut has_expired = false;
     let watched = ReaderWatch::of_stdout();
     let failure = |error| flags.server.failure(error);
-    let (mut left, mut outcome) = (flags.limit.unwrap_or(u64::MAX), Outcome::Sound);
+    let mut left = flags.limit.unwrap_or(u64::MAX);
+    let mut outcome = Outcome::Sound;
+
     while left > 0 {
         let delivered = tokio::select! {
             biased;
@@ -100,7 +103,8 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
         };
         let processed = match delivered.map_err(failure)? {
             Received::Event { sequence, data, .. } => {
-                (left, last) = (left - 1, Some(sequence));
+                left -= 1;
+                last = Some(sequence);
                 print_event(sequence, &data)?;
                 sequence
             }
@@ -114,17 +118,23 @@ async fn print(client: Client, request: SubscribeRequest, flags: &Flags) -> Resu
         };
         subscriber.acknowledge(processed).await.map_err(failure)?;
     }
+
     let connection = subscriber.connection();
     if let Err(error) = subscriber.close().await {
         warn(format_args!("the last acknowledgement: {error}; expect the next run to repeat events"));
-    } else if let Some((name, last)) = flags.durable.as_ref().zip(last).filter(|_| flags.fetch_missed) {
+    } else if flags.fetch_missed
+        && let Some(name) = &flags.durable
+        && let Some(last) = last
+    {
         let accepts = async |sequence| match connection {
             Some(connection) => client.acknowledge(name, connection, sequence).await.is_ok(),
             None => false,
         };
+        let mut is_stored = !has_expired && accepts(last).await;
         // The server refuses a 0 only if another subscriber has taken over, which must stay connected.
-        let is_stored = !has_expired && accepts(last).await
-            || accepts(0).await && store_in_gap(&client, request, last).await;
+        if !is_stored && accepts(0).await {
+            is_stored = store_in_gap(&client, request, last).await;
+        }
         if !is_stored {
             warn(format_args!(
                 "the next run may repeat the fetched events, because the server has not confirmed the position; run once without --limit"
@@ -159,5 +169,8 @@ async fn store_in_gap(client: &Client, request: SubscribeRequest, last: u64) -> 
         Ok(Ok(Received::Gap(gap))) => gap.reason == "too_many" || gap.from > last,
         _ => subscriber.connection().is_some(),
     };
-    can_continue && subscriber.acknowledge(last).await.is_ok() && subscriber.close().await.is_ok()
+    if !can_continue || subscriber.acknowledge(last).await.is_err() {
+        return false;
+    }
+    subscriber.close().await.is_ok()
 }

@@ -23,7 +23,7 @@ pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     let client = flags.server.client()?;
     // Like a subscriber, the store never stops reconnecting.
     let store = connect_with(client.clone(), Duration::MAX).map_err(Failure::cannot_run)?;
-    let mut follower = Follower {
+    let mut follower = TagFollower {
         flags,
         client,
         store,
@@ -31,6 +31,7 @@ pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
         left: flags.limit.unwrap_or(u64::MAX),
         outcome: Outcome::Sound,
     };
+
     runtime()?.block_on(async {
         let watched = ReaderWatch::of_stdout();
         tokio::select! {
@@ -42,7 +43,7 @@ pub(super) fn run(flags: &Flags) -> Result<Outcome, Failure> {
     Ok(follower.outcome)
 }
 
-struct Follower<'a> {
+struct TagFollower<'a> {
     flags: &'a Flags,
     client: Client,
     store: EventStore,
@@ -66,7 +67,7 @@ impl From<StoreError> for Interruption {
     }
 }
 
-impl Follower<'_> {
+impl TagFollower<'_> {
     /// Prints events and gaps up to the limit.
     async fn print(&mut self) -> Result<(), Failure> {
         loop {
@@ -94,6 +95,7 @@ impl Follower<'_> {
             None => self.end().await?,
         };
         self.after = Some(start.seq());
+
         let mut feed = self.store.follow(self.flags.query.query().after(start));
         while let Some(batch) = feed.next_batch_async().await? {
             for event in &batch {
